@@ -5,35 +5,26 @@ Arguments: the URL and the process id of each node, as `http://127.0.0.1:7900=47
 token."""
 
 import importlib.resources
-import json
 import os
 import re
 import signal
-import sys
 import time
 import traceback
-import urllib.error
 import urllib.parse
-import urllib.request
 from collections.abc import Callable
-from typing import Any
 
 from large_answers import large_answers
 from observer import OBSERVER
-from playwright.sync_api import BrowserContext, Dialog, Error, Locator, Page, Request, Route, expect, sync_playwright
+from playwright.sync_api import BrowserContext, Dialog, Page, Request, Route, expect, sync_playwright
 from proxy import proxy
+from steps import DEADLINE_MS, NODES, TOKEN, act, call, confirm, enter_token, heading, register, row, show
 
-# A busy machine needs many times as long as an idle one.
-DEADLINE_MS = 60_000
-NETWORK_CHANGES_MAX = 10
 MARKUP = "<img src=x onerror=alert(1)>\"'&amp;"
 # Six new rows of a long table, or the heads and short tables beside it.
 ROWS_AT_ONCE_MAX = 12
 # Six rows of a table in the overview. All its parts together have some 600 elements.
 ELEMENTS_AT_ONCE_MAX = 150
 VIEWS = ["Services", "Changes", "Nodes", "Alerts", "Clusters", "Access"]
-NODES = [(url, int(pid)) for url, pid in (node.rsplit("=", 1) for node in sys.argv[1:])]
-TOKEN = os.environ["TOKEN"]
 
 Scenario = Callable[[Page], None]
 scenarios: list[Scenario] = []
@@ -42,67 +33,6 @@ scenarios: list[Scenario] = []
 def scenario(run: Scenario) -> Scenario:
     scenarios.append(run)
     return run
-
-
-def call(method: str, path: str, body: object = None) -> Any:
-    """Sends a request to the first node, as an agent or another operator does."""
-    data = None if body is None else json.dumps(body).encode()
-    headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
-    request = urllib.request.Request(NODES[0][0] + path, data, headers, method=method)
-    with urllib.request.urlopen(request, timeout=DEADLINE_MS / 1000) as answer:
-        return json.load(answer)
-
-
-def register(id: str, name: str, status: str = "active", **more: object) -> None:
-    body = {"id": id, "name": name, "url": "http://10.0.0.7:9000", "ttl_ms": 600_000, "status": status, **more}
-    call("POST", "/api/services/register", body)
-
-
-def enter_token(page: Page, token: str) -> None:
-    page.get_by_label("Token", exact=True).fill(token)
-    page.get_by_role("button", name="Sign in", exact=True).click()
-
-
-def show(page: Page, query: str = "") -> None:
-    """Opens a URL of the console. Other tests change the machine's network, and Chromium then drops its requests."""
-    for _ in range(NETWORK_CHANGES_MAX):
-        try:
-            page.goto(f"{NODES[0][0]}/{query}")
-            return
-        except Error as error:
-            if "ERR_NETWORK_CHANGED" not in error.message:
-                raise
-    raise AssertionError("the network changes all the time")
-
-
-def heading(page: Page, text: str | re.Pattern[str]) -> None:
-    expect(page.get_by_role("heading", level=1)).to_have_text(text)
-
-
-def row(page: Page, table: str, name: str) -> Locator:
-    """The row of a table whose head is a link with this name."""
-    subject = page.get_by_role("rowheader").filter(has=page.get_by_role("link", name=name, exact=True))
-    return page.get_by_role("table", name=table, exact=True).get_by_role("row").filter(has=subject)
-
-
-def act(page: Page, action: str, reason: str = "") -> None:
-    """Clicks a button, and the button with the same name in the dialog that it opens."""
-    page.get_by_role("button", name=action, exact=True).click()
-    dialog = page.get_by_role("dialog")
-    if reason:
-        dialog.get_by_role("textbox", name="Reason", exact=True).fill(reason)
-    confirm(dialog)
-    dialog.get_by_role("button", name=action, exact=True).click()
-    expect(dialog).to_have_count(0)
-
-
-def confirm(dialog: Locator) -> None:
-    """Types the number for which the dialog asks, if it does."""
-    expect(dialog.get_by_role("heading")).to_be_visible()
-    number = dialog.get_by_placeholder(re.compile(r"Type \d+ to confirm"))
-    if number.count():
-        text = number.get_attribute("placeholder") or ""
-        number.fill(re.sub(r"\D", "", text))
 
 
 @scenario
@@ -268,8 +198,10 @@ def check_accessibility(page: Page) -> None:
     found = page.evaluate("options => axe.run(options)", options)["violations"]
     faults = [(fault["id"], node["html"], node["failureSummary"]) for fault in found for node in fault["nodes"]]
     assert not faults, (page.url, faults)
-    page.set_viewport_size({"width": 320, "height": 700})
-    assert page.evaluate("document.documentElement.scrollWidth") <= 320, page.url
+    # The second is the least with the rail beside the view.
+    for width in (320, 901):
+        page.set_viewport_size({"width": width, "height": 700})
+        assert page.evaluate("document.documentElement.scrollWidth") <= width, (page.url, width)
     page.set_viewport_size({"width": 1280, "height": 800})
 
 
@@ -495,6 +427,14 @@ def long_tables_let_the_page_answer(page: Page) -> None:
     expect(more).to_have_count(0)
     expect(row(tab, "Instances", "payments-00006")).to_contain_text("Cluster eu-2")
     expect(tab.get_by_role("checkbox", name="Select payments-00006")).to_have_count(0)
+    # The browser lays out no row that is far away, but scripts can read the first ones.
+    is_laid_out = "(cell) => cell.checkVisibility({ contentVisibilityAuto: true })"
+    assert [rows.nth(at).locator("th").evaluate(is_laid_out) for at in (150, 500)] == [True, False]
+    rows.nth(500).get_by_role("link").focus()
+    expect(rows.nth(500)).to_be_in_viewport()
+    # Another filter begins with the first rows again.
+    tab.get_by_role("table", name="Versions").get_by_role("link").first.click()
+    expect(rows).to_have_count(100)
     tab.close()
 
 

@@ -10,7 +10,6 @@ const OVERLAP_MS = 3_600_000;
 const ROLES = ["reader", "agent", "operator", "admin"];
 
 export default {
-  title: () => "Access",
   every: 10_000,
 
   async load({ state }) {

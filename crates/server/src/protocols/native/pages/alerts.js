@@ -9,7 +9,6 @@ const PROBLEMS = { protection_begun: ["suspect", "protection is in force"], expi
 const SCOPES = { none: "no instance", asked: "instances that ask for it", all: "all instances" };
 
 export default {
-  title: () => "Alerts",
   every: 5000,
 
   async load() {

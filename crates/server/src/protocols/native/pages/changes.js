@@ -14,7 +14,6 @@ function selected(params) {
 }
 
 export default {
-  title: () => "Changes",
   state: () => ({ isPaused: false }),
   watch: selected,
 
@@ -31,7 +30,7 @@ export default {
       h("div.head", h("h1", "Changes"), h("span.soft", name && `of ${name}, `, view.isPaused ? "paused" : "newest first"), name && link(here({ name: null }), "All services"),
         h("button.push", { "aria-pressed": String(view.isPaused), onclick: pause }, "Pause")),
       h("div.stack.close", toolbar(params, view, redraw), shown(data, ({ changes, next_before_revision }) => [
-        changes.length ? table("Changes", "Time.soft|Service.wide|Instance.row|Change|Reason.wide.soft|By.wide.soft.mono", rowsOf(view, "Changes", changes, ({ revision }) => [revision], row))
+        changes.length ? table("Changes.long", "Time.soft.time|Service.wide|Instance.row|Change|Reason.wide.soft|By.wide.soft.mono.short", rowsOf(view, "Changes", changes, ({ revision }) => [revision], row))
           : [...filters(params)].length ? noMatch(params, "changes") : none("Nothing has changed yet."),
         next_before_revision && h("p.tools", h("span.soft", `The last ${changes.length} changes`), longer(view, reload, ROWS_MAX)),
       ])),

@@ -1,7 +1,7 @@
 // Other clusters that share instances with this one.
 
 import {
-  age, button, bytes, connection, copier, count, h, link, mayOperateCluster, none, number, path, recent, section, shown, state, table, write,
+  age, atNode, button, bytes, connection, copier, count, h, mayOperateCluster, none, number, path, recent, section, shown, state, table, write,
 } from "./common.js";
 import { ask } from "./dialog.js";
 
@@ -9,7 +9,6 @@ const COLUMNS = "Cluster|State|Last contact.num.wide|Instances from it.num.wide|
 const DIRECTIONS = { send: "gets instances", receive: "sends instances", both: "sends and gets instances" };
 
 export default {
-  title: () => "Clusters",
   every: 5000,
   load: async () => ({ federation: await recent("api/federation") }),
 
@@ -25,8 +24,7 @@ export default {
 /** Only the leader sends, so only it knows how far that is. */
 function leader({ node_id, leader_id }) {
   const leader = connection.status.members.find((member) => member.node_id === leader_id);
-  return leader && leader_id !== node_id && h("p.soft", "Only the leader knows how far the other clusters are behind. ",
-    link(`${location.protocol}//${leader.api_address}/${location.search}`, `Open node ${leader_id}`));
+  return leader && leader_id !== node_id && h("p.soft", "Only the leader knows how far the other clusters are behind. ", atNode(leader));
 }
 
 function condition({ paused, leaving, receiving, sending }) {

@@ -70,5 +70,7 @@ export function alert() {
       : problem ? ["This node has a problem.", problem.message] : [];
   const others = (status?.members ?? []).filter(({ node_id }) => node_id !== status.node_id);
   return what && h("div.notice", { key: what.slice(0, 20), role: "alert" }, h("b.s.error", shape("error"), what), h("span", more),
-    h("span.push.tools", others.map(({ node_id, api_address }) => link(`${location.protocol}//${api_address}/${location.search}`, `Open node ${node_id}`, node_id))));
+    h("span.push.tools", others.map(atNode)));
 }
+
+export const atNode = ({ node_id, api_address }) => link(`${location.protocol}//${api_address}/${location.search}`, `Open node ${node_id}`, node_id);

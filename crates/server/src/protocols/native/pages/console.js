@@ -176,7 +176,7 @@ function draw(what = "all") {
   const asks = needsToken && current.data === undefined;
   // Before all changes, because tables ask the browser where they are.
   const content = asks ? signInForm(draw)
-    : isNew ? view?.title(params) && h("div.head", h("h1", view.title(params)))
+    : isNew ? name !== "overview" && h("div.head", h("h1", TITLES[name] ?? params.get(name === "service" ? "name" : "id")))
       : view.draw({ ...current, params, signal: AbortSignal.abort(), redraw: draw, reload: load });
   if (what !== "rest") drawRail();
   // On small screens, the views' list scrolls sideways. The first answer completes it.
@@ -200,6 +200,7 @@ function draw(what = "all") {
 function navigate(isSame) {
   clearTimeout(settling);
   early.clear();
+  if (current.state) current.state.limit = 100;
   settling = setTimeout(() => ((settling = 0), load(), watch()), isSame ? TYPING_MS : 0);
   navigatedAt = performance.now();
   setTimeout(refresh, KEPT_MS);

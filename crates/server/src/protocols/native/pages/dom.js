@@ -1,4 +1,4 @@
-// Elements from data. A view describes what it shows, and `render` changes the page's elements into that, one by one.
+// A view describes what it shows, and `render` changes the page's elements into that, one by one.
 // So focus, selection and scroll position stay. Texts of the registry become text nodes and attributes, never markup.
 
 /**

@@ -12,7 +12,6 @@ const HISTORY_MAX = 20;
 const STATES = { error: "In error", maintenance: "In maintenance" };
 
 export default {
-  title: (params) => params.get("id"),
   // Heartbeats cause no events.
   every: 2000,
   watch: (params) => new URLSearchParams({ q: params.get("id") ?? "" }),

@@ -7,7 +7,6 @@ import {
 import { candidates, changes, transfer } from "./members.js";
 
 export default {
-  title: () => "Nodes",
   every: 10_000,
 
   load: async () => ({ tokens: mayOperateCluster() ? await recent("api/cluster/tokens") : null }),

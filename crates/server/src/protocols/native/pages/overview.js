@@ -12,7 +12,6 @@ const CHANGES_MAX = 6;
 const ITEMS_MAX = 100;
 
 export default {
-  title: () => null,
   state: () => ({ worst: new Map(), parts: [], names: {} }),
   every: 10_000,
   watch: () => new URLSearchParams(),

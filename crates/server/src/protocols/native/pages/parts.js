@@ -66,7 +66,7 @@ export const facts = (rows) =>
     h("dt", { key: term }, term), h("dd", { key: `${term}.`, class: style }, fact)]));
 
 /**
- * A table. `columns` is a text such as "Node|Behind.num.wide". The words after a dot are classes of the column's cells, and `row`
+ * A table. `columns` is a text such as "Node|Behind.num.wide". The words after a dot are classes, as in `name`, and `row`
  * marks the cell that names the row. Each row is its key, or its properties, and its cells. `heads` has other texts for heads,
  * and the `order` of the rows.
  */
@@ -76,7 +76,8 @@ export function table(name, columns, rows, heads = {}) {
   const kinds = all.map(([, ...style], at) => [at === subject ? "th" : "td", ...style].join("."));
   const describe = ([key, ...cells]) =>
     h("tr", typeof key === "object" ? key : { key }, cells.map((cell, at) => h(kinds[at], at === subject ? { scope: "row" } : {}, cell)));
-  return h("table", { "aria-label": name },
+  const [label, kind] = name.split(".");
+  return h("table", { "aria-label": label, class: kind },
     all.some(([title]) => title) && h("thead", h("tr", all.map(([title, ...style]) => {
       const { text = title, order } = heads[title] ?? {};
       return h([text ? "th" : "td", ...style].join("."), { scope: title ? "col" : null, "aria-sort": order }, text);

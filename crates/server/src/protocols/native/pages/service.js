@@ -11,7 +11,6 @@ const PARTS_MAX = 6;
 const PART_MARKS_MAX = 15;
 
 export default {
-  title: (params) => params.get("name"),
   state: () => ({ selected: new Set(), known: null, asked: "" }),
   every: 5000,
   watch: (params) => new URLSearchParams({ name: oneValue(params.get("name") ?? "") }),
@@ -72,7 +71,7 @@ function instances({ params, state: view, data, redraw, reload }, { total, servi
     selected.length > 0 && h("div.tools.note", { role: "group", "aria-label": "Selected instances" }, h("span", `${number(selected.length)} selected`), orders(selected),
       h("button.plain", { onclick: () => (view.selected.clear(), redraw()) }, "Clear selection")),
     news > 0 && h("p.note", button(count(news, "new instance"), () => ((view.known = new Set(services.map(({ id }) => id))), redraw()))),
-    rows.length > 0 && table("Instances", ".pick|Instance.row|Status|Reason.soft|Version.wide|Zone.wide|Weight.num.wide|Lease.wide.bars|Time left.num.wide|Changed.num.wide.soft", rowsOf(view, "Instances", rows, ({ id, revision }) => [id, revision], row), {
+    rows.length > 0 && table("Instances.long", ".pick|Instance.row|Status.state|Reason.soft.reason|Version.wide.short|Zone.wide.short|Weight.num.wide|Lease.wide.bars|Time left.num.wide|Changed.num.wide.soft", rowsOf(view, "Instances", rows, ({ id, revision }) => [id, revision], row), {
       "": { text: mayAct && pick("Select all shown instances", own, { indeterminate: selected.length > 0 && selected.length < own.length }) },
       Status: { order: "descending" },
     }),

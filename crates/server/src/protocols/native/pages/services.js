@@ -8,7 +8,6 @@ const PARTS_MAX = 3;
 const SORTS = { Service: "name", Instances: "size", Status: "worst", Changed: "changed" };
 
 export default {
-  title: () => "Services",
   every: 30_000,
   watch: filters,
 
@@ -23,7 +22,7 @@ export default {
     h("div.head", h("h1", "Services"),
       data.instances && h("span.soft", `${count(data.total_count, "service")}, ${count(Object.values(data.instances).reduce((sum, each) => sum + each), "instance")}`)),
     h("div.stack.close", toolbar(params, view, redraw, data.services), shown(data, ({ groups, total_count }) => [
-      groups.length ? table("Services", "Service|Instances.num.wide|One mark per instance, up to 40.wide|Status|Versions.wide.soft|Zones.wide.soft|Changed.num.soft", rowsOf(view, "Services", groups, versionOf, row), heads(params))
+      groups.length ? table("Services.long", "Service|Instances.num.wide|One mark per instance, up to 40.wide.broad|Status.broad|Versions.wide.soft.short|Zones.wide.soft.short|Changed.num.soft", rowsOf(view, "Services", groups, versionOf, row), heads(params))
         : [...filters(params)].length ? noMatch(params, "services") : first(),
       rest(groups.length, total_count, "service", view, reload),
     ])),

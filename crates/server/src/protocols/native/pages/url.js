@@ -21,16 +21,11 @@ export function here(values, params = query()) {
   return params.size ? `?${params}` : "./";
 }
 
-/** The query of the page, and what links to other views keep of it. A page can have a thousand of them. */
-let [search, others] = ["", ""];
-
 /** The URL of a view. */
 export function to(view, values) {
-  if (search !== location.search) {
-    [search, others] = [location.search, query()];
-    for (const name of OWN) others.delete(name);
-  }
-  return here({ ...(view !== "overview" && { view }), ...values }, new URLSearchParams(String(others)));
+  const others = query();
+  for (const name of OWN) others.delete(name);
+  return here({ ...(view !== "overview" && { view }), ...values }, others);
 }
 
 /** The filters of this URL, as parameters for the API. */

@@ -1,7 +1,6 @@
-// Long views and tables. A task draws only some, so that the page answers in between. In the end all are in the
-// document, for searches, screen readers and printers.
+// Long views and tables. A task draws only some rows, so that the page answers in between. In the end the document has all.
 
-/** How many rows of a table one task changes, besides those that the user sees. A new row takes as long as four of them. */
+/** How many rows one task changes, besides those that the user sees. A new row counts as four. */
 const ROOM = 24;
 const NEW = 4;
 
