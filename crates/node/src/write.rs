@@ -137,7 +137,9 @@ impl Node {
 
     /// The signature mode of the caller's tenant.
     pub fn signature_mode(&self, by: &Caller) -> SignatureMode {
-        self.read(by, |view| view.signature_mode()).unwrap_or(self.config().signatures)
+        // Not by `Self::read`, which would read the cluster's clock for each registration.
+        let own = self.running(by).replica.registry().read(|state| state.signature_mode(&by.tenant));
+        own.unwrap_or(self.config().signatures)
     }
 
     /// Registers an instance.

@@ -7,12 +7,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, HttpBody, to_bytes};
-use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use percent_encoding::percent_decode_str;
-use rollcall_api::header as names;
 use rollcall_net::listener::ConnectionStatus;
 use rollcall_net::log_limit::LogLimiter;
 use rollcall_node::{Load, Need, Node};
@@ -29,6 +28,7 @@ use super::endpoint::Access;
 use super::endpoint_table::{EndpointMatch, EndpointTable, Namespace, Route};
 use super::event_source::{is_event_source, retry_response};
 use super::grpc;
+use super::header_names as names;
 use super::metrics::{QuotaLabel, RefusalLabel};
 use super::reply::{self, Failure};
 use super::request;
@@ -59,7 +59,7 @@ pub(crate) struct Edge {
     cross_origin: CrossOrigin,
     node: Node,
     /// The headers that name the node and its cluster, once it is a member.
-    member: OnceLock<[(&'static str, HeaderValue); 2]>,
+    member: OnceLock<[(&'static HeaderName, HeaderValue); 2]>,
     /// The epoch of all revisions in responses, once a response has named one.
     epoch: OnceLock<HeaderValue>,
     handlers: Vec<Handler>,
@@ -98,7 +98,7 @@ impl Edge {
     pub(crate) fn open(&self, node_id: NodeId, cluster: ClusterId) {
         let cluster: String = cluster.to_string().chars().take(CLUSTER_DIGITS).collect();
         let cluster = HeaderValue::try_from(cluster).expect("digits are a header value");
-        let member = [(names::NODE, HeaderValue::from(node_id)), (names::CLUSTER, cluster)];
+        let member = [(&names::NODE, HeaderValue::from(node_id)), (&names::CLUSTER, cluster)];
         assert!(self.member.set(member).is_ok(), "the edge was opened twice");
     }
 
@@ -124,7 +124,7 @@ impl Edge {
         });
         let named = active.request();
         let request_id = named.id();
-        let traceparent = request.headers().get(names::TRACEPARENT).cloned();
+        let traceparent = request.headers().get(&names::TRACEPARENT).cloned();
         // Some protocols read by POST.
         let write = is_write(request.method()) && endpoint.load != Load::Read;
         let is_head = *request.method() == Method::HEAD;
@@ -204,17 +204,17 @@ impl Edge {
 
         let headers = response.headers_mut();
         let request_id = HeaderValue::from_str(request_id).expect("a request id is visible ASCII");
-        headers.insert(names::REQUEST_ID, request_id);
+        headers.insert(&names::REQUEST_ID, request_id);
         if let Some(traceparent) = traceparent {
-            headers.insert(names::TRACEPARENT, traceparent);
+            headers.insert(&names::TRACEPARENT, traceparent);
         }
         for (name, value) in self.member.get().into_iter().flatten() {
             headers.insert(*name, value.clone());
         }
-        if headers.contains_key(names::REVISION)
+        if headers.contains_key(&names::REVISION)
             && let Some(epoch) = self.epoch()
         {
-            headers.insert(names::EPOCH, epoch);
+            headers.insert(&names::EPOCH, epoch);
         }
         if let Some((name, value)) = echoed {
             headers.insert(name, value);
@@ -338,7 +338,7 @@ impl Edge {
     /// can belong to any instance here.
     fn check_cluster(&self, headers: &HeaderMap) -> Result<(), Failure> {
         let Some([_, (_, own)]) = self.member.get() else { return Ok(()) };
-        match headers.get_all(names::CLUSTER).iter().find(|wanted| *wanted != own) {
+        match headers.get_all(&names::CLUSTER).iter().find(|wanted| *wanted != own) {
             Some(wanted) => Err(Failure::other_cluster(wanted, own)),
             None => Ok(()),
         }
@@ -437,10 +437,10 @@ fn apply_namespace(Namespace { tenant, rest }: &Namespace, request: &mut Request
     let tenant = percent_decode_str(tenant).decode_utf8_lossy();
     let tenant = TenantId::parse(&tenant).map_err(|error| Failure::fault("tenant", error.to_string()))?;
     let tenant = HeaderValue::from_str(tenant.as_str()).expect("a tenant is visible ASCII");
-    if request.headers().get_all(names::TENANT_ID).iter().any(|named| *named != tenant) {
+    if request.headers().get_all(&names::TENANT_ID).iter().any(|named| *named != tenant) {
         return Err(Failure::fault("tenant", "must be the same as in X-Tenant-ID"));
     }
-    request.headers_mut().insert(names::TENANT_ID, tenant);
+    request.headers_mut().insert(&names::TENANT_ID, tenant);
     let path = request.uri().path()[*rest..].to_owned();
     replace_path(request.uri_mut(), &path);
     Ok(())

@@ -54,7 +54,8 @@ const WORD_SHOWN_MAX: usize = 40;
 /// Parses a JSON object by removing its members. Members left at the end are unknown. `null` counts as absent.
 pub(crate) struct Fields<'f> {
     path: String,
-    members: Map<String, Value>,
+    /// A parser asks for some twenty names, most of which are absent. A search in a list is faster than hashing each.
+    members: Vec<(String, Value)>,
     pub(crate) faults: &'f mut Faults,
 }
 
@@ -63,7 +64,7 @@ impl<'f> Fields<'f> {
     pub(crate) fn open(path: impl Into<String>, value: Value, faults: &'f mut Faults) -> Option<Self> {
         let path = path.into();
         match value {
-            Value::Object(members) => Some(Self { path, members, faults }),
+            Value::Object(members) => Some(Self { path, members: members.into_iter().collect(), faults }),
             other => {
                 faults.push(path, format!("must be an object, is {}", kind_of(&other)));
                 None
@@ -94,7 +95,8 @@ impl<'f> Fields<'f> {
 
     /// As [`Self::take`], but `null` is a value.
     pub(crate) fn take_nullable(&mut self, member: &str) -> Option<Value> {
-        self.members.shift_remove(member)
+        let at = self.members.iter().position(|(name, _)| name == member)?;
+        Some(self.members.remove(at).1)
     }
 
     pub(crate) fn text(&mut self, member: &str) -> Option<String> {
@@ -195,7 +197,8 @@ impl<'f> Fields<'f> {
 
     /// As [`Self::number`], for a member with two names. A client may use either, but not both.
     pub(crate) fn aliased_number(&mut self, [member, alias]: [&str; 2], min: u32, max: u32) -> Option<u32> {
-        if [member, alias].iter().all(|name| self.members.get(*name).is_some_and(|value| !value.is_null())) {
+        let is_given = |wanted| self.members.iter().any(|(name, value)| name == wanted && !value.is_null());
+        if is_given(member) && is_given(alias) {
             self.fault(alias, format!("is another name of {member}: give only one of them"));
         }
         let [number, other] = [member, alias].map(|name| self.number(name, min, max));
@@ -281,7 +284,7 @@ impl<'f> Fields<'f> {
 
     /// Reports the remaining members as unknown.
     pub(crate) fn finish(self) {
-        for member in self.members.keys() {
+        for (member, _) in &self.members {
             let path = if self.path.is_empty() { member.clone() } else { format!("{}.{member}", self.path) };
             self.faults.push(path, "unknown field");
         }

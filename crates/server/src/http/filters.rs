@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 
-use axum::extract::Query;
 use axum::http::Uri;
 use rollcall_registry::ids::{NAME_BYTES_MAX, check_name};
 use rollcall_registry::selector::{REQUIREMENTS_MAX, Selector};
 use rollcall_registry::{Filter, VersionRange, Viewer, escaping};
+use url::form_urlencoded;
 use utoipa::IntoParams;
 use utoipa::openapi::path::{Parameter, ParameterBuilder, ParameterIn};
 use utoipa::openapi::schema::{ArrayBuilder, ObjectBuilder, Schema, Type};
@@ -55,18 +55,14 @@ fn is_text(encoded: &str) -> bool {
 impl Params {
     pub(crate) fn parse(uri: &Uri) -> Self {
         let mut params = Self { given: BTreeMap::new(), faults: Faults::default() };
-        // `Query` would replace invalid bytes, and the search would then look for the replacement character.
-        for pair in uri.query().unwrap_or_default().split('&').filter(|pair| !is_text(pair)) {
+        let Some(query) = uri.query() else { return params };
+        // The decoder would replace invalid bytes, and the search would then look for the replacement character.
+        for pair in query.split('&').filter(|pair| pair.contains('%') && !is_text(pair)) {
             let name = pair.split('=').next().filter(|name| !name.contains('%')).unwrap_or_default();
             params.faults.push(name, "must be UTF-8");
         }
-        match Query::<Vec<(String, String)>>::try_from_uri(uri) {
-            Ok(Query(pairs)) => {
-                for (name, value) in pairs {
-                    params.given.entry(canonical_name(name)).or_default().push(value);
-                }
-            }
-            Err(error) => params.faults.push("", format!("the query does not parse: {error}")),
+        for (name, value) in form_urlencoded::parse(query.as_bytes()).into_owned() {
+            params.given.entry(canonical_name(name)).or_default().push(value);
         }
         params
     }
@@ -108,7 +104,7 @@ impl Params {
         commas: bool,
         parse: impl Fn(&str) -> Result<T, E>,
     ) -> Vec<T> {
-        let mut pieces = self.given.remove(name).unwrap_or_default();
+        let Some(mut pieces) = self.given.remove(name) else { return Vec::new() };
         if commas {
             pieces = pieces.iter().flat_map(|text| escaping::values(text)).collect();
         }

@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::map::Entry;
 use serde_json::{Map, Value};
 
 /// How deep lists and objects in a client's JSON may nest. Responses and messages to other clusters nest it some
@@ -99,10 +100,15 @@ impl<'de> Visitor<'de> for Strict {
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
         let (inner, mut object) = (self.inner::<A::Error>()?, Map::new());
         while let Some(name) = members.next_key::<String>()? {
-            if object.contains_key(&name) {
-                return Err(A::Error::custom(format_args!("member `{}` is repeated", name.escape_debug())));
-            }
-            object.insert(name, members.next_value_seed(inner)?);
+            match object.entry(name) {
+                Entry::Vacant(member) => member.insert(members.next_value_seed(inner)?),
+                Entry::Occupied(member) => {
+                    return Err(A::Error::custom(format_args!(
+                        "member `{}` is repeated",
+                        member.key().escape_debug()
+                    )));
+                }
+            };
         }
         Ok(object.into())
     }

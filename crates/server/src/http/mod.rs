@@ -7,7 +7,7 @@
 //!
 //! Read in this order: `endpoint`, `routes`, `endpoint_table`, `active_request` with `byte_budget`, `edge` with `uri`
 //! and `cross_origin`, `event_source`, `slow_log` and `metrics`. Then `path_params`, `request`, `body`, `json` and
-//! `fault` for requests, `reply`, `compression`, `refusals` and `node_url` for responses, and `document`.
+//! `fault` for requests, `reply`, `compression`, `refusals` and `node_url` for responses, `header_names`, and `document`.
 
 mod active_request;
 mod body;
@@ -22,6 +22,7 @@ mod event_source;
 mod fault;
 mod filters;
 mod grpc;
+mod header_names;
 mod json;
 mod metrics;
 mod node_url;

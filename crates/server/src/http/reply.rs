@@ -12,6 +12,10 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::fault::Faults;
+use super::header_names;
+
+/// How many headers a handler and the edge give to a usual response.
+const USUAL_HEADERS: usize = 10;
 
 /// When a client should try again, unless the node knows better.
 pub(super) const RETRY_AFTER_MS: u64 = 1_000;
@@ -348,13 +352,13 @@ pub(crate) fn with_read_headers(shown: ReadPoint, mut response: Response) -> Res
 /// Sets the revision that a read shows, and how old it may be.
 pub(crate) fn set_read_headers(response: &mut Response, shown: ReadPoint) {
     let headers = response.headers_mut();
-    headers.insert(names::REVISION, HeaderValue::from(shown.revision.0));
-    headers.insert(names::STALENESS_MS, HeaderValue::from(shown.freshness.staleness_ms));
+    headers.insert(&header_names::REVISION, HeaderValue::from(shown.revision.0));
+    headers.insert(&header_names::STALENESS_MS, HeaderValue::from(shown.freshness.staleness_ms));
 }
 
 /// Sets the revision of a write.
 pub(crate) fn set_revision_header(response: &mut Response, revision: Revision) {
-    response.headers_mut().insert(names::REVISION, HeaderValue::from(revision.0));
+    response.headers_mut().insert(&header_names::REVISION, HeaderValue::from(revision.0));
 }
 
 /// Sets the tag by which clients name an instance's revision in conditions.
@@ -371,7 +375,9 @@ pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
 pub(crate) fn json_text(status: StatusCode, text: Vec<u8>) -> Response {
     let mut response = Response::new(Body::from(text));
     *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    let headers = response.headers_mut();
+    headers.reserve(USUAL_HEADERS);
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 

@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use axum::extract::{FromRef, FromRequestParts, Query};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Uri};
+use axum::http::{HeaderMap, HeaderName, Uri, header};
+use rollcall_api::ResumePoint;
 use rollcall_api::watch::InvalidResumePoint;
-use rollcall_api::{ResumePoint, header as names};
 use rollcall_node::{Caller, Identity, Node, RequestContext};
 use rollcall_registry::{Condition, Revision, TenantId};
 
 use super::active_request::ActiveRequest;
 use super::fault::Faults;
+use super::header_names as names;
 use super::reply::Failure;
 use crate::limits::REQUEST_TIMEOUT;
 
@@ -68,12 +69,12 @@ impl RequestCaller {
 
 /// The tenant in the header, if any. Like the next two functions, it returns `None` if the header is faulty.
 fn tenant(headers: &HeaderMap, faults: &mut Faults) -> Option<Option<TenantId>> {
-    let Some(text) = single(headers, names::TENANT_ID, faults)? else { return Some(None) };
+    let Some(text) = single(headers, &names::TENANT_ID, faults)? else { return Some(None) };
     TenantId::parse(text).map(Some).map_err(|error| faults.push("X-Tenant-ID", error.to_string())).ok()
 }
 
 fn timeout(headers: &HeaderMap, faults: &mut Faults) -> Option<Duration> {
-    let Some(text) = single(headers, names::REQUEST_TIMEOUT_MS, faults)? else {
+    let Some(text) = single(headers, &names::REQUEST_TIMEOUT_MS, faults)? else {
         return Some(REQUEST_TIMEOUT);
     };
     match text.parse() {
@@ -86,17 +87,17 @@ fn timeout(headers: &HeaderMap, faults: &mut Faults) -> Option<Duration> {
 }
 
 /// The text of a header that may be given once.
-fn single<'h>(headers: &'h HeaderMap, name: &'static str, faults: &mut Faults) -> Option<Option<&'h str>> {
+fn single<'h>(headers: &'h HeaderMap, name: &HeaderName, faults: &mut Faults) -> Option<Option<&'h str>> {
     let mut values = headers.get_all(name).iter();
     match (values.next(), values.next()) {
         (None, _) => Some(None),
         (Some(value), None) if value.to_str().is_ok() => Some(value.to_str().ok()),
         (Some(_), None) => {
-            faults.push(name, "must be visible ASCII");
+            faults.push(name.as_str(), "must be visible ASCII");
             None
         }
         (Some(_), Some(_)) => {
-            faults.push(name, "must not be given twice");
+            faults.push(name.as_str(), "must not be given twice");
             None
         }
     }
@@ -107,12 +108,13 @@ pub(crate) fn request_id(headers: &HeaderMap) -> String {
     let usable = |text: &&str| {
         !text.is_empty() && text.len() <= REQUEST_ID_BYTES_MAX && text.bytes().all(|b| b.is_ascii_graphic())
     };
-    let sent = headers.get(names::REQUEST_ID).and_then(|value| value.to_str().ok()).filter(usable);
+    let sent = headers.get(&names::REQUEST_ID).and_then(|value| value.to_str().ok()).filter(usable);
     sent.map_or_else(new_request_id, str::to_owned)
 }
 
 fn new_request_id() -> String {
-    uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
+    let id = uuid::Builder::from_random_bytes(rand::random::<u128>().to_ne_bytes()).into_uuid();
+    id.hyphenated().encode_lower(&mut uuid::Uuid::encode_buffer()).to_owned()
 }
 
 /// Refuses all query parameters.
@@ -129,7 +131,9 @@ pub(crate) fn reject_parameters(uri: &Uri) -> Result<(), Failure> {
 /// The event after which a watch resumes. Browsers send it when they connect again. An empty one counts as missing.
 pub(crate) fn last_event_id(headers: &HeaderMap) -> Result<Option<ResumePoint>, Failure> {
     let mut faults = Faults::default();
-    let text = single(headers, "last-event-id", &mut faults).flatten().filter(|text| !text.is_empty());
+    let text = single(headers, &HeaderName::from_static("last-event-id"), &mut faults)
+        .flatten()
+        .filter(|text| !text.is_empty());
     let resume = text.map(str::parse).transpose();
     let resume = resume.unwrap_or_else(|error: InvalidResumePoint| {
         faults.push("Last-Event-ID", error.to_string());
@@ -141,8 +145,8 @@ pub(crate) fn last_event_id(headers: &HeaderMap) -> Result<Option<ResumePoint>, 
 /// The condition of a write, from `If-Match` and `If-None-Match`.
 pub(crate) fn condition(headers: &HeaderMap) -> Result<Condition, Failure> {
     let mut faults = Faults::default();
-    let wanted = single(headers, "if-match", &mut faults).flatten();
-    let unwanted = single(headers, "if-none-match", &mut faults).flatten();
+    let wanted = single(headers, &header::IF_MATCH, &mut faults).flatten();
+    let unwanted = single(headers, &header::IF_NONE_MATCH, &mut faults).flatten();
     let condition = match (wanted, unwanted) {
         (None, None) => Condition::None,
         (Some("*"), None) => Condition::Present,
@@ -175,7 +179,7 @@ fn entity_tag(text: &str) -> Option<Revision> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+    use axum::http::{HeaderValue, StatusCode};
 
     fn headers(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
         pairs.iter().map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value))).collect()

@@ -12,7 +12,7 @@ mod server_name;
 mod translate;
 mod url;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rollcall_api::{Auth, Capability, CapabilityDetail, Endpoint, RegisterRequest, Visibility};
 use rollcall_registry::ids::{NAME_BYTES_MAX, NameError, check_name};
@@ -164,8 +164,9 @@ pub(crate) fn name_rule(text: &str) -> Result<(), NameError> {
 
 /// Removes repeated texts, and keeps the order.
 pub(crate) fn distinct(mut texts: Vec<String>) -> Vec<String> {
-    let mut seen = std::collections::HashSet::new();
-    texts.retain(|text| seen.insert(text.clone()));
+    let mut seen = BTreeSet::new();
+    let mut are_new = texts.iter().map(|text| seen.insert(text.as_str())).collect::<Vec<_>>().into_iter();
+    texts.retain(|_| are_new.next() == Some(true));
     texts
 }
 
@@ -247,28 +248,28 @@ fn capabilities(fields: &mut Fields<'_>, count_max: usize) -> Option<Vec<Capabil
     let mut positions = BTreeMap::new();
     let mut capabilities = Vec::with_capacity(items.len());
     for (n, item) in items.into_iter().enumerate() {
-        let member = format!("capabilities[{n}]");
-        let (capability, name, name_path) = match item {
+        let member = |rest: &str| format!("capabilities[{n}]{rest}");
+        let (capability, name, name_member) = match item {
             Value::String(name) => {
                 if let Err(error) = name_rule(&name) {
-                    fields.fault(&member, error.to_string());
+                    fields.fault(&member(""), error.to_string());
                     continue;
                 }
-                (Capability::Name(name.clone()), name, member)
+                (Capability::Name(name.clone()), name, "")
             }
             Value::Object(_) => {
-                let inner = Fields::open(fields.path(&member), item, fields.faults);
+                let inner = Fields::open(fields.path(&member("")), item, fields.faults);
                 let Some(detail) = inner.and_then(capability_detail) else { continue };
                 let name = detail.capability_name.clone();
-                (Capability::Detail(Box::new(detail)), name, format!("{member}.capability_name"))
+                (Capability::Detail(Box::new(detail)), name, ".capability_name")
             }
             _ => {
-                fields.fault(&member, "must be a name or an object with `capability_name`");
+                fields.fault(&member(""), "must be a name or an object with `capability_name`");
                 continue;
             }
         };
         match positions.get(&name) {
-            Some(first) => fields.fault(&name_path, format!("repeats capabilities[{first}]")),
+            Some(first) => fields.fault(&member(name_member), format!("repeats capabilities[{first}]")),
             None => {
                 positions.insert(name, n);
                 capabilities.push(capability);
