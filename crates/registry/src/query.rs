@@ -347,10 +347,12 @@ impl State {
     }
 
     /// Whether it is cheaper to go through all ids in order until the page is full than to sort all matches. That
-    /// costs ids/found ids for each match.
+    /// costs ids/found ids for each match. With few more ids than matches, it is cheaper even if the page takes all.
     fn is_walked(&self, query: &Query, found: &Slots) -> bool {
-        let ids = self.ids(&query.tenant).map_or(0, |ids| ids.len()) as u128;
-        query.sort == Sort::Id && u128::from(found.len()).pow(2) > (query.limit as u128 + 1) * ids
+        /// Passing so many ids is faster than sorting one.
+        const IDS_PER_MATCH: u128 = 4;
+        let (ids, found) = (self.ids(&query.tenant).map_or(0, |ids| ids.len()) as u128, u128::from(found.len()));
+        query.sort == Sort::Id && (found * IDS_PER_MATCH >= ids || found.pow(2) > (query.limit as u128 + 1) * ids)
     }
 
     /// All ids of the tenant after the query's position.
