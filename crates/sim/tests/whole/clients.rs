@@ -27,9 +27,9 @@ const AGENTS_FIRST: Key = 100;
 pub(crate) const TTLS_MS: [u64; 3] = [1_000, 1_500, 3_000];
 
 /// Instances without heartbeats outlive the run.
-const LONG_TTL_MS: u32 = 3_600_000;
+pub(crate) const LONG_TTL_MS: u32 = 3_600_000;
 
-const LINEARIZABLE: Consistency =
+pub(crate) const LINEARIZABLE: Consistency =
     Consistency { linearizable: true, min_revision: None, epoch: None, max_staleness_ms: None };
 
 /// A change of the registry: its revision, its kind, the instance, and the URL afterwards.
@@ -60,11 +60,11 @@ pub(crate) fn tenant() -> TenantId {
     TenantId::parse("default").expect("a tenant")
 }
 
-fn id(key: Key) -> InstanceId {
+pub(crate) fn id(key: Key) -> InstanceId {
     InstanceId::parse(&format!("i-{key}")).expect("an id")
 }
 
-fn register(key: Key, value: u64, ttl_ms: u32, condition: Condition) -> Command {
+pub(crate) fn register(key: Key, value: u64, ttl_ms: u32, condition: Condition) -> Command {
     let name = ServiceName::parse("web").expect("a name");
     let registration = Registration::new(id(key), name, &format!("http://{value}"), ttl_ms);
     Command::register(tenant(), registration.pack(), condition)
@@ -115,7 +115,7 @@ impl Workload {
 }
 
 /// Waits for a node's answer. None if its process ends first.
-async fn answer<T>(process: &Process, asked: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn answer<T>(process: &Process, asked: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
         () = process.stop.cancelled() => None,

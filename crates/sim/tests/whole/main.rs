@@ -4,12 +4,19 @@
 //! A seed determines the faults, the requests, and the delays of messages and flushes. It does not determine
 //! openraft's random election timeouts, nor the order in which blocking work completes. So a failing seed may need
 //! several runs to fail again. [`rollcall_sim::history`] checks the clients' replies against the promises.
+//!
+//! The same members also show what one machine cannot: `reads` gives each node a processor of its own, and `moves` moves
+//! a tenant between two clusters while their leaders fail.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking and says where it was")]
 
 mod clients;
+mod cluster;
 mod faults;
+mod member;
+mod moves;
 mod network;
+mod reads;
 mod world;
 
 use std::collections::BTreeMap;
@@ -49,16 +56,18 @@ pub(crate) async fn until(passed: Duration) {
     tokio::time::sleep(passed).await;
 }
 
+/// Runs a simulation in its own time. All its tasks end with it.
+pub(crate) fn simulate<T>(simulation: impl Future<Output = T>) -> T {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_all().start_paused(true).build().expect("a runtime").block_on(simulation)
+}
+
 fn replay_line(seed: u64) -> String {
     format!("ROLLCALL_SIM_SEED={seed} cargo test --workspace --test whole -- --nocapture many_seeds")
 }
 
 fn run(seed: u64, ignores_flushes: bool) -> Result<Report, String> {
-    let run = || {
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        let runtime = builder.enable_all().start_paused(true).build().expect("a runtime");
-        runtime.block_on(world::run(seed, ignores_flushes))
-    };
+    let run = || simulate(world::run(seed, ignores_flushes));
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default()

@@ -35,7 +35,11 @@ struct Inner {
     /// Pairs of members, the first of which cannot reach the second.
     cut: BTreeSet<(String, String)>,
     lossy: bool,
+    /// How many of a thousand messages get lost while the network is not lossy.
+    lost: u64,
     counts: BTreeMap<&'static str, u64>,
+    /// How many messages each member has sent or received.
+    messages: BTreeMap<String, u64>,
 }
 
 /// The network as one member uses it.
@@ -47,8 +51,15 @@ pub(crate) struct Endpoint {
 
 impl Network {
     pub(crate) fn new(random: Random) -> Self {
-        let (processes, cut, counts) = Default::default();
-        Self(Arc::new(Mutex::new(Inner { random, processes, cut, lossy: false, counts })))
+        let (processes, cut, counts, messages) = Default::default();
+        Self(Arc::new(Mutex::new(Inner { random, processes, cut, lossy: false, lost: 1, counts, messages })))
+    }
+
+    /// A network that delays messages, but loses and holds up none by chance.
+    pub(crate) fn reliable(random: Random) -> Self {
+        let network = Self::new(random);
+        network.0.lock().lost = 0;
+        network
     }
 
     pub(crate) fn connect(&self, address: &str, process: Process) {
@@ -82,10 +93,18 @@ impl Network {
         self.0.lock().counts.clone()
     }
 
+    /// How many messages a member has sent or received. A request and its answer are two.
+    pub(crate) fn messages(&self, address: &str) -> u64 {
+        self.0.lock().messages.get(address).copied().unwrap_or(0)
+    }
+
     /// The delay of a message. None if it is lost.
     fn way(&self, from: &str, to: &str) -> Option<Duration> {
         let mut net = self.0.lock();
-        let (lost, late_us) = if net.lossy { (150, 80_000) } else { (1, 600) };
+        for address in [from, to] {
+            *net.messages.entry(address.to_owned()).or_default() += 1;
+        }
+        let (lost, late_us) = if net.lossy { (150, 80_000) } else { (net.lost, 600) };
         if net.cut.contains(&(from.to_owned(), to.to_owned())) || net.random.permille(lost) {
             *net.counts.entry("messages lost").or_default() += 1;
             return None;
@@ -97,7 +116,8 @@ impl Network {
     /// How long a forwarded batch stays unread, and when its sender gives up. None for most batches.
     fn hold_up(&self) -> Option<(Duration, Duration)> {
         let mut net = self.0.lock();
-        if !net.random.permille(10) {
+        let held_up = 10 * net.lost;
+        if !net.random.permille(held_up) {
             return None;
         }
         *net.counts.entry("held up").or_default() += 1;

@@ -1,29 +1,24 @@
 //! Members with openraft and simulated disks, in one thread. Time passes only while all tasks wait.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rollcall_registry::{FEATURE_LEVEL, HistoryLimits};
-use rollcall_replica::{Autopilot, Operation, OperationOptions, Options, PendingNode, Replica, StartMode};
+use rollcall_replica::{Operation, OperationOptions, Options, PendingNode, StartMode};
 use rollcall_sim::history::{self, STEPS_MAX};
 use rollcall_sim::random::Random;
 use rollcall_storage::SimulatedDisk;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use crate::clients::{self, TTLS_MS, Workload};
 use crate::faults::{self, FAULT_PERIOD_MS, Fault, FaultKind};
-use crate::network::{Endpoint, Network, Process};
+use crate::member::{self, ELECTION_MS_MAX, memory_dir};
+use crate::network::{Network, Process};
 use crate::until;
-
-pub(crate) const ELECTION_MS_MIN: u64 = 400;
-pub(crate) const ELECTION_MS_MAX: u64 = 800;
 
 const CLIENTS: u64 = 10;
 const AGENTS: u64 = 8;
@@ -73,12 +68,6 @@ pub(crate) struct Report {
     pub faults: Vec<String>,
     pub counts: BTreeMap<&'static str, u64>,
     pub trace: Vec<String>,
-}
-
-fn memory_dir() -> TempDir {
-    let memory = std::path::Path::new("/dev/shm");
-    let dir = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
-    dir.expect("a directory")
 }
 
 /// Runs the world that a seed determines. With `ignores_flushes`, disks lose data that they reported as flushed, and
@@ -322,30 +311,14 @@ impl World {
 
     fn options(&self, name: &str) -> Options {
         let others = self.names().into_iter().filter(|other| other != name).collect::<Vec<_>>();
-        Options {
-            data_dir: PathBuf::from(self.dir.path()).join(name),
-            api_address: format!("{name}:7900"),
-            peer_address: name.to_owned(),
-            start: if others.is_empty() {
-                StartMode::Bootstrap
-            } else if self.dir.path().join(name).exists() {
-                StartMode::Wait(PendingNode::default())
-            } else {
-                StartMode::Join { peers: others, token: None }
-            },
-            learner: false,
-            feature_level: FEATURE_LEVEL,
-            join_token_required: false,
-            autopilot: Autopilot::default(),
-            heartbeat_interval_ms: 100,
-            election_timeout_ms_min: ELECTION_MS_MIN,
-            election_timeout_ms_max: ELECTION_MS_MAX,
-            snapshot_entries: 60,
-            log_entries_kept: 20,
-            history: HistoryLimits::default(),
-            version: "simulated",
-            trace: None,
-        }
+        let start = if others.is_empty() {
+            StartMode::Bootstrap
+        } else if self.dir.path().join(name).exists() {
+            StartMode::Wait(PendingNode::default())
+        } else {
+            StartMode::Join { peers: others, token: None }
+        };
+        member::options(self.dir.path(), name, start)
     }
 
     fn start(&mut self, name: &str) {
@@ -359,13 +332,8 @@ impl World {
             {
                 workload.records.lock().faults.push(format!("{from} did not stop: {error}"));
             }
-            let stop = CancellationToken::new();
-            let endpoint = Endpoint { network: network.clone(), from: from.clone(), stop: stop.clone() };
-            let open = move |dir: &_, registry| rollcall_storage::open_simulated(dir, registry, &disk);
-            match Replica::start_on(options, endpoint, open).await {
-                Ok(replica) => {
-                    let process = Process { replica, stop };
-                    network.connect(&from, process.clone());
+            match member::start(&network, options, disk).await {
+                Ok(process) => {
                     let mut names = workload.names.lock();
                     if !names.contains(&from) {
                         names.push(from.clone());
