@@ -2,16 +2,18 @@
 //!
 //! The leader gets all requests, so its processor time less that of a follower is the cost of answering clients. Some
 //! runs differ only in how many requests share a log entry, or in how much each request contains. The differences
-//! between them give the costs of the parts.
+//! between them give the costs of the parts. Others have low rates, and show what rare events cost.
 
 use std::time::Duration;
 
 use super::costs::{Cost, Costs};
+use super::slowdown::Slowdown;
 use super::{bench, no_processes};
 use crate::error::Error;
 use crate::report::{Report, rounded};
 use crate::target::{Access, Target};
 use crate::usage::{NodeUsage, loopback_bytes};
+use crate::workload::SERVICE_INSTANCES;
 
 /// Renewals in each request of the batched run.
 const BATCH: f64 = 100.0;
@@ -23,7 +25,7 @@ const IDLE_WATCHERS: f64 = 2_000.0;
 /// Enough to measure their memory.
 const INSTANCES_MAX: u64 = 100_000;
 
-/// The last run lasts so many times longer than the others. It has to fill the memory for log entries with short ones,
+/// The run for the buffers lasts so many times longer than the others. It has to fill the memory for log entries with short ones,
 /// which take the most.
 const SETTLING: u32 = 3;
 
@@ -37,13 +39,15 @@ struct Run {
     network_bytes: f64,
 }
 
-/// All runs, in the order in which they are made. The first finds new nodes, and the last finds nodes whose buffers are
-/// full.
+/// All runs, in the order in which they are made. The first finds new nodes, and `settled` leaves nodes whose buffers
+/// are full.
 struct Runs {
     few_share_an_entry: Run,
     many_share_an_entry: Run,
     batched: Run,
     paced: Run,
+    rare_entries: Run,
+    rare_lookups: Run,
     one_hit: Run,
     many_hits: Run,
     watched: Run,
@@ -51,6 +55,8 @@ struct Runs {
     registered: Run,
     filled: Run,
     settled: Run,
+    /// Lookups of many services. Their instances are neither in the processor's caches nor all in the node's.
+    spread: Run,
 }
 
 /// `instances` is the number for which the caller plans. Fewer are enough for a measurement.
@@ -58,12 +64,15 @@ pub(super) async fn measure(access: &Access, duration: Duration, instances: u64)
     let window = |duration: Duration| format!("--warm-up 0s --duration {}ms", duration.as_millis());
     let (window, long_window) = (window(duration), window(duration * SETTLING));
     let at_leader = format!("--node leader {window}");
+    let instances = instances.min(INSTANCES_MAX);
     let run = async |line: String| Run::measure(access, &line).await;
     let runs = Runs {
         few_share_an_entry: run(format!("heartbeat --sessions 4 --instances 100 {at_leader}")).await?,
         many_share_an_entry: run(format!("heartbeat --sessions 64 --instances 500 {at_leader}")).await?,
         batched: run(format!("heartbeat --sessions 16 --instances 1600 --batch {BATCH} {at_leader}")).await?,
         paced: run(format!("heartbeat --sessions 64 --instances 500 --rate 2000 {window}")).await?,
+        rare_entries: run(format!("heartbeat --sessions 4 --instances 1 --rate 100 {at_leader}")).await?,
+        rare_lookups: run(format!("lookup --sessions 16 --instances 1 --rate 300 {at_leader}")).await?,
         one_hit: run(format!("lookup --sessions 16 --instances 1 {at_leader}")).await?,
         many_hits: run(format!("lookup --sessions 16 --instances {HITS} {at_leader}")).await?,
         watched: run(format!("watch --watchers {WATCHERS} --at leader {at_leader}")).await?,
@@ -72,8 +81,10 @@ pub(super) async fn measure(access: &Access, duration: Duration, instances: u64)
         ))
         .await?,
         registered: run(format!("register --sessions 64 --ttl 1h {at_leader}")).await?,
-        filled: run(format!("fill --sessions 64 --instances {} --node leader", instances.min(INSTANCES_MAX))).await?,
+        filled: run(format!("fill --sessions 64 --instances {instances} --node leader")).await?,
         settled: run(format!("heartbeat --sessions 4 --instances 100 --node leader {long_window}")).await?,
+        spread: run(format!("hold --instances {instances} --ttl 1h --every 20m --lookup-rate 1000 {at_leader}"))
+            .await?,
     };
     let unclear = || Error::Usage {
         what: "the measurements contradict each other: use an idle machine, and a longer --duration".to_owned(),
@@ -112,6 +123,10 @@ impl Run {
 
     fn entries_per_operation(&self) -> f64 {
         self.entries / self.report.operations as f64
+    }
+
+    fn per_s(&self, count: u64) -> f64 {
+        count as f64 / self.report.seconds
     }
 
     /// The leader, and all other nodes.
@@ -159,6 +174,15 @@ impl Runs {
         let renewal = without_entries(&self.batched)?.plus(-1.0, single).times(1.0 / (BATCH - 1.0));
         let registration = without_entries(&self.registered)?;
         let hit = cost(&self.many_hits)?.plus(-1.0, cost(&self.one_hit)?).times(1.0 / (HITS - 1.0));
+        let lookup = cost(&self.one_hit)?.plus(-1.0, hit);
+        let (rare, frequent) = (&self.rare_lookups, &self.one_hit);
+        let rare_lookups = Slowdown::new(
+            (cost(rare)?.client_us - hit.client_us) / lookup.client_us,
+            rare.per_s(rare.report.operations),
+            frequent.per_s(frequent.report.operations),
+        );
+        let rare_entries = self.rare_entries(entry, single, idle_cores)?;
+        let hit = Cost { client_us: self.spread_hit_us(lookup, rare_lookups, idle_cores)?, ..hit };
         let event = without_entries(&self.watched)?.plus(-1.0, registration).times(1.0 / WATCHERS);
         // Reads and events cost only the node that answers. The rest is noise.
         let answer = |cost: Cost| Cost { node_us: 0.0, consensus_us: 0.0, disk_bytes: 0.0, ..cost }.rounded();
@@ -179,15 +203,36 @@ impl Runs {
             heartbeat: single.plus(-1.0, renewal).rounded(),
             renewal: renewal.rounded(),
             registration: registration.rounded(),
-            lookup: answer(cost(&self.one_hit)?.plus(-1.0, hit)),
+            lookup: answer(lookup),
             hit: answer(hit),
             event: answer(event),
+            rare_entries,
+            rare_lookups,
             idle_cores: rounded(idle_cores, 4),
             base_bytes,
             buffers_bytes: self.buffers_bytes(base_bytes, instance_bytes)?,
             instance_bytes,
             watcher_bytes: self.idle.report.extra.get("rss_growth_per_watcher_bytes")?.as_f64()?.max(0.0),
         })
+    }
+
+    /// Compares the time of all nodes for an entry with that of the run in which they write the most entries.
+    fn rare_entries(&self, entry: Cost, heartbeat: Cost, idle_cores: f64) -> Option<Slowdown> {
+        let (rare, frequent) = (&self.rare_entries, &self.few_share_an_entry);
+        let all_us = |cost: Cost| cost.node_us * rare.report.nodes.len() as f64 + cost.client_us;
+        let entry_us = all_us(rare.cost(idle_cores)?.plus(-1.0, heartbeat)) / rare.entries_per_operation();
+        let entries_per_s = |run: &Run| run.entries / run.report.seconds;
+        Some(Slowdown::new(entry_us / all_us(entry), entries_per_s(rare), entries_per_s(frequent)))
+    }
+
+    /// The operations of this run are its few heartbeats, so nearly all of its time is that of the lookups.
+    fn spread_hit_us(&self, lookup: Cost, rare: Slowdown, idle_cores: f64) -> Option<f64> {
+        let Self { spread, .. } = self;
+        let lookups = spread.report.extra.get("lookups")?.as_u64().filter(|lookups| *lookups > 0)?;
+        let instances = spread.report.parameters.get("instances")?.as_u64()?;
+        let hits = instances as f64 / instances.div_ceil(SERVICE_INSTANCES.into()) as f64;
+        let each_us = spread.cost(idle_cores)?.client_us * spread.report.operations as f64 / lookups as f64;
+        Some((each_us - lookup.client_us * rare.at(spread.per_s(lookups))) / hits)
     }
 
     /// What a node uses while nothing happens. The workload for idle watchers measures this too.
@@ -220,6 +265,9 @@ mod tests {
     use crate::plan::tests::fixed_costs;
 
     const OPERATIONS: f64 = 100_000.0;
+
+    /// A hit takes so many times as long if the lookups are for many services.
+    const SPREAD: f64 = 3.0;
 
     /// What a run with these costs would report. An operation of `cost` takes `entries` entries.
     fn run(costs: &Costs, cost: Cost, entries: f64, extra: Value) -> Run {
@@ -254,6 +302,14 @@ mod tests {
         let nothing = json!({"seconds": 10.0, "server_cpu_s": costs.idle_cores * 30.0});
         let idle = json!({"windows": {"nothing": nothing}, "rss_growth_per_watcher_bytes": costs.watcher_bytes});
         let filled = json!({"rss_growth_per_registration_bytes": {"a": costs.instance_bytes, "b": 1.0}});
+        // A run with as many operations at a lower rate. It takes longer, so its nodes are idle for longer.
+        let paced = |per_s: f64, cost: fn(&Costs) -> Cost, entries: f64| {
+            let slowed = Costs { idle_cores: costs.idle_cores * 10_000.0 / per_s, ..costs.at_rates(per_s, per_s) };
+            let mut run = run(&slowed, cost(&slowed), entries, json!({"lookups": OPERATIONS as u64}));
+            run.report.seconds = OPERATIONS / per_s;
+            run.report.parameters.insert("instances".to_owned(), 1_000.into());
+            run
+        };
         let mut settled = plain(single, 0.25);
         let registered_bytes = 2.0 * OPERATIONS * costs.instance_bytes;
         settled.report.nodes[0].rss_bytes_end =
@@ -263,6 +319,9 @@ mod tests {
             many_share_an_entry: plain(single, 0.02),
             batched: plain(costs.heartbeat.plus(BATCH, costs.renewal), 0.1),
             paced: plain(single, costs.entries_per_s / 10_000.0),
+            rare_entries: paced(100.0, |costs| costs.heartbeat.plus(1.0, costs.renewal), 1.0),
+            rare_lookups: paced(300.0, |costs| costs.lookup.plus(1.0, costs.hit), 0.0),
+            spread: paced(1_000.0, |costs| costs.lookup.plus(100.0, costs.hit.times(SPREAD)), 0.0),
             one_hit: plain(costs.lookup.plus(1.0, costs.hit), 0.0),
             many_hits: plain(costs.lookup.plus(HITS, costs.hit), 0.0),
             watched: plain(costs.registration.plus(WATCHERS, costs.event), 1.0),
@@ -275,8 +334,10 @@ mod tests {
 
     #[test]
     fn runs_give_the_costs_that_caused_them() {
-        let costs = Costs { idle_cores: 0.01, ..fixed_costs() };
+        let (rare_entries, rare_lookups) = (Slowdown::new(2.0, 100.0, 2_500.0), Slowdown::new(4.0, 300.0, 10_000.0));
+        let costs = Costs { idle_cores: 0.01, rare_entries, rare_lookups, ..fixed_costs() };
         let found = runs(&costs).costs(costs.processor.clone()).expect("costs");
+        let costs = Costs { hit: Cost { client_us: costs.hit.client_us * SPREAD, ..costs.hit }, ..costs };
         let numbers = |costs: &Costs| -> Vec<f64> {
             let Ok(Value::Object(all)) = serde_json::to_value(costs) else { panic!("costs are an object") };
             let parts = all.values().flat_map(|value| match value {

@@ -17,12 +17,10 @@ use crate::error::Error;
 use crate::report::{Report, rounded};
 use crate::table::aligned;
 use crate::target::Access;
+use crate::workload::SERVICE_INSTANCES;
 
 /// The largest share by which a measurement may differ from the plan.
 const DIFFERENCE_MAX: f64 = 0.25;
-
-/// The workload has so many instances in each service.
-const HITS: u32 = 100;
 
 /// The workload has so many connections: 64 for heartbeats, and 16 for lookups.
 const CONNECTIONS: u64 = 80;
@@ -74,7 +72,7 @@ fn held(load: &Load, expired: u64) -> Load {
     Load {
         changes: Some(expired as f64 / AGE_S),
         lookups: load.lookups.max(1.0),
-        hits: HITS,
+        hits: SERVICE_INSTANCES,
         watchers: 0,
         connections: Some(CONNECTIONS),
         metadata_bytes: 300,

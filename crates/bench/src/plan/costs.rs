@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::slowdown::Slowdown;
 use crate::report::rounded;
 
 const BUILT_IN: &str = include_str!("costs.json");
@@ -54,10 +55,17 @@ pub(super) struct Costs {
     pub(super) registration: Cost,
     /// A lookup without its results.
     pub(super) lookup: Cost,
-    /// Each instance that a lookup returns.
+    /// Each instance that a lookup returns, if the lookups are for many services.
     pub(super) hit: Cost,
     /// A change or a bookmark that one watcher gets.
     pub(super) event: Cost,
+    /// The costs above are those of busy nodes. Entries take longer if the cluster writes few. This includes what
+    /// their requests then take more.
+    #[serde(default)]
+    pub(super) rare_entries: Slowdown,
+    /// Lookups take longer at a node that gets few requests.
+    #[serde(default)]
+    pub(super) rare_lookups: Slowdown,
     /// Cores that a node uses without any client.
     pub(super) idle_cores: f64,
     /// Memory of a new node.
@@ -79,6 +87,15 @@ impl Costs {
     /// The content of a file of costs.
     pub(super) fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).expect("numbers and a text are JSON") + "\n"
+    }
+
+    /// The costs if the cluster writes so many entries per second, and each node gets so many requests.
+    pub(super) fn at_rates(&self, entries_per_s: f64, requests_per_s: f64) -> Self {
+        Self {
+            entry: self.entry.slower(self.rare_entries.at(entries_per_s)),
+            lookup: self.lookup.slower(self.rare_lookups.at(requests_per_s)),
+            ..self.clone()
+        }
     }
 
     /// The costs for instances with metadata of another size.
@@ -119,6 +136,11 @@ impl Cost {
         Self::default().plus(factor, self)
     }
 
+    /// Multiplies the times, but not the bytes.
+    fn slower(self, factor: f64) -> Self {
+        Self { disk_bytes: self.disk_bytes, network_bytes: self.network_bytes, ..self.times(factor) }
+    }
+
     /// Rounds a measured cost. What seems to cost less than nothing is too small to be measured.
     pub(super) fn rounded(self) -> Self {
         let round = |number: f64| rounded(number.max(0.0), 2);
@@ -143,10 +165,20 @@ mod tests {
     }
 
     #[test]
-    fn files_without_the_buffers_are_accepted() {
-        let old: String = fixed_costs().to_json().lines().filter(|line| !line.contains("buffers_bytes")).collect();
-        let read: Costs = serde_json::from_str(&old).expect("a file of costs");
-        assert_eq!(read, Costs { buffers_bytes: BUFFERS_BYTES, ..fixed_costs() });
+    fn files_without_buffers_and_slowdowns_are_accepted() {
+        let mut old = serde_json::to_value(fixed_costs()).unwrap();
+        old.as_object_mut().unwrap().retain(|name, _| name != "buffers_bytes" && !name.starts_with("rare_"));
+        let read: Costs = serde_json::from_value(old).expect("a file of costs");
+        let (rare_entries, rare_lookups) = Default::default();
+        assert_eq!(read, Costs { buffers_bytes: BUFFERS_BYTES, rare_entries, rare_lookups, ..fixed_costs() });
+    }
+
+    #[test]
+    fn rare_events_take_more_time_but_no_more_bytes() {
+        let (busy, quiet) = (fixed_costs(), fixed_costs().at_rates(1.0, 1.0));
+        assert_eq!(busy.at_rates(1e6, 1e6), busy);
+        assert_eq!((quiet.entry.node_us, quiet.entry.disk_bytes), (2.0 * busy.entry.node_us, busy.entry.disk_bytes));
+        assert_eq!(quiet.lookup, Cost { client_us: 4.0 * busy.lookup.client_us, ..busy.lookup });
     }
 
     #[test]

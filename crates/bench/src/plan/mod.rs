@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `load` | the load and the machines, as command-line arguments |
 //! | `costs` | what each part of a load costs |
+//! | `slowdown` | how much more a part costs if it is rare |
 //! | `model` | calculates needs and limits from both |
 //! | `memory` | calculates what a node keeps in memory |
 //! | `output` | the plan, as JSON and as text |
@@ -20,6 +21,7 @@ mod model;
 mod output;
 #[cfg(test)]
 mod page;
+mod slowdown;
 
 use std::fs;
 use std::future::Future;
@@ -143,6 +145,7 @@ fn no_processes() -> Error {
 #[cfg(test)]
 mod tests {
     use super::costs::Cost;
+    use super::slowdown::Slowdown;
     use super::*;
 
     #[derive(Parser)]
@@ -176,6 +179,8 @@ mod tests {
             lookup: cost(0.0, 81.0, 0.0, 0.0, 600.0),
             hit: cost(0.0, 1.07, 0.0, 0.0, 900.0),
             event: cost(0.0, 15.7, 0.0, 0.0, 900.0),
+            rare_entries: Slowdown::new(2.0, 100.0, 1_500.0),
+            rare_lookups: Slowdown::new(4.0, 300.0, 20_000.0),
             idle_cores: 0.0,
             base_bytes: 90e6,
             buffers_bytes: 60e6,

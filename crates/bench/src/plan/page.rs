@@ -4,6 +4,7 @@ use std::fs;
 
 use super::costs::{Cost, Costs};
 use super::output::{amount, plan};
+use super::slowdown::Slowdown;
 use super::tests::parse;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/SCALING.md");
@@ -13,7 +14,11 @@ const COMMAND: &str = "    $ rollcall bench plan ";
 
 /// The heads of the tables with costs.
 const TIMES: &str = "| each | at the node that answers the client | at every node |";
+const SLOWDOWNS: &str = "| rare | takes so many times as long | at this rate and below | but no longer from |";
 const MEMORY: &str = "| memory of a node | |";
+
+type Table = (&'static str, fn(&Costs) -> String);
+const TABLES: [Table; 3] = [(TIMES, times), (SLOWDOWNS, slowdowns), (MEMORY, memory)];
 
 /// The page with the plans and the tables for these costs. All other text stays.
 fn with_costs(page: &str, costs: &Costs) -> String {
@@ -28,8 +33,8 @@ fn with_costs(page: &str, costs: &Costs) -> String {
             while begins(at, "    ") || (lines.get(at) == Some(&"") && begins(at + 1, "    ")) {
                 at += 1;
             }
-        } else if [TIMES, MEMORY].contains(line) {
-            text.push_str(&if *line == TIMES { times(costs) } else { memory(costs) });
+        } else if let Some((_, rest)) = TABLES.iter().find(|(head, _)| head == line) {
+            text.push_str(&rest(costs));
             while begins(at, "|") {
                 at += 1;
             }
@@ -76,6 +81,17 @@ fn times(costs: &Costs) -> String {
     table("|---|--:|--:|", cells)
 }
 
+fn slowdowns(costs: &Costs) -> String {
+    let row = |(name, slowdown): (&str, Slowdown)| {
+        let (low_per_s, factor, high_per_s) = slowdown.ends();
+        [name.to_owned(), format!("{factor:.1}"), amount(low_per_s, "") + "/s", amount(high_per_s, "") + "/s"]
+    };
+    table(
+        "|---|--:|--:|--:|",
+        [("log entry", costs.rare_entries), ("lookup, by all requests to its node", costs.rare_lookups)].map(row),
+    )
+}
+
 fn memory(costs: &Costs) -> String {
     let rows = [
         ("a new node", costs.base_bytes),
@@ -90,7 +106,10 @@ fn memory(costs: &Costs) -> String {
 fn page_on_scaling_shows_the_built_in_costs_and_their_plans() {
     let page = fs::read_to_string(PAGE).expect("the page");
     let current = with_costs(&page, &Costs::built_in());
-    assert!([COMMAND, TIMES, MEMORY].iter().all(|part| page.contains(part)), "the page lacks a plan or a table");
+    assert!(
+        [COMMAND, TIMES, SLOWDOWNS, MEMORY].iter().all(|part| page.contains(part)),
+        "the page lacks a plan or a table"
+    );
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         fs::write(PAGE, &current).expect("a writable page");
     } else {

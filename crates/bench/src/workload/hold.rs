@@ -26,7 +26,7 @@ use crate::setup::{register, run_setup};
 use crate::usage::Processes;
 
 /// Number of instances of each service.
-const SERVICE_INSTANCES: u32 = 100;
+pub(crate) const SERVICE_INSTANCES: u32 = 100;
 
 /// Enough for a few hundred lookups per second that take some milliseconds each.
 const LOOKUP_SESSIONS: u16 = 16;

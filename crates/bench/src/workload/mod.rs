@@ -34,6 +34,7 @@ use crate::http::{Connection, Endpoint};
 use crate::report::Report;
 use crate::target::{Access, Target};
 use crate::usage::Processes;
+pub(crate) use hold::SERVICE_INSTANCES;
 
 /// Put load on the cluster and measure it
 #[derive(clap::Subcommand, Clone, Debug)]
