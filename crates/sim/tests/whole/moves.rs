@@ -196,7 +196,7 @@ async fn move_tenant(seed: u64, cuts_link: bool) -> Option<String> {
         let moves_at = begin + Duration::from_millis(random.below(MOVE_MS));
         tasks.spawn(agent(clusters.clone(), number, moves_at, random.fork()));
     }
-    tokio::time::sleep_until(begin).await;
+    until(TTL).await;
     is_cut.store(cuts_link, Ordering::Relaxed);
 
     let moved = begin + Duration::from_millis(MOVE_MS);
