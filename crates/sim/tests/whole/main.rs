@@ -63,7 +63,7 @@ pub(crate) fn simulate<T>(simulation: impl Future<Output = T>) -> T {
 }
 
 fn replay_line(seed: u64) -> String {
-    format!("ROLLCALL_SIM_SEED={seed} cargo test --workspace --test whole -- --nocapture many_seeds")
+    format!("ROLLCALL_SIM_SEED={seed} cargo test --workspace --test whole -- --nocapture p1_to_p9")
 }
 
 fn run(seed: u64, ignores_flushes: bool) -> Result<Report, String> {
