@@ -25,8 +25,8 @@ const IDLE_WATCHERS: f64 = 2_000.0;
 /// Enough to measure their memory.
 const INSTANCES_MAX: u64 = 100_000;
 
-/// The run for the buffers lasts so many times longer than the others. It has to fill the memory for log entries with short ones,
-/// which take the most.
+/// The run for the buffers lasts so many times longer than the others. It has to fill the memory for log entries with
+/// short ones, which take the most.
 const SETTLING: u32 = 3;
 
 /// How often a run is tried. On a busy machine, the leader may change during one.
