@@ -14,7 +14,7 @@ const COMMAND: &str = "    $ rollcall bench plan ";
 
 /// The heads of the tables with costs.
 const TIMES: &str = "| each | at the node that answers the client | at every node |";
-const SLOWDOWNS: &str = "| rare | takes so many times as long | at this rate and below | but no longer from |";
+const SLOWDOWNS: &str = "| rare | takes so many times as long | at this rate and below | usual cost from |";
 const MEMORY: &str = "| memory of a node | |";
 
 type Table = (&'static str, fn(&Costs) -> String);
