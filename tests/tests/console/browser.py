@@ -419,6 +419,8 @@ def long_tables_let_the_page_answer(page: Page) -> None:
         more = tab.get_by_role("button", name="Show more")
         for count in range(100, count_max, 100):
             expect(rows).to_have_count(count)
+            if count == 200:
+                assert all(rows.locator("th").all_inner_texts()), "scripts can read the first two pages"
             more.click()
         expect(rows).to_have_count(count_max)
         rows_at_once, tasks_ms = tab.evaluate("[rowsAtOnce, longTasksMs]")
@@ -427,9 +429,9 @@ def long_tables_let_the_page_answer(page: Page) -> None:
     expect(more).to_have_count(0)
     expect(row(tab, "Instances", "payments-00006")).to_contain_text("Cluster eu-2")
     expect(tab.get_by_role("checkbox", name="Select payments-00006")).to_have_count(0)
-    # The browser lays out no row that is far away, but scripts can read the first ones.
+    # The browser lays out no row that is far away.
     is_laid_out = "(cell) => cell.checkVisibility({ contentVisibilityAuto: true })"
-    assert [rows.nth(at).locator("th").evaluate(is_laid_out) for at in (150, 500)] == [True, False]
+    assert not any(rows.nth(at).locator("th").evaluate(is_laid_out) for at in (150, 500))
     rows.nth(500).get_by_role("link").focus()
     expect(rows.nth(500)).to_be_in_viewport()
     # Another filter begins with the first rows again.

@@ -13,7 +13,7 @@ export const STATUSES = Object.keys(HEIGHTS);
 
 const RING = { cx: 6, cy: 6, r: 4, fill: "none", stroke: "currentColor", "stroke-width": 1.8 };
 
-/** The parts of each shape. A browser would copy an SVG symbol for each use. */
+/** Not SVG symbols, which a browser copies for each use. */
 const SHAPES = {
   active: [["circle", { cx: 6, cy: 6, r: 3.5 }]],
   degraded: [["path", { d: "M6 1 11.6 11H.4Z" }]],

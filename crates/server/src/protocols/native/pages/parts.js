@@ -52,7 +52,7 @@ export const link = (href, text, key) => h("a", { href, key }, text);
 /** The link from a part of a view to the view that has all of it. */
 export const more = (href, text) => h("a.push", { href }, text);
 
-/** A field with its title. `hear` gets what the user types. */
+/** `hear` gets what the user types. */
 export const field = (title, value, hear, more) =>
   h("label", { key: title }, title, h("input", { value, autocomplete: "off", oninput: (event) => hear(event.target.value), ...more }));
 
@@ -77,7 +77,8 @@ export function table(name, columns, rows, heads = {}) {
   const describe = ([key, ...cells]) =>
     h("tr", typeof key === "object" ? key : { key }, cells.map((cell, at) => h(kinds[at], at === subject ? { scope: "row" } : {}, cell)));
   const [label, kind] = name.split(".");
-  return h("table", { "aria-label": label, class: kind },
+  // Skipped rows have no `innerText`.
+  return h("table", { "aria-label": label, class: rows.length > 200 ? `${kind} skips` : kind },
     all.some(([title]) => title) && h("thead", h("tr", all.map(([title, ...style]) => {
       const { text = title, order } = heads[title] ?? {};
       return h([text ? "th" : "td", ...style].join("."), { scope: title ? "col" : null, "aria-sort": order }, text);
@@ -93,7 +94,6 @@ export const longer = (view, reload, max = 1000) => view.limit < max && button("
 export const rest = (shown, total, one, view, reload) =>
   (shown < total || shown > 100) && h("p.tools", h("span.soft", `${number(shown)} of ${count(total, one)}`), shown < total && longer(view, reload));
 
-/** A button that copies a text. */
 export const copier = (text, what) =>
   h("button.plain.copy", { type: "button", "aria-label": `Copy ${what}`, onclick: (event) => copy(text, event.currentTarget) }, "Copy");
 
