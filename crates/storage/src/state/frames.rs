@@ -15,8 +15,8 @@ use super::rows::{StateHeader, Table};
 use crate::codec::{self, CodecError, Kind};
 
 const HEAD_BYTES: usize = 8;
-/// Rows are grouped into frames of about this size. A larger row gets a frame of its own. Tests have fewer rows.
-pub(super) const FRAME_BYTES: usize = if cfg!(test) { 1 << 10 } else { 256 << 10 };
+/// Rows are grouped into frames of about this size. A larger row gets a frame of its own.
+pub(super) const FRAME_BYTES: usize = 256 << 10;
 /// The maximum size of a payload, including kind and version.
 fn payload_bytes_max() -> usize {
     Kind::SnapshotFrame.bytes_max() + 2

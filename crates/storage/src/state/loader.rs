@@ -298,7 +298,7 @@ mod tests {
     fn load_from(generation: &Arc<Generation>, decoders: usize) -> Result<(State, usize), SnapshotError> {
         let (view, mut frames) = (CheckpointView::open(generation.clone()), 0);
         let loaded = load_with(Options::default(), decoders, |take| {
-            view.read(|frame| {
+            view.read_in_frames(1 << 10, |frame| {
                 frames += 1;
                 take(frame)
             })

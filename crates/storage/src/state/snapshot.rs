@@ -62,7 +62,16 @@ impl CheckpointView {
     }
 
     /// Calls `take` with every frame of the snapshot, in order. Without a checkpoint, there are none.
-    pub(super) fn read<E: From<SnapshotError>>(&self, mut take: impl FnMut(Frame) -> Result<(), E>) -> Result<(), E> {
+    pub(super) fn read<E: From<SnapshotError>>(&self, take: impl FnMut(Frame) -> Result<(), E>) -> Result<(), E> {
+        self.read_in_frames(FRAME_BYTES, take)
+    }
+
+    /// Like [`Self::read`], with about `frame_bytes` of rows in each frame.
+    pub(super) fn read_in_frames<E: From<SnapshotError>>(
+        &self,
+        frame_bytes: usize,
+        mut take: impl FnMut(Frame) -> Result<(), E>,
+    ) -> Result<(), E> {
         let Some(head) = self.header()? else { return Ok(()) };
         let digest = head.header.digest;
         take(Frame::Head(head))?;
@@ -71,7 +80,7 @@ impl CheckpointView {
         }
         let mut count = 0;
         for table in Table::all() {
-            count += self.read_table(table, &mut take)?;
+            count += self.read_table(table, frame_bytes, &mut take)?;
         }
         take(Frame::End { rows: count, digest })
     }
@@ -79,6 +88,7 @@ impl CheckpointView {
     fn read_table<E: From<SnapshotError>>(
         &self,
         table: Table,
+        frame_bytes: usize,
         take: &mut impl FnMut(Frame) -> Result<(), E>,
     ) -> Result<u64, E> {
         let mut options = ReadOptions::default();
@@ -91,7 +101,7 @@ impl CheckpointView {
         stored.seek_to_first();
         let (mut rows, mut count) = (Rows::default(), 0);
         while let Some((key, record)) = stored.item() {
-            if !rows.is_empty() && rows.bytes() + key.len() + record.len() > FRAME_BYTES {
+            if !rows.is_empty() && rows.bytes() + key.len() + record.len() > frame_bytes {
                 take(Frame::Rows { table, rows: std::mem::take(&mut rows) })?;
             }
             rows.push(Row { key, record });
