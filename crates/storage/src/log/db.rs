@@ -97,7 +97,7 @@ pub(super) fn open(path: &Path, create: bool) -> Result<Database, LogOpenError> 
     options.set_wal_bytes_per_sync(1 << 20);
     // Entries are purged after minutes. Compression would cost more than the disk space it saves.
     options.set_compression_type(DBCompressionType::None);
-    Database::open(path, &options, [LOG, META].into_iter()).map_err(failed)
+    Database::open(path, &options, [LOG, META].into_iter().map(|name| (name, options.clone()))).map_err(failed)
 }
 
 pub(super) fn cf<'a>(db: &'a DB, name: &str) -> &'a ColumnFamily {

@@ -41,16 +41,17 @@ impl Deref for Database {
 }
 
 impl Database {
-    /// Opens a database with its column families. After a power loss, first removes the remains of unflushed writes.
+    /// Opens a database with its column families, each with its options. After a power loss, first removes the remains
+    /// of unflushed writes.
     pub(crate) fn open<'a>(
         path: &Path,
         options: &Options,
-        families: impl Iterator<Item = &'a str>,
+        families: impl Iterator<Item = (&'a str, Options)>,
     ) -> Result<Self, DatabaseError> {
         truncate_unflushed(path)?;
         // Every database has the default family. With default options it would have a buffer of 64 MiB, and RocksDB
         // reserves disk space for each WAL by the largest buffer.
-        let families = families.chain([DEFAULT_COLUMN_FAMILY_NAME]).map(|name| (name, options.clone()));
+        let families = families.chain([(DEFAULT_COLUMN_FAMILY_NAME, options.clone())]);
         let db = DB::open_cf_with_opts(options, path, families)?;
         // RocksDB has just written the content of the old WAL to tables.
         let flushed = AtomicU64::new(db.latest_sequence_number());

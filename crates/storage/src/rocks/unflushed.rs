@@ -223,7 +223,8 @@ mod tests {
     use crate::rocks::{Database, DatabaseError, UnflushedError, options};
 
     fn open(path: &Path) -> Result<Database, DatabaseError> {
-        Database::open(path, &options(path, true)?, ["rows"].into_iter())
+        let options = options(path, true)?;
+        Database::open(path, &options, [("rows", options.clone())].into_iter())
     }
 
     fn put(db: &Database, key: &str) {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rocksdb::{DEFAULT_COLUMN_FAMILY_NAME, FlushOptions};
 
-use super::rows::{FAMILIES, cf};
+use super::rows::{FAMILIES, Table, cf};
 use crate::codec::{self, CodecError, Kind};
 use crate::failure::{DatabaseMonitor, Health};
 use crate::fs::{create_dir, read_if_present, replace, sync_dir};
@@ -23,6 +23,10 @@ const FIRST: u64 = 1;
 const WRITE_BUFFERS_BYTES_MAX: usize = 8 << 20;
 /// At this size of the WAL, RocksDB writes the buffers to files. A start reads the whole WAL.
 const WAL_BYTES_MAX: u64 = 16 << 20;
+/// At so many new files of instances, RocksDB merges them with the older ones. Ids arrive in no order, so each merge
+/// rewrites nearly all instances. Other tables keep the default of 4: each checkpoint can replace all deadlines, and a
+/// start would read every copy.
+const UNMERGED_INSTANCE_FILES_MAX: i32 = 12;
 
 #[derive(Debug, thiserror::Error)]
 pub enum GenerationError {
@@ -142,7 +146,14 @@ impl Generation {
         options.set_max_total_wal_size(WAL_BYTES_MAX);
         // A column family that an earlier version did not have starts empty.
         options.create_missing_column_families(true);
-        let db = Database::open(&path, &options, FAMILIES.into_iter()).map_err(failed)?;
+        let families = FAMILIES.into_iter().map(|name| {
+            let mut options = options.clone();
+            if name == Table::Instances.name() {
+                options.set_level_zero_file_num_compaction_trigger(UNMERGED_INSTANCE_FILES_MAX);
+            }
+            (name, options)
+        });
+        let db = Database::open(&path, &options, families).map_err(failed)?;
         let dir = GenerationDir { path, superseded: AtomicBool::new(false) };
         Ok(Self { monitor: OnceLock::new(), db, number, dir })
     }
