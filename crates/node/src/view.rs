@@ -5,9 +5,9 @@ use std::sync::Arc;
 use rollcall_registry::query::Forgotten;
 use rollcall_registry::{
     AccessToken, AlertProgress, AlertTarget, ClusterTime, Compatibility, Definition, DefinitionKey, DefinitionName,
-    Epoch, FederatedPage, Filter, ForeignOrigin, InstanceId, InstanceView as Instance, JoinToken, Location, Order,
-    Orders, OwnerName, PinnedKey, Position, ProtectionStatus, Query, Quota, RankWeights, Ranking, Revision, Score,
-    SignatureMode, Sort, State, TargetName, TenantChecks, TenantId, Trust, Usage,
+    Epoch, FederatedPage, Filter, ForeignOrigin, InstanceId, InstanceView as Instance, JoinToken, LeaseId, Location,
+    Order, Orders, OwnerName, PinnedKey, Position, ProtectionStatus, Query, Quota, RankWeights, Ranking, Revision,
+    Score, SignatureMode, Sort, State, TargetName, TenantChecks, TenantId, Trust, Usage,
 };
 
 use crate::caller::Caller;
@@ -106,6 +106,12 @@ impl<'s> View<'s> {
     pub fn get(&self, id: &InstanceId) -> Option<Instance> {
         let found = self.state.get(&self.by.tenant, id);
         found.filter(|view| self.by.viewer.sees(&view.instance))
+    }
+
+    /// The instance that has this lease, or had it until it was registered again.
+    pub fn get_by_lease(&self, lease: LeaseId) -> Option<Instance> {
+        let found = self.state.get_by_lease(lease);
+        found.filter(|view| view.instance.tenant == self.by.tenant && self.by.viewer.sees(&view.instance))
     }
 
     /// The visible instances whose ids begin with this text and go on, in the order of their ids. Reads no others.

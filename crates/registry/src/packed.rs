@@ -37,6 +37,10 @@ const MORE: u8 = 1 << DIGIT_BITS;
 pub(crate) struct Packer(String);
 
 impl Packer {
+    pub(crate) fn with_capacity(bytes: usize) -> Self {
+        Self(String::with_capacity(bytes))
+    }
+
     pub(crate) fn number(&mut self, number: u64) {
         let mut rest = number;
         while rest > DIGIT_MASK {
@@ -63,9 +67,10 @@ impl Packer {
 
     /// Adds a section: fields that a reader can skip as one text.
     pub(crate) fn section(&mut self, pack: impl FnOnce(&mut Self)) {
-        let mut section = Self::default();
-        pack(&mut section);
-        self.text(&section.0);
+        let (start, mut length) = (self.0.len(), Self::default());
+        pack(self);
+        length.number((self.0.len() - start) as u64);
+        self.0.insert_str(start, &length.0);
     }
 
     /// Adds a text without its length. The caller has packed the length, or the text is the last field.

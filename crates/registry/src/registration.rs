@@ -156,8 +156,10 @@ impl Registration {
     }
 
     pub fn pack(&self) -> PackedRegistration {
+        /// Most registrations have less than this besides their metadata.
+        const USUAL_FIELDS_BYTES: usize = 512;
         let texts = |texts: &[Box<str>], packer: &mut Packer| texts.iter().for_each(|text| packer.text(text));
-        let mut packer = Packer::default();
+        let mut packer = Packer::with_capacity(self.metadata.as_packed().len() + USUAL_FIELDS_BYTES);
         packer.text(self.id.as_str());
         let kinds = [self.kind as u32, self.protocol as u32, self.visibility as u32];
         for number in [self.ttl_ms, self.reap_after_ms, self.weight].into_iter().chain(kinds) {

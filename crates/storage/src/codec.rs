@@ -142,12 +142,19 @@ fn configuration() -> Configuration<LittleEndian, Varint, Limit<DECODED_BYTES_MA
 /// # Panics
 /// If the value is larger than its kind allows, because no node could read it. The caller must prevent this.
 pub fn encode<T: Serialize>(kind: Kind, value: &T) -> Vec<u8> {
-    let mut frame = vec![kind.number(), kind.version()];
-    bincode::serde::encode_into_std_write(value, &mut frame, bincode::config::standard())
+    let mut frame = Vec::new();
+    encode_into(&mut frame, kind, value);
+    frame
+}
+
+/// Replaces the content of `frame`.
+fn encode_into<T: Serialize>(frame: &mut Vec<u8>, kind: Kind, value: &T) {
+    frame.clear();
+    frame.extend([kind.number(), kind.version()]);
+    bincode::serde::encode_into_std_write(value, frame, bincode::config::standard())
         .expect("every framed type serializes into memory");
     let bytes = frame.len() - HEAD_BYTES;
     assert!(bytes <= kind.bytes_max(), "encode {kind:?}: {bytes} bytes are more than {} allowed", kind.bytes_max());
-    frame
 }
 
 pub fn decode<T: DeserializeOwned>(kind: Kind, frame: &[u8]) -> Result<T, CodecError> {
@@ -201,10 +208,16 @@ fn payload(kind: Kind, frame: &[u8]) -> Result<&[u8], CodecError> {
 /// # Panics
 /// As [`encode`].
 pub fn encode_record<T: Serialize>(kind: Kind, key: &[u8], value: &T) -> Vec<u8> {
-    let mut record = encode(kind, value);
-    let checksum = crc32c::crc32c_append(crc32c::crc32c(key), &record);
-    record.extend_from_slice(&checksum.to_le_bytes());
+    let mut record = Vec::new();
+    encode_record_into(&mut record, kind, key, value);
     record
+}
+
+/// Like [`encode_record`], for many records that use one buffer in turn.
+pub(crate) fn encode_record_into<T: Serialize>(record: &mut Vec<u8>, kind: Kind, key: &[u8], value: &T) {
+    encode_into(record, kind, value);
+    let checksum = crc32c::crc32c_append(crc32c::crc32c(key), record);
+    record.extend_from_slice(&checksum.to_le_bytes());
 }
 
 /// Decodes a record that was stored under `key`.

@@ -351,6 +351,11 @@ impl State {
         self.slot(tenant, id.as_str()).map(|slot| self.view(slot))
     }
 
+    /// Like [`Self::get`], for the instance that has or had a lease. This is faster, because it compares no ids.
+    pub fn get_by_lease(&self, lease: LeaseId) -> Option<InstanceView> {
+        self.lease_slot(lease).map(|slot| self.view(slot))
+    }
+
     /// The instance whose current lease this is.
     pub fn holder(&self, lease: LeaseId) -> Option<&Arc<Instance>> {
         self.owner(lease).filter(|instance| instance.lease == lease)

@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use rollcall_node::{Caller, Node};
 use rollcall_registry::{
-    Instance, InstanceId, InstanceView, PackedRegistration, Presence, RareFields, Registered, Status, TenantId,
+    Instance, InstanceView, PackedRegistration, Presence, RareFields, Registered, Status, TenantId,
 };
 
 use super::Renderer;
@@ -20,8 +20,7 @@ impl Renderer {
         registered: Registered,
         status: Option<Status>,
     ) -> Vec<u8> {
-        let id = InstanceId::parse(registration.id()).expect("a packed registration has a valid id");
-        let (view, moment) = node.read(by, |view| (view.get(&id), view.moment()));
+        let (view, moment) = node.read(by, |view| (view.get_by_lease(registered.lease), view.moment()));
         let is_same = |view: &InstanceView| {
             view.instance.lease == registered.lease && view.instance.revision == registered.revision
         };

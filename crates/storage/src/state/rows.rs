@@ -189,14 +189,16 @@ pub(super) fn put_delta(db: &DB, batch: &mut WriteBatch, delta: &Delta) {
     for lease in &delta.removed_leases {
         batch.delete_cf(deadlines, lease_key(*lease));
     }
+    let mut record = Vec::new();
     for instance in &delta.instances {
         let key = instance_key(&instance.tenant, instance.id());
-        let record = codec::encode_record(Kind::Instance, &key, &**instance);
-        batch.put_cf(instances, key, record);
+        codec::encode_record_into(&mut record, Kind::Instance, &key, &**instance);
+        batch.put_cf(instances, key, &record);
     }
     for (lease, deadline) in &delta.deadlines {
         let key = lease_key(*lease);
-        batch.put_cf(deadlines, key, codec::encode_record(Kind::Deadline, &key, deadline));
+        codec::encode_record_into(&mut record, Kind::Deadline, &key, deadline);
+        batch.put_cf(deadlines, key, &record);
     }
     for position in 0..ROW_FORMATS.len() {
         visit_table(position, PutRows { db, batch, table: Table::Generic(position), delta: &delta.tables });
