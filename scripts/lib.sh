@@ -138,7 +138,7 @@ own_the_target() {
     for profile in dev release; do cargo clean --profile "$profile" --quiet "${packages[@]/#/--package=}"; done
     # The crates that scripts/package compiled.
     for directory in "$CARGO_TARGET_DIR"/*-linux-gnu; do
-      [[ ! -d "$directory" ]] || cargo clean --release --target "${directory##*/}" --quiet "${packages[@]/#/--package=}"
+      [[ ! -d "$directory" ]] || cargo clean --profile dist --target "${directory##*/}" --quiet "${packages[@]/#/--package=}"
     done
   fi
   mkdir -p "$CARGO_TARGET_DIR"

@@ -1,5 +1,5 @@
-# Sourced by scripts/package. Installs what only packages need: a compiler for other systems, Rust's library for their processors, and an
-# emulator. It also tries the program that was built.
+# Sourced by scripts/package. Installs what only packages need: a compiler for other systems, Rust's library for their processors, an
+# emulator, and a tool for profiles. It also tries the program that was built.
 # shellcheck shell=bash
 
 # The packages work with this glibc and every later one: Debian 10, Ubuntu 18.10, RHEL 8.
@@ -58,6 +58,20 @@ unpack_rust() (
     "$loader" "${loader%/*}" "$home/usr/bin/rustc" "$home/usr" >"$home/bin/rustc"
   chmod +x "$home/bin/rustc"
 )
+
+# Sets `llvm_profdata` to the tool that converts counts into a profile. It must be of the compiler's version of LLVM.
+need_llvm_profdata() {
+  local major
+  llvm_profdata="$(rustc --print target-libdir)/../bin/llvm-profdata"
+  [[ ! -x "$llvm_profdata" ]] || return 0
+  major=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
+  if ! command -v "llvm-profdata-$major" >/dev/null; then
+    say "Installing llvm-profdata, which tells the compiler what to optimise."
+    if command -v rustup >/dev/null && timeout 300 rustup component add llvm-tools >/dev/null 2>&1; then return 0; fi
+    apt_install --no-install-recommends "llvm-$major"
+  fi
+  llvm_profdata="llvm-profdata-$major"
+}
 
 # For ARM64: the tool that strips programs, and an emulator with a glibc that starts them.
 need_arm_tools() {
