@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use rollcall_bench::{Processes, Watched};
 use rollcall_tests::etcd::messages::RangeRequest;
 use rollcall_tests::etcd::{EtcdCluster, range_of_prefix};
-use rollcall_tests::{Cluster, Node, binary_path, rollcall, wait_until};
+use rollcall_tests::{Cluster, Node, binary_path, clean_command, wait_until};
 use tokio::process::Command;
 
 use crate::plan::Security;
@@ -67,7 +67,9 @@ impl BenchCluster {
         match self {
             Self::Rollcall(cluster) => {
                 let endpoints: Vec<_> = cluster.nodes.iter().map(Node::client_address).collect();
-                let mut command = Command::from(rollcall());
+                // Not the program of the nodes, which may be better optimised than the generator for etcd.
+                let generator = binary_path("rollcall", "rollcall", "BENCH_ROLLCALL_BIN");
+                let mut command = Command::from(clean_command(&generator));
                 let (ca, token) = cluster.credentials();
                 let scheme = if ca.is_some() { "https" } else { "http" };
                 let urls: Vec<_> = endpoints.iter().map(|endpoint| format!("{scheme}://{endpoint}")).collect();

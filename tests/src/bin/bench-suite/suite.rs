@@ -93,9 +93,10 @@ pub(crate) async fn run(args: Args) -> crate::Outcome<()> {
         Some(version) => print_line(&format!("etcd {version} is measured too.")),
         None => print_line("There is no etcd, so there is no comparison."),
     }
+    let program = std::env::var("ROLLCALL_BIN").map(|path| format!("ROLLCALL_BIN={path} ")).unwrap_or_default();
     let run = Run {
         begun_at,
-        command: shown_command(std::env::args().skip(1)),
+        command: program + &shown_command(std::env::args().skip(1)),
         machine,
         etcd_version: etcd_version.or_else(earlier_version),
         quick: args.quick,
