@@ -10,7 +10,7 @@ use super::loaded_instances::{LoadedInstance, LoadedInstances, check_order};
 use super::stored_history::{HistoryDelta, StoredChange};
 use super::tables::{ListedRow, Row, TablesDelta};
 use super::tenants_loader::TenantsLoader;
-use super::{ById, LeaseOwner, Options, Session, State};
+use super::{ById, Options, Session, State};
 use crate::digest::{self, Digest};
 use crate::ids::{ClusterTime, Edition, Epoch, InstanceId, LeaseId, Revision, TenantId, WallTime};
 use crate::index::Slot;
@@ -239,7 +239,7 @@ impl StateLoader {
         }
         if self.state.entries.is_empty() {
             self.state.entries.reserve(self.deadlines.len());
-            self.state.leases.reserve(self.deadlines.len(), LeaseOwner::hash);
+            self.state.leases.reserve(self.deadlines.len());
         }
         self.state.rows.add(loaded.rows.fingerprint());
         for tenant in loaded.tenants {

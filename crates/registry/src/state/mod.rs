@@ -18,6 +18,7 @@ mod expire;
 mod federation;
 mod foreign;
 mod join_tokens;
+mod lease_table;
 mod loaded_instances;
 mod memory_checkpoint;
 mod peer_changes;
@@ -37,8 +38,6 @@ mod write;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
-
-use hashbrown::HashTable;
 
 pub(crate) use by_id::ById;
 pub use checkpoint::{Delta, Header, InstanceKey, StateLoadError, StateLoader};
@@ -74,6 +73,7 @@ use crate::query::InstanceView;
 use crate::quota::instance_bytes;
 use crate::tally::Tally;
 use crate::wall_clock::WallClock;
+use lease_table::LeaseTable;
 use schedule::Schedule;
 
 /// Options that may differ between nodes. They never change an outcome.
@@ -97,9 +97,8 @@ pub struct State {
     tenants: BTreeMap<TenantId, Tenant>,
     entries: Vec<Option<Entry>>,
     free: Vec<Slot>,
-    /// Current and superseded leases. This table is never iterated, because its order differs between nodes.
-    leases: HashTable<LeaseOwner>,
-    /// Never iterated either.
+    leases: LeaseTable,
+    /// Never iterated, because its order differs between nodes.
     shared_texts: shared_texts::SharedTexts,
     schedule: Schedule,
     /// Instances that protection keeps after their lease ran out. They are not in `schedule`.
@@ -151,25 +150,6 @@ impl Entry {
     }
 }
 
-/// The slot of the instance that has or had a lease. Packed, because alignment would add 4 bytes.
-#[derive(Clone, Copy, Debug)]
-#[repr(Rust, packed(4))]
-struct LeaseOwner {
-    lease: LeaseId,
-    slot: Slot,
-}
-
-impl LeaseOwner {
-    fn hash(&self) -> u64 {
-        lease_hash(self.lease)
-    }
-}
-
-fn lease_hash(lease: LeaseId) -> u64 {
-    // Lease ids are consecutive, so multiplication by an odd constant spreads them without collisions.
-    lease.0.wrapping_mul(0x9E37_79B9_7F4A_7C15)
-}
-
 impl State {
     pub fn new(options: Options) -> Self {
         let mut tables = tables::Tables::default();
@@ -184,7 +164,7 @@ impl State {
             tenants: BTreeMap::new(),
             entries: Vec::new(),
             free: Vec::new(),
-            leases: HashTable::new(),
+            leases: LeaseTable::default(),
             shared_texts: shared_texts::SharedTexts::default(),
             schedule: Schedule::default(),
             suspects: protection::Suspects::default(),
@@ -367,16 +347,7 @@ impl State {
     }
 
     fn lease_slot(&self, lease: LeaseId) -> Option<Slot> {
-        self.leases.find(lease_hash(lease), |owner| { owner.lease } == lease).map(|owner| owner.slot)
-    }
-
-    fn remember_lease(&mut self, lease: LeaseId, slot: Slot) {
-        self.leases.insert_unique(lease_hash(lease), LeaseOwner { lease, slot }, LeaseOwner::hash);
-    }
-
-    fn forget_lease(&mut self, lease: LeaseId) {
-        let owner = self.leases.find_entry(lease_hash(lease), |owner| { owner.lease } == lease);
-        owner.expect("a lease of an instance is in the table").remove();
+        self.leases.slot(lease)
     }
 
     /// The visible changes after `revision`, in order. None if the history no longer holds all of them.
@@ -484,7 +455,7 @@ impl State {
     /// Fills a slot, but updates neither the digest nor the tenant's ids and index.
     fn fill_slot(&mut self, slot: Slot, instance: Arc<Instance>, ttl_ms: u32, deadline: ClusterTime) {
         for lease in instance.rare.superseded().iter().chain([&instance.lease]) {
-            self.remember_lease(*lease, slot);
+            self.leases.insert(*lease, slot);
         }
         let entry = Entry { instance, deadline, scheduled: ClusterTime(0), ttl_ms, dirty: Default::default() };
         self.entries[slot as usize] = Some(entry);
@@ -512,10 +483,10 @@ impl State {
         self.rows.add(digest::hash_deadline(instance.lease, deadline));
 
         if instance.lease != before.lease {
-            self.remember_lease(instance.lease, slot);
+            self.leases.insert(instance.lease, slot);
             let kept = instance.rare.superseded();
             let forgotten = before.rare.superseded().iter().filter(|lease| !kept.contains(lease));
-            forgotten.for_each(|lease| self.forget_lease(*lease));
+            forgotten.for_each(|lease| self.leases.remove(*lease));
         }
         let tenant = self.tenants.get_mut(&instance.tenant).expect("an instance has a tenant");
         tenant.bytes = tenant.bytes - instance_bytes(&before) + instance_bytes(&instance);
@@ -537,7 +508,7 @@ impl State {
         self.rows.remove(digest::hash_instance(&instance));
         self.rows.remove(digest::hash_deadline(instance.lease, entry.deadline));
         for lease in instance.rare.superseded().iter().chain([&instance.lease]) {
-            self.forget_lease(*lease);
+            self.leases.remove(*lease);
         }
         let tenant = self.tenants.get_mut(&instance.tenant).expect("an instance has a tenant");
         tenant.bytes -= instance_bytes(&instance);
@@ -559,7 +530,6 @@ mod tests {
     fn types_that_exist_per_instance_are_small() {
         assert_eq!(size_of::<Instance>(), 72);
         assert_eq!(size_of::<Option<Entry>>(), 32);
-        assert_eq!(size_of::<LeaseOwner>(), 12);
         assert_eq!(size_of::<ById>(), 8);
     }
 }
