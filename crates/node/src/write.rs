@@ -216,14 +216,11 @@ impl Node {
         }
         let actor = by.actor();
         let known = self.running(by).replica.registry().read(|state| {
-            let instance = state.get(&by.tenant, id)?.instance;
-            let may = by.viewer.sees(&instance) && is_allowed(actor.as_ref(), &instance);
+            let instance = state.named(&by.tenant, id, report.lease)?;
+            let may = by.viewer.sees(instance) && is_allowed(actor.as_ref(), instance);
             may.then(|| (instance.lease, instance.registration.ttl_ms()))
         });
-        let Some((lease, ttl_ms)) = known.filter(|(lease, _)| report.lease.is_none_or(|expected| expected == *lease))
-        else {
-            return Ok(None);
-        };
+        let Some((lease, ttl_ms)) = known else { return Ok(None) };
         let command = Command::Renew { tenant: by.tenant.clone(), leases: LeaseSet::new(vec![lease]), by: None };
         let Renewed { not_found, superseded, revision } = into_renewed(self.submit_unattributed(by, command).await?);
         let is_renewed = !not_found.contains(lease) && !superseded.contains(lease);

@@ -336,6 +336,15 @@ impl State {
         self.lease_slot(lease).map(|slot| self.view(slot))
     }
 
+    /// The instance with this id. With a `lease`, only if that is its current one. Then it is found faster, because
+    /// this compares only one id.
+    pub fn named(&self, tenant: &TenantId, id: &InstanceId, lease: Option<LeaseId>) -> Option<&Arc<Instance>> {
+        match lease {
+            Some(lease) => self.holder(lease).filter(|holder| holder.tenant == *tenant && holder.id() == id.as_str()),
+            None => self.slot(tenant, id.as_str()).map(|slot| self.instance(slot)),
+        }
+    }
+
     /// The instance whose current lease this is.
     pub fn holder(&self, lease: LeaseId) -> Option<&Arc<Instance>> {
         self.owner(lease).filter(|instance| instance.lease == lease)

@@ -71,6 +71,21 @@ async fn refused_report_still_renews_its_lease() {
 }
 
 #[tokio::test]
+async fn heartbeat_renews_a_lease_only_under_the_id_and_tenant_of_its_holder() {
+    let node = Node::start().await;
+    register(&node, "a", "http://a").await;
+    let of_b = json!({"lease_id": register(&node, "b", "http://b").await});
+    for id in ["a", "unknown"] {
+        let refused = node.post(&format!("/api/services/{id}/heartbeat"), &of_b).await;
+        assert_eq!((refused.status, refused.code()), (404, "lease_not_found"), "{id}");
+    }
+    let other_tenant = node.request(Method::POST, "/api/services/b/heartbeat").header("X-Tenant-ID", "other");
+    let refused = answer(other_tenant.json(&of_b)).await;
+    assert_eq!((refused.status, refused.code()), (404, "lease_not_found"));
+    assert_eq!(node.post("/api/services/b/heartbeat", &of_b).await.status, 200);
+}
+
+#[tokio::test]
 async fn one_request_removes_many_instances() {
     let node = Node::start().await;
     let old = register(&node, "kept", "http://old").await;
