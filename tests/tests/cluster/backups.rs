@@ -208,11 +208,14 @@ async fn p1_p6_recovery_from_one_directory_keeps_everything_in_it() {
     let old = wait_until("the status of the returned node", DEADLINE, || away.api.status()).await;
     assert_eq!(old["cluster_id"], status["cluster_id"]);
     let body = json!({ "id": "lost", "name": "web", "url": "http://a" });
-    let request = away.api.request(Method::POST, "/api/services/register").json(&body);
-    let refused = away.api.send(request.header("X-Request-Timeout-Ms", "300")).await.expect("an answer");
-    // If the deadline ends while the node tries to reach its old leader, the node does not know the outcome.
-    let refusal = (refused.status, refused.body["code"].as_str());
-    assert!(matches!(refusal, (503, Some("no_leader")) | (504, Some("outcome_unknown"))), "{refused:?}");
+    let refused = wait_until("a write has a known outcome", DEADLINE, || async {
+        let request = away.api.request(Method::POST, "/api/services/register").json(&body);
+        let answer = away.api.send(request.header("X-Request-Timeout-Ms", "300")).await.expect("an answer");
+        // If the deadline ends just while the node tries to reach its old leader, the node does not know the outcome.
+        (answer.body["code"] != "outcome_unknown").then_some(answer)
+    })
+    .await;
+    assert_eq!(refused.refused(503), "no_leader");
     let members = api.status().await.expect("a status")["members"].clone();
     let members: Vec<_> = members.as_array().expect("a list").iter().map(|m| m["node_id"].clone()).collect();
     assert!(members.len() == 3 && !members.contains(&old["node_id"]), "{members:?}");
