@@ -91,6 +91,9 @@ async fn instances_are_found(cluster: &Cluster) {
     assert!(number(&paced["operations"]) <= 112.0, "{paced:#}");
     assert_eq!(paced["parameters"]["latency_from"], "planned begin");
 
+    let spread = bench_without_errors(cluster, "lookup", &looped(&["--instances", "5", "--services", "3"])).await;
+    assert_eq!(spread["parameters"]["services"], 3);
+
     let queried = bench_without_errors(cluster, "query", &looped(&["--instances", "50", "--hits", "5"])).await;
     assert!(number(&queried["extra"]["search_time_us"]["max"]) > 0.0, "{queried:#}");
     let mixed =

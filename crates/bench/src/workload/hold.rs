@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::heartbeat::{batch_answer, batch_call};
-use super::lookup::{Consistency, CountedQuery, count_tagged};
+use super::lookup::{Consistency, CountedQuery, EachInTurn, count_tagged};
 use super::{Finished, Operation, OperationSession, Run, Work, ms, with_operation};
 use crate::args::{Sessions, Window, parse_positive_duration, parse_rate};
 use crate::documents::{Documents, Shape};
@@ -78,7 +78,7 @@ impl Work for Args {
         let plan = Arc::new(plan);
         let renew_block = |_| Renew { plan: plan.clone() };
         let queries = held.queries();
-        let lookup = |_| Lookup { queries: queries.clone() };
+        let lookup = |_| EachInTurn(queries.clone());
         let mut lookup_sessions = run.target.connect(self.sessions.node, LOOKUP_SESSIONS).await?;
         queries[held.last_service()].wait_until_visible(&mut lookup_sessions, "look up a service").await?;
         let lookup_sessions = with_operation(lookup_sessions, lookup);
@@ -291,19 +291,5 @@ impl Operation for Renew {
         let count = lapsed.len();
         self.plan.lapsed().extend(lapsed);
         Err(expired_error(count))
-    }
-}
-
-/// Looks up one service after another.
-struct Lookup {
-    queries: Arc<Vec<CountedQuery>>,
-}
-
-impl Operation for Lookup {
-    async fn operate(&mut self, connection: &mut Connection, number: u64) -> Result<u64, RequestError> {
-        // A large prime step, so that consecutive lookups are far apart.
-        let place = number.wrapping_mul(7_919) % self.queries.len() as u64;
-        self.queries[place as usize].ask(connection).await?;
-        Ok(1)
     }
 }

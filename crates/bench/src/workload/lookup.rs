@@ -1,6 +1,7 @@
 //! Lookups of a service's instances by its name.
 
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Uri;
@@ -9,7 +10,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::{ClosedLoop, Finished, Operation, Run, Work, with_operation};
-use crate::documents::Documents;
+use crate::documents::{Documents, Shape};
 use crate::error::{Error, RequestError};
 use crate::http::{Call, Connection, KeepBody};
 use crate::setup::register_all;
@@ -25,9 +26,12 @@ const SETTLE_PAUSE: Duration = Duration::from_millis(20);
 pub struct Args {
     #[command(flatten)]
     closed_loop: ClosedLoop,
-    /// Number of instances of the service, which are registered first
+    /// Number of instances of each service, which are registered first
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=i64::from(PAGE_MAX)))]
     instances: u32,
+    /// Number of services, which are looked up in turn. A node shares an answer that many clients ask for at once
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    services: u32,
     /// Return the node's current state, or every write that was acknowledged before
     #[arg(long, value_enum, default_value_t)]
     consistency: Consistency,
@@ -53,11 +57,39 @@ impl Work for Args {
     async fn run(&self, run: &Run) -> Result<Finished, Error> {
         let ttl_ms = self.closed_loop.lasting_ttl_ms();
         let connections = self.closed_loop.connect(run).await?;
-        let (find, connections) = register_service(connections, self.instances, ttl_ms, self.consistency).await?;
-        let sessions = with_operation(connections, |_| find.clone());
-        let own = json!({ "instances": self.instances, "consistency": self.consistency.word(), "ttl_ms": ttl_ms });
+        let (queries, connections) = self.register(connections, ttl_ms).await?;
+        let queries = Arc::new(queries);
+        let sessions = with_operation(connections, |_| EachInTurn(queries.clone()));
+        let own = json!({
+            "instances": self.instances, "services": self.services, "consistency": self.consistency.word(),
+            "ttl_ms": ttl_ms,
+        });
         let (report, _) = self.closed_loop.run(run, "lookup", &["lookup"], sessions, own).await;
         Ok(run.finish(report))
+    }
+}
+
+impl Args {
+    /// Registers the services, and returns the query for each.
+    async fn register(
+        &self,
+        connections: Vec<Connection>,
+        ttl_ms: u64,
+    ) -> Result<(Vec<CountedQuery>, Vec<Connection>), Error> {
+        let Self { instances, services, consistency, .. } = *self;
+        if services == 1 {
+            let (query, connections) = register_service(connections, instances, ttl_ms, consistency).await?;
+            return Ok((vec![query], connections));
+        }
+        let prefix = format!("bench-lookup-{services}x{instances}-");
+        let names: Vec<_> = (0..services).map(|service| format!("{prefix}{service}")).collect();
+        let shapes = names.iter().zip(0..).map(|(name, number)| Shape::usual(name.clone(), number, 300, ttl_ms));
+        let (documents, all) = (Arc::new(Documents::new(prefix, shapes)), u64::from(services) * u64::from(instances));
+        let (_, mut connections) = register_all(connections, &documents, all).await?;
+        let query = |name: &str, consistency| CountedQuery::new(&format!("name={name}"), instances, consistency);
+        // After a linearizable read, a node has all registrations.
+        query(&names[0], Consistency::Linearizable).wait_until_visible(&mut connections, "look up a service").await?;
+        Ok((names.iter().map(|name| query(name, consistency)).collect(), connections))
     }
 }
 
@@ -142,6 +174,18 @@ impl CountedQuery {
 impl Operation for CountedQuery {
     async fn operate(&mut self, connection: &mut Connection, _number: u64) -> Result<u64, RequestError> {
         self.ask(connection).await?;
+        Ok(1)
+    }
+}
+
+/// Looks up one service after another.
+pub(super) struct EachInTurn(pub(super) Arc<Vec<CountedQuery>>);
+
+impl Operation for EachInTurn {
+    async fn operate(&mut self, connection: &mut Connection, number: u64) -> Result<u64, RequestError> {
+        // A large prime step, so that consecutive lookups are far apart.
+        let place = number.wrapping_mul(104_729) % self.0.len() as u64;
+        self.0[place as usize].ask(connection).await?;
         Ok(1)
     }
 }

@@ -63,9 +63,12 @@ pub(crate) enum Work {
         window: Window,
         #[command(flatten)]
         rate: Rate,
-        /// How many keys the service has; the generator writes them first
+        /// How many keys each service has; the generator writes them first
         #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000))]
         instances: u32,
+        /// How many services are read in turn
+        #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+        services: u32,
         /// Read from the node's own state, or include every acknowledged write
         #[arg(long, value_enum, default_value_t)]
         consistency: Consistency,
@@ -148,20 +151,24 @@ impl Work {
                 let note = "etcd does not replicate renewals; followers hand them to the leader";
                 Ok(Report::new("heartbeat", "etcd", parameters, &measured).with_extra(json!({ "note": note })))
             }
-            Self::Lookup { sessions, window, rate, instances, consistency, .. } => {
-                let documents = lasting_documents(&format!("lookup-{instances}"));
-                register_all(target, sessions, &documents, (*instances).into(), LASTING_TTL).await?;
-                let serializable = *consistency == Consistency::Local;
-                let request = RangeRequest { serializable, ..range_of_prefix(&key_prefix(&documents)) };
+            Self::Lookup { sessions, window, rate, instances, services, consistency, .. } => {
+                let (serializable, mut requests) = (*consistency == Consistency::Local, Vec::new());
+                for service in 0..*services {
+                    let suffix = if *services == 1 { String::new() } else { format!("x{service}") };
+                    let documents = lasting_documents(&format!("lookup-{instances}{suffix}"));
+                    register_all(target, sessions, &documents, (*instances).into(), LASTING_TTL).await?;
+                    requests.push(RangeRequest { serializable, ..range_of_prefix(&key_prefix(&documents)) });
+                }
+                let requests = Arc::new(requests);
                 let clients = target.connect(sessions.node, sessions.sessions).await?;
-                let lookup = |client| Lookup { client, request: request.clone(), expected: (*instances).into() };
+                let lookup = |client| Lookup { client, requests: requests.clone(), expected: (*instances).into() };
                 let mut lookups: Vec<Lookup> = clients.into_iter().map(lookup).collect();
                 for lookup in &mut lookups {
                     lookup.wait_for_keys().await?;
                 }
                 let measured = rollcall_bench::run(&load("lookup", window, rate), lookups, &processes).await.0;
                 let consistency = if serializable { "serializable" } else { "linearizable" };
-                let parameters = json!({ "instances": instances, "consistency": consistency });
+                let parameters = json!({ "instances": instances, "services": services, "consistency": consistency });
                 let parameters = loop_parameters(sessions, window, rate, target, parameters);
                 Ok(Report::new("lookup", "etcd", parameters, &measured))
             }
@@ -320,10 +327,10 @@ impl Session for Renew {
     }
 }
 
-/// A session that reads a range, which must always have the same number of keys.
+/// A session that reads one range after another. Each must always have the same number of keys.
 struct Lookup {
     client: EtcdClient,
-    request: RangeRequest,
+    requests: Arc<Vec<RangeRequest>>,
     expected: i64,
 }
 
@@ -338,7 +345,7 @@ enum LookupError {
 impl Lookup {
     /// Reads once linearizably. After that, this node has all keys that were written at other nodes.
     async fn wait_for_keys(&mut self) -> Result<(), LookupError> {
-        let request = RangeRequest { serializable: false, ..self.request.clone() };
+        let request = RangeRequest { serializable: false, ..self.requests[0].clone() };
         self.read(request).await
     }
 
@@ -351,8 +358,8 @@ impl Lookup {
 impl Session for Lookup {
     type Error = LookupError;
 
-    async fn operate(&mut self, _number: u64) -> Result<Done, LookupError> {
-        self.read(self.request.clone()).await?;
+    async fn operate(&mut self, number: u64) -> Result<Done, LookupError> {
+        self.read(self.requests[(number % self.requests.len() as u64) as usize].clone()).await?;
         Ok(Done::items(1))
     }
 }

@@ -191,6 +191,8 @@ pub(crate) fn scenarios(scale: &Scale) -> Vec<Scenario> {
     let lookup = |kind: &str| {
         load(&format!("lookup-{kind}"), format!("lookup --sessions {few} --consistency {kind} {window}")).with_etcd()
     };
+    // So many services that a node shares no answers.
+    let spread = format!("lookup --sessions {few} --services {} --consistency local {window}", instances / 50);
     // The same lookups at clusters of different sizes, so they show whether more nodes make a lookup more expensive.
     let reads = |key: &str, nodes: usize, learners: usize| {
         let text = format!("lookup --sessions {few} --consistency local {window}");
@@ -241,6 +243,7 @@ pub(crate) fn scenarios(scale: &Scale) -> Vec<Scenario> {
             ],
         ),
         Scenario::new("lookup", vec![lookup("local"), lookup("linearizable")]),
+        Scenario::new("lookup-spread", vec![load("lookup-spread", spread).with_etcd()]),
         reads("reads-1", 1, 0),
         reads("reads-3", 3, 0),
         reads("reads-5", 5, 0),

@@ -242,6 +242,10 @@ pub(crate) fn rows() -> Vec<Row> {
             Row::new(&step, "… latency, p99", Ms, Less, Metric::Direct(p99_ms)),
         ]);
     }
+    rows.extend([
+        Row::new("lookup-spread", "local lookup of 100, of 200 services in turn", PerS, More, Metric::Direct(per_s)),
+        Row::new("lookup-spread", "… processor time of all three servers, each", Us, Less, Metric::Direct(cpu)),
+    ]);
     rows.extend(rows_of_reads());
     let search = |report: &Report| extra(report, &["search_time_us", "p99"]);
     rows.push(Row::new(
