@@ -57,7 +57,7 @@ pub use access::{
 };
 pub use address::{Address, Host};
 pub use alerts::{AlertUrlError, Delivery, Problem, Problems, WebhookError};
-pub use answers::{Answer, AnswerEncoding, Prepared};
+pub use answers::{Answer, AnswerEncoding, Prepared, SharedPage};
 pub use api_types::to_api_status;
 pub use backups::BackupConfig;
 pub use caller::{Caller, RequestContext, RequestTrace};

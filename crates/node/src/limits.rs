@@ -18,6 +18,9 @@ pub(crate) const FEEDS_BYTES_MAX: usize = 128 << 20;
 /// two of the largest answers, or for fifty lists of 5,000 instances.
 pub(crate) const ANSWERS_BYTES_MAX: usize = 128 << 20;
 
+/// The memory of all pages that clients share for a moment, also of earlier ones that some clients still read.
+pub(crate) const PAGES_BYTES_MAX: usize = 16 << 20;
+
 /// What protocols prepared for short answers: the addresses of some thousand services.
 pub(crate) const PREPARED_BYTES_MAX: usize = 16 << 20;
 

@@ -29,7 +29,7 @@ pub use selection::Selection;
 /// Largest page. With registrations of a few hundred bytes, its answer takes less than a megabyte.
 pub const LIMIT_MAX: usize = 1_000;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Sort {
     #[default]
     Id,

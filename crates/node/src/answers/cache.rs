@@ -2,26 +2,32 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use rollcall_registry::{Revision, State};
 use rollcall_replica::Replica;
 
 use super::AnswerEncoding;
+use super::bodies::SharedBodies;
+use super::pages::RecentPages;
 use super::prepared::PreparedAnswers;
 use super::question::{Question, QuestionKey, Unchanged};
 use super::shared::{Encoded, SharedAnswer};
 use crate::limits::{ANSWER_FORMATS_MAX, ANSWERS_BYTES_MAX, QUESTIONS_MAX};
 
 /// Drops the least recently used questions first.
-#[derive(Default)]
 pub(crate) struct AnswerCache {
     latest: Mutex<LatestQuestions>,
-    /// The memory of all shared bodies. A body counts until the last client has read it.
-    bytes: Arc<AtomicUsize>,
+    bodies: SharedBodies,
     pub(super) prepared: PreparedAnswers,
+    pub(super) pages: RecentPages,
+}
+
+impl Default for AnswerCache {
+    fn default() -> Self {
+        let (latest, prepared, pages) = Default::default();
+        Self { latest, bodies: SharedBodies::new(ANSWERS_BYTES_MAX), prepared, pages }
+    }
 }
 
 #[derive(Default)]
@@ -37,24 +43,6 @@ struct LatestQuestions {
 pub(super) struct KnownQuestion {
     pub(super) unchanged: Mutex<Unchanged>,
     answers: Mutex<Vec<Arc<SharedAnswer>>>,
-}
-
-/// A body with its part of the memory.
-struct SharedBody {
-    text: Bytes,
-    bytes: Arc<AtomicUsize>,
-}
-
-impl AsRef<[u8]> for SharedBody {
-    fn as_ref(&self) -> &[u8] {
-        &self.text
-    }
-}
-
-impl Drop for SharedBody {
-    fn drop(&mut self) {
-        self.bytes.fetch_sub(self.text.len(), Ordering::Relaxed);
-    }
 }
 
 impl LatestQuestions {
@@ -99,14 +87,14 @@ impl AnswerCache {
             return None;
         }
         let mut latest = self.latest.lock();
-        while self.bytes.load(Ordering::Relaxed) + text.len() > ANSWERS_BYTES_MAX {
+        loop {
+            if let Some(body) = self.bodies.share(text, text.len()) {
+                return Some(Encoded { body: Some(body), ..encoded.clone() });
+            }
             if !latest.drop_oldest() {
                 return None;
             }
         }
-        self.bytes.fetch_add(text.len(), Ordering::Relaxed);
-        let body = SharedBody { text: text.clone(), bytes: self.bytes.clone() };
-        Some(Encoded { body: Some(Bytes::from_owner(body)), ..encoded.clone() })
     }
 
     /// Whether a match changed after a revision. True if the history no longer tells. `of_all` is the same question
@@ -163,6 +151,7 @@ impl KnownQuestion {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use rollcall_registry::{Epoch, Filter, TenantId};
 
     use super::*;
@@ -211,7 +200,7 @@ mod tests {
         assert!(alone.body.is_some_and(|body| body.is_unique()), "the protocol counts this body itself");
         assert!(!cache.has(&web), "the node made as much room as it could");
         drop(being_read);
-        assert_eq!(cache.bytes.load(Ordering::Relaxed), 0);
+        assert_eq!(cache.bodies.bytes(), 0);
         assert!(cache.share(&encoded(ANSWERS_BYTES_MAX)).is_some());
         assert!(cache.share(&encoded(ANSWERS_BYTES_MAX + 1)).is_none());
     }

@@ -10,12 +10,14 @@
 //! Callers with different names share an answer too, unless it has an instance that only some of them may see.
 //!
 //! Short answers, such as those of DNS, are not worth an encoding. For them, `prepared` keeps what a protocol read from
-//! the instances.
+//! the instances. Answers that show deadlines are right only for a moment, and `pages` shares them for so long.
 //!
-//! Read in this order: `question`, `shared`, `cache`, `prepared`. [`Node::wait_for_change`] is in `watch`, and uses the
-//! first three too.
+//! Read in this order: `question`, `shared`, `cache`, `bodies`, `prepared`, `pages`. [`Node::wait_for_change`] is in
+//! `watch`, and uses the first three too.
 
+mod bodies;
 mod cache;
+mod pages;
 mod prepared;
 mod question;
 mod shared;
@@ -31,6 +33,7 @@ use crate::caller::Caller;
 use crate::node::Node;
 use crate::view::Search;
 pub(crate) use cache::AnswerCache;
+pub use pages::SharedPage;
 pub use prepared::Prepared;
 pub(crate) use question::Question;
 use shared::{Encoded, Next};

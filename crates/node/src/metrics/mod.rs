@@ -37,6 +37,7 @@ pub(crate) struct WatchMetrics {
 pub(crate) struct AnswerMetrics {
     pub(crate) encoded: Counter,
     pub(crate) shared: Counter,
+    pub(crate) shared_pages: Counter,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -85,7 +86,7 @@ impl Node {
         registry.register("watch_events", "Changes encoded for watchers, once for all that share them", events);
         registry.register("watchers_refused", "Watchers refused because of a limit", refused);
         registry.register("watch_resyncs", "Watchers that the node cut off because they were too slow", resyncs);
-        let AnswerMetrics { encoded, shared } = answers;
+        let AnswerMetrics { encoded, shared, shared_pages } = answers;
         registry.register(
             "answers_encoded",
             "Whole lists encoded, and short answers prepared, once for all clients that share them",
@@ -95,6 +96,11 @@ impl Node {
             "answers_shared",
             "Lists and short answers that clients got without another encoding or search",
             shared,
+        );
+        registry.register(
+            "pages_shared",
+            "Lookups answered with the page that another client had just got",
+            shared_pages,
         );
         let CheckMetrics { checks, targets, in_work, late, refused, verdicts } = checks;
         registry.register("checks", "Checks by this node, by kind and result", checks);

@@ -355,6 +355,11 @@ impl State {
         self.lease_slot(lease).map(|slot| &self.entry(slot).instance)
     }
 
+    /// The deadline of the instance that has or had this lease.
+    pub fn deadline(&self, lease: LeaseId) -> Option<ClusterTime> {
+        self.lease_slot(lease).map(|slot| self.entry(slot).deadline)
+    }
+
     fn lease_slot(&self, lease: LeaseId) -> Option<Slot> {
         self.leases.slot(lease)
     }

@@ -55,6 +55,7 @@ mod ranking;
 mod refusals;
 mod rights;
 mod routes;
+mod shared_pages;
 mod signatures;
 mod socket;
 mod soorma;

@@ -7,7 +7,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use rollcall_api::{DiscoverResponse, Problem};
 use rollcall_node::watch::{Changes, Start, WatchEvent, WatchRequest};
-use rollcall_node::{Error, ReadPoint, Search, mark_refreshed};
+use rollcall_node::{Error, ReadPoint, Search, SharedPage, mark_refreshed};
 use rollcall_registry::{Epoch, FederatedPage, Filter, Revision};
 use rollcall_replica::Consistency;
 
@@ -19,6 +19,9 @@ use crate::render::{self, OtherClusters};
 
 /// A page ends early at about this size. A thousand of the largest registrations would take 64 MiB.
 const PAGE_BYTES_MAX: usize = 16 << 20;
+
+/// Names these pages among those that clients share. Only pages without ranks are shared, and they have one form.
+const PAGE_FORMAT: &str = "native";
 
 /// Find instances
 ///
@@ -91,6 +94,11 @@ pub(super) async fn discover(
     let freshness = node.wait_for(&by, consistency).await?;
 
     search = search.page(cursor.as_ref().map(|cursor| cursor.position.clone()), limit);
+    let respond =
+        |revision, body| with_read_headers(ReadPoint { revision, freshness }, json_text(StatusCode::OK, body));
+    if let Some(SharedPage { revision, body }) = node.shared_page(&by, PAGE_FORMAT, &search) {
+        return Ok(respond(revision, body));
+    }
     let (page, epoch, ranked_by, moment) = node.read(&by, |view| {
         search.rank_by(rank.ranking(view));
         let ranked_by = view.ranking_fingerprint(&search);
@@ -117,7 +125,7 @@ pub(super) async fn discover(
     let next_cursor = page.next.clone().map(next);
     let others = OtherClusters { count: foreign, sources: sources.as_deref() };
     render::finish_discovery(&mut text, &page, others, begun.elapsed(), next_cursor.as_deref());
-    Ok(with_read_headers(ReadPoint { revision: page.revision, freshness }, json_text(StatusCode::OK, text)))
+    Ok(respond(page.revision, node.share_page(PAGE_FORMAT, search, &page, moment, text)))
 }
 
 fn cursor_query<'a>(search: &'a Search, rank: &'a RankQuery) -> CursorQuery<'a> {

@@ -1,0 +1,49 @@
+//! Clients that look up the same instances at once share one page.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use futures_util::future::join_all;
+use reqwest::Method;
+use serde_json::json;
+
+use crate::node::{Node, answer};
+
+const TENANTS: [&str; 2] = ["one", "two"];
+
+async fn shared_pages(node: &Node) -> u64 {
+    let metrics = node.get("/metrics").await.body;
+    let mut lines = metrics.as_str().expect("metrics are text").lines();
+    let value = lines.find_map(|line| line.strip_prefix("rollcall_pages_shared_total "));
+    value.and_then(|value| value.parse().ok()).expect("a number")
+}
+
+/// Changes the tenant's instance, and returns the revision. Its page is long enough to be shared.
+async fn register(node: &Node, tenant: &str, version: u32) -> u64 {
+    let body = json!({
+        "id": "a", "name": "web", "url": format!("http://{tenant}/{version}"), "ttl_ms": 600_000,
+        "metadata": {"note": "x".repeat(10_000)},
+    });
+    let request = node.request(Method::POST, "/api/services/register").header("x-tenant-id", tenant);
+    answer(request.json(&body)).await.revision()
+}
+
+#[tokio::test]
+async fn p8_p10_shared_page_shows_the_last_write_of_its_own_tenant() {
+    let (node, versions) = (Node::start_for_tenants(&TENANTS).await, AtomicU32::new(0));
+    let round = async || {
+        let (version, mut revision) = (versions.fetch_add(1, Ordering::Relaxed), 0);
+        for tenant in TENANTS {
+            revision = register(&node, tenant, version).await;
+        }
+        let look_up = async |tenant: &str| {
+            let found =
+                answer(node.request(Method::GET, "/api/services?name=web").header("x-tenant-id", tenant)).await;
+            assert_eq!(found.body["services"][0]["url"], format!("http://{tenant}/{version}"));
+            assert_eq!((found.revision(), &found.body["revision"]), (revision, &json!(revision)));
+            assert_eq!(found.header("content-type"), "application/json");
+        };
+        join_all(TENANTS.into_iter().cycle().take(32).map(look_up)).await;
+        version >= 2 && shared_pages(&node).await > 0
+    };
+    node.until("clients share a page", round).await;
+}
