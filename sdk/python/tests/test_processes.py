@@ -41,6 +41,12 @@ def test_sigterm_deregisters_the_instance_if_the_program_wants(endpoints: list[s
     assert client.find(name="plain") == []
 
 
+def test_signal_at_the_beginning_of_a_call_causes_no_warning(endpoints: list[str], client: Client) -> None:
+    with run("plain.py", endpoints, "interrupted") as program:
+        assert program.finish() == (143, "")
+    assert client.find(name="plain") == []
+
+
 def test_interpreter_deregisters_forgotten_instances(endpoints: list[str], client: Client) -> None:
     with run("plain.py", endpoints, "leaked") as program:
         program.wait_for("ready")

@@ -13,6 +13,11 @@ if how == "sigterm":
 if how == "leaked":
     client.register("plain", "http://10.0.0.7:8080", on_state=print)
     print("ready")
+elif how == "interrupted":
+    # As if SIGTERM came at the very moment at which a call begins.
+    interruption = mock.patch("asyncio.run_coroutine_threadsafe", side_effect=SystemExit(143))
+    with client, client.register("plain", "http://10.0.0.7:8080") as me, interruption:
+        me.wait()
 elif how == "hostname":
     # The first connection is made at the interpreter's end, when Python starts no threads.
     Client(token=lambda: "any").register("plain", "http://10.0.0.7:8080", wait=False)

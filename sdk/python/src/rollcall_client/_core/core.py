@@ -2,6 +2,7 @@
 
 import asyncio
 import atexit
+import inspect
 import sys
 import weakref
 from collections.abc import Coroutine
@@ -46,7 +47,13 @@ class Core:
             is_new = self._thread is None
             thread = self._thread = self._thread or LoopThread(self.nodes.close)
             fork.running.add(self)
-            future = thread.submit(self._guard(call))
+            guarded = self._guard(call)
+            try:
+                future = thread.submit(guarded)
+            except BaseException:
+                # A signal can interrupt this before or after the loop got the call. Only the loop can tell.
+                thread.call(lambda: _close_if_not_begun(guarded, call))
+                raise
         if is_new:
             # Without the lock: a new thread may first collect garbage, and run finalizers that need it.
             thread.start()
@@ -139,6 +146,13 @@ class Core:
                 # Otherwise it would look as if the program had cancelled the call.
                 raise RuntimeError(CLOSED) from None
             raise
+
+
+def _close_if_not_begun(*calls: Coroutine[Any, Any, Any]) -> None:
+    """Otherwise Python warns that they were never awaited."""
+    for call in calls:
+        if inspect.getcoroutinestate(call) == inspect.CORO_CREATED:
+            call.close()
 
 
 @atexit.register
