@@ -23,7 +23,7 @@ use crate::view::Search;
 /// For how long clients share a page. By so much it can overstate the time left of a lease.
 pub(super) const AGE_MS_MAX: u64 = 5;
 
-/// A shorter page is written about as fast as it is shared.
+/// Sharing saves the search and the writing of the text, and both are little work for a shorter page.
 pub(super) const TEXT_BYTES_MIN: usize = 8 << 10;
 
 /// Each question has one slot, which it shares with others. Few are repeated within [`AGE_MS_MAX`].

@@ -148,11 +148,11 @@ class Core:
             raise
 
 
-def _close_if_not_begun(*calls: Coroutine[Any, Any, Any]) -> None:
-    """Otherwise Python warns that they were never awaited."""
-    for call in calls:
-        if inspect.getcoroutinestate(call) == inspect.CORO_CREATED:
-            call.close()
+def _close_if_not_begun(*coroutines: Coroutine[Any, Any, Any]) -> None:
+    """Closes those that no task has begun. Otherwise Python warns that they were never awaited."""
+    for coroutine in coroutines:
+        if inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED:
+            coroutine.close()
 
 
 @atexit.register
