@@ -17,8 +17,11 @@ pub const TICK: Duration = Duration::from_millis(50);
 /// none.
 const EXPIRED_PER_MS_MAX: u64 = 80;
 
-/// The fewest instances that one entry may expire. Each entry takes the cluster about 1.2 ms of processor time besides.
-const EXPIRED_MIN: u64 = 256;
+/// So many expiries are worth an entry of their own, which takes the cluster about 1.2 ms of processor time besides.
+const EXPIRED_ALONE: u64 = 256;
+
+/// In a mass expiry, the time from one entry to the next if there are no other writes.
+const ALONE_AFTER: Duration = Duration::from_micros(EXPIRED_ALONE * 1_000 / EXPIRED_PER_MS_MAX);
 
 /// The most instances that one entry may expire. With 1,024, other writes waited twice as long during a mass expiry.
 const EXPIRED_MAX: u64 = 512;
@@ -34,9 +37,9 @@ const ENTRY_PART: u32 = 2;
 /// Leases and tokens would last longer by the time that it does not know.
 const UNWRITTEN_MS_MAX: u64 = 600_000;
 
-/// Decides how many leases may expire with the next entry. A mass expiry takes many entries, which also have the other
-/// writes that wait. Each entry makes up for the time since the one before. So the expiry keeps its pace while an entry
-/// takes up to 6 ms and each lease in it up to 4 µs, and is divided as finely as possible while entries are fast.
+/// Decides how many leases may expire with the next entry. A mass expiry is divided among the entries of other
+/// writes, and each entry makes up for the time since the one before. So the expiry keeps its pace while an entry takes
+/// up to 6 ms and each lease in it up to 4 µs. The more entries there are, the less each of them has to do.
 #[derive(Clone, Copy, Debug)]
 pub struct ExpiryPace {
     last_at: Instant,
@@ -51,18 +54,13 @@ impl ExpiryPace {
         Self { last_at: at, each: Duration::ZERO, apply_max: APPLY_MAX }
     }
 
-    /// When the next expiry may follow the last one.
-    pub fn next_at(&self) -> Instant {
-        self.last_at + Duration::from_micros(EXPIRED_MIN * 1_000 / EXPIRED_PER_MS_MAX)
-    }
-
     /// Returns the limit of an expiry that is proposed now.
     pub fn next_limit(&mut self, at: Instant) -> u32 {
         let since = at.saturating_duration_since(std::mem::replace(&mut self.last_at, at));
         let in_time = u64::try_from(since.as_micros()).unwrap_or(u64::MAX).saturating_mul(EXPIRED_PER_MS_MAX) / 1_000;
         let applicable = self.apply_max.as_nanos().checked_div(self.each.as_nanos());
         let applicable = applicable.map_or(u64::MAX, |count| u64::try_from(count).unwrap_or(u64::MAX));
-        let limit = in_time.min(applicable).clamp(EXPIRED_MIN, EXPIRED_MAX);
+        let limit = in_time.clamp(1, applicable.clamp(EXPIRED_ALONE, EXPIRED_MAX));
         u32::try_from(limit).expect("the maximum is small")
     }
 
@@ -71,7 +69,7 @@ impl ExpiryPace {
     pub fn note(&mut self, outcomes: &[Outcome], took: Duration, applying: Duration) -> bool {
         let [Outcome::Expired { count, more }] = *outcomes else { return false };
         // The time of a small expiry is mostly that of other commands.
-        if u64::from(count) >= EXPIRED_MIN {
+        if u64::from(count) >= EXPIRED_ALONE {
             self.each = applying / count;
             self.apply_max = APPLY_MAX.min(took.saturating_sub(applying) / ENTRY_PART);
         }
@@ -131,7 +129,8 @@ pub fn expire_request(
 /// The command takes the same queue as all writes. So heartbeats that this node has received are in an earlier entry,
 /// or in the same one, where the expiry applies last.
 async fn expire(core: &Core, time: LeaderTime, pace: &mut ExpiryPace) {
-    let mut time = Some(time);
+    // The first expiry goes at once. Most often it is the only one.
+    let (mut time, mut alone_at) = (Some(time), None);
     while let Some(LeaderTime { leader, now, may_expire }) = time
         && let (limit, written) = (pace.next_limit(Instant::now()), core.registry.read(|state| state.now()))
         && let Some(request) =
@@ -139,22 +138,19 @@ async fn expire(core: &Core, time: LeaderTime, pace: &mut ExpiryPace) {
     {
         let deadline = Instant::now() + Duration::from_millis(core.options.election_timeout_ms_max);
         let applied_before = time_applying(core);
-        match core.queue.submit(request, deadline).await {
+        match core.queue.submit_with_others(request, alone_at, deadline).await {
             Ok(answer) => {
                 tracing::debug!(outcomes = ?answer.outcomes, "an expiry was applied");
                 let took = answer.timings.committed_at.saturating_duration_since(answer.timings.dequeued_at);
                 if !pace.note(&answer.outcomes, took, time_applying(core).saturating_sub(applied_before)) {
                     return;
                 }
+                alone_at = Some(answer.timings.dequeued_at + ALONE_AFTER);
             }
             Err(error) => {
                 tracing::debug!(%error, "cannot propose an expiry");
                 return;
             }
-        }
-        // Even a timer that is due already can take a moment, and then the next entry would have no expiry.
-        if Instant::now() < pace.next_at() {
-            tokio::time::sleep_until(pace.next_at()).await;
         }
         time = core.leader_time();
     }
@@ -187,18 +183,28 @@ mod tests {
     /// Expires so many leases. Committing an entry takes `commit`, and applying one expiry takes `each`. Returns how
     /// long all took, and for how long each entry occupied the state.
     fn expire_all(leases: u32, commit: Duration, each: Duration) -> (Duration, Vec<Duration>) {
-        let begun = Instant::now();
-        let (mut now, mut left, mut occupied) = (begun, leases, Vec::new());
-        let mut pace = ExpiryPace::new(now);
+        expire_all_by_entries(ALONE_AFTER, leases, commit, each)
+    }
+
+    /// The same if an entry begins after each `interval`, or as soon as the one before has ended.
+    fn expire_all_by_entries(
+        interval: Duration,
+        leases: u32,
+        commit: Duration,
+        each: Duration,
+    ) -> (Duration, Vec<Duration>) {
+        let mut pace = ExpiryPace::new(Instant::now());
+        let begun = Instant::now() + TICK;
+        let (mut now, mut entry_at, mut left, mut occupied) = (begun, begun, leases, Vec::new());
         loop {
             let count = pace.next_limit(now).min(left);
             left -= count;
             occupied.push(each * count);
-            now += commit + each * count;
+            now = entry_at + commit + each * count;
             if !pace.note(&[Outcome::Expired { count, more: left > 0 }], commit + each * count, each * count) {
                 return (now - begun, occupied);
             }
-            now = now.max(pace.next_at());
+            entry_at = now.max(entry_at + interval);
         }
     }
 
@@ -211,6 +217,17 @@ mod tests {
         }
         let (took, _) = expire_all(10_000, ms(20), us(10));
         assert!(took < ms(1_000), "{took:?}");
+    }
+
+    #[test]
+    fn entries_of_other_writes_share_a_mass_expiry() {
+        let (ms, us) = (Duration::from_millis, Duration::from_micros);
+        for (interval, expired_max) in [(ms(1), 85), (ms(2), 170)] {
+            let (took, occupied) = expire_all_by_entries(interval, 1_000_000, us(500), us(2));
+            assert!((ms(12_000)..ms(13_000)).contains(&took), "{took:?} with an entry each {interval:?}");
+            // The first entry is full and takes longer. So the next ones vary around 80 for each millisecond.
+            assert!(occupied[4..].iter().all(|time| *time <= us(2) * expired_max), "with one each {interval:?}");
+        }
     }
 
     #[test]
@@ -238,6 +255,6 @@ mod tests {
         let second = Duration::from_secs(1);
         assert!(!pace.note(&[Outcome::Expired { count: 10, more: false }], second, second));
         assert_eq!(pace.next_limit(now + 2 * TICK), 512, "ten expiries do not show how long one takes");
-        assert_eq!(pace.next_limit(now + 2 * TICK), 256, "the last one was just now");
+        assert_eq!(pace.next_limit(now + 2 * TICK), 1, "the last one was just now");
     }
 }

@@ -147,6 +147,8 @@ pub(crate) struct QueuedRequest {
     pub request: Request,
     /// About how many clients wait for the answer.
     pub clients: usize,
+    /// Until then, the request waits for another one to share an entry with.
+    alone_at: Option<Instant>,
     reply: oneshot::Sender<Result<Answer, SubmitError>>,
     state: Arc<RequestState>,
     kib: usize,
@@ -216,6 +218,17 @@ impl Queue {
 
     /// Submits commands and waits for the answer until `deadline`.
     pub(crate) async fn submit(&self, request: Request, deadline: Instant) -> Result<Answer, SubmitError> {
+        self.submit_with_others(request, None, deadline).await
+    }
+
+    /// As [`Self::submit`], for a request that is in no hurry. It takes its place in the queue at once, but gets an
+    /// entry of its own only at `alone_at`. The next request would have to wait for that entry.
+    pub(crate) async fn submit_with_others(
+        &self,
+        request: Request,
+        alone_at: Option<Instant>,
+        deadline: Instant,
+    ) -> Result<Answer, SubmitError> {
         const OVERLOADED: SubmitError = SubmitError::Overloaded { retry_after_ms: 1_000 };
         if self.sender.capacity() <= RESERVED_FOR_RENEWALS && !request.has_priority() {
             return Err(OVERLOADED);
@@ -230,7 +243,8 @@ impl Queue {
         let state = Arc::new(RequestState::default());
         let span = if self.traced { Span::current() } else { Span::none() };
         let clients = request.clients();
-        let pending = QueuedRequest { request, clients, reply, state: state.clone(), kib, _memory: memory, span };
+        let pending =
+            QueuedRequest { request, clients, alone_at, reply, state: state.clone(), kib, _memory: memory, span };
         self.sender.try_send(pending).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => OVERLOADED,
             mpsc::error::TrySendError::Closed(_) => SubmitError::Stopping,
@@ -250,25 +264,31 @@ impl QueueReceiver {
     ///
     /// After a batch of [`GROUP_COMMIT_MIN`] clients or more, this waits for as many again, but no longer than that
     /// batch took. Clients that were just answered usually send again by then, and a larger entry costs no more.
+    /// After a smaller batch, it waits only if the first request [asks for that](Queue::submit_with_others).
     pub(crate) async fn next_batch(&mut self, previous: PreviousBatch) -> Option<Vec<QueuedRequest>> {
         let first = match self.deferred.take() {
             Some(deferred) => deferred,
             None => self.receiver.recv().await.inspect(|next| self.count_notify.remove(next.clients))?,
         };
         let (mut kib, mut commands, mut clients) = (first.kib, first.request.all_commands().count(), first.clients);
-        let mut batch = vec![first];
-        let mut timeout =
-            pin!(tokio::time::sleep_until(previous.answered_at + previous.took.min(GROUP_COMMIT_WAIT_MAX)));
-        let mut may_wait = previous.clients >= GROUP_COMMIT_MIN;
+        let (mut awaited, until) = match first.alone_at {
+            _ if previous.clients >= GROUP_COMMIT_MIN => {
+                (previous.clients, previous.answered_at + previous.took.min(GROUP_COMMIT_WAIT_MAX))
+            }
+            // Even a timer that is due already can take a moment.
+            Some(alone_at) if Instant::now() < alone_at => (clients + 1, alone_at),
+            _ => (0, previous.answered_at),
+        };
+        let (mut batch, mut timeout) = (vec![first], pin!(tokio::time::sleep_until(until)));
         while kib < BATCH_KIB_MAX && commands < BATCH_COMMANDS_MAX {
             let next = match self.receiver.try_recv() {
                 Ok(next) => next,
-                Err(_) if !may_wait || clients >= previous.clients => break,
+                Err(_) if clients >= awaited => break,
                 Err(_) => {
                     tokio::select! {
                         biased;
-                        () = self.count_notify.wait_for(previous.clients - clients) => {}
-                        () = timeout.as_mut() => may_wait = false,
+                        () = self.count_notify.wait_for(awaited - clients) => {}
+                        () = timeout.as_mut() => awaited = 0,
                     }
                     self.count_notify.disable();
                     continue;

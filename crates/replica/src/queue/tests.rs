@@ -63,6 +63,36 @@ async fn batch_of_a_follower_counts_as_its_clients() {
     }
 }
 
+#[tokio::test]
+async fn request_in_no_hurry_waits_for_another_one() {
+    let (queue, mut waiting) = channel(false);
+    let mut first = pin!(queue.submit_with_others(request(renew("a", &[1])), Some(soon()), soon()));
+    assert!(first.as_mut().now_or_never().is_none());
+    let mut batch = pin!(waiting.next_batch(alone()));
+    assert!(batch.as_mut().now_or_never().is_none());
+    assert!(queue.submit(request(renew("a", &[2])), soon()).now_or_never().is_none());
+    let batch = batch.now_or_never().flatten().expect("the second request does not wait");
+    let commands: Vec<_> = batch.iter().flat_map(|queued| queued.request.commands.clone()).collect();
+    assert_eq!(commands, [renew("a", &[1]), renew("a", &[2])]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_in_no_hurry_goes_alone_at_its_time() {
+    let (queue, mut waiting) = channel(false);
+    let alone_at = Instant::now() + Duration::from_millis(4);
+    assert!(queue.submit_with_others(request(renew("a", &[1])), Some(alone_at), soon()).now_or_never().is_none());
+    assert_eq!(waiting.next_batch(alone()).await.unwrap().len(), 1);
+    assert_eq!(Instant::now(), alone_at);
+}
+
+#[tokio::test]
+async fn request_in_no_hurry_does_not_delay_an_earlier_one() {
+    let (queue, mut waiting) = channel(false);
+    assert!(queue.submit(request(renew("a", &[1])), soon()).now_or_never().is_none());
+    assert!(queue.submit_with_others(request(renew("a", &[2])), Some(soon()), soon()).now_or_never().is_none());
+    assert_eq!(waiting.next_batch(alone()).now_or_never().flatten().map(|batch| batch.len()), Some(2));
+}
+
 fn soon() -> Instant {
     Instant::now() + Duration::from_secs(10)
 }
