@@ -10,7 +10,7 @@ use super::loaded_instances::{LoadedInstance, LoadedInstances, check_order};
 use super::stored_history::{HistoryDelta, StoredChange};
 use super::tables::{ListedRow, Row, TablesDelta};
 use super::tenants_loader::TenantsLoader;
-use super::{ById, Options, Session, State};
+use super::{ById, Options, Session, State, push_removed};
 use crate::digest::{self, Digest};
 use crate::ids::{ClusterTime, Edition, Epoch, InstanceId, LeaseId, Revision, TenantId, WallTime};
 use crate::index::Slot;
@@ -145,11 +145,12 @@ impl State {
     /// Must run before an instance is removed.
     pub(super) fn mark_removed(&mut self, slot: Slot) {
         let entry = self.entries[slot as usize].as_ref().expect("an indexed slot has an entry");
+        let instances = self.len();
         if entry.dirty.has_row {
-            self.dirty.removed.push(entry.instance.key());
+            push_removed(&mut self.dirty.removed, entry.instance.key(), instances);
         }
         if entry.dirty.has_deadline_row {
-            self.dirty.removed_leases.push(entry.instance.lease);
+            push_removed(&mut self.dirty.removed_leases, entry.instance.lease, instances);
         }
     }
 }

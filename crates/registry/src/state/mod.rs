@@ -516,7 +516,8 @@ impl State {
     fn remove(&mut self, slot: Slot) -> (Arc<Instance>, Mark) {
         let entry = self.entries[slot as usize].take().expect("an indexed slot has an entry");
         let instance = entry.instance;
-        self.free.push(slot);
+        let instances = self.len();
+        push_removed(&mut self.free, slot, instances);
         self.forget_status(slot);
         self.unschedule(slot, &instance, entry.deadline, entry.scheduled);
         self.rows.remove(digest::hash_instance(&instance));
@@ -536,9 +537,35 @@ impl State {
     }
 }
 
+/// From this length on, a list of removed instances probably belongs to a mass expiry.
+const MANY_REMOVED: usize = 8_192;
+
+/// Adds to a list that has an item for each removed instance. `instances` counts those that are left, with this one.
+///
+/// A long list gets room for all of them at once, which takes memory only when it is used. If it doubled again and
+/// again, all nodes would copy megabytes during the same entry, and all writes would wait.
+fn push_removed<T>(list: &mut Vec<T>, item: T, instances: usize) {
+    if list.len() >= MANY_REMOVED && list.len() == list.capacity() {
+        list.reserve(instances);
+    }
+    list.push(item);
+}
+
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
+
+    #[test]
+    fn long_list_of_removed_instances_grows_once() {
+        let (mut list, mut capacities) = (Vec::new(), BTreeSet::new());
+        for instances in (1..=1_000_000).rev() {
+            push_removed(&mut list, 0u8, instances);
+            capacities.insert(list.capacity());
+        }
+        assert_eq!(Vec::from_iter(capacities.split_off(&MANY_REMOVED)), [MANY_REMOVED, 1_000_000]);
+    }
 
     #[test]
     fn types_that_exist_per_instance_are_small() {

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::ids::{ClusterTime, LeaseId};
 use crate::index::Slot;
 
-/// The width of a bucket. At 30,000 registrations per second, a bucket holds some hundred slots. If one client renews a
-/// million leases as fast as it can, it holds some ten thousand. That is few enough to search it for a removal, and to
-/// sort it between two log entries.
-const BUCKET_MS: u64 = 16;
+/// The width of a bucket. At 30,000 registrations per second, a bucket holds about a hundred slots. If one client renews
+/// a million leases as fast as it can, it holds about ten thousand. That is few enough to search it for a removal, and
+/// to sort it between two log entries. With 16 ms, all nodes stood still for 3 to 5 ms while they sorted one.
+const BUCKET_MS: u64 = 4;
 
 /// When to check a slot, its lease, and the slot. Ties in time are resolved by lease.
 pub(super) type DueSlot = (ClusterTime, LeaseId, Slot);
@@ -68,10 +68,10 @@ impl Schedule {
 
     /// Inserts the slots of an opened bucket again. After very many heartbeats at once, a bucket has very many slots,
     /// and all requests wait for this. So it sorts them together, which is faster than to insert each.
-    pub(super) fn refill(&mut self, due_slots: Vec<DueSlot>) {
-        let (near, far): (Vec<_>, Vec<_>) = due_slots.into_iter().partition(|(at, ..)| *at < self.opened);
-        far.into_iter().for_each(|due_slot| self.insert(due_slot));
-        self.near.append(&mut BTreeSet::from_iter(near));
+    pub(super) fn refill(&mut self, mut due_slots: Vec<DueSlot>) {
+        let opened = self.opened;
+        due_slots.extract_if(.., |(at, ..)| *at >= opened).for_each(|due_slot| self.insert(due_slot));
+        self.near.append(&mut BTreeSet::from_iter(due_slots));
     }
 
     pub(super) fn len(&self) -> usize {
