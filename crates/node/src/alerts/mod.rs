@@ -53,8 +53,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// looks for changes.
 const APPLY_PAUSE: Duration = Duration::from_millis(20);
 
-/// How many changes or instances to read under one lock.
-const READ_CHANGES_MAX: usize = 1_024;
+/// How many changes or instances to read under one lock. If the log names all of them, that takes about a millisecond.
+const READ_CHANGES_MAX: usize = 256;
 
 /// How often to save a target's position after it received alerts.
 const SAVE_INTERVAL: Duration = Duration::from_secs(3);

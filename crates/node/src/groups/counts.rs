@@ -65,34 +65,52 @@ struct ShareCounts {
     weights: [u64; CHOICES],
 }
 
-/// By version or zone. The empty text stands for none.
+impl ShareCounts {
+    fn count(&mut self, unit: Unit, step: Step) {
+        step.apply(&mut self.instances, 1);
+        step.apply(&mut self.statuses.0[unit.status as usize], 1);
+        if let Some(choice) = unit.choice {
+            step.apply(&mut self.weights[choice], unit.weight);
+        }
+    }
+}
+
+/// The counts by version or zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Shares(HashMap<Box<str>, ShareCounts>);
+struct Shares {
+    by_value: HashMap<Box<str>, ShareCounts>,
+    /// Not in the map with an empty key: such a text has no valid address, which makes glibc slow to compare it.
+    without_value: ShareCounts,
+}
 
 impl Shares {
     fn count(&mut self, value: Option<&str>, unit: Unit, step: Step) {
-        let value = value.unwrap_or_default();
-        let counts = match self.0.get_mut(value) {
-            Some(counts) => counts,
-            None => self.0.entry(value.into()).or_default(),
+        let Some(value) = value.filter(|value| !value.is_empty()) else {
+            return self.without_value.count(unit, step);
         };
-        step.apply(&mut counts.instances, 1);
-        step.apply(&mut counts.statuses.0[unit.status as usize], 1);
-        if let Some(choice) = unit.choice {
-            step.apply(&mut counts.weights[choice], unit.weight);
-        }
+        let counts = match self.by_value.get_mut(value) {
+            Some(counts) => counts,
+            None => self.by_value.entry(value.into()).or_default(),
+        };
+        counts.count(unit, step);
         if counts.instances == 0 {
-            self.0.remove(value);
+            self.by_value.remove(value);
         }
+    }
+
+    fn len(&self) -> usize {
+        self.by_value.len() + usize::from(self.without_value.instances > 0)
     }
 
     /// The parts with the most instances come first.
     fn largest(&self, chosen: Option<usize>) -> Vec<GroupShare> {
-        let mut shares: Vec<_> = self.0.iter().map(|(value, counts)| (&**value, counts)).collect();
+        let without_value = Some((None, &self.without_value)).filter(|(_, counts)| counts.instances > 0);
+        let by_value = self.by_value.iter().map(|(value, counts)| (Some(&**value), counts));
+        let mut shares: Vec<_> = by_value.chain(without_value).collect();
         shares.sort_unstable_by_key(|(value, counts)| (Reverse(counts.instances), *value));
         shares.truncate(SHARES_MAX);
-        let share = |(value, counts): (&str, &ShareCounts)| GroupShare {
-            value: Some(value).filter(|value| !value.is_empty()).map(Into::into),
+        let share = |(value, counts): (Option<&str>, &ShareCounts)| GroupShare {
+            value: value.map(Into::into),
             instances: counts.instances,
             statuses: counts.statuses,
             weight: chosen.map_or(0, |choice| counts.weights[choice]),
@@ -133,7 +151,7 @@ impl ServiceCounts {
 
     /// A measure of the memory that it takes.
     fn size(&self) -> usize {
-        1 + self.versions.0.len() + self.zones.0.len()
+        1 + self.versions.len() + self.zones.len()
     }
 
     /// The first part of the service's position in an order.

@@ -15,8 +15,8 @@ use super::counts::{MatchingSides, Services};
 use super::minutes::{ChangeMinutes, count_minutes};
 use crate::view::Search;
 
-/// How many changes to read under one lock. That takes about a millisecond.
-const READ_CHANGES_MAX: usize = 1_024;
+/// How many changes to read under one lock. That takes about 0.1 ms, during which the node applies no entry.
+const READ_CHANGES_MAX: usize = 256;
 
 /// How many instances to read under one lock. That takes less than a millisecond. In tests it is less than they have,
 /// so that the registry changes while the node counts.
@@ -120,6 +120,14 @@ impl Kept {
 
     /// Reads the next changes. Returns whether it has all up to `needed`, or all that there are. None if the node no
     /// longer has the next changes.
+    fn step(&mut self, reader: &impl Reader, search: &Search, needed: Revision) -> Option<bool> {
+        if self.current.revision < needed {
+            // Copies the list of services if an earlier revision shares it. A long one would hold up writes.
+            let _ = Arc::make_mut(&mut self.current.services);
+        }
+        reader.read(|state| self.read_changes(state, search, needed))
+    }
+
     fn read_changes(&mut self, state: &State, search: &Search, needed: Revision) -> Option<bool> {
         // A snapshot may have replaced the registry.
         if state.epoch() != self.epoch || state.revision() < self.current.revision {
@@ -180,17 +188,17 @@ impl KeptServices {
         (minutes, revision)
     }
 
+    /// Reads the next few changes, if there are counts that they continue. Returns whether further ones wait.
+    pub(super) async fn step(&self, reader: &impl Reader) -> bool {
+        let mut kept = self.kept.lock().await;
+        let needed = reader.read(State::revision);
+        kept.as_mut().and_then(|kept| kept.step(reader, &self.search, needed)) == Some(false)
+    }
+
     /// Reads what has changed up to `needed`, or counts all instances.
     async fn update<'k>(&self, kept: &'k mut Option<Kept>, reader: &impl Reader, needed: Revision) -> &'k mut Kept {
         loop {
-            let step = |kept: &mut Kept| {
-                if kept.current.revision < needed {
-                    // Copies the list of services if an earlier revision shares it. A long one would hold up writes.
-                    let _ = Arc::make_mut(&mut kept.current.services);
-                }
-                reader.read(|state| kept.read_changes(state, &self.search, needed))
-            };
-            match kept.as_mut().and_then(step) {
+            match kept.as_mut().and_then(|kept| kept.step(reader, &self.search, needed)) {
                 Some(true) => break,
                 Some(false) => tokio::task::yield_now().await,
                 None => {

@@ -26,6 +26,13 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 /// The node pauses this many times as long as an update took, so that requests get the processor.
 const PAUSE_PER_UPDATE: u32 = 20;
 
+/// The node reads changes for about this time, and then pauses for [`SLICE_PAUSE`]. Without these pauses, a mass expiry
+/// would keep a core and the state busy for tens of milliseconds at a time, and other writes would wait. In tests it
+/// pauses after each step.
+const SLICE: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_micros(200) };
+
+const SLICE_PAUSE: Duration = Duration::from_millis(1);
+
 /// How many tenants to read under one lock.
 const READ_TENANTS_MAX: usize = 1_000;
 
@@ -48,11 +55,27 @@ impl KeptQuestions {
         // Subscribes before the first update, so that it misses no entry.
         let (mut applied, mut uncounted) = (replica.registry().subscribe(), BTreeMap::new());
         loop {
+            self.follow_large(replica).await;
             let begun = Instant::now();
             self.update_large(replica, viewers, &mut uncounted).await;
             tokio::time::sleep(PAUSE_MIN.max(PAUSE_PER_UPDATE * begun.elapsed())).await;
             // This fails only without a sender, and the replica has it.
             let _ = applied.changed().await;
+        }
+    }
+
+    /// Reads the changes for the counts that the node has, a few at a time. A caller need not wait for the pauses: it
+    /// reads the rest itself.
+    pub(super) async fn follow_large(&self, reader: &impl Reader) {
+        let all: Vec<_> = self.large.lock().values().cloned().collect();
+        let mut begun = Instant::now();
+        for counts in all {
+            while counts.step(reader).await {
+                if begun.elapsed() >= SLICE {
+                    tokio::time::sleep(SLICE_PAUSE).await;
+                    begun = Instant::now();
+                }
+            }
         }
     }
 

@@ -2,8 +2,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::FutureExt;
 use rollcall_registry::{
     ClusterTime, Command, Condition, HistoryLimits, InstanceId, Options, Proposal, Registration, ServiceName, State,
     TenantId, Term, VersionRange, Viewer, Visibility,
@@ -234,6 +237,31 @@ async fn large_tenants_are_counted_before_anybody_asks() {
     }
     world.kept.update_large(&world, &[Viewer::All], &mut uncounted).await;
     assert!(uncounted.is_empty(), "the tenant is small now");
+}
+
+#[tokio::test]
+async fn node_follows_many_changes_with_pauses_for_which_no_caller_waits() {
+    let (world, search) = (World::new(state(), Viewer::All), search(GroupSort::Name));
+    world.kept.update_large(&world, &[Viewer::All], &mut BTreeMap::new()).await;
+    let change = || (0..2_000).for_each(|n| world.change(n * 7_919));
+    let reads = async || {
+        let before = world.reads.get();
+        let found = world.groups(&search).await.groups;
+        let reads = world.reads.get() - before;
+        assert_eq!(found, world.find_in(&KeptQuestions::default(), &search, None).await.unwrap().groups);
+        reads
+    };
+    let when_current = reads().await;
+
+    change();
+    world.kept.follow_large(&world).await;
+    assert_eq!(reads().await, when_current, "no change is left for the caller");
+
+    change();
+    let mut following = pin!(world.kept.follow_large(&world));
+    assert!(following.as_mut().now_or_never().is_none(), "it pauses");
+    let during_pause = tokio::time::timeout(Duration::from_secs(60), reads()).await;
+    assert!(during_pause.expect("the pause holds no lock") > when_current);
 }
 
 #[tokio::test]
