@@ -79,7 +79,7 @@ impl ShareCounts {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Shares {
     by_value: HashMap<Box<str>, ShareCounts>,
-    /// Not in the map with an empty key: such a text has no valid address, which makes glibc slow to compare it.
+    /// Many instances have no version or zone. Outside the map, they need no hash and no comparison.
     without_value: ShareCounts,
 }
 

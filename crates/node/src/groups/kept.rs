@@ -15,7 +15,7 @@ use super::counts::{MatchingSides, Services};
 use super::minutes::{ChangeMinutes, count_minutes};
 use crate::view::Search;
 
-/// How many changes to read under one lock. That takes about 0.1 ms, during which the node applies no entry.
+/// How many changes to read under one lock. Few, because the node applies no entry meanwhile.
 const READ_CHANGES_MAX: usize = 256;
 
 /// How many instances to read under one lock. That takes less than a millisecond. In tests it is less than they have,
