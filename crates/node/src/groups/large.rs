@@ -55,10 +55,8 @@ impl KeptQuestions {
         // Subscribes before the first update, so that it misses no entry.
         let (mut applied, mut uncounted) = (replica.registry().subscribe(), BTreeMap::new());
         loop {
-            self.follow_large(replica).await;
-            let begun = Instant::now();
-            self.update_large(replica, viewers, &mut uncounted).await;
-            tokio::time::sleep(PAUSE_MIN.max(PAUSE_PER_UPDATE * begun.elapsed())).await;
+            let took = self.update_large(replica, viewers, &mut uncounted).await;
+            tokio::time::sleep(PAUSE_MIN.max(PAUSE_PER_UPDATE * took)).await;
             // This fails only without a sender, and the replica has it.
             let _ = applied.changed().await;
         }
@@ -66,7 +64,7 @@ impl KeptQuestions {
 
     /// Reads the changes for the counts that the node has, a few at a time. A caller need not wait for the pauses: it
     /// reads the rest itself.
-    pub(super) async fn follow_large(&self, reader: &impl Reader) {
+    async fn follow_large(&self, reader: &impl Reader) {
         let all: Vec<_> = self.large.lock().values().cloned().collect();
         let mut begun = Instant::now();
         for counts in all {
@@ -80,14 +78,15 @@ impl KeptQuestions {
     }
 
     /// Counts what is new. `uncounted` has the tenants and viewers for which there is no room, with the size of their
-    /// counts. These are counted when a caller asks.
+    /// counts. These are counted when a caller asks. Returns how long the part without pauses took.
     pub(super) async fn update_large(
         &self,
         reader: &impl Reader,
         viewers: &[Viewer],
         uncounted: &mut BTreeMap<(TenantId, Viewer), usize>,
-    ) {
-        let (mut wanted, mut room) = (BTreeSet::new(), SIZE_MAX);
+    ) -> Duration {
+        self.follow_large(reader).await;
+        let (begun, mut wanted, mut room) = (Instant::now(), BTreeSet::new(), SIZE_MAX);
         for tenant in large_tenants(reader).await {
             wanted.extend(viewers.iter().map(|viewer| (tenant.clone(), viewer.clone())));
         }
@@ -112,6 +111,7 @@ impl KeptQuestions {
                 counts.minutes(reader).await;
             }
         }
+        begun.elapsed()
     }
 }
 

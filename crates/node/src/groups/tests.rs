@@ -239,10 +239,11 @@ async fn large_tenants_are_counted_before_anybody_asks() {
     assert!(uncounted.is_empty(), "the tenant is small now");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn node_follows_many_changes_with_pauses_for_which_no_caller_waits() {
     let (world, search) = (World::new(state(), Viewer::All), search(GroupSort::Name));
-    world.kept.update_large(&world, &[Viewer::All], &mut BTreeMap::new()).await;
+    let update = async || world.kept.update_large(&world, &[Viewer::All], &mut BTreeMap::new()).await;
+    update().await;
     let change = || (0..2_000).for_each(|n| world.change(n * 7_919));
     let reads = async || {
         let before = world.reads.get();
@@ -254,12 +255,15 @@ async fn node_follows_many_changes_with_pauses_for_which_no_caller_waits() {
     let when_current = reads().await;
 
     change();
-    world.kept.follow_large(&world).await;
+    let begun = tokio::time::Instant::now();
+    assert_eq!(update().await, Duration::ZERO, "the pauses would delay the next update");
+    // The clock of this test advances only during pauses.
+    assert!(begun.elapsed() > Duration::ZERO, "it pauses");
     assert_eq!(reads().await, when_current, "no change is left for the caller");
 
     change();
-    let mut following = pin!(world.kept.follow_large(&world));
-    assert!(following.as_mut().now_or_never().is_none(), "it pauses");
+    let mut following = pin!(update());
+    assert!(following.as_mut().now_or_never().is_none());
     let during_pause = tokio::time::timeout(Duration::from_secs(60), reads()).await;
     assert!(during_pause.expect("the pause holds no lock") > when_current);
 }

@@ -1,6 +1,7 @@
 //! Tests of complete members in one process, with real stores and a network that a test can cut.
 
 mod autopilot;
+mod expiry;
 mod join;
 mod moves;
 mod operate;
@@ -418,44 +419,6 @@ async fn p13_noise_is_refused_on_every_route() {
         assert!(matches!(empty, Err(PeerRefusal::Malformed(_))), "{route:?}: {empty:?}");
     }
     a.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p4_silent_instances_expire_and_a_renewed_one_stays() {
-    /// More than expire with one entry.
-    const SILENT: usize = 1_500;
-    let (dir, network) = (TempDir::new().unwrap(), Network::default());
-    let members = network.start_three(&dir).await;
-    let with_ttl = |name: &str, ttl_ms| match register(name, "http://x") {
-        Command::Register { tenant, registration, condition, .. } => {
-            let registration = Registration { ttl_ms, ..registration.view().to_registration() }.pack();
-            Command::register(tenant, registration, condition)
-        }
-        _ => unreachable!(),
-    };
-    let silent = (0..SILENT).map(|n| with_ttl(&format!("silent-{n}"), 1_000)).collect();
-    assert!(members[1].submit_all(silent, soon()).await.iter().all(Result::is_ok));
-    let beating = registered(&members[2].submit(with_ttl("beating", 3_000), soon()).await.unwrap());
-    until("the silent instances to expire", || async {
-        let leases = LeaseSet::new(vec![beating.lease]);
-        let renewed = members[1].submit(Command::Renew { tenant: tenant(), leases, by: None }, soon()).await.unwrap();
-        let nobody = LeaseSet::default();
-        assert_eq!(renewed.outcome, Outcome::Renewed { not_found: nobody.clone(), superseded: nobody });
-        members[1].registry().read(|state| state.len()) == 1
-    })
-    .await;
-    assert!(shows(&members[1], "beating"));
-    same_digests(&members.each_ref()).await;
-    for member in &members {
-        let expired = member.registry().read(|state| {
-            let changes = state.changes_after(Revision(0)).expect("the history has all changes");
-            changes.filter(|change| change.kind == ChangeKind::Expired).count()
-        });
-        assert_eq!(expired, SILENT, "watchers see every expiry");
-    }
-    for member in &members {
-        member.shutdown().await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
