@@ -97,6 +97,7 @@ fn setting(run: &Run, records: &[Record]) -> String {
          | measured | {day}, commit {}, by `{}` |\n\
          | beside it | {etcd} |\n\
          | processor | {}, {} cores |\n\
+         {}\
          | memory | {gib:.1} GiB |\n\
          | kernel | {} |\n\
          | disk | {}, {}; appending 4 KiB and flushing them takes {} µs (p50), {} µs (p99) |\n",
@@ -104,12 +105,21 @@ fn setting(run: &Run, records: &[Record]) -> String {
         run.command,
         cell_text(&machine.cpu),
         machine.cores,
+        stolen_time(records).unwrap_or_default(),
         machine.kernel,
         disk.device,
         disk.file_system,
         number_text(disk.fdatasync_us_p50 as f64),
         number_text(disk.fdatasync_us_p99 as f64),
     )
+}
+
+/// The line on other virtual machines of the host. Without it, a disturbed run would look like a slow program.
+fn stolen_time(records: &[Record]) -> Option<String> {
+    let percents: Vec<f64> = records.iter().filter_map(|record| Some(record.stolen_percent? as f64)).collect();
+    let Summary { median, max, .. } = Summary::from_numbers(&percents)?;
+    let share = format!("{median:.0} % of a measurement's processor time (median), {max:.0} % at most");
+    Some(format!("| steal time | the host withheld {share} |\n"))
 }
 
 fn table(text: &mut String, run: &Run, rows: &[Row], records: &[Record]) {

@@ -38,6 +38,7 @@ fn record(step: &str, target: Target, repetition: u32, outcome: Outcome) -> Reco
         commit: "0123456789ab".to_owned(),
         at: "2026-11-22T10:00:00Z".to_owned(),
         command: format!("{} bench {step}", target.word()),
+        stolen_percent: (repetition < 3).then_some(u64::from(repetition * repetition * 2)),
         outcome,
     }
 }

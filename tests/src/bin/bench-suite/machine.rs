@@ -66,6 +66,34 @@ impl Disk {
     }
 }
 
+/// The processor time of the whole machine since its start, in ticks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ProcessorTime {
+    used: u64,
+    /// A virtual processor had work, but the host ran something else.
+    stolen: u64,
+}
+
+impl ProcessorTime {
+    /// `None` if the system does not tell.
+    pub(crate) fn now() -> Option<Self> {
+        Self::parse(&fs::read_to_string("/proc/stat").ok()?)
+    }
+
+    fn parse(stat: &str) -> Option<Self> {
+        let columns = stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace();
+        let ticks: Vec<u64> = columns.map(|column| column.parse().ok()).collect::<Option<_>>()?;
+        let [user, nice, system, _idle, _io_wait, irq, soft_irq, stolen, ..] = ticks[..] else { return None };
+        Some(Self { used: user + nice + system + irq + soft_irq, stolen })
+    }
+
+    /// How much of the processor time that the machine wanted since `earlier` it did not get, in percent.
+    pub(crate) fn stolen_percent_since(self, earlier: Self) -> Option<u64> {
+        let (used, stolen) = (self.used.checked_sub(earlier.used)?, self.stolen.checked_sub(earlier.stolen)?);
+        (100 * stolen).checked_div(used + stolen)
+    }
+}
+
 /// The value of `key` in a file with lines `key: value`.
 fn field(path: &str, key: &str) -> Option<String> {
     let text = fs::read_to_string(path).ok()?;
@@ -115,6 +143,16 @@ mod tests {
         let mount = |path: &str| mount_of(mounts, Path::new(path)).expect("a mount");
         assert_eq!(mount("/data/x"), ("/dev/vdb".to_owned(), "xfs".to_owned()));
         assert_eq!(mount("/database"), ("/dev/vda".to_owned(), "ext4".to_owned()));
+    }
+
+    #[test]
+    fn stolen_time_is_a_share_of_the_wanted_time() {
+        let time = |stat| ProcessorTime::parse(stat).expect("a time");
+        let earlier = time("cpu  100 1 20 5000 7 2 3 40 0 0\ncpu0 50 0 10 2500 3 1 1 20 0 0\n");
+        let later = time("cpu  150 2 30 9000 70 6 13 65 0 0\n");
+        assert_eq!(later.stolen_percent_since(earlier), Some(25));
+        assert_eq!(later.stolen_percent_since(later), None);
+        assert_eq!(ProcessorTime::parse("cpu  100 1 20 5000\n"), None);
     }
 
     #[test]

@@ -56,6 +56,8 @@ pub(crate) struct Record {
     /// RFC 3339.
     pub(crate) at: String,
     pub(crate) command: String,
+    /// The share of the wanted processor time that the host gave to others during the step. `None` if it is unknown.
+    pub(crate) stolen_percent: Option<u64>,
     pub(crate) outcome: Outcome,
 }
 

@@ -15,7 +15,7 @@ use rollcall_tests::etcd::etcd_binary;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cluster::BenchCluster;
-use crate::machine::Machine;
+use crate::machine::{Machine, ProcessorTime};
 use crate::measure::{Measured, perform, start_empty};
 use crate::plan::{Action, Scale, Scenario, Step, scenarios};
 use crate::rows::rows;
@@ -184,7 +184,7 @@ impl Suite {
         let mut cluster = start(scenario.nodes).await;
         cluster.add_learners(scenario.learners).await;
         for step in steps {
-            let started = Instant::now();
+            let (started, time_before) = (Instant::now(), ProcessorTime::now());
             let result = match step.action {
                 Action::StartEmpty => {
                     let (node, measured) = start_empty(start(1)).await;
@@ -193,10 +193,12 @@ impl Suite {
                 }
                 _ => perform(&mut cluster, step, &self.scale).await,
             };
+            let stolen_percent = ProcessorTime::now().and_then(|now| now.stolen_percent_since(time_before?));
             match result {
                 Ok(parts) => {
-                    for (part, measured) in (1..).zip(parts) {
-                        self.keep(step, target, repetition, part, measured)?;
+                    for (part, Measured { command, report }) in (1..).zip(parts) {
+                        let record = self.record(step, target, repetition, Outcome::Report(Box::new(report)));
+                        self.store.save(&Record { part, command, stolen_percent, ..record })?;
                     }
                     self.show(step, target, repetition, started)?;
                 }
@@ -210,35 +212,24 @@ impl Suite {
         Ok(())
     }
 
-    fn record(
-        &self,
-        step: &Step,
-        target: Target,
-        repetition: u32,
-        part: u32,
-        command: String,
-        outcome: Outcome,
-    ) -> Record {
-        let at = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
-        Record { step: step.key.clone(), target, repetition, part, commit: self.commit.clone(), at, command, outcome }
-    }
-
-    fn keep(
-        &self,
-        step: &Step,
-        target: Target,
-        repetition: u32,
-        part: u32,
-        measured: Measured,
-    ) -> crate::Outcome<()> {
-        let outcome = Outcome::Report(Box::new(measured.report));
-        Ok(self.store.save(&self.record(step, target, repetition, part, measured.command, outcome))?)
+    fn record(&self, step: &Step, target: Target, repetition: u32, outcome: Outcome) -> Record {
+        Record {
+            step: step.key.clone(),
+            target,
+            repetition,
+            part: 1,
+            commit: self.commit.clone(),
+            at: jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+            command: String::new(),
+            stolen_percent: None,
+            outcome,
+        }
     }
 
     fn fail(&self, step: &Step, target: Target, repetition: u32, why: &str) -> crate::Outcome<()> {
         print_line(&format!("{repetition}: {} at {} FAILED: {why}", step.key, target.word()));
         let outcome = Outcome::Failure(why.to_owned());
-        Ok(self.store.save(&self.record(step, target, repetition, 1, String::new(), outcome))?)
+        Ok(self.store.save(&self.record(step, target, repetition, outcome))?)
     }
 
     /// Prints the figures of one step in this repetition.
