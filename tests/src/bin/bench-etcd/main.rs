@@ -27,6 +27,10 @@ use rollcall_bench::{Report, chain, raise_open_files};
 use crate::target::Target;
 use crate::work::Work;
 
+/// The allocator of `rollcall bench`. The load generator shares the cores with the servers, so its costs count too.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Put load on an etcd cluster, and measure it
 #[derive(Debug, Parser)]
 struct Cli {
