@@ -33,6 +33,12 @@ const SNAPSHOT_HEAD_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result<Bytes, PeerRefusal> {
     match route {
+        // Once openraft has stopped, it logs each of these as an error.
+        PeerRoute::Append | PeerRoute::Vote | PeerRoute::PreVote | PeerRoute::TransferLeader
+            if core.stop.is_cancelled() =>
+        {
+            Err(PeerRefusal::Unavailable("this node is stopping".to_owned()))
+        }
         PeerRoute::Append => append(core, &body).await,
         PeerRoute::Vote => {
             let request: VoteRequest<TypeConfig> = open(core, &body)?.body;

@@ -1,4 +1,4 @@
-//! What a restarted member reports.
+//! What a member reports when it stops, and after a restart.
 
 use super::*;
 
@@ -36,5 +36,16 @@ async fn member_reports_only_a_leader_it_heard_from() {
     // At the end, because the last of three members could not hear from a leader.
     for member in [&a, &b, &c] {
         member.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopped_member_refuses_raft_messages_unread() {
+    let (dir, network) = (TempDir::new().unwrap(), Network::default());
+    let a = network.start(&dir, "a", StartMode::Bootstrap).await;
+    a.shutdown().await;
+    for route in [PeerRoute::Append, PeerRoute::Vote, PeerRoute::PreVote, PeerRoute::TransferLeader] {
+        let refusal = a.handle_peer(route, Bytes::new()).await;
+        assert!(matches!(refusal, Err(PeerRefusal::Unavailable(_))), "{route:?}: {refusal:?}");
     }
 }
