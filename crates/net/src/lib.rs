@@ -14,6 +14,7 @@
 //! | [`limits`] | bounds on connections, with the reason for each number |
 //! | [`tls`] | certificates of both ports, their reload, and handshakes |
 //! | [`listener`] | accepts connections and serves HTTP/1.1 and HTTP/2 on them |
+//! | [`connections`] | counts the connections of a listener |
 //! | [`client_stream`] | lets a watch feed write to a connection without waking its HTTP task |
 //! | [`port`] | binds further ports, for protocols such as DNS |
 //! | [`peer`] | requests and snapshots between nodes, over connections that are kept open |
@@ -23,6 +24,7 @@
 pub mod address;
 mod authority;
 pub mod client_stream;
+pub mod connections;
 mod http2;
 pub mod limits;
 pub mod listener;

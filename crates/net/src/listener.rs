@@ -16,7 +16,6 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use prometheus_client::metrics::gauge::Gauge;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -25,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::client_stream::ClientStream;
+use crate::connections::Connections;
 use crate::http2;
 use crate::limits::{
     ANSWER_BYTES_PER_S_MIN, ANSWER_SMALL_BYTES_MAX, CONNECTIONS_MAX, CONNECTIONS_SPARE, DRAIN_TIMEOUT,
@@ -65,14 +65,14 @@ pub type RequestHandler<B> = Arc<
 >;
 
 /// Accepts connections at one or more listeners until `stop` is cancelled, then lets them finish within
-/// [`DRAIN_TIMEOUT`]. The gauge `open` counts them.
+/// [`DRAIN_TIMEOUT`]. `counted` counts them.
 ///
 /// `serve_one` learns whether the connection exceeds `connections_max`, which all listeners share. It must watch
 /// `stop` itself, and end at once when its token is cancelled.
 pub(crate) async fn serve<S, F>(
     listeners: Vec<TcpListener>,
     connections_max: usize,
-    open: Gauge,
+    counted: Connections,
     stop: CancellationToken,
     serve_one: S,
 ) where
@@ -108,10 +108,10 @@ pub(crate) async fn serve<S, F>(
             },
         };
         let connection = serve_one(stream, over_limit, abort.clone());
-        let guard = GaugeGuard::new(open.clone());
+        let open = counted.open();
         connections.spawn(async move {
             connection.await;
-            drop((permit, guard));
+            drop((permit, open));
         });
     }
     drop(listeners);
@@ -134,22 +134,6 @@ async fn accept(listeners: &[TcpListener], turn: usize) -> io::Result<TcpStream>
     accepted.await.map(|(stream, _)| stream)
 }
 
-/// Counts one in a gauge until it is dropped.
-pub struct GaugeGuard(Gauge);
-
-impl GaugeGuard {
-    pub fn new(gauge: Gauge) -> Self {
-        gauge.inc();
-        Self(gauge)
-    }
-}
-
-impl Drop for GaugeGuard {
-    fn drop(&mut self) {
-        self.0.dec();
-    }
-}
-
 /// Serves HTTP/1.1 and HTTP/2 at one or more listeners until `stop` is cancelled. A connection without a request
 /// closes after `idle_timeout`.
 ///
@@ -159,7 +143,7 @@ pub async fn serve_http<B>(
     listeners: Vec<TcpListener>,
     (acceptor, plain_response): (Acceptor, &'static [u8]),
     idle_timeout: Duration,
-    open: Gauge,
+    counted: Connections,
     stop: CancellationToken,
     handler: RequestHandler<B>,
 ) where
@@ -177,7 +161,7 @@ pub async fn serve_http<B>(
             handler.clone(),
         )
     };
-    serve(listeners, CONNECTIONS_MAX, open, stop, serve_one).await;
+    serve(listeners, CONNECTIONS_MAX, counted, stop, serve_one).await;
 }
 
 async fn http_connection<B>(
@@ -313,6 +297,7 @@ fn read_deadline(response: &Response<impl Body>) -> Option<Instant> {
 mod tests {
     use std::net::SocketAddr;
 
+    use prometheus_client::metrics::gauge::Gauge;
     use tokio::io::AsyncReadExt;
     use tokio::sync::mpsc;
 
@@ -337,7 +322,8 @@ mod tests {
             }
         };
         let (open, stop) = (Gauge::default(), CancellationToken::new());
-        let serving = tokio::spawn(serve(vec![first, second], 2, open.clone(), stop.clone(), serve_one));
+        let serving =
+            tokio::spawn(serve(vec![first, second], 2, Connections::new(open.clone()), stop.clone(), serve_one));
         let mut clients = Vec::new();
         for (address, over_limit) in [(second_address, false), (first_address, false), (second_address, true)] {
             clients.push(TcpStream::connect(address).await.unwrap());

@@ -13,6 +13,7 @@ use axum::http::header::CONNECTION;
 use axum::http::{HeaderValue, Request, Version};
 use futures_util::FutureExt;
 use hyper::body::Incoming;
+use rollcall_net::connections::Connections;
 use rollcall_net::listener::{self, RequestHandler};
 use rollcall_net::peer::{self, PeerClient, PeerService};
 use rollcall_net::port::{BoundPort, Port, Serve};
@@ -40,8 +41,6 @@ use crate::telemetry;
 /// A leader hands over its role within one or two elections. A broken replica would never stop.
 const REPLICA_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const REPLICA_STOP_ROUND_TRIPS: u32 = 40;
-
-const CLIENTS_LEFT_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The whole response to a client that sends plain HTTP to a TLS port.
 const PLAIN_HTTP: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/problem+json\r\nconnection: close\r\n\r\n\
@@ -304,11 +303,12 @@ impl Server {
                 })
             })
         };
+        let connections = Connections::new(metrics.client_connections.clone());
         let clients = async {
-            let (open, stop) = (metrics.client_connections.clone(), stop_clients.clone());
+            let (counted, stop) = (connections.clone(), stop_clients.clone());
             let acceptor = (self.tls.client_acceptor(), PLAIN_HTTP);
             let idle_timeout = Duration::from_millis(self.config.idle_timeout_ms);
-            listener::serve_http(listeners, acceptor, idle_timeout, open, stop, answer_client).await;
+            listener::serve_http(listeners, acceptor, idle_timeout, counted, stop, answer_client).await;
             clients_gone.cancel();
         };
         let life = async {
@@ -328,8 +328,7 @@ impl Server {
             tracing::info!("shutting down");
             node.drain();
             if ended.is_ok() {
-                let open = || metrics.client_connections.get();
-                wait_for_clients(Duration::from_millis(self.config.drain_ms), open).await;
+                wait_for_proxies(Duration::from_millis(self.config.drain_ms), &connections).await;
             }
             stop_clients.cancel();
             clients_gone.cancelled().await;
@@ -366,16 +365,13 @@ fn replica_stop_timeout(patience: Patience) -> Duration {
     patience.wait(REPLICA_STOP_TIMEOUT, REPLICA_STOP_ROUND_TRIPS)
 }
 
-/// Waits until all clients have disconnected, for at most `timeout`. If the listener closed at once, it would reset
-/// connections that wait to be accepted. Requests could also arrive on idle connections just as these close.
-async fn wait_for_clients(timeout: Duration, open: impl Fn() -> i64) {
-    let left = async {
-        while open() > 0 {
-            tokio::time::sleep(CLIENTS_LEFT_INTERVAL).await;
-        }
-    };
-    // The rest are idle connections and idle watches.
-    let _ = tokio::time::timeout(timeout, left).await;
+/// Gives proxies the time `drain` to see that `/readyz` fails. Until they do, they open new connections, and closing the
+/// listener resets those that wait to be accepted. A moment without connections does not show that they have seen it.
+async fn wait_for_proxies(drain: Duration, connections: &Connections) {
+    // A proxy that asks often enough to notice has connected within this time.
+    if connections.any_within(drain) {
+        tokio::time::sleep(drain).await;
+    }
 }
 
 /// Starts the replica, calls `open`, and waits until `shutdown` resolves or the node fails.

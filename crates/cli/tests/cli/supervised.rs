@@ -128,7 +128,7 @@ fn keep_alives_begin_before_and_continue_after_service() {
     }
     std::fs::write(&config, "").expect("it reads");
     receive_until(&manager, "READY=1");
-    // The node ends only after this client has disconnected.
+    // With a client, the node still answers for `drain_ms`.
     let client = TcpStream::connect(&address).expect("the node listens");
     kill_process(node.pid(), Signal::TERM).expect("it runs");
     receive_until(&manager, "STOPPING=1");

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::caller::Caller;
 use super::receive::{Request, RequestReader};
 use super::{HEAD_BYTES, LENGTH_BYTES, PREAMBLE, Status, encode_frame, send, set_socket_options, stall_timeout};
+use crate::connections::Connections;
 use crate::limits::{PEER_BODIES_KIB_MAX, PEER_CONNECTIONS_MAX};
 use crate::listener;
 use crate::log_limit::LogLimiter;
@@ -244,7 +245,7 @@ pub async fn serve<M: Member>(
             }
         }
     };
-    listener::serve(vec![listener], PEER_CONNECTIONS_MAX, open, stop, connection).await;
+    listener::serve(vec![listener], PEER_CONNECTIONS_MAX, Connections::new(open), stop, connection).await;
 }
 
 /// Tells the member when a connection closes that has carried appends.

@@ -167,6 +167,11 @@ impl Node {
         self.post("/api/services/register", &body).await
     }
 
+    /// Tells the node to stop, and does not wait for its end.
+    pub(crate) fn begin_stop(&self) {
+        self.stop.cancel();
+    }
+
     /// Stops the node and waits for its end.
     pub(crate) async fn stop(self) -> Result<(), RunError> {
         self.stop.cancel();
