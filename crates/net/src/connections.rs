@@ -15,7 +15,10 @@ pub struct Connections {
 }
 
 /// Counts as an open connection until it is dropped.
-pub(crate) struct OpenConnection(Connections);
+pub(crate) struct OpenConnection {
+    ended_at: Arc<Mutex<Option<Instant>>>,
+    _guard: GaugeGuard,
+}
 
 impl Connections {
     /// The gauge `open` shows how many are open.
@@ -24,8 +27,7 @@ impl Connections {
     }
 
     pub(crate) fn open(&self) -> OpenConnection {
-        self.open.inc();
-        OpenConnection(self.clone())
+        OpenConnection { ended_at: self.ended_at.clone(), _guard: GaugeGuard::new(self.open.clone()) }
     }
 
     /// Whether a connection is open, or was open less than `time` ago.
@@ -36,9 +38,24 @@ impl Connections {
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
-        // In this order, so that `any_within` sees at least one of the two.
-        *self.0.ended_at.lock() = Some(Instant::now());
-        self.0.open.dec();
+        // The guard is dropped after this, so `any_within` sees at least one of the two.
+        *self.ended_at.lock() = Some(Instant::now());
+    }
+}
+
+/// Counts one in a gauge until it is dropped.
+pub struct GaugeGuard(Gauge);
+
+impl GaugeGuard {
+    pub fn new(gauge: Gauge) -> Self {
+        gauge.inc();
+        Self(gauge)
+    }
+}
+
+impl Drop for GaugeGuard {
+    fn drop(&mut self) {
+        self.0.dec();
     }
 }
 

@@ -65,7 +65,7 @@ pub type RequestHandler<B> = Arc<
 >;
 
 /// Accepts connections at one or more listeners until `stop` is cancelled, then lets them finish within
-/// [`DRAIN_TIMEOUT`]. `counted` counts them.
+/// [`DRAIN_TIMEOUT`]. It records them in `counted`.
 ///
 /// `serve_one` learns whether the connection exceeds `connections_max`, which all listeners share. It must watch
 /// `stop` itself, and end at once when its token is cancelled.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use prometheus_client::metrics::gauge::Gauge;
+use rollcall_net::connections::GaugeGuard;
 use rollcall_node::{Load, Need, RequestTrace, RequiredReach};
 use rollcall_registry::TenantId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -70,20 +70,7 @@ pub(super) struct RequestState {
 /// Counts the request against the limit and in the metrics, until it is dropped.
 struct Slot {
     _permit: OwnedSemaphorePermit,
-    active: Gauge,
-}
-
-impl Slot {
-    fn new(permit: OwnedSemaphorePermit, active: Gauge) -> Self {
-        active.inc();
-        Self { _permit: permit, active }
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.active.dec();
-    }
+    _guard: GaugeGuard,
 }
 
 impl ActiveRequest {
@@ -138,7 +125,7 @@ impl ActiveRequest {
         let status_permit =
             || if inner.load == Load::Diagnostics { status_requests.clone().try_acquire_owned().ok() } else { None };
         let permit = permit.or_else(status_permit).ok_or_else(|| Failure::overloaded("requests in work"))?;
-        let slot = Slot::new(permit, metrics.active_requests.clone());
+        let slot = Slot { _permit: permit, _guard: GaugeGuard::new(metrics.active_requests.clone()) };
         inner.state.lock().slot = Some(slot);
         Ok(())
     }
