@@ -116,7 +116,7 @@ def test_example_on_a_page_runs_as_it_stands(name: str, demo: Client) -> None:
         pytest.skip("a FakeCluster has no ranges of versions and no selectors")
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = str(free.getsockname()[1])
-    code, expected = CODE[name].replace("8080", port).replace("500", "20"), PRINTED[name]
+    code, expected = CODE[name].replace("8080", port).replace("range(500)", "range(20)"), PRINTED[name]
 
     def is_over(output: str) -> bool:
         if name == "health-1":
