@@ -128,8 +128,10 @@ fn keep_alives_begin_before_and_continue_after_service() {
     }
     std::fs::write(&config, "").expect("it reads");
     receive_until(&manager, "READY=1");
-    // With a client, the node still answers for `drain_ms`.
+    // With a client, the node still answers for `drain_ms`. It accepts connections in their order, so the answer shows
+    // that it has accepted this one.
     let client = TcpStream::connect(&address).expect("the node listens");
+    assert!(readyz(&address).starts_with("HTTP/1.1 200"));
     kill_process(node.pid(), Signal::TERM).expect("it runs");
     receive_until(&manager, "STOPPING=1");
     for _ in 0..2 {
