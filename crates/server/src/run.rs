@@ -513,6 +513,7 @@ fn options(
 
 #[cfg(test)]
 mod tests {
+    use prometheus_client::metrics::gauge::Gauge;
     use rollcall_net::port::Transport;
 
     use super::*;
@@ -528,5 +529,15 @@ mod tests {
         let address = bound[0].1.address.to_string();
         let error = bind_protocol_ports(vec![port(address.clone())]).await.err().expect("it is in use");
         assert_eq!(error.to_string(), format!("listen at {address} (test)"));
+    }
+
+    #[tokio::test]
+    async fn only_a_node_with_clients_waits_for_proxies() {
+        let open = Gauge::default();
+        let connections = Connections::new(open.clone());
+        let waits = || wait_for_proxies(Duration::from_secs(3_600), &connections).now_or_never().is_none();
+        assert!(!waits());
+        open.inc();
+        assert!(waits());
     }
 }
