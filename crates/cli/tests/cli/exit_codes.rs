@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use crate::support::{Stub, discovered, node, problem, rollcall, run, service};
+use crate::support::{Stub, discovered, node, problem, reserve, rollcall, run, service};
 
 #[test]
 fn discover_prints_a_table_or_json() {
@@ -45,12 +45,13 @@ fn refused_request_has_its_exit_code() {
 #[test]
 fn stopped_node_is_unavailable_and_silent_node_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
-    let arguments = ["cluster", "status", "--endpoint", &endpoint, "--timeout", "2s"];
-    let (code, _, err) = run(&mut rollcall(&arguments));
+    let silent = format!("http://{}", listener.local_addr().expect("an address"));
+    let status =
+        |endpoint: &str| run(&mut rollcall(&["cluster", "status", "--endpoint", endpoint, "--timeout", "2s"]));
+    let (code, _, err) = status(&silent);
     assert_eq!(code, Some(7), "{err}");
-    drop(listener);
-    let (code, _, err) = run(&mut rollcall(&arguments));
+    let (stopped, _reserved) = reserve();
+    let (code, _, err) = status(&stopped);
     assert_eq!(code, Some(6), "{err}");
     assert!(err.contains("--endpoint"), "the next step is named: {err}");
 }
@@ -214,9 +215,7 @@ fn bench_plan_needs_only_a_load_and_takes_costs_from_a_file() {
 
 #[test]
 fn bench_needs_a_node_and_failover_needs_consent() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
-    drop(listener);
+    let (endpoint, _reserved) = reserve();
     for work in ["register", "heartbeat", "lookup", "query", "mixed", "fill", "hold", "expiry"] {
         let (code, out, err) = run(&mut rollcall(&["bench", work, "--endpoint", &endpoint]));
         assert_eq!((code, out.as_str()), (Some(6), ""), "{work}: {err}");

@@ -24,7 +24,7 @@ fn deregistered() -> Value {
 #[tokio::test]
 async fn client_skips_an_endpoint_without_a_listener_and_then_prefers_the_other() {
     let stub = Stub::answering(200, empty_registry()).await;
-    let client = client(&[&closed_endpoint().await, &stub.endpoint]);
+    let client = client(&[&closed_endpoint(), &stub.endpoint]);
     assert_eq!(client.discover(&DiscoverQuery::default()).await.expect("an answer").revision, 7);
     client.discover(&DiscoverQuery::default()).await.expect("an answer");
     assert_eq!(stub.seen().len(), 2);
@@ -80,8 +80,7 @@ async fn refusal_takes_precedence_over_missing_responses_at_the_timeout() {
 
 #[tokio::test]
 async fn client_fails_at_once_if_no_endpoint_has_a_listener() {
-    let client =
-        client(&[&closed_endpoint().await, &closed_endpoint().await]).with_timeout(Duration::from_secs(3_600));
+    let client = client(&[&closed_endpoint(), &closed_endpoint()]).with_timeout(Duration::from_secs(3_600));
     let error = client.discover(&DiscoverQuery::default()).await.expect_err("no endpoint has a listener");
     assert!(matches!(error, Error::Unreachable { may_have_been_applied: false, .. }), "{error:?}");
 }
@@ -116,7 +115,7 @@ async fn deregistration_is_not_repeated_if_it_may_have_been_applied() {
 async fn deregistration_is_repeated_if_it_was_not_applied() {
     let busy = Stub::answering(503, problem(503, "no_leader", Some("not_applied"))).await;
     let other = Stub::answering(200, deregistered()).await;
-    let client = client(&[&closed_endpoint().await, &busy.endpoint, &other.endpoint]);
+    let client = client(&[&closed_endpoint(), &busy.endpoint, &other.endpoint]);
     client.deregister("web-1", Some(3)).await.expect("an answer");
     assert_eq!(other.lines(), ["DELETE /api/services/web-1?lease_id=3"]);
 }
@@ -197,7 +196,7 @@ async fn ready_asks_every_endpoint() {
         {"field": "leader", "message": "no leader is known"},
         {"field": "caught_up", "message": "not current since it started"},
     ]);
-    let (alone, closed_endpoint) = (Stub::answering(503, lacks).await, closed_endpoint().await);
+    let (alone, closed_endpoint) = (Stub::answering(503, lacks).await, closed_endpoint());
     let answers = client(&[&ready.endpoint, &busy.endpoint, &alone.endpoint, &closed_endpoint]).ready().await;
     let faults: Vec<_> = answers.iter().map(|node| node.fault.as_deref()).collect();
     let expected = [

@@ -1,11 +1,12 @@
 //! A stub node. It accepts one HTTP/1.1 request per connection and responds as scripted.
 
+use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
@@ -168,10 +169,11 @@ impl Stub {
     }
 }
 
-/// An endpoint without a listener.
-pub(crate) async fn closed_endpoint() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    format!("http://{}", listener.local_addr().expect("an address"))
+/// An endpoint without a listener. Its port stays bound, so that no later listener gets it.
+pub(crate) fn closed_endpoint() -> String {
+    let reserved = Box::leak(Box::new(TcpSocket::new_v4().expect("a socket")));
+    reserved.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");
+    format!("http://{}", reserved.local_addr().expect("an address"))
 }
 
 async fn read_request(stream: &mut TcpStream) -> Option<ReceivedRequest> {

@@ -144,7 +144,7 @@ async fn watch_tries_all_nodes_until_one_accepts_it() {
     let first = node([ending(&synced), events(&[change("registered", "a", "0-8")])]).await;
     let second = Stub::answering(503, problem(503, "revision_not_reached", None)).await;
     let third = Stub::start(|_, _| Reaction::Disconnect).await;
-    let client = client(&[&first.endpoint, &second.endpoint, &third.endpoint, &closed_endpoint().await]);
+    let client = client(&[&first.endpoint, &second.endpoint, &third.endpoint, &closed_endpoint()]);
     let mut watch = client.watch(&WatchQuery::default()).await.expect("a node accepts the watch");
     let expected = ["init Start", "synced 0-7", "interrupted: the stream ended", "resumed", "a registered"];
     assert_eq!(next_events(&mut watch, 5).await, expected, "an interruption is reported once");

@@ -1,5 +1,6 @@
 """A stub node on loopback. It accepts one request per connection, and reacts as the test says."""
 
+import atexit
 import json
 import socket
 import threading
@@ -103,9 +104,11 @@ def event_stream(present: dict[str, Any], point: str = "0-7") -> str:
 
 
 def closed_endpoint() -> str:
-    """An endpoint without a listener."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"http://127.0.0.1:{listener.getsockname()[1]}"
+    """An endpoint without a listener. Its port stays bound, so that no later listener gets it."""
+    reserved = socket.socket()
+    atexit.register(reserved.close)
+    reserved.bind(("127.0.0.1", 0))
+    return f"http://127.0.0.1:{reserved.getsockname()[1]}"
 
 
 def problem(status: int, code: str, **more: Any) -> dict[str, Any]:
