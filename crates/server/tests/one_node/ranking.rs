@@ -206,14 +206,14 @@ async fn pick_selects_by_strategy() {
 
     let split = "strategy=weighted&split=%5E1.4:95&split=%5E2:5&split=%5E3:1000";
     let mut canaries = 0;
-    for _ in 0..200 {
+    for _ in 0..400 {
         let picked = picked(split).await.body;
         let is_canary = picked["service"]["id"] == "c";
         assert_eq!(picked["version_range"], if is_canary { "^2" } else { "^1.4" });
         canaries += u32::from(is_canary);
     }
-    // The expected number is 10, with a standard deviation of 3.
-    assert!((1..30).contains(&canaries), "{canaries} of 200");
+    // The expected number is 20, with a standard deviation of 4.4.
+    assert!((2..50).contains(&canaries), "{canaries} of 400");
 
     // A drained instance is not picked, and its version range gets no share.
     put(&node, "/api/services/c/drain", json!({})).await;

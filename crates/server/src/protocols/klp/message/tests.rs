@@ -21,7 +21,7 @@ fn instance(metadata: MetadataValue<'_>) -> Arc<Instance> {
         ..Registration::new(InstanceId::parse("i").unwrap(), ServiceName::parse("s").unwrap(), "http://a", 7)
     };
     let auth: rollcall_api::Auth =
-        serde_json::from_value(json!({"type": "api_key", "token": "hush", "auth_endpoint": "http://a"})).unwrap();
+        serde_json::from_value(json!({"type": "api_key", "token": "hush!", "auth_endpoint": "http://a"})).unwrap();
     registration.extras.auth = Some(registration::json_text(&auth));
     registration.extras.region = Some("eu".into());
     Arc::new(Instance {
@@ -86,7 +86,8 @@ fn instances_survive_encoding_except_their_token() {
         reason: PutReason::StatusChanged,
     };
     let (body, unsendable) = encode_one(put);
-    assert!(!String::from_utf8_lossy(&body).contains("hush"));
+    // The random signature could contain any letters, but no `!`.
+    assert!(!String::from_utf8_lossy(&body).contains("hush!"));
     let message = parse(&body).unwrap();
     assert!(message.is_signed());
     assert_eq!((unsendable, message.source, message.target), (0, identity(1).public_key, identity(2).did));
