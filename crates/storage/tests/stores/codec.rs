@@ -5,6 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use openraft::entry::RaftEntry;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
 use proptest::prelude::*;
 use rollcall_registry::state::Row;
 use rollcall_registry::{
@@ -14,7 +18,7 @@ use rollcall_registry::{
     Reach, Revision, SchemaDefinition, Scopes, SecretDigest, Status, TenantId, Term, Verb, WallTime, WriteScope,
 };
 use rollcall_storage::codec::{self, CodecError, Kind};
-use rollcall_storage::{Identity, LogEntry, LogId, Payload, Reply, Vote};
+use rollcall_storage::{Identity, LogEntry, LogId, Payload, Reply, TypeConfig, Vote};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -163,6 +167,37 @@ fn p13_every_kind_has_its_bytes() {
              000174020101770101010a016401056a77743a7003000104010500",
         ]
     );
+}
+
+/// Nodes send these types of openraft as they are. So a new version of openraft can change their bytes, and nodes of
+/// two releases would then fail to elect a leader.
+#[test]
+fn p13_messages_of_openraft_have_their_bytes() {
+    let (candidate, leader, at) = (Vote::new(4, 2), Vote::new_committed(3, 1), Some(log_id(9)));
+
+    let vote = VoteRequest::<TypeConfig>::new(candidate, at);
+    assert_eq!(frame(Kind::PeerRequest, &vote), "09010402000103010900");
+    assert_eq!(frame(Kind::PeerRequest, &VoteRequest { leadership_transfer: true, ..vote }), "09010402000103010901");
+    let granted = VoteResponse::<TypeConfig>::new(candidate, at, true);
+    assert_eq!(frame(Kind::PeerResponse, &granted), "0a010402000101030109");
+
+    let entries = vec![LogEntry::new_blank(log_id(10))];
+    let append = AppendEntriesRequest::<TypeConfig> { vote: leader, prev_log_id: at, entries, leader_commit: None };
+    assert_eq!(frame(Kind::PeerRequest, &append), "0901030101010301090103010a0000");
+    let appended = |response: AppendEntriesResponse<TypeConfig>| frame(Kind::PeerResponse, &response);
+    assert_eq!(appended(AppendEntriesResponse::Success), "0a0100");
+    assert_eq!(appended(AppendEntriesResponse::Conflict), "0a0102");
+    assert_eq!(appended(AppendEntriesResponse::HigherVote(candidate)), "0a0103040200");
+    assert_eq!(frame(Kind::PeerResponse, &SnapshotResponse::<TypeConfig>::new(leader)), "0a01030101");
+
+    let transfer = TransferLeaderRequest::<TypeConfig>::new(leader, 2, at);
+    assert_eq!(frame(Kind::PeerRequest, &transfer), "09010301010201030109");
+    let transferred = |response: TransferLeaderResponse<TypeConfig>| frame(Kind::PeerResponse, &response);
+    assert_eq!(transferred(Ok(())), "0a0100");
+    let changed = TransferLeaderError::VoteChanged { expected: leader, actual: candidate };
+    assert_eq!(transferred(Err(changed)), "0a010100030101040200");
+    let behind = TransferLeaderError::LogNotFlushed { expected: at, actual: None };
+    assert_eq!(transferred(Err(behind)), "0a0101010103010900");
 }
 
 #[test]
