@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use rocksdb::{ColumnFamily, DB, DBCompressionType, ReadOptions};
+use rocksdb::{ColumnFamily, DB, DBCompressionType, Options, ReadOptions};
 
 use super::tail::Tail;
 use crate::codec::{self, CodecError, Kind};
@@ -94,10 +94,24 @@ pub(super) fn open(path: &Path, create: bool) -> Result<Database, LogOpenError> 
     options.set_write_buffer_size(WRITE_BUFFER_BYTES);
     options.set_max_write_buffer_number(WRITE_BUFFERS_MAX);
     options.set_max_total_wal_size(WAL_BYTES_MAX);
-    options.set_wal_bytes_per_sync(1 << 20);
     // Entries are purged after minutes. Compression would cost more than the disk space it saves.
     options.set_compression_type(DBCompressionType::None);
-    Database::open(path, &options, [LOG, META].into_iter().map(|name| (name, options.clone()))).map_err(failed)
+    let families = [(LOG, entry_options(options.clone())), (META, options.clone())];
+    Database::open(path, &options, families.into_iter()).map_err(failed)
+}
+
+/// Keeps RocksDB from rewriting entries that the log still has.
+///
+/// A file with new entries and a purge has keys from both ends of the log, so RocksDB merges it with all of the next
+/// level. By default, that level has up to 256 MiB. Here it is as small as one file. And no result of a merge may
+/// overlap many files below it, so the purge gets a file of its own. Files without a purge move down without a copy.
+fn entry_options(mut options: Options) -> Options {
+    let file_bytes = WRITE_BUFFER_BYTES as u64;
+    options.set_level_zero_file_num_compaction_trigger(1);
+    options.set_max_bytes_for_level_base(file_bytes);
+    options.set_target_file_size_base(file_bytes);
+    options.set_max_compaction_bytes(2 * file_bytes);
+    options
 }
 
 pub(super) fn cf<'a>(db: &'a DB, name: &str) -> &'a ColumnFamily {
@@ -162,4 +176,54 @@ fn meta<T: serde::de::DeserializeOwned>(
         .map(|record| codec::decode_record(kind, key, &record))
         .transpose()
         .map_err(|source| LogOpenError::Meta { name, source })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::ops::Range;
+
+    use rocksdb::{WaitForCompactOptions, WriteBatch};
+
+    use super::*;
+
+    const ENTRIES_PER_FILE: u64 = 60;
+
+    /// Appends a file's worth of entries for each number, and lets RocksDB finish its work after each.
+    fn append(db: &Database, files: Range<u64>) {
+        for file in files {
+            let mut batch = WriteBatch::default();
+            for index in file * ENTRIES_PER_FILE..(file + 1) * ENTRIES_PER_FILE {
+                batch.put_cf(cf(db, LOG), index.to_be_bytes(), vec![0; WRITE_BUFFER_BYTES / 64]);
+            }
+            db.write(batch).unwrap();
+            db.flush_cf(cf(db, LOG)).unwrap();
+            db.wait_for_compact(&WaitForCompactOptions::default()).unwrap();
+        }
+    }
+
+    fn file_names(db: &Database) -> BTreeSet<String> {
+        db.live_files().unwrap().into_iter().map(|file| file.name).collect()
+    }
+
+    #[test]
+    fn purge_frees_the_disk_without_rewriting_the_rest_of_the_log() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = open(dir.path(), true).unwrap();
+        append(&db, 0..2);
+        let purged = file_names(&db);
+        append(&db, 2..6);
+        let kept = &file_names(&db) - &purged;
+        assert_eq!((purged.len(), kept.len()), (2, 4));
+        append(&db, 6..12);
+
+        let mut batch = WriteBatch::default();
+        batch.delete_range_cf(cf(&db, LOG), 0u64.to_be_bytes(), (2 * ENTRIES_PER_FILE).to_be_bytes());
+        db.write(batch).unwrap();
+        append(&db, 12..18);
+
+        let files = file_names(&db);
+        assert!(files.is_superset(&kept), "{kept:?} are not among {files:?}");
+        assert!(files.is_disjoint(&purged), "{purged:?} are among {files:?}");
+    }
 }

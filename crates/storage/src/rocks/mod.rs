@@ -22,6 +22,9 @@ const BLOCK_CACHE_BYTES: usize = 4 << 20;
 const TABLE_BLOCK_BYTES: usize = 32 << 10;
 /// For readers of a whole table.
 pub(crate) const READAHEAD_BYTES: usize = 1 << 20;
+/// RocksDB hands a long write to the disk in steps of this size. Otherwise the disk would get tens of megabytes at
+/// once, and a flush of the log would wait for all of them.
+const WRITEBACK_BYTES: u64 = 256 << 10;
 /// Per database.
 const OPEN_FILES_MAX: i32 = 128;
 /// Disk space that RocksDB reserves for a new MANIFEST, which needs a few kilobytes.
@@ -38,6 +41,8 @@ pub(crate) fn options(path: &Path, create: bool) -> Result<Options, rocksdb::Err
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_compression_type(DBCompressionType::Lz4);
+    options.set_bytes_per_sync(WRITEBACK_BYTES);
+    options.set_wal_bytes_per_sync(WRITEBACK_BYTES);
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_max_background_jobs(2);
     // By default, RocksDB starts fifteen more threads to open a few files.

@@ -146,6 +146,9 @@ impl Generation {
         options.set_max_total_wal_size(WAL_BYTES_MAX);
         // A column family that an earlier version did not have starts empty.
         options.create_missing_column_families(true);
+        // Each step of a long write waits for the one before, so that they do not pile up in front of the log's flushes.
+        let options = options.get_options_from_string("strict_bytes_per_sync=true");
+        let options = options.map_err(|source| failed(source.into()))?;
         let families = FAMILIES.into_iter().map(|name| {
             let mut options = options.clone();
             if name == Table::Instances.name() {
