@@ -155,9 +155,7 @@ fn expiries(c: &mut Criterion) {
 /// The work of a restart after it has decoded all rows, on a single thread.
 fn restores(c: &mut Criterion) {
     let mut state = typical_registry();
-    let mut delta = state.take_delta();
-    delta.deadlines.sort_unstable();
-    delta.instances.sort_unstable_by(|a, b| a.id().cmp(b.id()));
+    let delta = state.take_delta();
     let mut group = c.benchmark_group("restart");
     group.sample_size(10);
     group.bench_function(format!("restore {INSTANCES}"), |b| {

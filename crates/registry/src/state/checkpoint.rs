@@ -1,5 +1,4 @@
-//! Saving and loading the state: the changes since the last checkpoint, and the loader that builds a state from
-//! stored rows.
+//! The header of a checkpoint, and the loader that builds a state from stored rows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,13 +6,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::loaded_instances::{LoadedInstance, LoadedInstances, check_order};
-use super::stored_history::{HistoryDelta, StoredChange};
-use super::tables::{ListedRow, Row, TablesDelta};
+use super::stored_history::StoredChange;
+use super::tables::{ListedRow, Row};
 use super::tenants_loader::TenantsLoader;
-use super::{ById, Options, Session, State, push_removed};
+use super::{ById, Options, Session, State};
 use crate::digest::{self, Digest};
 use crate::ids::{ClusterTime, Edition, Epoch, InstanceId, LeaseId, Revision, TenantId, WallTime};
-use crate::index::Slot;
 use crate::instance::{Instance, SUPERSEDED_MAX};
 use crate::wall_clock::WallClock;
 
@@ -35,39 +33,6 @@ pub struct Header {
     pub digest: Digest,
 }
 
-/// The changes since the last checkpoint. Apply the removals first.
-#[derive(Debug)]
-pub struct Delta {
-    pub header: Header,
-    pub removed: Vec<InstanceKey>,
-    pub removed_leases: Vec<LeaseId>,
-    pub instances: Vec<Arc<Instance>>,
-    pub deadlines: Vec<(LeaseId, ClusterTime)>,
-    pub history: HistoryDelta,
-    pub tables: TablesDelta,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Dirty {
-    /// The last checkpoint has the history up to this revision.
-    pub(super) saved_revision: Revision,
-    instances: Vec<Slot>,
-    deadlines: Vec<Slot>,
-    removed: Vec<InstanceKey>,
-    removed_leases: Vec<LeaseId>,
-}
-
-/// What the last checkpoint lacks of an entry, and which rows it has.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct DirtyFlags {
-    instance: bool,
-    deadline: bool,
-    /// The checkpoint has the instance.
-    has_row: bool,
-    /// The checkpoint has the deadline of the current lease.
-    has_deadline_row: bool,
-}
-
 impl State {
     pub fn header(&self) -> Header {
         Header {
@@ -78,79 +43,6 @@ impl State {
             wall: self.wall,
             sessions: self.sessions.clone(),
             digest: self.digest(),
-        }
-    }
-
-    /// The number of visible changes since the last [`Self::take_delta`].
-    pub fn unsaved(&self) -> u64 {
-        self.revision.0 - self.dirty.saved_revision.0
-    }
-
-    /// Returns the changes since the last call. The caller must store them or stop, because the next delta does not
-    /// repeat them.
-    pub fn take_delta(&mut self) -> Delta {
-        let history = self.take_history_delta();
-        let dirty = std::mem::take(&mut self.dirty);
-        self.dirty.saved_revision = dirty.saved_revision;
-        let mut instances = Vec::with_capacity(dirty.instances.len());
-        for slot in dirty.instances {
-            // Another instance may have taken the slot.
-            if let Some(entry) = &mut self.entries[slot as usize]
-                && std::mem::take(&mut entry.dirty.instance)
-            {
-                entry.dirty.has_row = true;
-                instances.push(entry.instance.clone());
-            }
-        }
-        let mut deadlines = Vec::with_capacity(dirty.deadlines.len());
-        for slot in dirty.deadlines {
-            if let Some(entry) = &mut self.entries[slot as usize]
-                && std::mem::take(&mut entry.dirty.deadline)
-            {
-                entry.dirty.has_deadline_row = true;
-                deadlines.push((entry.instance.lease, entry.deadline));
-            }
-        }
-        Delta {
-            header: self.header(),
-            removed: dirty.removed,
-            removed_leases: dirty.removed_leases,
-            instances,
-            deadlines,
-            history,
-            tables: self.tables.take_delta(),
-        }
-    }
-
-    pub(super) fn mark_instance_dirty(&mut self, slot: Slot) {
-        if !std::mem::replace(&mut self.entry_mut(slot).dirty.instance, true) {
-            self.dirty.instances.push(slot);
-        }
-    }
-
-    pub(super) fn mark_deadline_dirty(&mut self, slot: Slot) {
-        if !std::mem::replace(&mut self.entry_mut(slot).dirty.deadline, true) {
-            self.dirty.deadlines.push(slot);
-        }
-    }
-
-    /// Must run before the lease of an instance is replaced.
-    pub(super) fn mark_superseded(&mut self, slot: Slot, by: LeaseId) {
-        let entry = self.entries[slot as usize].as_mut().expect("an indexed slot has an entry");
-        if entry.instance.lease != by && std::mem::take(&mut entry.dirty.has_deadline_row) {
-            self.dirty.removed_leases.push(entry.instance.lease);
-        }
-    }
-
-    /// Must run before an instance is removed.
-    pub(super) fn mark_removed(&mut self, slot: Slot) {
-        let entry = self.entries[slot as usize].as_ref().expect("an indexed slot has an entry");
-        let instances = self.len();
-        if entry.dirty.has_row {
-            push_removed(&mut self.dirty.removed, entry.instance.key(), instances);
-        }
-        if entry.dirty.has_deadline_row {
-            push_removed(&mut self.dirty.removed_leases, entry.instance.lease, instances);
         }
     }
 }
@@ -204,6 +96,7 @@ impl StateLoader {
         let mut state = State::new(options);
         state.epoch = header.epoch;
         state.revision = header.revision;
+        state.dirty.saved_revision = header.revision;
         state.edition = header.edition;
         state.now = header.now;
         state.wall = header.wall;
@@ -271,8 +164,6 @@ impl StateLoader {
         }
         self.tenants.add(slot, id, content_key, &instance);
         self.state.fill_slot(slot, instance, ttl_ms, deadline);
-        let entry = self.state.entry_mut(slot);
-        entry.dirty = DirtyFlags { has_row: true, has_deadline_row: true, ..DirtyFlags::default() };
         Ok(())
     }
 
@@ -365,6 +256,7 @@ impl StateLoader {
 mod tests {
     use super::*;
     use crate::instance::{Presence, RareFields};
+    use crate::state::Delta;
     use crate::{
         Command, Condition, Kind, Metadata, MetadataValue, PackedRegistration, Proposal, Registration, ServiceName,
         Term,
@@ -403,9 +295,7 @@ mod tests {
                 Proposal { stamp: ClusterTime(n), wall: WallTime(n), commands: vec![command], once: Vec::new() };
             state.apply(Term(1), &proposal);
         }
-        let mut delta = state.take_delta();
-        delta.deadlines.sort_unstable();
-        delta.instances.sort_unstable_by_key(|instance| instance.key());
+        let delta = state.take_delta();
         (state, delta)
     }
 

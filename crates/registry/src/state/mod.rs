@@ -14,6 +14,7 @@ mod changes;
 mod checkpoint;
 mod consistency;
 mod definitions;
+mod delta;
 mod expire;
 mod federation;
 mod foreign;
@@ -40,8 +41,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 pub(crate) use by_id::ById;
-pub use checkpoint::{Delta, Header, InstanceKey, StateLoadError, StateLoader};
+pub use checkpoint::{Header, InstanceKey, StateLoadError, StateLoader};
 pub use definitions::Definitions;
+pub use delta::{Delta, UnsortedDelta};
 pub use join_tokens::{
     Admission, JOIN_TOKEN_TTL_MS_MAX, JOIN_TOKEN_USES_MAX, JOIN_TOKENS_MAX, JoinToken, JoinTokenCommand, JoinTokenId,
     JoinTokenRefusal, NODE_ADDRESS_BYTES_MAX,
@@ -114,7 +116,7 @@ pub struct State {
     rows: RowSum,
     history: History,
     status_starts: status_starts::StatusStarts,
-    dirty: checkpoint::Dirty,
+    dirty: delta::Dirty,
     tally: Tally,
 }
 
@@ -135,7 +137,7 @@ struct Entry {
     scheduled: ClusterTime,
     /// A copy from the registration, for fast renewals.
     ttl_ms: u32,
-    dirty: checkpoint::DirtyFlags,
+    deadline_position: delta::DeadlinePosition,
 }
 
 impl Entry {
@@ -174,7 +176,7 @@ impl State {
             rows: RowSum::default(),
             history: History::new(options.history, Revision(0), WallTime(0)),
             status_starts: status_starts::StatusStarts::default(),
-            dirty: checkpoint::Dirty::default(),
+            dirty: delta::Dirty::default(),
             tally: Tally::default(),
         }
     }
@@ -471,8 +473,8 @@ impl State {
         for lease in instance.rare.superseded().iter().chain([&instance.lease]) {
             self.leases.insert(*lease, slot);
         }
-        let entry = Entry { instance, deadline, scheduled: ClusterTime(0), ttl_ms, dirty: Default::default() };
-        self.entries[slot as usize] = Some(entry);
+        let (scheduled, deadline_position) = (ClusterTime(0), delta::DeadlinePosition::default());
+        self.entries[slot as usize] = Some(Entry { instance, deadline, scheduled, ttl_ms, deadline_position });
         self.schedule(slot);
     }
 
@@ -517,7 +519,7 @@ impl State {
         let entry = self.entries[slot as usize].take().expect("an indexed slot has an entry");
         let instance = entry.instance;
         let instances = self.len();
-        push_removed(&mut self.free, slot, instances);
+        push_for_instance(&mut self.free, slot, instances);
         self.forget_status(slot);
         self.unschedule(slot, &instance, entry.deadline, entry.scheduled);
         self.rows.remove(digest::hash_instance(&instance));
@@ -537,15 +539,15 @@ impl State {
     }
 }
 
-/// From this length on, a list of removed instances probably belongs to a mass expiry.
-const MANY_REMOVED: usize = 8_192;
+/// From this length on, a list probably gets an item for most instances: all renew their leases, or all expire.
+const MANY_INSTANCES: usize = 8_192;
 
-/// Adds to a list that has an item for each removed instance. `instances` counts those that are left, with this one.
+/// Adds to a list of renewed or removed instances. `instances` counts those that are registered, with this one.
 ///
 /// A long list gets room for all of them at once, which takes memory only when it is used. If it doubled again and
 /// again, all nodes would copy megabytes during the same entry, and all writes would wait.
-fn push_removed<T>(list: &mut Vec<T>, item: T, instances: usize) {
-    if list.len() >= MANY_REMOVED && list.len() == list.capacity() {
+fn push_for_instance<T>(list: &mut Vec<T>, item: T, instances: usize) {
+    if list.len() >= MANY_INSTANCES && list.len() == list.capacity() {
         list.reserve(instances);
     }
     list.push(item);
@@ -558,13 +560,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_list_of_removed_instances_grows_once() {
+    fn long_list_of_instances_grows_once() {
         let (mut list, mut capacities) = (Vec::new(), BTreeSet::new());
         for instances in (1..=1_000_000).rev() {
-            push_removed(&mut list, 0u8, instances);
+            push_for_instance(&mut list, 0u8, instances);
             capacities.insert(list.capacity());
         }
-        assert_eq!(Vec::from_iter(capacities.split_off(&MANY_REMOVED)), [MANY_REMOVED, 1_000_000]);
+        assert_eq!(Vec::from_iter(capacities.split_off(&MANY_INSTANCES)), [MANY_INSTANCES, 1_000_000]);
     }
 
     #[test]

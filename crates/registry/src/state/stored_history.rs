@@ -33,9 +33,9 @@ pub struct HistoryDelta {
 }
 
 impl State {
-    pub(super) fn take_history_delta(&mut self) -> HistoryDelta {
+    pub(super) fn history_delta(&self, saved_revision: Revision) -> HistoryDelta {
         let forgotten = self.history.floor();
-        let kept = std::mem::replace(&mut self.dirty.saved_revision, self.revision).max(forgotten);
+        let kept = saved_revision.max(forgotten);
         let changes = self.history.after(kept).into_iter().flatten();
         let changes =
             changes.map(|Change { kind, wall, before, .. }| StoredChange { kind, wall, before: before.cloned() });
@@ -80,7 +80,6 @@ impl State {
             self.history.push(Revision(floor + 1 + n as u64), record);
         }
         self.history.drop_oldest();
-        self.dirty.saved_revision = self.revision;
         Ok(())
     }
 

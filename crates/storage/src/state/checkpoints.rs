@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use rocksdb::{WriteBatch, WriteOptions};
-use rollcall_registry::state::Delta;
+use rollcall_registry::state::UnsortedDelta;
 use rollcall_registry::{Options, WallClock};
 use tokio::task::JoinError;
 
@@ -42,7 +42,7 @@ enum InstallError {
 struct PendingCheckpoint {
     header: StateHeader,
     wall_clock: WallClock,
-    delta: Delta,
+    delta: UnsortedDelta,
 }
 
 /// The checkpoints of one data directory.
@@ -85,15 +85,15 @@ impl Checkpoints {
         }
     }
 
-    /// Takes all changes since the last call, and queues them. The cost depends on the number of changes, not on the
-    /// size of the state.
+    /// Takes all changes since the last call, and queues them. The cost depends on the number of visible changes, not
+    /// on the size of the state or the number of renewals.
     pub(super) fn take(&self) {
         self.state.write(|replicated| {
-            let delta = replicated.state.take_delta();
+            let delta = replicated.state.take_unsorted_delta();
             let header = StateHeader {
                 applied: replicated.applied,
                 membership: replicated.membership.clone(),
-                header: delta.header.clone(),
+                header: delta.header().clone(),
             };
             let wall_clock = replicated.state.wall_clock();
             self.pending.lock().push_back(PendingCheckpoint { header, wall_clock, delta });
@@ -116,17 +116,18 @@ impl Checkpoints {
         let pending = std::mem::take(&mut *self.pending.lock());
         let generation = self.current.lock().clone();
         if let Some(newest) = pending.back() {
-            let begun = Instant::now();
+            let (begun, header, wall_clock) = (Instant::now(), newest.header.clone(), newest.wall_clock);
+            let deltas: Vec<_> = pending.into_iter().map(|pending| pending.delta.sort()).collect();
             // A batch that grows would take twice the memory, and keep it.
-            let bytes = pending.iter().map(|pending| delta_bytes(&pending.delta)).sum();
+            let bytes = deltas.iter().map(delta_bytes).sum();
             let mut batch = WriteBatch::with_capacity_bytes(bytes);
-            for PendingCheckpoint { delta, .. } in &pending {
+            for delta in &deltas {
                 put_delta(&generation.db, &mut batch, delta);
                 let put = put_past(&generation.db, &mut batch, &delta.history);
                 self.health.guard("read the history of the last checkpoint", put)?;
             }
-            put_header(&generation.db, &mut batch, &newest.header);
-            put_wall_clock(&generation.db, &mut batch, &newest.wall_clock);
+            put_header(&generation.db, &mut batch, &header);
+            put_wall_clock(&generation.db, &mut batch, &wall_clock);
             // openraft may apply entries before they are flushed. A power loss must not leave a checkpoint that is
             // ahead of the log.
             self.log.flush_log()?;
