@@ -1,5 +1,6 @@
 //! Registration, renewal, heartbeats and deregistration, and the maintenance that clients order for their instances.
 
+use std::hint::black_box;
 use std::sync::Arc;
 
 use super::tenant_settings::change_kind;
@@ -20,6 +21,9 @@ use crate::tenant_setting::SettingOutcome;
 /// How much metadata heartbeats may add to one instance: as much as a registration may hold. Each heartbeat can bring
 /// new keys, so without a limit an instance could grow forever.
 const REPORTED_METADATA_BYTES_MAX: u64 = 64 << 10;
+
+/// How many leases of one command are loaded before they are renewed. They fit into the processor's first cache.
+const RENEWED_TOGETHER: usize = 32;
 
 fn merge_reported(reported: Option<&Metadata>, patch: &Metadata) -> Result<Metadata, Refusal> {
     let merged = reported.map_or_else(|| patch.clone(), |reported| reported.merged(patch));
@@ -154,16 +158,31 @@ impl State {
 
     pub(super) fn renew(&mut self, tenant: &TenantId, leases: &LeaseSet, by: Option<&Actor>) -> Outcome {
         let (mut not_found, mut superseded) = (Vec::new(), Vec::new());
-        for lease in leases.as_slice() {
-            match self.lease_slot(*lease) {
-                Some(slot) if self.instance(slot).tenant != *tenant => not_found.push(*lease),
-                Some(slot) if self.instance(slot).lease != *lease => superseded.push(*lease),
-                Some(slot) if self.check_actor(slot, by).is_err() => not_found.push(*lease),
-                Some(slot) => self.renew_slot(slot),
-                None => not_found.push(*lease),
+        for leases in leases.as_slice().chunks(RENEWED_TOGETHER) {
+            for (lease, slot) in leases.iter().zip(self.load_slots(leases)) {
+                match slot {
+                    Some(slot) if self.instance(slot).tenant != *tenant => not_found.push(*lease),
+                    Some(slot) if self.instance(slot).lease != *lease => superseded.push(*lease),
+                    Some(slot) if self.check_actor(slot, by).is_err() => not_found.push(*lease),
+                    Some(slot) => self.renew_slot(slot),
+                    None => not_found.push(*lease),
+                }
             }
         }
         Outcome::Renewed { not_found: LeaseSet::new(not_found), superseded: LeaseSet::new(superseded) }
+    }
+
+    /// Finds the slots of leases, and loads what their renewals read into the processor's cache.
+    ///
+    /// A renewal follows four pointers, and in a large state it waits for the memory at each. These loops are short,
+    /// so the processor waits for many leases at once.
+    fn load_slots(&self, leases: &[LeaseId]) -> [Option<Slot>; RENEWED_TOGETHER] {
+        let mut slots = [None; RENEWED_TOGETHER];
+        slots.iter_mut().zip(leases).for_each(|(slot, lease)| *slot = self.lease_slot(*lease));
+        for entry in slots[..leases.len()].iter().flatten().map(|slot| self.entry(*slot)) {
+            black_box((entry.instance.lease, entry.instance.presence, self.dirty.lease_at(entry.deadline_position)));
+        }
+        slots
     }
 
     pub(super) fn heartbeat(
