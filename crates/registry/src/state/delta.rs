@@ -31,7 +31,7 @@ pub struct Delta {
 /// A [`Delta`] as the state has noted it.
 #[derive(Debug)]
 pub struct UnsortedDelta {
-    /// A lease that began and ended since the last checkpoint is among both the deadlines and the removed leases.
+    /// Its deadlines include leases that have ended, and its removed leases include some that were never saved.
     delta: Delta,
     /// The revision of the last checkpoint.
     saved_revision: Revision,

@@ -399,3 +399,41 @@ impl State {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Command, Options, Proposal, Registration, ServiceName, Term, WallTime};
+
+    #[test]
+    fn p3_p10_long_renewal_moves_exactly_the_deadlines_of_its_tenant() {
+        let [own, other] = ["own", "other"].map(|name| TenantId::parse(name).unwrap());
+        let mut state = State::new(Options::default());
+        let mut apply = |at, commands| {
+            let (stamp, wall) = (ClusterTime(at), WallTime(at));
+            state.apply(Term(1), &Proposal { stamp, wall, commands, once: Vec::new() })
+        };
+        let (count, is_own) = (3 * RENEWED_TOGETHER as u64 + 5, |lease: u64| !lease.is_multiple_of(3));
+        let register = |n: u64| {
+            let (id, name) = (InstanceId::parse(&n.to_string()).unwrap(), ServiceName::parse("web").unwrap());
+            let tenant = if is_own(n) { &own } else { &other };
+            Command::register(
+                tenant.clone(),
+                Registration::new(id, name, "http://web", 1_000).pack(),
+                Condition::None,
+            )
+        };
+        apply(0, (1..=count).map(register).collect());
+
+        // The first and the last lease do not exist.
+        let leases = LeaseSet::new((0..=count + 1).map(LeaseId).collect());
+        let outcomes = apply(500, vec![Command::Renew { tenant: own, leases, by: None }]);
+
+        let not_found = LeaseSet::new((0..=count + 1).filter(|n| !is_own(*n) || *n > count).map(LeaseId).collect());
+        assert_eq!(outcomes, [Outcome::Renewed { not_found, superseded: LeaseSet::new(Vec::new()) }]);
+        for lease in 1..=count {
+            let deadline = ClusterTime(if is_own(lease) { 1_500 } else { 1_000 });
+            assert_eq!(state.deadline(LeaseId(lease)), Some(deadline), "lease {lease}");
+        }
+    }
+}

@@ -100,7 +100,7 @@ pub(super) fn open(path: &Path, create: bool) -> Result<Database, LogOpenError> 
     Database::open(path, &options, families.into_iter()).map_err(failed)
 }
 
-/// Keeps RocksDB from rewriting entries that the log still has.
+/// Keeps RocksDB from rewriting more than a few files after a purge.
 ///
 /// A file with new entries and a purge has keys from both ends of the log, so RocksDB merges it with all of the next
 /// level. By default, that level has up to 256 MiB. Here it is as small as one file. And no result of a merge may
