@@ -38,11 +38,9 @@ pub fn check_name(text: &str, max: usize) -> Result<(), NameError> {
     if text.len() > max {
         return Err(NameError::TooLong { bytes: text.len(), max });
     }
-    // Most names are ASCII. A start checks a million of them, and their bytes need no decoding.
-    let has_control = match text.is_ascii() {
-        true => text.bytes().any(|byte| byte.is_ascii_control()),
-        false => text.chars().any(char::is_control),
-    };
+    // Most names are printable ASCII, and need no decoding. Without an early exit, the loop checks many bytes at once.
+    let is_printable = text.bytes().fold(true, |so_far, byte| so_far & matches!(byte, b' '..=b'~'));
+    let has_control = !is_printable && text.chars().any(char::is_control);
     if has_control { Err(NameError::ControlCharacter) } else { Ok(()) }
 }
 
@@ -304,6 +302,9 @@ mod tests {
         assert_eq!(InstanceId::parse(""), Err(NameError::Empty));
         assert_eq!(InstanceId::parse("a\nb"), Err(NameError::ControlCharacter));
         assert_eq!(InstanceId::parse("a\u{85}b"), Err(NameError::ControlCharacter));
+        assert_eq!(InstanceId::parse("a\u{1f}b"), Err(NameError::ControlCharacter));
+        assert_eq!(InstanceId::parse("a\u{7f}b"), Err(NameError::ControlCharacter));
+        assert!(InstanceId::parse("café ~").is_ok());
         assert_eq!(InstanceId::parse("watch"), Err(NameError::Reserved { word: "watch" }));
         assert!(InstanceId::parse(&"x".repeat(256)).is_ok());
         assert_eq!(InstanceId::parse(&"x".repeat(257)), Err(NameError::TooLong { bytes: 257, max: 256 }));

@@ -104,11 +104,15 @@ impl Metadata {
         pairs.reverse();
         pairs.sort_by(|a, b| a.0.cmp(b.0));
         pairs.dedup_by(|later, kept| later.0 == kept.0);
-        Self::packed(pairs)
+        /// The lengths of a key and a value usually take no more.
+        const LENGTHS_BYTES: usize = 4;
+        let bytes = pairs.iter().map(|(key, value)| key.len() + value.as_str().len() + LENGTHS_BYTES).sum();
+        Self::packed(pairs, bytes)
     }
 
-    fn packed<'a>(in_order: impl IntoIterator<Item = Pair<'a>>) -> Self {
-        let mut packer = Packer::default();
+    /// `bytes` is an estimate of the packed size.
+    fn packed<'a>(in_order: impl IntoIterator<Item = Pair<'a>>, bytes: usize) -> Self {
+        let mut packer = Packer::with_capacity(bytes);
         for (key, value) in in_order {
             packer.text(key);
             value.pack(&mut packer);
@@ -131,7 +135,7 @@ impl Metadata {
 
     /// A shallow merge: values of the patch replace those with the same key.
     pub fn merged(&self, patch: &Self) -> Self {
-        Self::packed(self.pairs().merge(patch.pairs()))
+        Self::packed(self.pairs().merge(patch.pairs()), self.bytes() + patch.bytes())
     }
 }
 

@@ -33,6 +33,15 @@ const DIGIT_BITS: u32 = 6;
 const DIGIT_MASK: u64 = (1 << DIGIT_BITS) - 1;
 const MORE: u8 = 1 << DIGIT_BITS;
 
+fn for_each_digit(number: u64, mut each: impl FnMut(char)) {
+    let mut rest = number;
+    while rest > DIGIT_MASK {
+        each(char::from((rest & DIGIT_MASK) as u8 | MORE));
+        rest >>= DIGIT_BITS;
+    }
+    each(char::from(rest as u8));
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Packer(String);
 
@@ -42,12 +51,7 @@ impl Packer {
     }
 
     pub(crate) fn number(&mut self, number: u64) {
-        let mut rest = number;
-        while rest > DIGIT_MASK {
-            self.0.push(char::from((rest & DIGIT_MASK) as u8 | MORE));
-            rest >>= DIGIT_BITS;
-        }
-        self.0.push(char::from(rest as u8));
+        for_each_digit(number, |digit| self.0.push(digit));
     }
 
     pub(crate) fn text(&mut self, text: &str) {
@@ -67,10 +71,12 @@ impl Packer {
 
     /// Adds a section: fields that a reader can skip as one text.
     pub(crate) fn section(&mut self, pack: impl FnOnce(&mut Self)) {
-        let (start, mut length) = (self.0.len(), Self::default());
+        let mut at = self.0.len();
         pack(self);
-        length.number((self.0.len() - start) as u64);
-        self.0.insert_str(start, &length.0);
+        for_each_digit((self.0.len() - at) as u64, |digit| {
+            self.0.insert(at, digit);
+            at += 1;
+        });
     }
 
     /// Adds a text without its length. The caller has packed the length, or the text is the last field.

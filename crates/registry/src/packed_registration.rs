@@ -65,7 +65,8 @@ impl PackedRegistration {
 
     /// The two numbers after the id.
     fn times_ms(&self) -> [u32; 2] {
-        let (_, mut rest) = head(&self.text);
+        let mut rest = Unpacker(&self.text);
+        let _id = rest.text().expect(CHECKED);
         [rest.number32(), rest.number32()].map(|ms| ms.expect(CHECKED))
     }
 
@@ -130,15 +131,10 @@ impl PackedRegistration {
     }
 }
 
-/// The id, and the fields after it.
-fn head(text: &str) -> (&str, Unpacker<'_>) {
-    let mut rest = Unpacker(text);
-    (rest.text().expect(CHECKED), rest)
-}
-
 /// The id in the first part of a registration.
+#[inline]
 pub(crate) fn id_in(first_part: &str) -> &str {
-    head(first_part).0
+    Unpacker(first_part).text().expect(CHECKED)
 }
 
 /// Where the parts begin does not matter.
