@@ -184,17 +184,17 @@ impl Core {
 
     /// Advances and reads the cluster clock. None if this node does not lead.
     pub(crate) fn leader_time(&self) -> Option<LeaderTime> {
-        let (is_leader, alone, leader) = {
+        let (is_leader, alone) = {
             let metrics = self.raft.metrics();
-            let (is_leader, alone) = {
-                let metrics = metrics.borrow_watched();
-                let alone = metrics.membership_config.membership().voter_ids().eq([self.node_id]);
-                (metrics.state.is_leader(), alone)
-            };
-            (is_leader, alone, self.raft.as_leader())
+            let metrics = metrics.borrow_watched();
+            // Each read comes here. `voter_ids` would build a set, and a refusal of `as_leader` would copy addresses.
+            let mut voters = metrics.membership_config.membership().get_joint_config().iter().flatten();
+            let alone = voters.next() == Some(&self.node_id) && voters.all(|voter| *voter == self.node_id);
+            (metrics.state.is_leader(), alone)
         };
+        let leader = is_leader.then(|| self.raft.as_leader());
         let mut leadership_clock = self.leadership_clock.lock();
-        let (true, Ok(leader)) = (is_leader, leader) else {
+        let Some(Ok(leader)) = leader else {
             leadership_clock.end();
             self.network.set_leader_state(None);
             return None;
