@@ -334,7 +334,7 @@ impl Shared {
             revision = latest;
             for (instance, is_gone) in changes {
                 if is_gone {
-                    self.schedule.lock().remove(instance.key());
+                    self.remove_target(&instance);
                 } else {
                     self.update_target(progress, &instance);
                 }
@@ -387,7 +387,7 @@ impl Shared {
                 }
             }
             None => {
-                self.schedule.lock().remove(instance.key());
+                self.remove_target(instance);
                 if is_own && instance.rare.observed().is_some() {
                     if progress.removals.len() < REMOVALS_MAX {
                         let (tenant, id) = instance.key();
@@ -397,6 +397,14 @@ impl Shared {
                     }
                 }
             }
+        }
+    }
+
+    fn remove_target(&self, instance: &Instance) {
+        let mut schedule = self.schedule.lock();
+        // Every node comes here for every registration that it does not check, and a key is a copy of the id.
+        if schedule.len() > 0 {
+            schedule.remove(instance.key());
         }
     }
 
