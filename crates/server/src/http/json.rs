@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::de::{Read, SliceRead, StrRead};
 use serde_json::map::Entry;
 use serde_json::{Map, Value};
 
@@ -15,6 +16,12 @@ pub(crate) const LEVELS_MAX: usize = 100;
 /// How deep any JSON may nest: serde_json, which most Rust programs use, reads no more.
 pub(crate) const READABLE_LEVELS_MAX: usize = 127;
 
+/// From the length of a text, the parser guesses how many members the outermost object has.
+const USUAL_MEMBER_BYTES: usize = 24;
+
+/// It makes room for no more than so many at once. Few bodies have more.
+const RESERVED_MEMBERS_MAX: usize = 14;
+
 /// Removes the byte order mark that some editors and libraries write.
 pub(crate) fn strip_bom(text: &[u8]) -> &[u8] {
     text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
@@ -22,10 +29,14 @@ pub(crate) fn strip_bom(text: &[u8]) -> &[u8] {
 
 /// Parses one JSON value, which may follow a byte order mark. The error message ends with line and column.
 pub(crate) fn parse(text: &[u8], levels_max: usize) -> Result<Value, serde_json::Error> {
-    let mut deserializer = serde_json::Deserializer::from_slice(strip_bom(text));
-    let value = Strict { levels_max, level: 0 }.deserialize(&mut deserializer)?;
-    deserializer.end()?;
-    Ok(value)
+    let text = strip_bom(text);
+    let members = (text.len() / USUAL_MEMBER_BYTES).min(RESERVED_MEMBERS_MAX);
+    let strict = Strict { levels_max, level: 0, members };
+    // One check of the whole text is faster than one of each string. But only the latter names line and column.
+    match str::from_utf8(text) {
+        Ok(text) => strict.read_all(StrRead::new(text)),
+        Err(_) => strict.read_all(SliceRead::new(text)),
+    }
 }
 
 /// Parses a value that is nested in `level` lists and objects.
@@ -33,16 +44,25 @@ pub(crate) fn parse(text: &[u8], levels_max: usize) -> Result<Value, serde_json:
 struct Strict {
     levels_max: usize,
     level: usize,
+    /// How many members the value probably has, if it is an object.
+    members: usize,
 }
 
 impl Strict {
+    fn read_all<'de>(self, text: impl Read<'de>) -> Result<Value, serde_json::Error> {
+        let mut deserializer = serde_json::Deserializer::new(text);
+        let value = self.deserialize(&mut deserializer)?;
+        deserializer.end()?;
+        Ok(value)
+    }
+
     /// The parser for the items of a list or object here.
     fn inner<E: Error>(self) -> Result<Self, E> {
-        let Self { levels_max, level } = self;
+        let Self { levels_max, level, .. } = self;
         if level == levels_max {
             return Err(E::custom(format_args!("lists and objects nest more than {levels_max} levels deep")));
         }
-        Ok(Self { levels_max, level: level + 1 })
+        Ok(Self { levels_max, level: level + 1, members: 0 })
     }
 }
 
@@ -98,7 +118,7 @@ impl<'de> Visitor<'de> for Strict {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
-        let (inner, mut object) = (self.inner::<A::Error>()?, Map::new());
+        let (inner, mut object) = (self.inner::<A::Error>()?, Map::with_capacity(self.members));
         while let Some(name) = members.next_key::<String>()? {
             match object.entry(name) {
                 Entry::Vacant(member) => member.insert(members.next_value_seed(inner)?),
@@ -123,6 +143,12 @@ mod tests {
     fn repeated_member_is_refused() {
         let error = parse(br#"{"a": {"b": 1, "b": 2}}"#, LEVELS_MAX).unwrap_err().to_string();
         assert!(error.contains("`b` is repeated at line 1 column"), "{error}");
+    }
+
+    #[test]
+    fn text_that_is_not_utf8_is_refused_with_its_position() {
+        let error = parse(b"{\n\"a\": \"caf\xe9\"}", LEVELS_MAX).unwrap_err().to_string();
+        assert!(error.contains("unicode") && error.contains("at line 2 column"), "{error}");
     }
 
     #[test]

@@ -94,9 +94,19 @@ impl RegistrationLimits {
 
 /// Parses the body of a registration.
 pub(crate) fn parse(mut body: Value, limits: RegistrationLimits) -> Result<RegisterRequest, Faults> {
-    // Many clients send the members in a different order each time. Sorted, equal content gives equal text.
-    body.sort_all_objects();
+    sort_inner_objects(&mut body);
     object(body, |fields| parse_fields(fields, limits))
+}
+
+/// Many clients send members in a different order each time. Sorted, equal content gives equal text. The order of the
+/// body's own members is not stored, and the registry sorts the keys of the metadata.
+fn sort_inner_objects(body: &mut Value) {
+    for (name, member) in body.as_object_mut().into_iter().flatten() {
+        match member {
+            Value::Object(metadata) if name == "metadata" => metadata.values_mut().for_each(Value::sort_all_objects),
+            other => other.sort_all_objects(),
+        }
+    }
 }
 
 fn parse_fields(fields: &mut Fields<'_>, limits: RegistrationLimits) -> Option<RegisterRequest> {

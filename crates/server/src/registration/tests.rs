@@ -154,12 +154,12 @@ fn member_order_does_not_change_the_content() {
         let request = parse(serde_json::from_str(text).unwrap(), LIMITS).unwrap();
         to_registry(request, LIMITS, || InstanceId::parse("made-up").unwrap()).pack()
     };
-    let once = r#"{"name": "n", "url": "x:y", "metadata": {"build": [{"commit": "c", "host": {"a": 1, "b": 2}}]},
+    let once = r#"{"name": "n", "url": "x:y", "metadata": {"build": [{"commit": "c", "host": {"a": 1, "b": 2}}], "n": 1},
         "capabilities": [{"capability_name": "c", "input_schema": {"type": "object", "required": ["b", "a"]}}],
         "endpoints": [{"path": "/", "method": "GET", "rate_limit": {"rps": 5, "burst": 9}}]}"#;
     let again = r#"{"endpoints": [{"rate_limit": {"burst": 9, "rps": 5}, "method": "GET", "path": "/"}],
         "capabilities": [{"input_schema": {"required": ["b", "a"], "type": "object"}, "capability_name": "c"}],
-        "metadata": {"build": [{"host": {"b": 2, "a": 1}, "commit": "c"}]}, "url": "x:y", "name": "n"}"#;
+        "metadata": {"n": 1, "build": [{"host": {"b": 2, "a": 1}, "commit": "c"}]}, "url": "x:y", "name": "n"}"#;
     assert_eq!(packed(once), packed(again));
     assert_ne!(packed(once), packed(&again.replace(r#""b", "a""#, r#""a", "b""#)), "the order of a list is content");
 }

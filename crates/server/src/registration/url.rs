@@ -42,7 +42,7 @@ pub(super) fn check_endpoint(text: &str) -> Result<(), UrlError> {
 
 /// Splits at the first colon, unless a path, query or fragment begins before it.
 fn split_scheme(text: &str) -> Option<(&str, &str)> {
-    let (scheme, rest) = text.split_at(text.find([':', '/', '?', '#'])?);
+    let (scheme, rest) = text.split_at(text.bytes().position(|b| matches!(b, b':' | b'/' | b'?' | b'#'))?);
     Some((scheme, rest.strip_prefix(':')?))
 }
 
@@ -52,7 +52,8 @@ fn is_scheme(text: &str) -> bool {
 }
 
 fn before_path(text: &str) -> &str {
-    text.split(['/', '\\', '?', '#']).next().unwrap_or_default()
+    let end = text.bytes().position(|b| matches!(b, b'/' | b'\\' | b'?' | b'#'));
+    &text[..end.unwrap_or(text.len())]
 }
 
 fn is_number(text: &str) -> bool {
