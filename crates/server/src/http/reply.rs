@@ -363,7 +363,8 @@ pub(crate) fn set_revision_header(response: &mut Response, revision: Revision) {
 
 /// Sets the tag by which clients name an instance's revision in conditions.
 pub(crate) fn set_entity_tag(response: &mut Response, revision: Revision) {
-    let tag = HeaderValue::try_from(format!("\"{revision}\"")).expect("digits in quotes are a valid header");
+    let tag = ["\"", itoa::Buffer::new().format(revision.0), "\""].concat();
+    let tag = HeaderValue::try_from(tag).expect("digits in quotes are a valid header");
     response.headers_mut().insert(header::ETAG, tag);
 }
 

@@ -1,6 +1,7 @@
-//! Writes JSON without a serializer, for large responses in which only the values change.
+//! Writes JSON without a serializer, for large or frequent responses in which only the values change.
 
 use jiff::Timestamp;
+use jiff::tz::Offset;
 use rollcall_node::rfc3339;
 use rollcall_registry::WallTime;
 
@@ -73,47 +74,60 @@ const DAY_MS: u64 = 86_400_000;
 #[derive(Debug, Default)]
 pub(crate) struct TimestampWriter {
     /// The number of days since 1970, and the date up to the `T`.
-    day: Option<(u64, String)>,
+    day: Option<(u64, [u8; 11])>,
 }
 
 impl TimestampWriter {
     pub(crate) fn write(&mut self, wall: WallTime, out: &mut Vec<u8>) {
         let (day, time_ms) = (wall.0 / DAY_MS, wall.0 % DAY_MS);
-        let date = match &mut self.day {
-            Some((known, date)) if *known == day => date,
-            _ => {
-                let midnight = rfc3339(WallTime(day * DAY_MS));
-                let Some(length) = midnight.find('T').filter(|_| last_day() > day) else {
-                    return out.extend_from_slice(rfc3339(wall).as_bytes());
-                };
-                &mut self.day.insert((day, midnight[..=length].to_owned())).1
-            }
+        let known = self.day.filter(|(known, _)| *known == day).map(|(_, date)| date);
+        let Some(date) = known.or_else(|| date_of(day)) else {
+            return out.extend_from_slice(rfc3339(wall).as_bytes());
         };
-        out.extend_from_slice(date.as_bytes());
-        let digits = |number: u64, place: u64| b'0' + (number / place % 10) as u8;
+        self.day = Some((day, date));
+        out.extend_from_slice(&date);
         let (seconds, ms) = (time_ms / 1_000, time_ms % 1_000);
         let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
         out.extend_from_slice(&[
-            digits(hour, 10),
-            digits(hour, 1),
+            digit(hour, 10),
+            digit(hour, 1),
             b':',
-            digits(minute, 10),
-            digits(minute, 1),
+            digit(minute, 10),
+            digit(minute, 1),
             b':',
-            digits(second, 10),
-            digits(second, 1),
+            digit(second, 10),
+            digit(second, 1),
             b'.',
-            digits(ms, 100),
-            digits(ms, 10),
-            digits(ms, 1),
+            digit(ms, 100),
+            digit(ms, 10),
+            digit(ms, 1),
             b'Z',
         ]);
     }
 }
 
-/// The day of the latest time that RFC 3339 can express.
-fn last_day() -> u64 {
-    u64::try_from(Timestamp::MAX.as_millisecond()).map_or(0, |ms| ms / DAY_MS)
+/// The date up to the `T`. None if the day ends after the latest time that [`rfc3339`] can write.
+fn date_of(day: u64) -> Option<[u8; 11]> {
+    let last_ms = i64::try_from((day + 1).checked_mul(DAY_MS)? - 1).ok()?;
+    let date = Offset::UTC.to_datetime(Timestamp::from_millisecond(last_ms).ok()?).date();
+    let [year, month, day] = [date.year(), date.month().into(), date.day().into()].map(|n| n.unsigned_abs().into());
+    Some([
+        digit(year, 1_000),
+        digit(year, 100),
+        digit(year, 10),
+        digit(year, 1),
+        b'-',
+        digit(month, 10),
+        digit(month, 1),
+        b'-',
+        digit(day, 10),
+        digit(day, 1),
+        b'T',
+    ])
+}
+
+fn digit(number: u64, place: u64) -> u8 {
+    b'0' + (number / place % 10) as u8
 }
 
 #[cfg(test)]
@@ -121,6 +135,17 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn timestamps_end_where_rfc_3339_does() {
+        let latest = u64::try_from(Timestamp::MAX.as_millisecond()).unwrap();
+        let midnight = latest / DAY_MS * DAY_MS;
+        for wall in [0, midnight - 1, midnight, latest, latest + 1, u64::MAX].map(WallTime) {
+            let mut out = Vec::new();
+            TimestampWriter::default().write(wall, &mut out);
+            assert_eq!(String::from_utf8(out).unwrap(), rfc3339(wall));
+        }
+    }
 
     proptest! {
         #[test]

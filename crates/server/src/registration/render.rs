@@ -44,7 +44,7 @@ pub(crate) fn write_registration(json: &mut JsonWriter<'_>, instance: &Instance)
     });
     json.raw(r#"],"consumed_events":"#).texts(registration.consumed_events);
     json.raw(r#","produced_events":"#).texts(registration.produced_events);
-    json.raw(r#","metadata":{"#).items(instance.metadata(), |json, (key, value)| {
+    json.raw(r#","metadata":{"#).items(instance.metadata_over(registration), |json, (key, value)| {
         json.text(key).raw(":");
         match value {
             MetadataValue::Text(text) => json.text(text),

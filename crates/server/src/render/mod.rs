@@ -1,10 +1,10 @@
-//! Writes service objects as JSON text, directly from the registry's state.
+//! Writes service objects and leases as JSON text, directly from the registry's state.
 //!
 //! Two members of an object change without a new revision: the remaining time of its lease, and the time of its last
 //! heartbeat. The cache has the rest of each object that was requested more than once. So an answer with a hundred
 //! objects costs little more than copying them.
 //!
-//! The text equals what `serde_json` makes of [`rollcall_api::ServiceObject`]. The tests check that.
+//! The text equals what `serde_json` makes of the types in [`rollcall_api`]. The tests check that.
 
 mod registered;
 #[cfg(test)]
@@ -20,8 +20,8 @@ use rollcall_api::{CheckInfo, FederatedAnswer, FederatedSource};
 pub use rollcall_node::Moment;
 use rollcall_node::{RefreshResult, rfc3339};
 use rollcall_registry::{
-    ClusterTime, Epoch, ForeignOrigin as Origin, Instance, InstanceView, Orders, Page, Registered, Revision, Score,
-    StatusStart,
+    ClusterTime, Epoch, ForeignOrigin as Origin, HeartbeatOutcome, Instance, InstanceId, InstanceView, Orders, Page,
+    Registered, Revision, Score, StatusStart, WallTime,
 };
 
 use crate::limits::RENDERED_BYTES_MAX;
@@ -253,6 +253,21 @@ impl Rendering<'_> {
         }
         (text, found.len())
     }
+}
+
+/// Returns the response to a heartbeat for one instance, which the node sends at `now`.
+pub(crate) fn heartbeat_response(id: &InstanceId, renewed: &HeartbeatOutcome, now: WallTime) -> Vec<u8> {
+    /// The response without the id takes no more.
+    const BYTES_MAX: usize = 192;
+    let interval_ms = heartbeat_interval_ms(renewed.ttl_ms).into();
+    let mut text = Vec::with_capacity(id.as_str().len() + BYTES_MAX);
+    let mut json = JsonWriter(&mut text);
+    json.raw(r#"{"service_id":"#).text(id.as_str()).raw(r#","heartbeat_updated":true,"next_heartbeat_due":""#);
+    TimestampWriter::default().write(WallTime(now.0.saturating_add(interval_ms)), json.0);
+    json.raw(r#"","next_heartbeat_in_ms":"#).number(interval_ms);
+    json.raw(r#","lease":{"id":"#).number(renewed.lease.0);
+    json.raw(r#","ttl_ms":"#).number(renewed.ttl_ms.into()).raw("}}");
+    text
 }
 
 /// A third of the TTL, so that two heartbeats in a row can be lost.

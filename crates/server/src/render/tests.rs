@@ -6,14 +6,14 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use rollcall_api as api;
 use rollcall_registry::{
-    ClusterTime, Coordinates, Epoch, Instance, InstanceId, InstanceView, LeaseId, Metadata, MetadataValue, Observed,
-    Order, Orders, Page, Presence, RareFields, Registered, Registration, Revision, Score, Status, StatusStart,
-    TenantId, Verdict, WallClock, WallTime,
+    ClusterTime, Coordinates, Epoch, HeartbeatOutcome, Instance, InstanceId, InstanceView, LeaseId, Metadata,
+    MetadataValue, Observed, Order, Orders, Page, Presence, RareFields, Registered, Registration, Revision, Score,
+    Status, StatusStart, TenantId, Verdict, WallClock, WallTime,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use super::{Moment, OtherClusters, Renderer, finish_discovery, heartbeat_interval_ms, rfc3339};
+use super::{Moment, OtherClusters, Renderer, finish_discovery, heartbeat_interval_ms, heartbeat_response, rfc3339};
 use crate::protocols::native::translate;
 use crate::registration::{self, RegistrationLimits};
 
@@ -288,6 +288,25 @@ proptest! {
             prop_assert_eq!(&text, &written(&renderer, &view, moment), "from the cache");
             prop_assert_eq!(read::<api::ServiceObject>(text.as_bytes()).1, expected);
         }
+    }
+
+    #[test]
+    fn heartbeat_response_equals_its_serialized_type(
+        id in r#"[a-c"\\é]{1,20}"#,
+        (lease, ttl_ms) in any::<(u64, u32)>(),
+        now in any_wall(),
+    ) {
+        let interval_ms = heartbeat_interval_ms(ttl_ms);
+        let renewed = HeartbeatOutcome { lease: LeaseId(lease), ttl_ms, revision: Revision(1) };
+        let text = heartbeat_response(&InstanceId::parse(&id).unwrap(), &renewed, WallTime(now));
+        let expected = api::HeartbeatResponse {
+            service_id: id,
+            heartbeat_updated: true,
+            next_heartbeat_due: rfc3339(WallTime(now.saturating_add(interval_ms.into()))),
+            next_heartbeat_in_ms: interval_ms,
+            lease: api::RenewedLease { id: lease, ttl_ms },
+        };
+        prop_assert_eq!(String::from_utf8(text).unwrap(), serde_json::to_string(&expected).unwrap());
     }
 
     #[test]

@@ -4,19 +4,19 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use rollcall_api::{
-    HeartbeatRequest, HeartbeatResponse, HeartbeatsRequest, HeartbeatsResponse, LeaseReport, Problem, RenewedLease,
+    HeartbeatRequest, HeartbeatResponse, HeartbeatsRequest, HeartbeatsResponse, LeaseReport, Problem,
 };
-use rollcall_node::{Error, HandledLeases, Node, Report, rfc3339, wall};
-use rollcall_registry::{InstanceId, LeaseId, Refusal, WallTime};
+use rollcall_node::{Error, HandledLeases, Node, Report, wall};
+use rollcall_registry::{InstanceId, LeaseId, Refusal};
 
 use super::deregistrations::{lease_ids, lease_set, refused_leases};
 use super::{Native, params, parse, translate};
 use crate::http::{
-    Failure, PathParam, RequestCaller, WriteRefusals, body_missing, json, parse_body, parse_body_up_to,
+    Failure, PathParam, RequestCaller, WriteRefusals, body_missing, json, json_text, parse_body, parse_body_up_to,
     set_revision_header,
 };
 use crate::registration::metadata_in;
-use crate::render::heartbeat_interval_ms;
+use crate::render::heartbeat_response;
 
 /// Send one heartbeat
 ///
@@ -53,15 +53,7 @@ pub(super) async fn heartbeat(
         }
         error => error.into(),
     })?;
-    let interval_ms = heartbeat_interval_ms(renewed.ttl_ms);
-    let answer = HeartbeatResponse {
-        service_id: id.as_str().to_owned(),
-        heartbeat_updated: true,
-        next_heartbeat_due: rfc3339(WallTime(wall().0.saturating_add(interval_ms.into()))),
-        next_heartbeat_in_ms: interval_ms,
-        lease: RenewedLease { id: renewed.lease.0, ttl_ms: renewed.ttl_ms },
-    };
-    let mut response = json(StatusCode::OK, &answer);
+    let mut response = json_text(StatusCode::OK, heartbeat_response(&id, &renewed, wall()));
     set_revision_header(&mut response, renewed.revision);
     Ok(response)
 }
