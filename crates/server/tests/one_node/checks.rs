@@ -559,3 +559,28 @@ async fn node_with_checks_off_checks_nothing() {
     .await;
     assert_eq!((agent.requests().len(), get_service(&node, "a").await.get("check")), (requests, None));
 }
+
+#[tokio::test]
+async fn checks_end_if_the_instance_leaves_or_no_longer_asks_for_them() {
+    let (node, agent) = (node().await, Agent::start(Behavior::Code(500)).await);
+    let until_targets = async |count: usize| {
+        let line = format!("\nrollcall_check_targets {count}\n");
+        node.until(&format!("the node checks {count} instances"), async || {
+            node.get("/metrics").await.body.as_str().is_some_and(|text| text.contains(&line))
+        })
+        .await;
+    };
+    for id in ["a", "b"] {
+        register(&node, id, &agent.url(), quick_check(json!({}))).await;
+        until_status(&node, id, "degraded").await;
+    }
+    until_targets(2).await;
+
+    let removed = node.delete("/api/services/a").await;
+    assert_eq!(removed.status, 200, "{removed:?}");
+    until_targets(1).await;
+
+    let replaced = node.register(json!({"id": "b", "name": "web", "url": agent.url(), "ttl_ms": 60_000})).await;
+    assert_eq!(replaced.status, 200, "{replaced:?}");
+    until_targets(0).await;
+}
