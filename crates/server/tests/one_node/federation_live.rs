@@ -67,8 +67,11 @@ impl Relay {
 async fn start_behind_relay() -> (Node, Node, Relay) {
     let (east, west) = (Node::start().await, Node::start().await);
     let relay = Relay::to(&west).await;
+    // West would refuse a message that arrives before it knows East.
+    relay.is_closed.store(true, Ordering::SeqCst);
     assert_eq!(add_peer(&east, "west", &west, json!({"urls": [relay.server.base]})).await.status, 201);
     assert_eq!(add_peer(&west, "east", &east, json!({})).await.status, 201);
+    relay.is_closed.store(false, Ordering::SeqCst);
     east.register(web("first", "public")).await;
     until_found(&west, &[("first", Some("east"))]).await;
     let is_complete =
