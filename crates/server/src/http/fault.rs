@@ -282,6 +282,11 @@ impl<'f> Fields<'f> {
         Fields::open(self.path(member), value, self.faults)
     }
 
+    /// Sorts the remaining members by name.
+    pub(crate) fn sort(&mut self) {
+        self.members.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+    }
+
     /// Reports the remaining members as unknown.
     pub(crate) fn finish(self) {
         for (member, _) in &self.members {

@@ -92,10 +92,14 @@ impl RegistrationLimits {
     };
 }
 
-/// Parses the body of a registration.
+/// Parses the body of a registration. Neither the result nor the error depends on the order of members.
 pub(crate) fn parse(mut body: Value, limits: RegistrationLimits) -> Result<RegisterRequest, Faults> {
     sort_inner_objects(&mut body);
-    object(body, |fields| parse_fields(fields, limits))
+    object(body, |fields| {
+        let request = parse_fields(fields, limits);
+        fields.sort();
+        request
+    })
 }
 
 /// Many clients send members in a different order each time. Sorted, equal content gives equal text. The order of the
@@ -183,10 +187,10 @@ pub(crate) fn distinct(mut texts: Vec<String>) -> Vec<String> {
 /// Parses the metadata of an instance.
 pub(crate) fn metadata(fields: &mut Fields<'_>) -> Option<Map<String, Value>> {
     let metadata = fields.object("metadata")?;
-    for key in metadata.keys() {
-        if let Err(error) = name_rule(key) {
-            fields.fault(&format!("metadata.{}", key.escape_debug()), format!("key {error}"));
-        }
+    let mut invalid: Vec<_> = metadata.keys().filter_map(|key| Some((key, name_rule(key).err()?))).collect();
+    invalid.sort_unstable_by_key(|(key, _)| *key);
+    for (key, error) in invalid {
+        fields.fault(&format!("metadata.{}", key.escape_debug()), format!("key {error}"));
     }
     Some(metadata)
 }

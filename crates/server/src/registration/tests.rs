@@ -78,6 +78,12 @@ fn every_fault_of_a_registration_is_named() {
 }
 
 #[test]
+fn unknown_fields_and_invalid_keys_are_listed_by_name() {
+    let body = json!({"z": 1, "name": "n", "metadata": {"b\n": 1, "": 1}, "a": 1, "url": "x:y"});
+    assert_eq!(fields(parse(body, LIMITS)), ["metadata.", r"metadata.b\n", "a", "z"]);
+}
+
+#[test]
 fn url_must_be_one_that_clients_can_open() {
     let faults = |url: &str, path: &str, limits: RegistrationLimits| {
         let body = json!({"name": "n", "url": url, "endpoints": [{"path": path, "method": "GET"}]});
