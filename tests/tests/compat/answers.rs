@@ -42,6 +42,15 @@ impl Rules {
         }
     }
 
+    /// For two new clusters that get the same requests. Their revisions must be equal. Their times and cursors
+    /// differ, and so may the wording of errors.
+    pub(crate) fn for_new_data(expected: &Value) -> Self {
+        let mut rules = Self { may_grow_at_top: Vec::new(), ..Self::new(expected) };
+        let free = ["registered_at", "next_heartbeat_due", "next_cursor", "epoch", "detail", "message"];
+        rules.any_value.extend(free.map(str::to_owned));
+        rules
+    }
+
     /// Lists the differences between the expected and the found value, each with its path.
     pub(crate) fn differences(&self, expected: &Value, found: &Value) -> Vec<String> {
         let mut differences = Vec::new();

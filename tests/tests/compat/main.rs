@@ -5,7 +5,7 @@
 //! release's program. Without it, they are skipped.
 //!
 //! Read in this order: `release` (the files and the program), `answers` (the comparison), `data`, `upgrade`,
-//! `clients`, `command_line`, `openapi`, `metrics`.
+//! `clients`, `command_line`, `openapi`, `metrics`, `side_by_side` and its `requests`.
 
 mod answers;
 mod clients;
@@ -14,4 +14,6 @@ mod data;
 mod metrics;
 mod openapi;
 mod release;
+mod requests;
+mod side_by_side;
 mod upgrade;
