@@ -92,7 +92,7 @@ impl RegistrationLimits {
     };
 }
 
-/// Parses the body of a registration. Neither the result nor the error depends on the order of members.
+/// Parses the body of a registration. The error lists unknown fields and invalid metadata keys by name.
 pub(crate) fn parse(mut body: Value, limits: RegistrationLimits) -> Result<RegisterRequest, Faults> {
     sort_inner_objects(&mut body);
     object(body, |fields| {
