@@ -1,6 +1,8 @@
 //! The syntax of values in filters and selectors. Commas separate values, and blanks around a value do not count. A
 //! backslash before a special character makes it part of the value.
 
+use std::borrow::Cow;
+
 /// The special characters, besides blanks.
 const SIGNS: [char; 6] = ['\\', ',', '(', ')', '=', '!'];
 
@@ -48,8 +50,11 @@ pub(crate) fn value(chars: &[FilterChar]) -> String {
 }
 
 /// Splits a filter into its values.
-pub fn values(text: &str) -> Vec<String> {
-    filter_chars(text).split(|char| char.is(',')).map(value).collect()
+pub fn values(text: &str) -> Vec<Cow<'_, str>> {
+    if !text.contains('\\') {
+        return text.split(',').map(|value| value.trim().into()).collect();
+    }
+    filter_chars(text).split(|char| char.is(',')).map(|chars| value(chars).into()).collect()
 }
 
 /// Escapes a text, so that it is read as one value or key.
@@ -79,6 +84,8 @@ mod tests {
             (r"a\\\,b", vec![r"a\,b"]),
             (r"DOMAIN\user", vec![r"DOMAIN\user"]),
             (r"a\", vec![r"a\"]),
+            ("\u{a0}a\t, \u{2003}", vec!["a", ""]),
+            ("\u{a0}a\t, \u{2003},\\,", vec!["a", "", ","]),
             ("a,,b", vec!["a", "", "b"]),
             ("", vec![""]),
         ] {

@@ -1,6 +1,6 @@
 //! The filters that several protocols accept as query parameters, with the same names and rules.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 use std::fmt::Display;
 use std::str::FromStr;
 
@@ -15,6 +15,7 @@ use utoipa::openapi::schema::{ArrayBuilder, ObjectBuilder, Schema, Type};
 use utoipa::openapi::{Deprecated, Required};
 
 use super::fault::Faults;
+use super::query_pairs::QueryPairs;
 use super::reply::Failure;
 
 /// How many values a filter may have. For each, a search reads one posting list.
@@ -24,8 +25,9 @@ const VALUES_MAX: usize = 256;
 const RANGES_MAX: usize = 16;
 
 /// Parses query parameters by removing them. Parameters left at the end are unknown.
-pub(crate) struct Params {
-    pub(crate) given: BTreeMap<String, Vec<String>>,
+#[derive(Default)]
+pub(crate) struct Params<'a> {
+    pub(crate) given: QueryPairs<'a>,
     pub(crate) faults: Faults,
 }
 
@@ -52,23 +54,27 @@ fn is_text(encoded: &str) -> bool {
     str::from_utf8(&decoded).is_ok()
 }
 
-impl Params {
-    pub(crate) fn parse(uri: &Uri) -> Self {
-        let mut params = Self { given: BTreeMap::new(), faults: Faults::default() };
+impl<'a> Params<'a> {
+    pub(crate) fn parse(uri: &'a Uri) -> Self {
+        let mut params = Self::default();
         let Some(query) = uri.query() else { return params };
         // The decoder would replace invalid bytes, and the search would then look for the replacement character.
         for pair in query.split('&').filter(|pair| pair.contains('%') && !is_text(pair)) {
             let name = pair.split('=').next().filter(|name| !name.contains('%')).unwrap_or_default();
             params.faults.push(name, "must be UTF-8");
         }
-        for (name, value) in form_urlencoded::parse(query.as_bytes()).into_owned() {
-            params.given.entry(canonical_name(name)).or_default().push(value);
+        for (name, value) in form_urlencoded::parse(query.as_bytes()) {
+            params.given.push(canonical_name(name), value);
         }
         params
     }
 
     pub(crate) fn single(&mut self, name: &str) -> Option<String> {
-        let mut values = self.given.remove(name)?;
+        self.single_borrowed(name).map(Cow::into_owned)
+    }
+
+    fn single_borrowed(&mut self, name: &str) -> Option<Cow<'a, str>> {
+        let mut values = self.given.take(name);
         if values.len() > 1 {
             self.faults.push(name, "must not be given twice");
             return None;
@@ -77,7 +83,7 @@ impl Params {
     }
 
     pub(crate) fn number(&mut self, name: &str, min: u64, max: u64) -> Option<u64> {
-        let text = self.single(name)?;
+        let text = self.single_borrowed(name)?;
         let plain = text.bytes().all(|b| b.is_ascii_digit());
         let number = text.parse().ok().filter(|n| plain && (min..=max).contains(n));
         if number.is_none() {
@@ -87,7 +93,7 @@ impl Params {
     }
 
     pub(crate) fn one_of<T: Copy>(&mut self, name: &str, words: &[(&str, T)]) -> Option<T> {
-        let text = self.single(name)?;
+        let text = self.single_borrowed(name)?;
         let found = words.iter().find(|(word, _)| *word == text).map(|(_, value)| *value);
         if found.is_none() {
             let words: Vec<_> = words.iter().map(|(word, _)| *word).collect();
@@ -104,10 +110,11 @@ impl Params {
         commas: bool,
         parse: impl Fn(&str) -> Result<T, E>,
     ) -> Vec<T> {
-        let Some(mut pieces) = self.given.remove(name) else { return Vec::new() };
-        if commas {
-            pieces = pieces.iter().flat_map(|text| escaping::values(text)).collect();
+        let texts = self.given.take(name);
+        if texts.is_empty() {
+            return Vec::new();
         }
+        let pieces = if commas { texts.iter().flat_map(|text| escaping::values(text)).collect() } else { texts };
         if pieces.len() > VALUES_MAX {
             self.faults.push(name, format!("has {} values, at most {VALUES_MAX} are allowed", pieces.len()));
             return Vec::new();
@@ -178,7 +185,7 @@ impl Params {
     }
 
     pub(crate) fn finished(mut self) -> Faults {
-        for name in self.given.into_keys() {
+        for name in self.given.into_names() {
             self.faults.push(name, "unknown parameter");
         }
         self.faults
@@ -190,7 +197,7 @@ impl Params {
     }
 }
 
-fn selector(params: &mut Params) -> Selector {
+fn selector(params: &mut Params<'_>) -> Selector {
     let selectors: Vec<Selector> = params.many("selector", false, Selector::from_str);
     let mut requirements: Vec<_> = selectors.into_iter().flat_map(|selector| selector.0).collect();
     requirements.sort();
@@ -250,9 +257,9 @@ const FILTERS: [FilterName; 14] = [
 ];
 
 /// Translates a name of the kAI protocol into our own.
-pub(crate) fn canonical_name(name: String) -> String {
-    let known = FILTERS.iter().find(|filter| filter.other == Some(name.as_str()));
-    known.map_or(name, |filter| filter.name.to_owned())
+pub(crate) fn canonical_name(name: Cow<'_, str>) -> Cow<'_, str> {
+    let known = FILTERS.iter().find(|filter| filter.other == Some(&name));
+    known.map_or(name, |filter| filter.name.into())
 }
 
 impl IntoParams for Filters {

@@ -6,8 +6,9 @@
 //! compile.
 //!
 //! Read in this order: `endpoint`, `routes`, `endpoint_table`, `active_request` with `byte_budget`, `edge` with `uri`
-//! and `cross_origin`, `event_source`, `slow_log` and `metrics`. Then `path_params`, `request`, `body`, `json` and
-//! `fault` for requests, `reply`, `compression`, `refusals` and `node_url` for responses, `header_names`, and `document`.
+//! and `cross_origin`, `event_source`, `slow_log` and `metrics`. Then `path_params`, `filters` with `query_pairs`,
+//! `request`, `body`, `json` and `fault` for requests, `reply`, `compression`, `refusals` and `node_url` for responses,
+//! `header_names`, and `document`.
 
 mod active_request;
 mod body;
@@ -27,6 +28,7 @@ mod json;
 mod metrics;
 mod node_url;
 mod path_params;
+mod query_pairs;
 mod refusals;
 mod reply;
 mod request;

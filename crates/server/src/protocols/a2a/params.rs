@@ -55,7 +55,7 @@ impl Terms {
 }
 
 fn checked<T, E: std::fmt::Display>(
-    params: &mut Params,
+    params: &mut Params<'_>,
     name: &str,
     parse: impl FnOnce(&str) -> Result<T, E>,
 ) -> Option<T> {

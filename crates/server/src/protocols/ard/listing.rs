@@ -117,7 +117,7 @@ pub(super) async fn list(
     let size = page_size(size, PAGE_SIZE, &mut params.faults);
     let token = params.single("pageToken").filter(|token| !token.is_empty());
     for name in ["filter", "orderBy"] {
-        if params.given.contains_key(name) {
+        if params.given.has(name) {
             params.faults.push(name, "is not supported: POST /ard/search has filters");
         }
     }

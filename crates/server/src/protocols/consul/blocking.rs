@@ -164,7 +164,8 @@ mod tests {
     #[test]
     fn reading_has_consuls_defaults() {
         let take = |query: &str| {
-            let mut params = Parameters::parse(&format!("/v1/x?{query}").parse().unwrap());
+            let uri = format!("/v1/x?{query}").parse().unwrap();
+            let mut params = Parameters::parse(&uri);
             let reading = Reading::take(&mut params, "dc1");
             params.check().map(|()| reading).map_err(|failure| failure.detail().to_owned())
         };

@@ -172,7 +172,7 @@ impl Consul {
         work: &ActiveRequest,
         mut by: ConsulCaller,
         instances: Filter,
-        (mut params, reading, selection): (Parameters, Reading, Selection),
+        (mut params, reading, selection): (Parameters<'_>, Reading, Selection),
     ) -> Result<Response, Failure> {
         let filter = params.filter(filter::fields_of(selection.form));
         params.check()?;

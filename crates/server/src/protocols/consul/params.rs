@@ -1,12 +1,14 @@
 //! Reads query parameters as Consul does. It ignores unknown ones, and an empty one counts as absent.
 
+use std::borrow::Cow;
+
 use axum::http::Uri;
 
 use super::filter::{Expression, Fields};
 use crate::http::{Failure, Params};
 
 /// The parameters that are not read yet, and the faults of the others.
-pub(super) struct Parameters(Params);
+pub(super) struct Parameters<'a>(Params<'a>);
 
 /// The texts that Go programs accept as a boolean.
 fn parse_bool(text: &str) -> Option<bool> {
@@ -17,8 +19,8 @@ fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-impl Parameters {
-    pub(super) fn parse(uri: &Uri) -> Self {
+impl<'a> Parameters<'a> {
+    pub(super) fn parse(uri: &'a Uri) -> Self {
         Self(Params::parse(uri))
     }
 
@@ -28,7 +30,7 @@ impl Parameters {
 
     /// A parameter that clients may repeat.
     pub(super) fn texts(&mut self, name: &str) -> Vec<String> {
-        self.0.given.remove(name).unwrap_or_default().into_iter().filter(|text| !text.is_empty()).collect()
+        self.0.given.take(name).into_iter().filter(|text| !text.is_empty()).map(Cow::into_owned).collect()
     }
 
     /// True, false, or a fault.
@@ -43,11 +45,8 @@ impl Parameters {
 
     /// Whether a parameter is set: `stale` means the same as `stale=true`.
     pub(super) fn flag(&mut self, name: &str) -> bool {
-        match self.0.given.get(name) {
-            None => false,
-            Some(texts) if texts.iter().all(String::is_empty) => true,
-            Some(_) => self.boolean(name),
-        }
+        let has_no_value = self.0.given.values(name).all(str::is_empty);
+        self.0.given.has(name) && (has_no_value || self.boolean(name))
     }
 
     /// The filter expression, if there is one.
@@ -73,7 +72,8 @@ mod tests {
     #[test]
     fn flag_is_set_without_a_value() {
         let flag = |query: &str| {
-            let mut params = Parameters::parse(&format!("/v1/x?{query}").parse().unwrap());
+            let uri = format!("/v1/x?{query}").parse().unwrap();
+            let mut params = Parameters::parse(&uri);
             let flag = params.flag("passing");
             params.check().map(|()| flag).map_err(|failure| failure.detail().to_owned())
         };

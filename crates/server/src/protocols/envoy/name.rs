@@ -39,7 +39,7 @@ impl NamedQuery {
         let uri = format!("/?{filters}").parse::<Uri>().ok().filter(|_| !filters.contains('#'));
         let uri = uri.ok_or_else(|| Failure::fault("", "has filters that are not percent-encoded"))?;
         let mut params = Params::parse(&uri);
-        if params.given.remove("status").is_some() {
+        if !params.given.take("status").is_empty() {
             params.faults.push("status", "must be absent: the node chooses the instances as `pick` does");
         }
         let tenant = params.single("tenant").and_then(|text| {

@@ -58,7 +58,7 @@ impl ListQuery {
     /// An empty parameter counts as missing. Unknown ones have no effect, because registries may have their own.
     pub(super) fn parse(uri: &Uri) -> Result<Self, Failure> {
         let mut params = Params::parse(uri);
-        params.given.retain(|_, values| values.iter().any(|value| !value.is_empty()));
+        params.given.remove_empty();
         let search = params.single("search").map(|text| text.to_lowercase());
         let version = params.single("version");
         let limit = params.number("limit", 1, u64::MAX).unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX);
@@ -93,7 +93,7 @@ pub(super) fn include_deleted(uri: &Uri) -> Result<bool, Failure> {
     if params.faults.is_empty() { Ok(include_deleted) } else { Err(Failure::from_faults(params.faults)) }
 }
 
-fn includes_deleted(params: &mut Params) -> bool {
+fn includes_deleted(params: &mut Params<'_>) -> bool {
     let words = [("true", true), ("1", true), ("false", false), ("0", false), ("", false)];
     params.one_of("include_deleted", &words).unwrap_or(false)
 }

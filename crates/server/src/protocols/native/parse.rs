@@ -75,7 +75,7 @@ fn filters(fields: &mut Fields<'_>) -> Vec<Filter> {
     for (n, item) in fields.list("filters", FILTERS_MAX).unwrap_or_default().into_iter().enumerate() {
         let member = format!("filters[{n}]");
         match item {
-            Value::Object(members) => filters.push(params::parse_filter(&member, members, fields.faults)),
+            Value::Object(members) => filters.push(params::parse_filter(&member, &members, fields.faults)),
             _ => fields.fault(&member, "must be an object"),
         }
     }

@@ -4,7 +4,6 @@ mod documented;
 mod overviews;
 mod ranking;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::http::Uri;
@@ -35,7 +34,7 @@ pub(crate) fn query_too_long() -> String {
     format!("is longer than {QUERY_BYTES_MAX} bytes: use fewer or shorter filters")
 }
 
-impl Params {
+impl Params<'_> {
     fn consistency(&mut self) -> Consistency {
         self.consistency_beside(false)
     }
@@ -61,7 +60,7 @@ impl Params {
 
     /// Reads all parameters about other clusters.
     fn federation(&mut self) -> Federated {
-        let is_given = self.given.contains_key("include_federated");
+        let is_given = self.given.has("include_federated");
         let included = self.federated();
         let is_live = self.one_of("federated", &[("live", true), ("copy", false)]);
         let patience = self.number("federated_timeout_ms", 1, FEDERATED_TIMEOUT_MS_MAX);
@@ -159,20 +158,21 @@ pub(crate) fn watch(uri: &Uri) -> Result<WatchQuery, Failure> {
 
 /// Parses the same filters from members of a JSON object. Each is a text, a number, `true` or `false`, or a list of
 /// these.
-pub(crate) fn parse_filter(path: &str, members: Map<String, Value>, faults: &mut Faults) -> Filter {
-    let mut params = Params { given: BTreeMap::new(), faults: Faults::default() };
+pub(crate) fn parse_filter(path: &str, members: &Map<String, Value>, faults: &mut Faults) -> Filter {
+    let mut params = Params::default();
     for (name, value) in members {
-        let name = canonical_name(name);
+        // Borrowed, because each value of a list gets the name.
+        let name = canonical_name(name.into());
         let values = match value {
             Value::Null => continue,
-            Value::Array(values) => values,
-            one => vec![one],
+            Value::Array(values) => values.as_slice(),
+            one => std::slice::from_ref(one),
         };
         for value in values {
             match value {
-                Value::String(text) => params.given.entry(name.clone()).or_default().push(text),
-                Value::Number(number) => params.given.entry(name.clone()).or_default().push(number.to_string()),
-                Value::Bool(flag) => params.given.entry(name.clone()).or_default().push(flag.to_string()),
+                Value::String(text) => params.given.push(name.clone(), text.into()),
+                Value::Number(number) => params.given.push(name.clone(), number.to_string().into()),
+                Value::Bool(flag) => params.given.push(name.clone(), flag.to_string().into()),
                 _ => params.faults.push(name.clone(), "must be a string or a list of strings"),
             }
         }
@@ -208,7 +208,7 @@ pub(crate) fn discovery(uri: &Uri) -> Result<DiscoveryQuery, Failure> {
     Ok(DiscoveryQuery { filter, sort, rank, explain, limit, cursor, poll, consistency, federated })
 }
 
-fn poll(params: &mut Params, has_cursor: bool) -> Option<LongPoll> {
+fn poll(params: &mut Params<'_>, has_cursor: bool) -> Option<LongPoll> {
     let after = params.number("after_revision", 0, u64::MAX);
     let wait_ms = params.number("wait_ms", 0, POLL_MS_MAX);
     match (after, wait_ms) {

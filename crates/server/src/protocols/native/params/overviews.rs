@@ -67,7 +67,7 @@ pub(crate) fn tenants(uri: &Uri) -> Result<(Option<TenantId>, usize, Consistency
     params.finish().map(|()| (after, limit, consistency))
 }
 
-impl Params {
+impl Params<'_> {
     fn limit(&mut self) -> usize {
         let limit = self.number("limit", 1, LIMIT_MAX as u64).and_then(|limit| usize::try_from(limit).ok());
         limit.unwrap_or(LIMIT_DEFAULT)

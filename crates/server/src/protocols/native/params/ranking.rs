@@ -71,7 +71,7 @@ pub(crate) fn pick(uri: &Uri) -> Result<PickQuery, Failure> {
     Ok(PickQuery { filter, rank, strategy, split, explain, consistency, federated })
 }
 
-impl Params {
+impl Params<'_> {
     pub(super) fn explain(&mut self) -> bool {
         self.one_of("explain", super::SWITCH).unwrap_or(false)
     }
@@ -79,9 +79,8 @@ impl Params {
     /// Reports parameters that need `sort=rank`.
     pub(super) fn refuse_rank_parameters(&mut self) {
         for name in ["rank_weights", "preferred_capabilities", "explain"] {
-            if self.given.contains_key(name) {
+            if !self.given.take(name).is_empty() {
                 self.faults.push(name, "needs sort=rank");
-                self.given.remove(name);
             }
         }
     }
@@ -116,7 +115,7 @@ impl Params {
 
     /// `capability:0.4,health:0.3`. A part that is left out has weight 0.
     fn rank_weights(&mut self) -> Option<rollcall_registry::RankWeights> {
-        if !self.given.contains_key("rank_weights") {
+        if !self.given.has("rank_weights") {
             return None;
         }
         let given = self.many("rank_weights", true, |text| Weight::parse(text).map(|weight| weight.in_thousandths()));
@@ -162,7 +161,7 @@ impl Params {
 
     /// `^1.4:95`. The parameter can be repeated.
     fn split(&mut self, has_version: bool) -> Vec<(VersionRange, u32)> {
-        if has_version && self.given.contains_key("split") {
+        if has_version && self.given.has("split") {
             self.faults.push("split", "cannot be combined with version: it names the ranges itself");
         }
         let split = self.many("split", false, parse_share);
