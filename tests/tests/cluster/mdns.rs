@@ -97,7 +97,11 @@ async fn token_goes_only_to_nodes_of_the_given_authority() {
     let (ca, token) = (ca.to_str().expect("a path"), token.as_str());
     let (code, error) = fails(&["--token", token, "discover"]);
     assert!(code == Some(2) && error.contains("only over TLS") && error.contains("--ca"), "{code:?} {error}");
-    let (_, error) = fails(&["discover"]);
+    // On a busy machine, the client may give up before it has seen the certificate.
+    let error = wait_until("the client finishes its handshake", DEADLINE, || async {
+        Some(fails(&["discover"]).1).filter(|error| !error.contains("timed out"))
+    })
+    .await;
     assert!(error.contains("--ca"), "without an authority, no certificate is trusted: {error}");
     succeeds(&["--token", token, "--ca", ca, "discover"]);
 
