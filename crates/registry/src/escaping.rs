@@ -51,6 +51,7 @@ pub(crate) fn value(chars: &[FilterChar]) -> String {
 
 /// Splits a filter into its values.
 pub fn values(text: &str) -> Vec<Cow<'_, str>> {
+    // Without an escape, each value is a part of the text and needs no copy.
     if !text.contains('\\') {
         return text.split(',').map(|value| value.trim().into()).collect();
     }

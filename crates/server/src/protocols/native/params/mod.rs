@@ -161,7 +161,7 @@ pub(crate) fn watch(uri: &Uri) -> Result<WatchQuery, Failure> {
 pub(crate) fn parse_filter(path: &str, members: &Map<String, Value>, faults: &mut Faults) -> Filter {
     let mut params = Params::default();
     for (name, value) in members {
-        // Borrowed, because each value of a list gets the name.
+        // The name stays borrowed, or a long list would hold one copy of it for each value.
         let name = canonical_name(name.into());
         let values = match value {
             Value::Null => continue,
