@@ -110,41 +110,24 @@ impl Index {
         }
     }
 
-    pub(crate) fn insert(&mut self, slot: Slot, instance: &Instance) {
-        self.insert_with(content_key(&self.seeds, instance), slot, instance);
-    }
-
-    /// Returns the mark for the history.
-    pub(crate) fn remove(&mut self, slot: Slot, instance: &Instance) -> Mark {
-        self.remove_with(content_key(&self.seeds, instance), slot, instance)
-    }
-
-    /// Replaces the instance at a slot, and returns the mark of the previous one. Most new versions have the same
-    /// properties.
-    pub(crate) fn replace(&mut self, slot: Slot, before: &Instance, after: &Instance) -> Mark {
-        let [key_before, key] = [before, after].map(|instance| content_key(&self.seeds, instance));
-        if key == key_before {
-            return self.groups[self.group_of(key) as usize].mark;
-        }
-        let mark = self.remove_with(key_before, slot, before);
-        self.insert_with(key, slot, after);
-        mark
+    /// Returns the group of the instance.
+    pub(crate) fn insert(&mut self, slot: Slot, instance: &Instance) -> GroupNumber {
+        self.insert_with(content_key(&self.seeds, instance), slot, instance)
     }
 
     /// Like [`Self::insert`], for callers that have the [`content_key`] already.
-    pub(crate) fn insert_with(&mut self, key: (u64, u32), slot: Slot, instance: &Instance) {
+    pub(crate) fn insert_with(&mut self, key: (u64, u32), slot: Slot, instance: &Instance) -> GroupNumber {
         self.all.insert(slot);
         self.statuses[instance.status() as usize] += 1;
-        match self.group_with(key) {
-            Some(number) => self.lists.insert(&mut self.groups[number as usize].members, slot),
-            None => self.add_group(key, slot, instance),
-        }
+        let Some(number) = self.group_with(key) else { return self.add_group(key, slot, instance) };
+        self.lists.insert(&mut self.groups[number as usize].members, slot);
+        number
     }
 
-    fn remove_with(&mut self, key: (u64, u32), slot: Slot, instance: &Instance) -> Mark {
+    /// Removes an instance from its group. Returns the mark for the history.
+    pub(crate) fn remove(&mut self, slot: Slot, number: GroupNumber, instance: &Instance) -> Mark {
         self.all.remove(slot);
         self.statuses[instance.status() as usize] -= 1;
-        let number = self.group_of(key);
         let group = &mut self.groups[number as usize];
         let mark = group.mark;
         if !self.lists.remove(&mut group.members, slot) {
@@ -153,9 +136,20 @@ impl Index {
         mark
     }
 
-    /// The group of an instance that is in the index.
-    fn group_of(&self, key: (u64, u32)) -> GroupNumber {
-        self.group_with(key).expect("an indexed instance has a group")
+    /// Replaces the instance at a slot, and updates the number of its group. Returns the mark of the previous instance.
+    /// Most new versions have the same properties.
+    pub(crate) fn replace(&mut self, slot: Slot, number: &mut GroupNumber, [before, after]: [&Instance; 2]) -> Mark {
+        let (key, group) = (content_key(&self.seeds, after), self.groups[*number as usize]);
+        if key != (group.hash, group.check) {
+            self.remove(slot, *number, before);
+            *number = self.insert_with(key, slot, after);
+        }
+        group.mark
+    }
+
+    /// The group of an instance that is in the index. This reads and hashes its whole registration.
+    pub(crate) fn group_of(&self, instance: &Instance) -> GroupNumber {
+        self.group_with(content_key(&self.seeds, instance)).expect("an indexed instance has a group")
     }
 
     fn group_with(&self, (hash, check): (u64, u32)) -> Option<GroupNumber> {
@@ -166,7 +160,7 @@ impl Index {
         self.by_content.find(hash, has_content).copied()
     }
 
-    fn add_group(&mut self, (hash, check): (u64, u32), slot: Slot, instance: &Instance) {
+    fn add_group(&mut self, (hash, check): (u64, u32), slot: Slot, instance: &Instance) -> GroupNumber {
         let number = self.free.pop().unwrap_or(self.groups.len() as GroupNumber);
         let registration = instance.registration();
         if let Some(version) = registration.version {
@@ -187,6 +181,7 @@ impl Index {
         self.in_use.insert(number);
         let groups = &self.groups;
         self.by_content.insert_unique(hash, number, |number| groups[*number as usize].hash);
+        number
     }
 
     /// Forgets a group whose last member was `instance`.

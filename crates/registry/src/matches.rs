@@ -107,7 +107,7 @@ mod tests {
             index.insert(slot, instance);
             assert_eq!(index.all_groups().len(), *groups, "{instance:?}");
         }
-        (0..).zip(&all).for_each(|(slot, (_, instance))| _ = index.remove(slot, instance));
+        (0..).zip(&all).for_each(|(slot, (_, instance))| _ = index.remove(slot, index.group_of(instance), instance));
         assert_eq!((index.all_groups().len(), index.property_count()), (0, 0));
     }
 
@@ -145,8 +145,10 @@ mod tests {
                 ids.insert(InstanceId::from_checked(all[&slot].id()), smallvec![slot]);
             }
             for slot in all.keys().copied().step_by(changed).collect::<Vec<_>>() {
-                index.remove(slot, &all.insert(slot, instance(slot, batches[0].1)).unwrap());
-                index.insert(slot, &all[&slot]);
+                let before = all.insert(slot, instance(slot, batches[0].1)).unwrap();
+                let mut group = index.group_of(&before);
+                index.replace(slot, &mut group, [&before, &all[&slot]]);
+                assert_eq!(group, index.group_of(&all[&slot]));
             }
             index.assert_consistent(all.iter().map(|(slot, each)| (*slot, each)));
             for filter in filters {

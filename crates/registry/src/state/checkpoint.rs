@@ -133,6 +133,7 @@ impl StateLoader {
         }
         if self.state.entries.is_empty() {
             self.state.entries.reserve(self.deadlines.len());
+            self.state.groups.reserve(self.deadlines.len());
             self.state.leases.reserve(self.deadlines.len());
         }
         self.state.rows.add(loaded.rows.fingerprint());
@@ -162,7 +163,7 @@ impl StateLoader {
             id = ById::new(&shared);
             Arc::make_mut(&mut instance).registration = shared;
         }
-        self.tenants.add(slot, id, content_key, &instance);
+        self.state.groups[slot as usize] = self.tenants.add(slot, id, content_key, &instance);
         self.state.fill_slot(slot, instance, ttl_ms, deadline);
         Ok(())
     }

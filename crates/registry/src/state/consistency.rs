@@ -60,7 +60,9 @@ impl State {
             assert_eq!(bytes, tenant.bytes, "tenant {name}: its size is wrong");
             tenant.index.assert_consistent(tenant.ids.values().map(|slot| (*slot, &**self.instance(*slot))));
             for (id, slot) in &tenant.ids {
-                assert!(id.is_of(self.instance(*slot)), "tenant {name}: an id holds another registration");
+                let (instance, group) = (self.instance(*slot), self.groups[*slot as usize]);
+                assert!(id.is_of(instance), "tenant {name}: an id holds another registration");
+                assert_eq!(group, tenant.index.group_of(instance), "tenant {name}: a slot names another group");
             }
         }
         let mut newest = None;

@@ -252,7 +252,7 @@ impl Table for ForeignEntries {
             self.usage.remove(&entry.peer);
         }
         let own = self.tenants.get_mut(&key.1).expect("a tenant with instances has an index");
-        own.index.remove(slot, &entry.instance);
+        own.index.remove(slot, own.index.group_of(&entry.instance), &entry.instance);
         let slots = own.ids.get_mut(&key.2).expect("every instance is listed by its id");
         own.shared -= usize::from(slots.len() == 2);
         slots.retain(|other| *other != slot);

@@ -68,7 +68,7 @@ use crate::command::{Command, Outcome, Proposal, Refusal};
 use crate::digest::{self, Digest, RowSum};
 use crate::history::{Change, ChangeKind, History, HistoryLimits, Record};
 use crate::ids::{ClusterTime, Edition, Epoch, InstanceId, LeaseId, Revision, TenantId, Term, WallTime};
-use crate::index::{Index, Slot};
+use crate::index::{GroupNumber, Index, Slot};
 use crate::instance::Instance;
 use crate::mark::Mark;
 use crate::query::InstanceView;
@@ -98,6 +98,8 @@ pub struct State {
 
     tenants: BTreeMap<TenantId, Tenant>,
     entries: Vec<Option<Entry>>,
+    /// For each slot, its group in the tenant's index. It is no part of the entry, which each renewal loads.
+    groups: Vec<GroupNumber>,
     free: Vec<Slot>,
     leases: LeaseTable,
     /// Never iterated, because its order differs between nodes.
@@ -165,6 +167,7 @@ impl State {
             wall_clock: WallClock::default(),
             tenants: BTreeMap::new(),
             entries: Vec::new(),
+            groups: Vec::new(),
             free: Vec::new(),
             leases: LeaseTable::default(),
             shared_texts: shared_texts::SharedTexts::default(),
@@ -446,6 +449,7 @@ impl State {
     /// Adds a free slot.
     fn new_slot(&mut self) -> Slot {
         self.entries.push(None);
+        self.groups.push(0);
         Slot::try_from(self.entries.len() - 1).expect("fewer than 2^32 instances")
     }
 
@@ -460,7 +464,7 @@ impl State {
         });
         tenant.bytes += instance_bytes(&instance);
         tenant.ids.insert(ById::new(&instance.registration), slot);
-        tenant.index.insert(slot, &instance);
+        self.groups[slot as usize] = tenant.index.insert(slot, &instance);
         self.rows.add(digest::hash_instance(&instance));
         self.rows.add(digest::hash_deadline(instance.lease, deadline));
         let ttl_ms = instance.registration.ttl_ms();
@@ -511,7 +515,7 @@ impl State {
             tenant.ids.remove(before.id());
             tenant.ids.insert(ById::new(&instance.registration), slot);
         }
-        let mark = tenant.index.replace(slot, &before, &instance);
+        let mark = tenant.index.replace(slot, &mut self.groups[slot as usize], [&before, &instance]);
         (before, mark)
     }
 
@@ -529,7 +533,7 @@ impl State {
         }
         let tenant = self.tenants.get_mut(&instance.tenant).expect("an instance has a tenant");
         tenant.bytes -= instance_bytes(&instance);
-        let mark = tenant.index.remove(slot, &instance);
+        let mark = tenant.index.remove(slot, self.groups[slot as usize], &instance);
         tenant.ids.remove(instance.id());
         if tenant.ids.is_empty() {
             assert_eq!(tenant.index.property_count(), 0, "an empty tenant has terms left");

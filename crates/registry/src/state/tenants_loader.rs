@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::loaded_instances::LoadedTenant;
 use super::{ById, Options, Tenant};
 use crate::ids::TenantId;
-use crate::index::{Index, Slot};
+use crate::index::{GroupNumber, Index, Slot};
 use crate::instance::Instance;
 
 #[derive(Debug)]
@@ -44,10 +44,11 @@ impl TenantsLoader {
         tenant.bytes += bytes;
     }
 
-    pub(super) fn add(&mut self, slot: Slot, id: ById, content_key: (u64, u32), instance: &Instance) {
+    /// Returns the group of the instance.
+    pub(super) fn add(&mut self, slot: Slot, id: ById, content_key: (u64, u32), instance: &Instance) -> GroupNumber {
         let tenant = self.current.as_mut().expect("the tenant was opened");
         tenant.ids.push((id, slot));
-        tenant.index.insert_with(content_key, slot, instance);
+        tenant.index.insert_with(content_key, slot, instance)
     }
 
     fn finish_tenant(&mut self) {
