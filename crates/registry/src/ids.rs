@@ -1,6 +1,7 @@
 //! Names and numbers. Each has its own type, so that no two can be mixed up.
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
 
 use arcstr::ArcStr;
@@ -53,9 +54,23 @@ fn check_plain(text: &str) -> Result<(), NameError> {
 macro_rules! text_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+        #[derive(Clone, PartialEq, Eq, Hash, Serialize)]
         #[serde(transparent)]
         pub struct $name(ArcStr);
+
+        /// Clones are equal without a comparison of their texts. All instances of a tenant have a clone of its name, and
+        /// many keys begin with it.
+        impl Ord for $name {
+            fn cmp(&self, other: &Self) -> Ordering {
+                if ArcStr::ptr_eq(&self.0, &other.0) { Ordering::Equal } else { self.0.cmp(&other.0) }
+            }
+        }
+
+        impl PartialOrd for $name {
+            fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+                Some(self.cmp(other))
+            }
+        }
 
         /// Checks the text again, because it comes from a log, a disk or a peer.
         impl<'de> Deserialize<'de> for $name {
@@ -309,6 +324,15 @@ mod tests {
         assert!(InstanceId::parse(&"x".repeat(256)).is_ok());
         assert_eq!(InstanceId::parse(&"x".repeat(257)), Err(NameError::TooLong { bytes: 257, max: 256 }));
         assert_eq!(TenantId::parse("a b"), Err(NameError::NotPlain));
+    }
+
+    #[test]
+    fn names_have_the_order_of_their_texts() {
+        let texts = ["a", "a", "ab", "b"];
+        let names = texts.map(|text| TenantId::parse(text).unwrap());
+        for (name, text) in names.iter().zip(texts) {
+            assert_eq!(names.clone().map(|other| name.cmp(&other)), texts.map(|other| text.cmp(other)));
+        }
     }
 
     #[test]
