@@ -39,8 +39,17 @@ impl Schedule {
 
     pub(super) fn remove(&mut self, due_slot: DueSlot) {
         let (at, _, slot) = due_slot;
-        let removed = if at < self.opened { self.near.remove(&due_slot) } else { self.remove_far(at, slot) };
+        let removed = if at < self.opened { self.remove_near(due_slot) } else { self.remove_far(at, slot) };
         assert!(removed, "slot {slot} was not scheduled at {at} ms");
+    }
+
+    fn remove_near(&mut self, due_slot: DueSlot) -> bool {
+        // An expiry always removes the first, which needs no search.
+        if self.first_near() == Some(due_slot) {
+            self.near.pop_first().is_some()
+        } else {
+            self.near.remove(&due_slot)
+        }
     }
 
     fn remove_far(&mut self, at: ClusterTime, slot: Slot) -> bool {
