@@ -133,16 +133,16 @@ pub(super) struct ServiceCounts {
 }
 
 impl ServiceCounts {
-    fn count(&mut self, instance: &Instance, registration: &RegistrationView<'_>, step: Step) {
-        let unit = Unit::new(instance, registration.weight);
+    fn count(&mut self, side: &Side<'_>, step: Step) {
+        let unit = Unit::new(side.instance, side.weight);
         step.apply(&mut self.instances, 1);
         step.apply(&mut self.statuses.0[unit.status as usize], 1);
         step.apply(&mut self.suspects, u64::from(unit.is_suspect));
         if let Some(choice) = unit.choice {
             step.apply(&mut self.choices[choice], 1);
         }
-        self.versions.count(registration.version, unit, step);
-        self.zones.count(registration.extras.zone, unit, step);
+        self.versions.count(side.version, unit, step);
+        self.zones.count(side.zone, unit, step);
     }
 
     fn note_change(&mut self, revision: Revision, at: WallTime) {
@@ -188,11 +188,21 @@ impl ServiceCounts {
     }
 }
 
-/// An instance with the view of its registration, which takes longer to read than to count.
+/// An instance with the counted fields of its registration, which takes longer to read than to count.
 #[derive(Debug)]
 struct Side<'a> {
     instance: &'a Instance,
-    registration: RegistrationView<'a>,
+    name: &'a str,
+    version: Option<&'a str>,
+    zone: Option<&'a str>,
+    weight: u32,
+}
+
+impl<'a> Side<'a> {
+    fn new(instance: &'a Instance, registration: &RegistrationView<'a>) -> Self {
+        let &RegistrationView { name, version, weight, .. } = registration;
+        Self { instance, name, version, zone: registration.extras.zone, weight }
+    }
 }
 
 /// The instance before and after a change, where it matches a filter.
@@ -208,7 +218,7 @@ impl<'a> MatchingSides<'a> {
         let matching = |side: Option<&'a Arc<Instance>>| {
             let instance: &'a Instance = side?;
             let registration = instance.registration();
-            filter.matches_with(instance, &registration).then_some(Side { instance, registration })
+            filter.matches_with(instance, &registration).then(|| Side::new(instance, &registration))
         };
         let (before, after) = (matching(change.before), matching(change.after));
         (before.is_some() || after.is_some()).then_some(Self { before, after })
@@ -256,24 +266,22 @@ impl Services {
 
     /// Adds instances in the order of their ids. Instances of one service often follow each other.
     pub(super) fn add(&mut self, found: &[InstanceView]) {
-        let each = found.iter().map(|view| (&*view.instance, view.instance.registration()));
-        let mut each = each.peekable();
-        while let Some((_, first)) = each.peek() {
-            let name = first.name;
+        let mut each = found.iter().map(|view| Side::new(&view.instance, &view.instance.registration())).peekable();
+        while let Some(&Side { name, .. }) = each.peek() {
             let service = self.open(name);
-            while let Some((instance, registration)) = each.next_if(|(_, next)| next.name == name) {
-                service.count(instance, &registration, Step::Add);
-                service.note_change(instance.revision, last_known_time(instance));
+            while let Some(side) = each.next_if(|next| next.name == name) {
+                service.count(&side, Step::Add);
+                service.note_change(side.instance.revision, last_known_time(side.instance));
             }
         }
     }
 
     /// Counts an instance no longer as it was before a change.
-    fn remove(&mut self, change: &Change<'_>, Side { instance, registration }: &Side<'_>) {
-        let service = Arc::make_mut(self.0.get_mut(registration.name).expect(COUNTED));
-        service.count(instance, registration, Step::Remove);
+    fn remove(&mut self, change: &Change<'_>, before: &Side<'_>) {
+        let service = Arc::make_mut(self.0.get_mut(before.name).expect(COUNTED));
+        service.count(before, Step::Remove);
         if service.instances == 0 {
-            self.0.remove(registration.name);
+            self.0.remove(before.name);
         } else if change.after.is_none() {
             service.note_change(change.revision, change.wall);
         }
@@ -285,10 +293,10 @@ impl Services {
         let counted = |Side { instance, .. }: &Side<'_>| (instance.lease, instance.status(), instance.is_suspect());
         let both = before.as_ref().zip(after.as_ref());
         let is_same = both.is_some_and(|(before, after)| counted(before) == counted(after));
-        if let Some(Side { instance, registration }) = after {
-            let service = self.open(registration.name);
+        if let Some(after) = after {
+            let service = self.open(after.name);
             if !is_same {
-                service.count(instance, registration, Step::Add);
+                service.count(after, Step::Add);
             }
             service.note_change(change.revision, change.wall);
         }
