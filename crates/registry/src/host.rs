@@ -14,8 +14,8 @@ text_enum! {
 impl HostKind {
     /// None if the URL has no host, such as `urn:x`.
     ///
-    /// The index asks this for each instance that comes or leaves. So this compares bytes, instead of preparing a search
-    /// for a text or decoding characters.
+    /// The index asks this for each instance that comes or changes. So this compares bytes, instead of preparing a
+    /// search for a text or decoding characters.
     pub fn from_url(url: &str) -> Option<Self> {
         let rest = url.match_indices(':').find_map(|(at, _)| url[at..].strip_prefix("://"))?;
         let end = rest.bytes().position(|byte| matches!(byte, b'/' | b'?' | b'#' | b'\\'));

@@ -188,7 +188,7 @@ impl ServiceCounts {
     }
 }
 
-/// An instance with the counted fields of its registration, which takes longer to read than to count.
+/// An instance with the counted fields of its registration. To read them takes longer than to count them.
 #[derive(Debug)]
 struct Side<'a> {
     instance: &'a Instance,
