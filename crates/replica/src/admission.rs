@@ -22,13 +22,13 @@ use crate::failure::StartError;
 use crate::join_secret::JoinSecret;
 use crate::message::{AssignIdRequest, IdentifyResponse, JoinRequest, JoinResponse};
 use crate::network::{self, AnyTransport};
-use crate::node_ids;
 use crate::operate::{change_deadline, commit};
 use crate::operation::{Objection, OperateError, refused};
 use crate::patience::Patience;
 use crate::peer::{PeerRefusal, PeerRoute, SentFlag};
 use crate::queue::Request;
 use crate::upgrade::cluster_feature_level;
+use crate::{membership_lock, node_ids};
 
 /// Timeouts for identifying a node, and for giving it an id, which it writes to disk.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,7 +56,6 @@ pub(crate) async fn handle_join(core: &Core, request: JoinRequest) -> JoinRespon
                       join-token`, and give it to the node with --join-token or ROLLCALL_JOIN_TOKEN";
         return JoinResponse::Refused { reason: reason.to_owned() };
     }
-    let _one_at_a_time = core.membership.lock().await;
     let deadline = || change_deadline(core);
     let not_leader = || JoinResponse::NotLeader {
         leader_peer_address: core
@@ -64,9 +63,7 @@ pub(crate) async fn handle_join(core: &Core, request: JoinRequest) -> JoinRespon
             .filter(|leader| *leader != core.node_id)
             .and_then(|leader| core.peer_address(leader)),
     };
-    if core.leader_time().is_none() {
-        return not_leader();
-    }
+    let Some(_one_at_a_time) = membership_lock::as_leader(core).await else { return not_leader() };
     // The token is checked before any answer that reveals something about the members.
     let admission = match check_token(core, &request) {
         Ok(admission) => admission,

@@ -25,11 +25,11 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::core::Core;
 use crate::membership::{ask_info, info_timeout};
 use crate::message::{AnnounceResponse, Announcement};
-use crate::operate;
 use crate::operation::{Objection, OperateError, refused};
 use crate::options::Options;
 use crate::peer::PeerRoute;
 use crate::upgrade::cluster_feature_level;
+use crate::{membership_lock, operate};
 
 /// The pause between two attempts. The first attempt comes at once, because the others cannot reach a member that has
 /// moved.
@@ -167,14 +167,14 @@ pub(crate) async fn record(core: &Core, from: NodeId, announcement: &Announcemen
     if core.metrics().membership_config.membership().voter_ids().count() <= 2 {
         try_new_address(core, from, &announcement.peer_address).await;
     }
-    let _one_at_a_time = core.membership.lock().await;
     let not_leader = || {
         let leader = core.current_leader().filter(|leader| *leader != core.node_id);
         AnnounceResponse::NotLeader { leader: leader.and_then(|leader| Some((leader, core.peer_address(leader)?))) }
     };
+    let Some(_one_at_a_time) = membership_lock::as_leader(core).await else { return not_leader() };
     let metrics = core.metrics();
     // A change in progress comes first.
-    if core.leader_time().is_none() || !operate::is_settled(&metrics) {
+    if !operate::is_settled(&metrics) {
         return not_leader();
     }
     let membership = metrics.membership_config.membership();

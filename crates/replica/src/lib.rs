@@ -21,8 +21,8 @@
 //! 3. cluster time: `clock`, `expiry`; how long a restart takes: `checkpoints`
 //! 4. reads: `freshness`, `read_index`, `barrier`
 //! 5. leadership: `append_timer`, `patience`, `transfer`, `takeover`
-//! 6. membership: `membership`, `admission`, `node_ids`, `join_secret`, `token_secret`, `announce`, `autopilot`,
-//!    `operation`, `operate`, `quorum`, `upgrade`
+//! 6. membership: `membership`, `membership_lock`, `admission`, `node_ids`, `join_secret`, `token_secret`, `announce`,
+//!    `autopilot`, `operation`, `operate`, `quorum`, `upgrade`
 //! 7. messages between nodes: `peer`, `message`, `network`, `handler`, `questions`
 //! 8. for operators: `meters`, `peer_warnings`, `wall_clocks`, `backup_reports`, `trace`, [`offline`]
 
@@ -44,6 +44,7 @@ mod handler;
 mod in_flight_batch;
 mod join_secret;
 mod membership;
+mod membership_lock;
 mod merged;
 mod message;
 mod meters;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use openraft::error::Fatal;
-use openraft::{ChangeMembers, Membership, RaftState};
+use openraft::{ChangeMembers, Membership};
 use rollcall_registry::{ClusterTime, Epoch, FeatureLevel, Revision};
 use rollcall_storage::{Member, NodeId, TypeConfig};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -18,7 +18,7 @@ use crate::message::{IdentifyResponse, InfoResponse, MembershipQueryResponse};
 use crate::peer::PeerRoute;
 use crate::transfer::TransferOutcome;
 use crate::upgrade::cluster_feature_level;
-use crate::{operate, read_index, transfer};
+use crate::{membership_lock, operate, read_index, transfer};
 
 /// A new node becomes a voter in two steps, and each waits for the next tick.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(50);
@@ -35,17 +35,11 @@ const INFO_TIMEOUT: Duration = Duration::from_millis(500);
 /// Connecting takes most of them.
 const INFO_ROUND_TRIPS: u32 = 6;
 
-/// Reads the membership from openraft when the node starts, and waits until openraft's metrics have it too. A node without
-/// a membership takes the feature level of its program for the cluster's.
+/// Returns the membership when the node starts. It waits until openraft's metrics have it, because a node without a
+/// membership takes the feature level of its program for the cluster's.
 pub(crate) async fn at_start(raft: &Raft) -> Result<Membership<NodeId, Member>, Fatal<TypeConfig>> {
-    let effective = |state: &RaftState<TypeConfig>| {
-        let effective = state.membership_state.effective();
-        (*effective.log_id(), effective.membership().clone())
-    };
-    let (log_id, membership) = raft.with_raft_state(effective).await?;
-    let mut metrics = raft.metrics();
-    while *metrics.borrow_watched().membership_config.log_id() < log_id && metrics.changed().await.is_ok() {}
-    Ok(membership)
+    membership_lock::wait_for_metrics(raft).await?;
+    Ok(raft.metrics().borrow_watched().membership_config.membership().clone())
 }
 
 /// Runs on the leader. Promotes learners that have caught up, and completes changes that an earlier leader began. If
@@ -66,10 +60,11 @@ pub(crate) async fn drive(core: Arc<Core>) {
             }
             continue;
         }
-        let _one_at_a_time = tokio::select! {
+        let lock = tokio::select! {
             () = core.stop.cancelled() => return,
-            turn = core.membership.lock() => turn,
+            lock = membership_lock::as_leader(&core) => lock,
         };
+        let Some(_one_at_a_time) = lock else { continue };
         // The change may have been made while this task waited for the lock.
         let Some(change) = next_change(&core) else { continue };
         tokio::select! {

@@ -21,7 +21,7 @@ use crate::peer::PeerRoute;
 use crate::quorum::{answering, majority, shortage, shortage_of_any};
 use crate::transfer::TransferOutcome;
 use crate::upgrade::{self, cluster_feature_level};
-use crate::{admission, announce, transfer};
+use crate::{admission, announce, membership_lock, transfer};
 
 /// How long the members may take to commit a change, in two entries, that no operator waits for.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -119,11 +119,13 @@ pub(crate) async fn run(
     if let Operation::Relocate { node_id, peer_address, .. } = operation {
         announce::try_new_address(core, *node_id, peer_address).await;
     }
-    let one_at_a_time = tokio::time::timeout_at(deadline, core.membership.lock()).await;
-    let _one_at_a_time = one_at_a_time.map_err(|_| in_progress(None))?;
-    if core.leader_time().is_none() {
-        return Err(OperateError::NoLeader);
-    }
+    let lock = tokio::time::timeout_at(deadline, membership_lock::as_leader(core)).await;
+    let _one_at_a_time = match lock {
+        Ok(Some(lock)) => lock,
+        Err(_) if core.membership.try_lock().is_err() => return Err(in_progress(None)),
+        // A leader whose consensus does not answer in time is no leader either.
+        Ok(None) | Err(_) => return Err(OperateError::NoLeader),
+    };
     let metrics = core.metrics();
     let membership_index = index(&metrics);
     if let Some(seen) = options.if_membership.filter(|seen| *seen != membership_index) {
@@ -510,7 +512,7 @@ pub(crate) fn lag(metrics: &Metrics, node_id: NodeId) -> Option<u64> {
     Some(metrics.last_log_index.unwrap_or(0).saturating_sub(acknowledged))
 }
 
-/// Commits a change of the membership.
+/// Commits a change of the membership. When it succeeds, the metrics show the change.
 pub(crate) async fn commit(
     core: &Core,
     change: ChangeMembers<NodeId, Member>,
@@ -518,8 +520,13 @@ pub(crate) async fn commit(
     deadline: Instant,
 ) -> Result<(), OperateError> {
     let before = index(&core.metrics());
-    let agreed = tokio::time::timeout_at(deadline, core.raft.change_membership(change.clone(), retain)).await;
-    match agreed {
+    let agreed = async {
+        let answer = core.raft.change_membership(change.clone(), retain).await;
+        // The answer holds even if openraft has stopped since.
+        let _ = membership_lock::wait_for_metrics(&core.raft).await;
+        answer
+    };
+    match tokio::time::timeout_at(deadline, agreed).await {
         Ok(Ok(_)) => {
             tracing::info!(?change, "the membership changed");
             Ok(())

@@ -3,6 +3,7 @@
 mod autopilot;
 mod expiry;
 mod join;
+mod late_metrics;
 mod moves;
 mod operate;
 mod restart;
