@@ -72,7 +72,7 @@ fn change_can_follow_the_last_one_at_once() {
             let status = a.status().await;
             assert_eq!((status.members_changing, &status.members[1].api_address), (false, &address));
         }
-        assert!(late.delays.load(SeqCst) > 0, "openraft no longer logs the line at which this test stops it");
+        assert!(late.delays.load(SeqCst) > 0, "openraft must log `report metrics`, where this test stops it");
         a.shutdown().await;
     });
     runtime.block_on(test).expect("the test passes");
