@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use reqwest::Url;
-use rollcall_mdns::{FoundNode, MdnsError, NodeAddress, find_nodes};
+use rollcall_mdns::{FoundNode, MdnsError, NodeAddress, WaitFor, find_nodes};
 use rollcall_names::Resolver;
 
 use crate::error::BuildError;
@@ -94,7 +94,10 @@ impl NodeSearch {
     pub(crate) async fn run(&self, time_limit: Duration) -> Result<Vec<Url>, SearchError> {
         let (time_limit, wanted) = (time_limit.min(TIME_LIMIT), lock(&self.wanted).clone());
         let is_wanted = |found: &FoundNode| is_wanted(&found.node, &wanted, self.is_secure);
-        let found = find_nodes(time_limit, is_wanted).await.map_err(|source| SearchError::Mdns { source })?;
+        // Only all nodes show whether the network has a second cluster.
+        let wait_for = if wanted.is_empty() { WaitFor::AllNodes } else { WaitFor::FirstNode };
+        let found =
+            find_nodes(time_limit, wait_for, is_wanted).await.map_err(|source| SearchError::Mdns { source })?;
         if found.is_empty() {
             return Err(SearchError::NoNode { time_limit_ms: time_limit.as_millis() });
         }

@@ -21,6 +21,6 @@ pub use announcement::Announcement;
 pub use browser::{Browser, Event};
 pub use daemon::MdnsError;
 pub use node::{FoundNode, NodeAddress};
-pub use search::{find_nodes, find_types};
+pub use search::{WaitFor, find_nodes, find_types};
 pub use service::Service;
 pub use service_type::{InvalidServiceType, ServiceType};

@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use mdns_sd::{ServiceDaemon, ServiceInfo};
+use mdns_sd::{ServiceDaemon, ServiceEvent, ServiceInfo};
 use rollcall_tests::{
     Api, Cluster, LAN_IPV4, LAN_IPV6, Node, Process, enter_local_network, rollcall, skip, wait_until,
 };
@@ -62,22 +62,39 @@ async fn client_finds_announced_nodes_and_moves_to_the_next() {
     }
 }
 
+/// Starts a cluster of one node, and returns as soon as the node has announced itself. It sends no query, because other
+/// nodes would answer.
+async fn announced_cluster() -> Cluster {
+    let listener = ServiceDaemon::new().expect("mDNS");
+    listener.accept_unsolicited(true).expect("mDNS runs");
+    let events = listener.browse_cache("_rollcall._tcp.local.").expect("mDNS runs");
+    let cluster = Cluster::start_with(1, &["--mdns"]).await;
+    let is_new = |port: u16| cluster.nodes[0].client_address().ends_with(&format!(":{port}"));
+    wait_until("the node announces itself", DEADLINE, || async {
+        events.try_iter().find(|event| matches!(event, ServiceEvent::ServiceResolved(node) if is_new(node.port)))
+    })
+    .await;
+    drop(listener.shutdown());
+    cluster
+}
+
 #[tokio::test]
 async fn client_refuses_to_choose_between_clusters() {
     if !has_local_network("the choice between clusters") {
         return;
     }
-    let clusters = [Cluster::start_with(1, &["--mdns"]).await, Cluster::start_with(1, &["--mdns"]).await];
+    let first = announced_cluster().await;
+    succeeds(&["discover"]);
+    // The first node answers at once. The second has just sent its records, and must not repeat them for a second.
+    let clusters = [first, announced_cluster().await];
+    let (_, error) = fails(&["discover"]);
+    assert!(error.contains("several clusters"), "{error}");
+
     let mut ids = Vec::new();
     for cluster in &clusters {
         let status = cluster.nodes[0].api.status().await.expect("a status");
         ids.push(status["cluster_id"].as_str().expect("an id").to_owned());
     }
-    let error = wait_until("both clusters are found", DEADLINE, || async {
-        let error = String::from_utf8_lossy(&run(&["discover"]).stderr).into_owned();
-        error.contains("several clusters").then_some(error)
-    })
-    .await;
     for (id, cluster) in ids.iter().zip(&clusters) {
         assert!(error.contains(&format!("`mdns:{id}`")), "{error}");
         let endpoint = format!("mdns:{}", &id[..8]);
