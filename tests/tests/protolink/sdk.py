@@ -6,6 +6,7 @@ import base64
 import hmac
 import json
 import os
+import socket
 import subprocess
 import sys
 import time
@@ -114,8 +115,10 @@ async def life(*urls: str) -> None:
 async def agents(*urls: str) -> None:
     """Runs agents as their authors do. They register while they run, find each other by name, and call each other."""
     running = []
+    reserved = [reserve_port() for _ in urls]
     for place, url in enumerate(urls):
-        card = AgentCard(name=f"runs-{place}", description="adds", url=f"http://127.0.0.1:{free_port()}", tags=["runs"])
+        port = reserved[place].getsockname()[1]
+        card = AgentCard(name=f"runs-{place}", description="adds", url=f"http://127.0.0.1:{port}", tags=["runs"])
         agent = Agent(card, transport="http", registry="http", registry_url=url, registry_heartbeat_interval=0.2, verbosity=0)
         agent.add_tool(add)
         agent.start(background=True)
@@ -135,12 +138,12 @@ def add(a: int, b: int) -> int:
     return a + b
 
 
-def free_port() -> int:
-    import socket
-
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+def reserve_port() -> socket.socket:
+    """While the socket is open, the kernel gives its port only to a program that asks for that number."""
+    reserved = socket.socket()
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind(("127.0.0.1", 0))
+    return reserved
 
 
 async def hold(*urls: str) -> None:

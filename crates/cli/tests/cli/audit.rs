@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::support::{Running, free_address, rollcall, run, wait_until};
+use crate::support::{Running, reserve_address, rollcall, run, wait_until};
 
 /// The records that match these filters.
 fn read(file: &Path, filters: &[&str]) -> Vec<Value> {
@@ -19,7 +19,7 @@ fn read(file: &Path, filters: &[&str]) -> Vec<Value> {
 fn audit_log_has_each_change_with_its_caller() {
     let directory = tempfile::tempdir().expect("a directory");
     let (audit, secret) = (directory.path().join("audit.jsonl"), directory.path().join("admin.token"));
-    let address = free_address();
+    let (address, _reserved) = reserve_address();
     let mut serve =
         rollcall(&["serve", "--bootstrap", "--auth", "--listen", &address, "--peer-listen", "127.0.0.1:0"]);
     serve.arg("--data-dir").arg(directory.path().join("data"));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::{Running, free_address, rollcall, run, wait_until};
+use crate::support::{Running, reserve_address, rollcall, run, wait_until};
 
 /// Much longer than a node needs on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -64,7 +64,8 @@ fn terminate(node: &mut Running) {
 #[test]
 fn node_reports_ready_keep_alives_and_stopping() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (manager, address) = (manager(directory.path()), free_address());
+    let manager = manager(directory.path());
+    let (address, _reserved) = reserve_address();
     let mut node = serve(directory.path(), &address, &["--bootstrap"], with_watchdog);
     receive_until(&manager, "READY=1");
     let readyz = readyz(&address);
@@ -92,7 +93,8 @@ fn stopping_node_extends_the_stop_timeout() {
 #[test]
 fn joining_node_reports_why_it_is_not_ready() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (manager, nobody) = (manager(directory.path()), free_address());
+    let manager = manager(directory.path());
+    let (nobody, _reserved) = reserve_address();
     let mut node = serve(directory.path(), "127.0.0.1:0", &["--join", &nobody], |_| ());
     let told =
         receive_until(&manager, "STATUS=not ready: it is reading its data, or waiting for a member to admit it");
@@ -117,7 +119,8 @@ fn unreachable_service_manager_is_logged() {
 #[test]
 fn keep_alives_begin_before_and_continue_after_service() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (manager, address) = (manager(directory.path()), free_address());
+    let manager = manager(directory.path());
+    let (address, _reserved) = reserve_address();
     // The node blocks until the test writes to this pipe.
     let config = directory.path().join("config");
     assert!(Command::new("mkfifo").arg(&config).status().expect("mkfifo").success());
@@ -149,7 +152,7 @@ fn removed_node_that_waits_sends_keep_alives() {
         std::fs::create_dir(directory).expect("a directory");
         manager(directory)
     });
-    let address = free_address();
+    let (address, _reserved) = reserve_address();
     let _founder = serve(&founder, &address, &["--bootstrap"], |_| ());
     receive_until(&managers[0], "READY=1");
     let (_, status, _) = run(&mut rollcall(&["cluster", "status", "-o", "json", "--endpoint", &address]));

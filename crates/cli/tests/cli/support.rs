@@ -6,6 +6,7 @@ use std::process::{Child, Command, Output};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use rustix::net::sockopt::set_socket_reuseaddr;
 use rustix::net::{AddressFamily, SocketType, bind, listen, socket};
 use rustix::process::Pid;
 use serde_json::{Value, json};
@@ -83,16 +84,20 @@ pub(crate) struct Stub {
     pub(crate) requests: Receiver<String>,
 }
 
-pub(crate) fn free_address() -> String {
-    TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a free port").to_string()
+/// Reserves an address that refuses connections until a node listens there. While the socket is open, the kernel gives
+/// its port only to a program that asks for that number.
+pub(crate) fn reserve_address() -> (String, TcpListener) {
+    let socket = socket(AddressFamily::INET, SocketType::STREAM, None).expect("a socket");
+    set_socket_reuseaddr(&socket, true).expect("an option of each socket");
+    bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+    let socket = TcpListener::from(socket);
+    (socket.local_addr().expect("an address").to_string(), socket)
 }
 
 /// Reserves an endpoint that refuses connections until a stub listens there.
 pub(crate) fn reserve() -> (String, TcpListener) {
-    let socket = socket(AddressFamily::INET, SocketType::STREAM, None).expect("a socket");
-    bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    let socket = TcpListener::from(socket);
-    (format!("http://{}", socket.local_addr().expect("an address")), socket)
+    let (address, socket) = reserve_address();
+    (format!("http://{address}"), socket)
 }
 
 impl Stub {

@@ -1,6 +1,6 @@
 use std::path::Path;
 
-use crate::support::{Running, Stub, discovered, free_address, rollcall, run};
+use crate::support::{Running, Stub, discovered, reserve_address, rollcall, run};
 
 fn init(dir: &Path, more: &[&str]) -> (Option<i32>, String, String) {
     let dir = dir.to_str().expect("a path");
@@ -109,7 +109,7 @@ fn watch_and_keep_alive_fail_at_an_unknown_authority() {
     for dir in [&trusted, &other] {
         assert_eq!(init(dir, &["--node", "n1,127.0.0.1"]).0, Some(0));
     }
-    let address = free_address();
+    let (address, _reserved) = reserve_address();
     let mut serve = rollcall(&["serve", "--bootstrap", "--listen", &address, "--peer-listen", "127.0.0.1:0"]);
     serve.arg("--data-dir").arg(directory.path().join("data"));
     serve.args(["--tls-cert", &path(&other, "n1/tls.pem"), "--tls-key", &path(&other, "n1/tls.key")]);

@@ -149,7 +149,9 @@ fn addressed(bytes: usize) -> Vec<u8> {
 
 #[tokio::test]
 async fn call_reports_unreachable_if_nobody_listens() {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let reserved = TcpSocket::new_v4().expect("a socket");
+    reserved.bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
+    let free = reserved.local_addr().expect("an address");
     let sent = SentFlag::default();
     let call = PeerClient::default().call(&free.to_string(), PeerRoute::Info, Bytes::new(), PATIENCE, &sent).await;
     assert!(matches!(call, Err(TransportError::Unreachable { .. })), "{call:?}");

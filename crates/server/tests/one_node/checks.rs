@@ -15,7 +15,7 @@ use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
 use crate::agent::{Agent, Behavior, GrpcAgent};
 use crate::events::Events;
-use crate::node::{Node, answer};
+use crate::node::{Node, answer, reserve_address};
 
 /// Returns a node that may check agents on this machine.
 async fn node() -> Node {
@@ -440,8 +440,9 @@ async fn invalid_check_is_refused_with_its_faults() {
 #[tokio::test]
 async fn tcp_and_grpc_checks_find_failures() {
     let (node, grpc) = (node().await, GrpcAgent::start(1).await);
-    let tcp = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let tcp_url = format!("mqtt://{}", tcp.local_addr().expect("an address"));
+    let (address, _reserved) = reserve_address();
+    let tcp = tokio::net::TcpListener::bind(&address).await.expect("the port was reserved");
+    let tcp_url = format!("mqtt://{address}");
     register(&node, "tcp", &tcp_url, quick_check(json!({}))).await;
     register(&node, "grpc", &format!("grpc://{}", grpc.address), quick_check(json!({"service": "a.B"}))).await;
     for id in ["tcp", "grpc"] {

@@ -10,6 +10,7 @@ use rollcall_server::tls::Reload;
 use rollcall_server::{Config, FirstToken, RunError, Server, Settings};
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -195,4 +196,13 @@ pub(crate) async fn answer(request: RequestBuilder) -> Answer {
     let text = response.text().await.expect("the answer is complete");
     let body = serde_json::from_str(&text).unwrap_or(Value::String(text));
     Answer { status, headers, body }
+}
+
+/// Reserves an address that refuses connections until a server listens there. While the socket is open, the kernel gives
+/// its port only to a program that asks for that number.
+pub(crate) fn reserve_address() -> (String, TcpSocket) {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.set_reuseaddr(true).expect("an option of each socket");
+    socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
+    (socket.local_addr().expect("an address").to_string(), socket)
 }

@@ -10,11 +10,10 @@ use reqwest::{Body, Client, Method, RequestBuilder};
 use rollcall_server::Settings;
 use serde_json::json;
 use tempfile::TempDir;
-use tokio::net::{TcpListener, TcpSocket};
 use tokio::process::{Child, Command};
 
 use crate::events::Events;
-use crate::node::{Answer, Node, TIMEOUT, answer, until};
+use crate::node::{Answer, Node, TIMEOUT, answer, reserve_address, until};
 use crate::socket::Socket;
 
 /// A running proxy. Dropping this stops it.
@@ -32,8 +31,7 @@ impl Proxy {
         Command::new(name).arg("-v").output().await.ok().filter(|output| output.status.success())?;
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../cluster/proxy").join(file);
         let mut text = std::fs::read_to_string(path).expect("a file of the repository");
-        let free = TcpListener::bind("127.0.0.1:0").await.expect("a free port").local_addr().expect("an address");
-        let own = free.to_string();
+        let (own, _reserved) = reserve_address();
         let named = ["127.0.0.1:7900", "127.0.0.1:7910", "127.0.0.1:7920", "127.0.0.1:7980"];
         for (named, address) in named.into_iter().zip(nodes.into_iter().chain([own.as_str()])) {
             assert_eq!(text.matches(named).count(), 1 + usize::from(named.ends_with("80")), "{named}");
@@ -83,12 +81,10 @@ impl Proxy {
 #[expect(clippy::print_stderr, reason = "reports a skipped test")]
 async fn check_proxy(file: &str) {
     // No node answers at the first address.
-    let away = TcpSocket::new_v4().expect("a socket");
-    away.bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
-    let away = (away.local_addr().expect("an address").to_string(), away);
+    let (away, _reserved) = reserve_address();
     let node = Node::start().await;
     let address = node.base.trim_start_matches("http://");
-    let Some(proxy) = Proxy::start(file, [&away.0, address, address]).await else {
+    let Some(proxy) = Proxy::start(file, [&away, address, address]).await else {
         eprintln!("skipped, because the program of {file} does not run");
         return;
     };
