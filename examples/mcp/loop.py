@@ -11,6 +11,7 @@ import socket
 import threading
 import urllib.request
 
+import uvicorn
 from mcp import Client
 from mcp.server import MCPServer
 
@@ -28,15 +29,11 @@ def translate(word: str) -> str:
 @contextlib.asynccontextmanager
 async def running_translator(registry: str):
     """Runs the translator, and registers it with its tools."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
-    threading.Thread(target=translator.run, args=["streamable-http"], kwargs={"port": port}, daemon=True).start()
-    while True:
-        with contextlib.suppress(OSError):
-            (await asyncio.open_connection("127.0.0.1", port))[1].close()
-            break
-        await asyncio.sleep(0.05)
+    # The socket listens from now on, so a call that comes before the server has started waits for it.
+    listener = socket.create_server(("127.0.0.1", 0))
+    port = listener.getsockname()[1]
+    server = uvicorn.Server(uvicorn.Config(translator.streamable_http_app(), log_level="error"))
+    threading.Thread(target=server.run, args=[[listener]], daemon=True).start()
     skills = [
         {"capability_name": tool.name, "description": tool.description, "input_schema": tool.input_schema}
         for tool in await translator.list_tools()
