@@ -47,6 +47,20 @@ def test_signal_at_the_beginning_of_a_call_causes_no_warning(endpoints: list[str
     assert client.find(name="plain") == []
 
 
+def test_client_works_wherever_an_interrupt_ends_a_call(endpoints: list[str], client: Client) -> None:
+    with run("signalled.py", endpoints, "everywhere") as program:
+        status, output = program.finish()
+    assert status == 0, output
+    assert int(output.split()[-2]) > 20, output
+    assert client.find(name="signalled") == []
+
+
+def test_signal_that_wakes_no_wait_is_handled(endpoints: list[str], client: Client) -> None:
+    with run("signalled.py", endpoints, "elsewhere") as program:
+        assert program.finish() == (0, "interrupted\n")
+    assert client.find(name="signalled") == []
+
+
 def test_interpreter_deregisters_forgotten_instances(endpoints: list[str], client: Client) -> None:
     with run("plain.py", endpoints, "leaked") as program:
         program.wait_for("ready")

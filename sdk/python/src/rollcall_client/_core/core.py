@@ -3,7 +3,6 @@
 import asyncio
 import atexit
 import inspect
-import sys
 import weakref
 from collections.abc import Coroutine
 from concurrent.futures import Future, wait
@@ -21,9 +20,6 @@ from .thread import LoopThread
 T = TypeVar("T")
 
 CLOSED = "the client is closed"
-
-INTERRUPTIBLE_EVERY = 0.2 if sys.platform == "win32" else None
-"""On Windows, Ctrl-C takes effect only when a wait ends."""
 
 
 class Core:
@@ -64,12 +60,9 @@ class Core:
     def wait(self, call: Coroutine[Any, Any, T]) -> T:
         """Runs a call, and blocks until it ends. An interrupt, such as Ctrl-C, cancels it."""
         future = self.start(call)
-        try:
-            while not wait([future], INTERRUPTIBLE_EVERY).done:
-                continue
-            return future.result()
-        finally:
-            future.cancel()
+        if self._thread is None or not self._thread.wait(future):
+            raise RuntimeError(CLOSED)
+        return future.result()
 
     async def join(self, call: Coroutine[Any, Any, T]) -> T:
         """Runs a call, and waits for it in the caller's loop."""

@@ -5,6 +5,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
+from queue import Empty, SimpleQueue
 from typing import Any, TypeVar
 
 from .lookup import Addresses, look_up
@@ -13,6 +14,9 @@ T = TypeVar("T")
 
 LOOKUP_KEPT = 5.0
 """How long an address is used again without another lookup, in seconds."""
+
+INTERRUPTIBLE_EVERY = 0.2
+"""Python handles a signal only when a wait ends, if it comes just as the wait begins. On Windows it always does."""
 
 
 class _Loop(asyncio.SelectorEventLoop):
@@ -59,7 +63,25 @@ class LoopThread:
         """Starts a coroutine in the loop. To cancel it, cancel the future."""
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
 
-    def call(self, function: Callable[[], None]) -> None:
+    def wait(self, future: Future[T]) -> bool:
+        """Blocks until the future is done, or the loop has ended without it. An interrupt cancels the future.
+
+        Until then, only the loop uses the future. An interrupt can leave a future's lock held, which would block the
+        loop for ever. That cannot happen to a `SimpleQueue`.
+        """
+        done: SimpleQueue[Future[T]] = SimpleQueue()
+        try:
+            self.call(lambda: future.add_done_callback(done.put))
+            while not self._loop.is_closed():
+                with suppress(Empty):
+                    done.get(timeout=INTERRUPTIBLE_EVERY)
+                    break
+        except BaseException:
+            self.call(future.cancel)
+            raise
+        return future.done()
+
+    def call(self, function: Callable[[], object]) -> None:
         """Calls a function in the loop soon."""
         with suppress(RuntimeError):  # the loop has ended
             self._loop.call_soon_threadsafe(function)
