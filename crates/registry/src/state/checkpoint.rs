@@ -145,7 +145,7 @@ impl StateLoader {
     }
 
     fn insert(&mut self, loaded: LoadedInstance) -> Result<(), StateLoadError> {
-        let LoadedInstance { mut instance, mut id, id_hash, ttl_ms, is_sharing, text_hash, content_key } = loaded;
+        let LoadedInstance { mut instance, mut id, ttl_ms, is_sharing, text_hash, content_key } = loaded;
         let lease = instance.lease;
         let Some(deadline) = self.deadline_of(lease) else {
             let (tenant, id) = instance.key();
@@ -163,7 +163,7 @@ impl StateLoader {
             id = ById::new(&shared);
             Arc::make_mut(&mut instance).registration = shared;
         }
-        self.state.groups[slot as usize] = self.tenants.add(slot, (id, id_hash), content_key, &instance);
+        self.state.groups[slot as usize] = self.tenants.add(slot, id, content_key, &instance);
         self.state.fill_slot(slot, instance, ttl_ms, deadline);
         Ok(())
     }

@@ -56,7 +56,6 @@ impl State {
         self.tables.assert_consistent(self);
         for (name, tenant) in &self.tenants {
             assert!(!tenant.ids.is_empty(), "tenant {name} has no instances");
-            assert_eq!(tenant.id_table.len(), tenant.ids.len(), "tenant {name}: the id table has extra entries");
             let bytes: u64 = tenant.ids.values().map(|slot| instance_bytes(self.instance(*slot))).sum();
             assert_eq!(bytes, tenant.bytes, "tenant {name}: its size is wrong");
             tenant.index.assert_consistent(tenant.ids.values().map(|slot| (*slot, &**self.instance(*slot))));

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use super::id_table::IdHash;
 use super::shared_texts::TextHasher;
 use super::{ById, Options, StateLoadError};
 use crate::digest::{self, RowSum};
@@ -39,7 +38,6 @@ pub(super) struct LoadedTenant {
 pub(super) struct LoadedInstance {
     pub(super) instance: Arc<Instance>,
     pub(super) id: ById,
-    pub(super) id_hash: IdHash,
     pub(super) ttl_ms: u32,
     /// Whether the registration shares its second part with another one.
     pub(super) is_sharing: bool,
@@ -69,7 +67,6 @@ impl LoadedInstances {
         tenant.bytes += instance_bytes(&instance);
         tenant.instances.push(LoadedInstance {
             id: ById::new(&instance.registration),
-            id_hash: IdHash::new(self.options, instance.id()),
             ttl_ms: instance.registration.ttl_ms(),
             is_sharing: instance.registration.is_sharing(),
             text_hash: tenant.texts.hash(&instance.registration),

@@ -18,7 +18,6 @@ mod delta;
 mod expire;
 mod federation;
 mod foreign;
-mod id_table;
 mod join_tokens;
 mod lease_table;
 mod loaded_instances;
@@ -76,7 +75,6 @@ use crate::query::InstanceView;
 use crate::quota::instance_bytes;
 use crate::tally::Tally;
 use crate::wall_clock::WallClock;
-use id_table::{IdHash, IdTable};
 use lease_table::LeaseTable;
 use schedule::Schedule;
 
@@ -126,9 +124,7 @@ pub struct State {
 
 #[derive(Debug)]
 struct Tenant {
-    /// For queries that go through ids in order.
     ids: BTreeMap<ById, Slot>,
-    id_table: IdTable,
     index: Index,
     /// The size of all instances, for the tenant's quota.
     bytes: u64,
@@ -346,7 +342,7 @@ impl State {
     }
 
     /// The instance with this id. With a `lease`, only if that is its current one. Then it is found faster, because
-    /// this hashes no id.
+    /// this compares only one id.
     pub fn named(&self, tenant: &TenantId, id: &InstanceId, lease: Option<LeaseId>) -> Option<&Arc<Instance>> {
         match lease {
             Some(lease) => self.holder(lease).filter(|holder| holder.tenant == *tenant && holder.id() == id.as_str()),
@@ -392,8 +388,7 @@ impl State {
     }
 
     pub(crate) fn slot(&self, tenant: &TenantId, id: &str) -> Option<Slot> {
-        let id_table = &self.tenants.get(tenant)?.id_table;
-        id_table.find(IdHash::new(self.options, id), |slot| self.instance(slot).id() == id)
+        self.tenants.get(tenant)?.ids.get(id).copied()
     }
 
     pub(crate) fn ids(&self, tenant: &TenantId) -> Option<&BTreeMap<ById, Slot>> {
@@ -464,13 +459,11 @@ impl State {
         let seed = self.options.seed;
         let tenant = self.tenants.entry(instance.tenant.clone()).or_insert_with(|| Tenant {
             ids: BTreeMap::new(),
-            id_table: IdTable::default(),
             index: Index::new(seed),
             bytes: 0,
         });
         tenant.bytes += instance_bytes(&instance);
         tenant.ids.insert(ById::new(&instance.registration), slot);
-        tenant.id_table.insert(IdHash::new(self.options, instance.id()), slot);
         self.groups[slot as usize] = tenant.index.insert(slot, &instance);
         self.rows.add(digest::hash_instance(&instance));
         self.rows.add(digest::hash_deadline(instance.lease, deadline));
@@ -542,7 +535,6 @@ impl State {
         tenant.bytes -= instance_bytes(&instance);
         let mark = tenant.index.remove(slot, self.groups[slot as usize], &instance);
         tenant.ids.remove(instance.id());
-        tenant.id_table.remove(IdHash::new(self.options, instance.id()), slot);
         if tenant.ids.is_empty() {
             assert_eq!(tenant.index.property_count(), 0, "an empty tenant has terms left");
             self.tenants.remove(&instance.tenant);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::id_table::IdHash;
 use super::loaded_instances::LoadedTenant;
 use super::{ById, Options, Tenant};
 use crate::ids::TenantId;
@@ -17,12 +16,11 @@ pub(super) struct TenantsLoader {
     current: Option<TenantLoader>,
 }
 
-/// A tenant whose instances are being loaded. Instances arrive in order, so its maps are built faster at once.
+/// A tenant whose instances are being loaded. Instances arrive in order, so its map is built faster at once.
 #[derive(Debug)]
 struct TenantLoader {
     name: TenantId,
     ids: Vec<(ById, Slot)>,
-    id_hashes: Vec<(IdHash, Slot)>,
     index: Index,
     bytes: u64,
 }
@@ -40,7 +38,6 @@ impl TenantsLoader {
         let tenant = self.current.get_or_insert_with(|| TenantLoader {
             name: name.clone(),
             ids: Vec::new(),
-            id_hashes: Vec::new(),
             index: Index::new(self.seed),
             bytes: 0,
         });
@@ -48,23 +45,15 @@ impl TenantsLoader {
     }
 
     /// Returns the group of the instance.
-    pub(super) fn add(
-        &mut self,
-        slot: Slot,
-        (id, id_hash): (ById, IdHash),
-        content_key: (u64, u32),
-        instance: &Instance,
-    ) -> GroupNumber {
+    pub(super) fn add(&mut self, slot: Slot, id: ById, content_key: (u64, u32), instance: &Instance) -> GroupNumber {
         let tenant = self.current.as_mut().expect("the tenant was opened");
         tenant.ids.push((id, slot));
-        tenant.id_hashes.push((id_hash, slot));
         tenant.index.insert_with(content_key, slot, instance)
     }
 
     fn finish_tenant(&mut self) {
-        if let Some(TenantLoader { name, ids, id_hashes, index, bytes }) = self.current.take() {
-            let (ids, id_table) = (BTreeMap::from_iter(ids), id_hashes.into());
-            self.finished.insert(name, Tenant { ids, id_table, index, bytes });
+        if let Some(TenantLoader { name, ids, index, bytes }) = self.current.take() {
+            self.finished.insert(name, Tenant { ids: BTreeMap::from_iter(ids), index, bytes });
         }
     }
 

@@ -21,7 +21,7 @@ const SERVICES: u64 = 1_000;
 const BYTES_MAX: f64 = 425.0;
 
 /// The same if no two instances are equal in this way.
-const DIFFERENT_BYTES_MAX: f64 = 852.0;
+const DIFFERENT_BYTES_MAX: f64 = 840.0;
 
 /// Most bytes for a label that no other instance has, besides its text.
 const OWN_LABEL_BYTES_MAX: f64 = 30.0;
