@@ -16,7 +16,7 @@ LOOKUP_KEPT = 5.0
 """How long an address is used again without another lookup, in seconds."""
 
 INTERRUPTIBLE_EVERY = 0.2
-"""Python handles a signal only when a wait ends, if it comes just as the wait begins. On Windows it always does."""
+"""The longest wait, in seconds. A signal does not end a wait on Windows, or if it comes as the wait begins."""
 
 
 class _Loop(asyncio.SelectorEventLoop):
