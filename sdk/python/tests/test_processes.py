@@ -47,8 +47,9 @@ def test_signal_at_the_beginning_of_a_call_causes_no_warning(endpoints: list[str
     assert client.find(name="plain") == []
 
 
-def test_client_works_wherever_an_interrupt_ends_a_call(endpoints: list[str], client: Client) -> None:
-    with run("signalled.py", endpoints, "everywhere") as program:
+@pytest.mark.parametrize("mode", ["everywhere", "first"])
+def test_client_works_wherever_an_interrupt_ends_a_call(endpoints: list[str], client: Client, mode: str) -> None:
+    with run("signalled.py", endpoints, mode) as program:
         status, output = program.finish()
     assert status == 0, output
     assert int(output.split()[-2]) > 20, output

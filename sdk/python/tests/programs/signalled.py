@@ -6,12 +6,14 @@ import signal
 import sys
 import threading
 import warnings
+from collections.abc import Callable
+from functools import partial
 from types import FrameType
 
 from rollcall_client import Client, Registration
 
 
-def wait_with_interrupt(me: Registration, point: int) -> bool:
+def call_with_interrupt(call: Callable[[], object], point: int) -> bool:
     """Returns whether the call had so many points."""
     points = itertools.count()
 
@@ -21,12 +23,26 @@ def wait_with_interrupt(me: Registration, point: int) -> bool:
 
     try:
         sys.setprofile(interrupt)
-        me.wait(timeout=0.005)
+        call()
     except KeyboardInterrupt:
         return True
     finally:
         sys.setprofile(None)
     return False
+
+
+def interrupt_first_call(point: int) -> bool:
+    """The first call of a client also starts its thread."""
+    with Client() as new:
+        try:
+            was_interrupted = call_with_interrupt(partial(new.find, name="signalled"), point)
+        except RuntimeError as error:
+            # At a few points, Python's own `Thread.start` replaces an interrupt with this error.
+            if str(error) != "release unlocked lock" or not isinstance(error.__context__, KeyboardInterrupt):
+                raise
+            was_interrupted = True
+        assert len(new.find(name="signalled")) == 1
+    return was_interrupted
 
 
 def signal_another_thread(me: Registration) -> None:
@@ -44,9 +60,12 @@ warnings.simplefilter("ignore", RuntimeWarning)
 with Client() as client, client.register("signalled", "http://10.0.0.7:8080") as registration:
     if sys.argv[1] == "everywhere":
         count = 0
-        while wait_with_interrupt(registration, count):
+        while call_with_interrupt(partial(registration.wait, timeout=0.005), count):
             registration.wait(timeout=0)
             count += 1
+        print(f"interrupted at {count} points")
+    elif sys.argv[1] == "first":
+        count = next(point for point in itertools.count() if not interrupt_first_call(point))
         print(f"interrupted at {count} points")
     else:
         signal_another_thread(registration)

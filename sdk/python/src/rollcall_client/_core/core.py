@@ -40,19 +40,18 @@ class Core:
             call.close()
             raise RuntimeError(CLOSED)
         with fork.lock:
-            is_new = self._thread is None
             thread = self._thread = self._thread or LoopThread(self.nodes.close)
             fork.running.add(self)
-            guarded = self._guard(call)
-            try:
+        guarded = self._guard(call)
+        try:
+            with fork.lock:
                 future = thread.submit(guarded)
-            except BaseException:
-                # A signal can interrupt this before or after the loop got the call. Only the loop can tell.
-                thread.call(lambda: _close_if_not_begun(guarded, call))
-                raise
-        if is_new:
             # Without the lock: a new thread may first collect garbage, and run finalizers that need it.
             thread.start()
+        except BaseException:
+            # A signal can interrupt this before or after the loop got the call. Only the loop can tell.
+            thread.call(lambda: _close_if_not_begun(guarded, call))
+            raise
         if self.is_closed:
             thread.stop()
         return future

@@ -53,11 +53,16 @@ class LoopThread:
         self._clean_up = clean_up
         self._loop = _Loop()
         self._stopped = asyncio.Event()
-        self._thread = threading.Thread(target=self._run, name="rollcall-client", daemon=True)
+        self._has_thread = threading.Lock()
 
     def start(self) -> None:
-        """Begins with everything that was submitted so far."""
-        self._thread.start()
+        """Begins with everything that was submitted so far. Does nothing if the loop has begun.
+
+        After an interrupt, the caller cannot know whether its thread will run. So several threads may start, and the
+        first of them takes the loop.
+        """
+        if not self._has_thread.locked():
+            threading.Thread(target=self._run, name="rollcall-client", daemon=True).start()
 
     def submit(self, coroutine: Coroutine[Any, Any, T]) -> Future[T]:
         """Starts a coroutine in the loop. To cancel it, cancel the future."""
@@ -91,6 +96,8 @@ class LoopThread:
         self.call(self._stopped.set)
 
     def _run(self) -> None:
+        if not self._has_thread.acquire(blocking=False):
+            return
         try:
             self._loop.run_until_complete(self._work())
         finally:
