@@ -139,8 +139,10 @@ mod table {
 
     pub(super) fn listening_at(addresses: &[SocketAddr]) -> Vec<(SocketAddr, i32)> {
         let sockets: Vec<_> = tcp().into_iter().chain(tcp6()).flatten().collect();
+        // Java listens at an IPv4 address with a socket for IPv6, which shows the address as `::ffff:127.0.0.1`.
         let listens = |at: SocketAddr, wanted: SocketAddr| {
-            at.port() == wanted.port() && (at.ip() == wanted.ip() || at.ip().is_unspecified())
+            at.port() == wanted.port()
+                && (at.ip().to_canonical() == wanted.ip().to_canonical() || at.ip().is_unspecified())
         };
         let inode = |wanted: SocketAddr| {
             let fits = |socket: &&procfs::net::TcpNetEntry| {
@@ -185,5 +187,22 @@ mod table {
 
     pub(super) fn listening_at(_addresses: &[SocketAddr]) -> Vec<(SocketAddr, i32)> {
         Vec::new()
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::net::{Ipv4Addr, TcpListener};
+
+    use super::*;
+
+    #[test]
+    fn listener_is_found_by_its_address() {
+        for bound in ["127.0.0.1:0", "[::ffff:127.0.0.1]:0"] {
+            let listener = TcpListener::bind(bound).expect("a free port");
+            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, listener.local_addr().expect("an address").port()));
+            let found = Processes::listening_at(&[address]).pid_of(&address.to_string());
+            assert_eq!(found, std::process::id().try_into().ok(), "{bound}");
+        }
     }
 }
