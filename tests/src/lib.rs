@@ -2,7 +2,8 @@
 //!
 //! Nodes are processes of the built program. Each has its own free ports and data directory. The harness uses only
 //! the program's flags, HTTP API and signals. It touches files of a node only to damage them, in [`faults`]. It links
-//! no crate of the workspace, except the search for an order of calls in `rollcall-sim`.
+//! no crate of the workspace, except the search for an order of calls in `rollcall-sim`, and the engine of
+//! `rollcall-bench` for [`generator`].
 //!
 //! - A node dies with the test that started it, however the test ends.
 //! - Tests never sleep for a guessed time: [`wait_until`] polls a condition until a deadline.
@@ -18,7 +19,7 @@
 //! | [`Proxy`], [`TcpLink`] | a load balancer, and a slow or broken network link |
 //! | [`mesh`] | three federated clusters |
 //! | [`Docker`] | nodes in containers |
-//! | [`etcd`] | a cluster of etcd, for comparison |
+//! | [`etcd`], [`generator`] | a cluster of etcd and load for it, for comparison |
 //! | [`faults`] | a cluster under random faults, and the check of every promise |
 
 mod agents;
@@ -30,6 +31,7 @@ mod docker;
 pub mod etcd;
 mod events;
 pub mod faults;
+pub mod generator;
 mod local_network;
 pub mod mesh;
 mod node;

@@ -11,13 +11,13 @@ use bytes::Bytes;
 use rollcall_bench::args::{Common, Window, parse_positive_duration};
 use rollcall_bench::{Done, Load, Processes, Report, Session, Span};
 use rollcall_tests::etcd::{EtcdClient, EtcdError};
+use rollcall_tests::generator::{Target, lasting_documents, ms};
 use rollcall_tests::wait_for;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::target::Target;
-use crate::work::{lasting_documents, ms};
+use crate::target::find;
 
 /// The pause after all endpoints have failed once. Without it, the attempts would keep the nodes busy.
 const ROUND_PAUSE: Duration = Duration::from_millis(5);
@@ -95,8 +95,8 @@ impl Args {
     /// Ends the leader after the warm-up.
     async fn kill_leader(&self, target: &Target, processes: &Processes) -> Result<Killed, Box<dyn Error>> {
         wait_for(self.window.warm_up).await;
-        let now = Target::find(target.endpoints.clone(), target.timeout).await?;
-        let address = now.leader().ok_or("the cluster has no leader that could be killed")?.to_owned();
+        let now = find(target.endpoints.clone(), target.timeout).await?;
+        let address = now.leader.as_deref().ok_or("the cluster has no leader that could be killed")?.to_owned();
         let pid = processes.pid_of(&address).ok_or_else(|| format!("find the process of {address}, to kill it"))?;
         let process = Pid::from_raw(pid).ok_or("a process has a number")?;
         let signal = match self.signal {

@@ -16,15 +16,12 @@ mod watch;
 mod watch_expiry;
 mod work;
 
-use std::io::Write;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::Parser;
-use rollcall_bench::args::parse_positive_duration;
-use rollcall_bench::{Report, chain, raise_open_files};
+use rollcall_bench::{Report, raise_open_files};
+use rollcall_tests::generator::Options;
 
-use crate::target::Target;
 use crate::work::Work;
 
 /// The allocator of `rollcall bench`. The load generator shares the cores with the servers, so its costs count too.
@@ -43,46 +40,20 @@ struct Cli {
         required = true
     )]
     endpoints: Vec<String>,
-    #[arg(short, long, value_enum, default_value = "table")]
-    output: Format,
-    /// The timeout of each request
-    #[arg(long, default_value = "10s", value_parser = parse_positive_duration)]
-    timeout: Duration,
+    #[command(flatten)]
+    options: Options,
     #[command(subcommand)]
     work: Work,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Format {
-    Table,
-    Json,
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let cli = Cli::parse();
-    let tolerate_errors = cli.work.common().tolerate_errors;
-    match measure(&cli).await {
-        Ok(report) if print(cli.output, &report).is_err() => ExitCode::FAILURE,
-        Ok(report) if report.errors > 0 && !tolerate_errors => ExitCode::FAILURE,
-        Ok(_) => ExitCode::SUCCESS,
-        Err(error) => {
-            let _ = writeln!(std::io::stderr().lock(), "bench-etcd: {}", chain(&*error));
-            ExitCode::FAILURE
-        }
-    }
+    cli.options.finish("bench-etcd", cli.work.common(), measure(&cli).await)
 }
 
 async fn measure(cli: &Cli) -> Result<Report, Box<dyn std::error::Error>> {
     raise_open_files();
-    let target = Target::find(cli.endpoints.clone(), cli.timeout).await?;
+    let target = target::find(cli.endpoints.clone(), cli.options.timeout).await?;
     cli.work.run(&target).await
-}
-
-fn print(format: Format, report: &Report) -> std::io::Result<()> {
-    let text = match format {
-        Format::Table => report.table(),
-        Format::Json => serde_json::to_string_pretty(report)? + "\n",
-    };
-    std::io::stdout().lock().write_all(text.as_bytes())
 }

@@ -10,12 +10,13 @@ use rollcall_bench::args::{Common, Rate, Watchers, Window};
 use rollcall_bench::documents::Documents;
 use rollcall_bench::{ChangeTracker, Delays, Done, NotSeen, Processes, Report, Session, chain};
 use rollcall_tests::etcd::{EtcdClient, EtcdError, Watch, range_of_prefix};
+use rollcall_tests::generator::{LASTING_TTL, Target, documents, load, ms, run_name};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::target::Target;
-use crate::work::{LASTING_TTL, documents, key_prefix, load, loop_parameters, ms, register_all, run_name};
+use crate::target::connect;
+use crate::work::{key_prefix, register_all};
 
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
@@ -54,12 +55,12 @@ impl Args {
             timeout: target.timeout,
             delays: Delays::default(),
         };
-        let changing = target.connect(sessions.node, sessions.sessions).await?.into_iter().map(change).collect();
+        let changing = connect(target, &sessions).await?.into_iter().map(change).collect();
         let load = load("watch", &self.window, &self.rate);
         let (measured, changed) = rollcall_bench::run(&load, changing, processes).await;
 
         let own = json!({ "watchers": watchers, "watched": watched, "instances": instances });
-        let parameters = loop_parameters(&sessions, &self.window, &self.rate, target, own);
+        let parameters = target.loop_parameters(&sessions, &self.window, &self.rate, own);
         let delays = Delays::report(changed.iter().map(|session| &session.delays));
         let mut report = Report::new("watch", "etcd", parameters, &measured).with_extra(delays);
         if let Some(why) = tracker.failure() {

@@ -10,12 +10,13 @@ use bytes::Bytes;
 use rollcall_bench::args::{Common, ExpiringInstances, Node, Sessions};
 use rollcall_bench::{Done, Expiries, Load, Processes, Report, Session, Span};
 use rollcall_tests::etcd::{EtcdClient, EtcdError, KeepAlive, Watch, range_of_prefix};
+use rollcall_tests::generator::{Target, documents, ms, run_name};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::target::Target;
-use crate::work::{documents, key_prefix, ms, register_all, run_name};
+use crate::target::connect;
+use crate::work::{key_prefix, register_all};
 
 /// How many sessions register and renew, as in `rollcall bench`.
 const SESSIONS: Sessions = Sessions { sessions: 16, node: Node::Any };
@@ -46,7 +47,7 @@ impl Args {
         }
 
         let mut renewing = Vec::new();
-        for client in target.connect(SESSIONS.node, SESSIONS.sessions).await? {
+        for client in connect(target, &SESSIONS).await? {
             let stream = client.keep_alive(leases[0]).await?;
             renewing.push(Renew { stream, leases: leases.clone(), sent: Vec::new() });
         }
@@ -65,7 +66,7 @@ impl Args {
         }
         let watched: Result<Vec<_>, EtcdError> = watchers.join_all().await.into_iter().collect();
         let parameters = json!({
-            "endpoints": target.endpoints, "leader": target.leader(), "version": target.version,
+            "endpoints": target.endpoints, "leader": target.leader, "version": target.version,
             "instances": instances, "ttl_ms": ms(ttl),
         });
         Ok(Expiries::add_to_report(watched?, Report::new("watch-expiry", "etcd", parameters, &measured)))

@@ -2,26 +2,21 @@
 
 use std::error::Error;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use rollcall_bench::args::{Common, Rate, Sessions, Window, parse_positive_duration};
-use rollcall_bench::documents::{Documents, Shape};
+use rollcall_bench::documents::Documents;
 use rollcall_bench::{Done, Load, Processes, Report, Session, Span};
 use rollcall_tests::etcd::messages::RangeRequest;
 use rollcall_tests::etcd::{EtcdClient, EtcdError, KeepAlive, range_of_prefix};
-use serde_json::{Value, json};
+use rollcall_tests::generator::{Content, LASTING_TTL, Target, lasting_documents, load, ms};
+use serde_json::json;
 
-use crate::target::Target;
+use crate::target::connect;
 use crate::{failover, watch, watch_expiry};
-
-/// How many services the instances belong to, as in `rollcall bench`.
-const SERVICES: u64 = 1_000;
-
-/// Longer than any run.
-pub(crate) const LASTING_TTL: Duration = Duration::from_secs(7_200);
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Work {
@@ -97,13 +92,6 @@ pub(crate) enum Work {
     WatchExpiry(watch_expiry::Args),
 }
 
-#[derive(clap::Args, Clone, Debug)]
-pub(crate) struct Content {
-    /// The size of each instance's metadata
-    #[arg(long, value_name = "BYTES", default_value_t = 300, value_parser = clap::value_parser!(u32).range(..=60_000))]
-    metadata_bytes: u32,
-}
-
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Consistency {
     /// etcd calls this `serializable`
@@ -132,22 +120,21 @@ impl Work {
                 let registering = registering(target, sessions, &content.documents("register", *ttl), *ttl).await?;
                 let measured = rollcall_bench::run(&load("register", window, rate), registering, &processes).await.0;
                 let parameters = json!({ "metadata_bytes": content.metadata_bytes, "ttl_ms": ms(*ttl) });
-                let parameters = loop_parameters(sessions, window, rate, target, parameters);
+                let parameters = target.loop_parameters(sessions, window, rate, parameters);
                 Ok(Report::new("register", "etcd", parameters, &measured))
             }
             Self::Heartbeat { sessions, window, rate, instances, common } => {
                 let documents = lasting_documents("heartbeat");
                 let leases = register_all(target, sessions, &documents, (*instances).into(), LASTING_TTL).await?;
                 let mut renewing = Vec::new();
-                for (index, client) in target.connect(sessions.node, sessions.sessions).await?.into_iter().enumerate()
-                {
+                for (index, client) in connect(target, sessions).await?.into_iter().enumerate() {
                     let seed = common.seed.wrapping_mul(1_000_003).wrapping_add(index as u64);
                     let stream = client.keep_alive(leases[0]).await?;
                     renewing.push(Renew { stream, leases: leases.clone(), random: SmallRng::seed_from_u64(seed) });
                 }
                 let measured = rollcall_bench::run(&load("heartbeat", window, rate), renewing, &processes).await.0;
                 let parameters = json!({ "instances": instances, "ttl_ms": ms(LASTING_TTL) });
-                let parameters = loop_parameters(sessions, window, rate, target, parameters);
+                let parameters = target.loop_parameters(sessions, window, rate, parameters);
                 let note = "etcd does not replicate renewals; followers hand them to the leader";
                 Ok(Report::new("heartbeat", "etcd", parameters, &measured).with_extra(json!({ "note": note })))
             }
@@ -160,7 +147,7 @@ impl Work {
                     requests.push(RangeRequest { serializable, ..range_of_prefix(&key_prefix(&documents)) });
                 }
                 let requests = Arc::new(requests);
-                let clients = target.connect(sessions.node, sessions.sessions).await?;
+                let clients = connect(target, sessions).await?;
                 let lookup = |client| Lookup { client, requests: requests.clone(), expected: (*instances).into() };
                 let mut lookups: Vec<Lookup> = clients.into_iter().map(lookup).collect();
                 for lookup in &mut lookups {
@@ -169,7 +156,7 @@ impl Work {
                 let measured = rollcall_bench::run(&load("lookup", window, rate), lookups, &processes).await.0;
                 let consistency = if serializable { "serializable" } else { "linearizable" };
                 let parameters = json!({ "instances": instances, "services": services, "consistency": consistency });
-                let parameters = loop_parameters(sessions, window, rate, target, parameters);
+                let parameters = target.loop_parameters(sessions, window, rate, parameters);
                 Ok(Report::new("lookup", "etcd", parameters, &measured))
             }
             Self::Fill { sessions, instances, content, ttl, .. } => {
@@ -189,66 +176,9 @@ impl Work {
     }
 }
 
-impl Content {
-    fn documents(&self, kind: &str, ttl: Duration) -> Arc<Documents> {
-        documents(&format!("{kind}-{}", run_name()), self.metadata_bytes as usize, ms(ttl))
-    }
-}
-
-/// A part of all keys of this run. Other runs have other names.
-pub(crate) fn run_name() -> String {
-    let unix_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    format!("{unix_ms:x}")
-}
-
-/// Documents with a TTL that is longer than any run.
-pub(crate) fn lasting_documents(kind: &str) -> Arc<Documents> {
-    documents(kind, 300, ms(LASTING_TTL))
-}
-
-pub(crate) fn documents(kind: &str, metadata_bytes: usize, ttl_ms: u64) -> Arc<Documents> {
-    let shape = |number| Shape::usual(format!("bench-{kind}-{number}"), number, metadata_bytes, ttl_ms);
-    Arc::new(Documents::new(format!("bench-{kind}-"), (0..SERVICES).map(shape)))
-}
-
 /// The common prefix of the keys of these documents.
 pub(crate) fn key_prefix(documents: &Documents) -> String {
     format!("/registry/{}", documents.prefix())
-}
-
-pub(crate) fn ms(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-pub(crate) fn load(title: &'static str, window: &Window, rate: &Rate) -> Load {
-    let span = Span::Window { warm_up: window.warm_up, duration: window.duration };
-    let kinds: &'static [&'static str] = match title {
-        "register" => &["register"],
-        "heartbeat" => &["heartbeat"],
-        "watch" => &["change"],
-        _ => &["lookup"],
-    };
-    Load { title, kinds, span, rate_per_s: rate.rate }
-}
-
-/// The parameters of a closed loop, for the report.
-pub(crate) fn loop_parameters(
-    sessions: &Sessions,
-    window: &Window,
-    rate: &Rate,
-    target: &Target,
-    own: Value,
-) -> Value {
-    let mut all = json!({
-        "endpoints": target.endpoints, "leader": target.leader(), "version": target.version,
-        "sessions": sessions.sessions, "node": sessions.node.word(),
-        "warm_up_ms": ms(window.warm_up), "duration_ms": ms(window.duration), "rate_per_s": rate.rate,
-        "latency_from": if rate.rate.is_some() { "planned begin" } else { "begin" },
-    });
-    if let (Value::Object(all), Value::Object(mut own)) = (&mut all, own) {
-        all.append(&mut own);
-    }
-    all
 }
 
 async fn registering(
@@ -257,7 +187,7 @@ async fn registering(
     documents: &Arc<Documents>,
     ttl: Duration,
 ) -> Result<Vec<Register>, EtcdError> {
-    let clients = target.connect(sessions.node, sessions.sessions).await?;
+    let clients = connect(target, sessions).await?;
     let register = |client| Register {
         client,
         documents: documents.clone(),
