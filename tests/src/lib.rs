@@ -19,7 +19,7 @@
 //! | [`Proxy`], [`TcpLink`] | a load balancer, and a slow or broken network link |
 //! | [`mesh`] | three federated clusters |
 //! | [`Docker`] | nodes in containers |
-//! | [`etcd`], [`generator`] | a cluster of etcd and load for it, for comparison |
+//! | [`etcd`], [`zookeeper`], [`generator`] | clusters of Rollcall's peers and load for them, for comparison |
 //! | [`faults`] | a cluster under random faults, and the check of every promise |
 
 mod agents;
@@ -42,6 +42,7 @@ mod python;
 mod tcp_link;
 mod wait;
 mod webhook_receiver;
+pub mod zookeeper;
 
 pub use agents::Agents;
 pub use api::{Answer, Api};

@@ -31,6 +31,10 @@ impl Port {
         panic!("no port is free");
     }
 
+    pub fn number(&self) -> u16 {
+        self.number
+    }
+
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.number)
     }

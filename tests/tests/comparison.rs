@@ -4,6 +4,8 @@ use std::fs;
 use std::process::{Command, Output};
 
 use rollcall_tests::etcd::etcd_binary;
+use rollcall_tests::skip;
+use rollcall_tests::zookeeper::zookeeper_class_path;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -11,6 +13,7 @@ fn suite(output: &TempDir, arguments: &[&str], configure: impl FnOnce(&mut Comma
     let mut command = Command::new(env!("CARGO_BIN_EXE_bench-suite"));
     command.arg("--quick").args(arguments).arg("--output").arg(output.path());
     command.arg("--data").arg(output.path().join("data"));
+    command.env_remove("ZOOKEEPER_CLASSPATH");
     configure(&mut command);
     command.output().expect("the suite starts")
 }
@@ -89,11 +92,10 @@ fn suite_compares_lookups_at_clusters_of_different_sizes() {
     assert_eq!(raw["outcome"]["report"]["nodes"].as_array().map(Vec::len), Some(5), "{raw}");
 }
 
-/// Without etcd, this test does nothing.
 #[test]
 fn suite_compares_with_etcd() {
     if etcd_binary().is_none() {
-        return;
+        return skip("the comparison with etcd", "etcd is not installed");
     }
     let output = directory();
     assert_success(&suite(&output, &["--only", "register-64,failover-kill,watch,watch-expiry"], |_| ()));
@@ -110,6 +112,27 @@ fn suite_compares_with_etcd() {
         assert!(!cells[2].contains("failed") && !cells[6].is_empty() && cells[8].ends_with('×'), "{cells:?}");
     }
     assert!(text(&output, "benchmarks.svg").contains("Rollcall against etcd"));
+}
+
+#[test]
+fn suite_compares_with_zookeeper() {
+    let Some(class_path) = zookeeper_class_path() else {
+        return skip("the comparison with ZooKeeper", "ZOOKEEPER_CLASSPATH is not set");
+    };
+    let output = directory();
+    let with_zookeeper = |command: &mut Command| {
+        command.env("ZOOKEEPER_CLASSPATH", class_path);
+    };
+    assert_success(&suite(&output, &["--without-etcd", "--only", "register-64,heartbeat,lookup"], with_zookeeper));
+    let document = text(&output, "BENCHMARKS.md");
+    let (_, leads) = document.split_once("| against both peers |").expect("the table of ZooKeeper");
+    for title in ["register, 64 sessions", "heartbeat, 64 sessions", "local lookup of 100"] {
+        let cells = row(leads, title);
+        assert!(cells[2].ends_with("/s") && cells[4].ends_with('×'), "{cells:?}");
+    }
+    assert!(row(leads, "… processor time of all three servers, each")[2].ends_with(" µs"), "{document}");
+    let raw: Value = serde_json::from_str(&text(&output, "lookup-local.zookeeper.1.1.json")).expect("JSON");
+    assert!(raw["outcome"]["report"]["extra"]["warm_up_operations_per_s"][0].is_number(), "{raw}");
 }
 
 #[test]

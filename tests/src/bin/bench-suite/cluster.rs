@@ -1,4 +1,4 @@
-//! A running cluster of Rollcall or etcd.
+//! A running cluster of Rollcall, etcd or ZooKeeper.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 use rollcall_bench::{Processes, Watched};
 use rollcall_tests::etcd::messages::RangeRequest;
 use rollcall_tests::etcd::{EtcdCluster, range_of_prefix};
+use rollcall_tests::zookeeper::{ZooKeeperCluster, ZooKeeperNode};
 use rollcall_tests::{Cluster, Node, binary_path, clean_command, wait_until};
 use tokio::process::Command;
 
+use crate::peers::Peers;
 use crate::plan::Security;
 use crate::store::Target;
 
@@ -22,12 +24,13 @@ const END_DEADLINE: Duration = Duration::from_secs(20);
 pub(crate) enum BenchCluster {
     Rollcall(Cluster),
     Etcd(EtcdCluster),
+    ZooKeeper(ZooKeeperCluster),
 }
 
 impl BenchCluster {
     pub(crate) async fn start(
         target: Target,
-        etcd: Option<&Path>,
+        peers: &Peers,
         data: &Path,
         nodes: usize,
         settings: &[&str],
@@ -40,13 +43,17 @@ impl BenchCluster {
                 Security::TlsAndTokens => Cluster::start_with_auth_in(data, nodes, settings, true).await,
             }),
             Target::Etcd => {
-                let binary = etcd.expect("the path of etcd");
+                let binary = peers.etcd.as_deref().expect("the path of etcd");
                 Self::Etcd(EtcdCluster::start_in(data, nodes, binary).await)
+            }
+            Target::ZooKeeper => {
+                let class_path = peers.zookeeper.as_deref().expect("the libraries of ZooKeeper");
+                Self::ZooKeeper(ZooKeeperCluster::start_in(data, nodes, class_path).await)
             }
         }
     }
 
-    /// Adds nodes without a vote. Nothing measures etcd with them.
+    /// Adds nodes without a vote. Nothing measures a peer with them.
     pub(crate) async fn add_learners(&mut self, count: usize) {
         if let Self::Rollcall(cluster) = self {
             for _ in 0..count {
@@ -59,6 +66,7 @@ impl BenchCluster {
         match self {
             Self::Rollcall(_) => Target::Rollcall,
             Self::Etcd(_) => Target::Etcd,
+            Self::ZooKeeper(_) => Target::ZooKeeper,
         }
     }
 
@@ -67,7 +75,7 @@ impl BenchCluster {
         match self {
             Self::Rollcall(cluster) => {
                 let endpoints: Vec<_> = cluster.nodes.iter().map(Node::client_address).collect();
-                // Not the program of the nodes, which may be better optimised than the generator for etcd.
+                // Not the program of the nodes, which may be better optimised than the generators for the peers.
                 let generator = binary_path("rollcall", "rollcall", "BENCH_ROLLCALL_BIN");
                 let mut command = Command::from(clean_command(&generator));
                 let (ca, token) = cluster.credentials();
@@ -93,6 +101,13 @@ impl BenchCluster {
                 command.env("ETCD_ENDPOINTS", endpoints.join(",")).args(["-o", "json"]);
                 (command, "bench-etcd -o json")
             }
+            Self::ZooKeeper(cluster) => {
+                let endpoints: Vec<_> = cluster.nodes.iter().map(ZooKeeperNode::client_address).collect();
+                let mut command =
+                    Command::new(binary_path("bench-zookeeper", "rollcall-tests", "BENCH_ZOOKEEPER_BIN"));
+                command.env("ZOOKEEPER_ENDPOINTS", endpoints.join(",")).args(["-o", "json"]);
+                (command, "bench-zookeeper -o json")
+            }
         }
     }
 
@@ -100,7 +115,7 @@ impl BenchCluster {
     pub(crate) fn log_directories(&self) -> Vec<PathBuf> {
         match self {
             Self::Rollcall(cluster) => cluster.nodes.iter().map(|node| node.data_dir().join("log")).collect(),
-            Self::Etcd(_) => Vec::new(),
+            Self::Etcd(_) | Self::ZooKeeper(_) => Vec::new(),
         }
     }
 
@@ -108,6 +123,7 @@ impl BenchCluster {
         match self {
             Self::Rollcall(cluster) => cluster.nodes.iter().map(Node::pid).collect(),
             Self::Etcd(cluster) => cluster.nodes.iter().map(|node| node.pid()).collect(),
+            Self::ZooKeeper(cluster) => cluster.nodes.iter().map(ZooKeeperNode::pid).collect(),
         }
     }
 
@@ -132,6 +148,7 @@ impl BenchCluster {
                 cluster.ready().await;
                 cluster.leader().await;
             }
+            Self::ZooKeeper(_) => no_restart(),
         }
     }
 
@@ -141,16 +158,19 @@ impl BenchCluster {
         let node = match self {
             Self::Rollcall(cluster) => cluster.follower().await,
             Self::Etcd(cluster) => (cluster.leader().await + 1) % cluster.nodes.len(),
+            Self::ZooKeeper(_) => no_restart(),
         };
         let expected = self.count(node).await.expect("the number of registrations");
         match self {
             Self::Rollcall(cluster) => cluster.nodes[node].kill9(),
             Self::Etcd(cluster) => cluster.nodes[node].kill9(),
+            Self::ZooKeeper(_) => no_restart(),
         }
         let started = Instant::now();
         match self {
             Self::Rollcall(cluster) => cluster.nodes[node].start(),
             Self::Etcd(cluster) => cluster.start_node(node),
+            Self::ZooKeeper(_) => no_restart(),
         }
         wait_until("the node answers with all registrations", ANSWER_DEADLINE, || async {
             (self.count(node).await? == expected).then_some(())
@@ -171,6 +191,7 @@ impl BenchCluster {
                 let all = RangeRequest { serializable: true, count_only: true, ..range_of_prefix("/registry/") };
                 u64::try_from(client.range(all).await.ok()?.count).ok()
             }
+            Self::ZooKeeper(_) => no_restart(),
         }
     }
 
@@ -184,4 +205,8 @@ impl BenchCluster {
         }
         applied
     }
+}
+
+fn no_restart() -> ! {
+    unreachable!("no step restarts a node of ZooKeeper")
 }

@@ -19,18 +19,22 @@ const FAILURE_CHARS_MAX: usize = 120;
 const NOTES: &str = "\
 - All nodes and the load generator run on this one machine and share its cores. Only loopback is between them, \
 and nothing else runs.
-- Both clusters use their defaults and flush to disk. Only the rows on checkpoints change a setting of Rollcall, \
+- All clusters use their defaults and flush to disk. Only the rows on checkpoints change a setting of Rollcall, \
 `snapshot_entries`: 100,000,000 without checkpoints, and 500 with them.
 - A session is one connection with one request at a time. Sessions are spread over all nodes, unless the row \
 names a node.
-- Rollcall and etcd take turns and never run at once. Each measurement begins with a new cluster.
+- The systems take turns and never run at once. Each measurement begins with a new cluster.
 - A figure is the median of the runs, and the spread is the lowest and the highest. The ratio says how many times \
-better Rollcall is than etcd; below 1× it is worse.
+better Rollcall is than the peer; below 1× it is worse.
 - Latency counts from the planned start of a request if there is a fixed rate, and otherwise from its actual start.
 - A registration at etcd creates a lease, and a key on it with the document that Rollcall would get: two requests, \
 counted as one operation. A heartbeat is one renewal on the session's own stream. etcd does not replicate renewals. \
 Followers pass them to the leader, which keeps them in memory only. A lookup reads the range of keys of one service. \
 etcd calls the local one serializable.
+- ZooKeeper gets the cheapest requests that it offers. A registration creates one ephemeral znode on the open session, \
+without a lease of its own. A heartbeat is a ping, which the session's node answers by itself. A lookup lists the \
+znodes of one service, and reads all of them in a second request. Each load runs for a minute before its measurement, \
+so that Java has compiled the code for it. The nodes accept any number of connections from one address.
 - Memory is the growth of a node's resident set divided by the number of registrations, at the node where it is \
 highest. For etcd it includes the mapped pages of its database file.
 - Log bytes are the growth of a node's write-ahead files (`log/*.log`) during the measurement, averaged over the \
@@ -71,6 +75,7 @@ pub(crate) fn render(run: &Run, rows: &[Row], records: &[Record], plot: &str) ->
     let _ = write!(text, "{}\n![Rollcall against etcd](file)\n\n", setting(run, records));
     let mut text = text.replace("(file)", &format!("({plot})"));
     table(&mut text, run, rows, records);
+    table_of_leads(&mut text, rows, records);
     let _ = write!(text, "\n{NOTES}");
     failures(&mut text, rows, records);
     commands(&mut text, run, rows, records);
@@ -89,13 +94,14 @@ fn setting(run: &Run, records: &[Record]) -> String {
     let gib = machine.memory_bytes as f64 / f64::from(1 << 30);
     let etcd = match &run.etcd_version {
         Some(version) => format!("etcd {version}"),
-        None => "etcd was not available, so there is no comparison".to_owned(),
+        None => "etcd was not available, so there is no comparison with it".to_owned(),
     };
+    let zookeeper = zookeeper_version(records).map(|version| format!("; ZooKeeper {version}")).unwrap_or_default();
     let day = run.begun_at.split('T').next().unwrap_or_default();
     format!(
         "| | |\n|---|---|\n\
          | measured | {day}, commit {}, by `{}` |\n\
-         | beside it | {etcd} |\n\
+         | beside it | {etcd}{zookeeper} |\n\
          | processor | {}, {} cores |\n\
          {}\
          | memory | {gib:.1} GiB |\n\
@@ -114,6 +120,13 @@ fn setting(run: &Run, records: &[Record]) -> String {
     )
 }
 
+fn zookeeper_version(records: &[Record]) -> Option<&str> {
+    records.iter().filter(|record| record.target == Target::ZooKeeper).find_map(|record| match &record.outcome {
+        Outcome::Report(report) => report.parameters.get("version")?.as_str(),
+        Outcome::Failure(_) => None,
+    })
+}
+
 /// The line on other virtual machines of the host. Without it, a disturbed run would look like a slow program.
 fn stolen_time(records: &[Record]) -> Option<String> {
     let percents: Vec<f64> = records.iter().filter_map(|record| Some(record.stolen_percent? as f64)).collect();
@@ -127,14 +140,7 @@ fn table(text: &mut String, run: &Run, rows: &[Row], records: &[Record]) {
     text.push_str("|---|--:|--:|--:|---|--:|--:|--:|\n");
     for row in rows {
         let (own, other) = (row.cell(records, Target::Rollcall), row.cell(records, Target::Etcd));
-        let has_failures = own.errors > 0 || !own.failures.is_empty();
-        let verdict = match own.summary.and_then(|summary| row.goal.is_met(summary.median)) {
-            Some(_) if has_failures => "with failures",
-            Some(true) => "met",
-            Some(false) => "missed",
-            None => "",
-        };
-        let ratio = own.summary.zip(other.summary).and_then(|(own, other)| row.goal.ratio(own.median, other.median));
+        let verdict = verdict(own.summary.and_then(|summary| row.goal.is_met(summary.median)), own.has_failures());
         let _ = writeln!(
             text,
             "| {} | {} | {} | {} | {verdict} | {} | {} | {} |",
@@ -145,12 +151,56 @@ fn table(text: &mut String, run: &Run, rows: &[Row], records: &[Record]) {
             goal(row),
             median(row, &other).unwrap_or_default(),
             spread(row, other.summary),
-            ratio.map(|ratio| Unit::Times.show(ratio)).unwrap_or_default(),
+            times(row.ratio(&own, &other)),
         );
     }
     if run.etcd_version.is_none() {
         text.push_str("\nWithout etcd, the columns on the right are empty.\n");
     }
+}
+
+/// The figures of ZooKeeper, and the goals for the lead over the better peer.
+fn table_of_leads(text: &mut String, rows: &[Row], records: &[Record]) {
+    text.push_str("\n| against both peers | ZooKeeper | spread | ratio | the better peer | ratio to it | goal | |\n");
+    text.push_str("|---|--:|--:|--:|---|--:|--:|---|\n");
+    for row in rows {
+        let [own, etcd, zookeeper] = Target::ALL.map(|target| row.cell(records, target));
+        if row.lead.is_none() && zookeeper == Cell::default() {
+            continue;
+        }
+        let (better, lead) = match (row.ratio(&own, &etcd), row.ratio(&own, &zookeeper)) {
+            (Some(etcd), Some(zookeeper)) if etcd <= zookeeper => ("etcd", Some(etcd)),
+            (Some(_), Some(zookeeper)) => ("ZooKeeper", Some(zookeeper)),
+            (Some(etcd), None) => ("etcd, the only one", Some(etcd)),
+            (None, Some(zookeeper)) => ("ZooKeeper, the only one", Some(zookeeper)),
+            (None, None) => ("", None),
+        };
+        let has_failures = [&own, &etcd, &zookeeper].into_iter().any(Cell::has_failures);
+        let _ = writeln!(
+            text,
+            "| {} | {} | {} | {} | {better} | {} | {} | {} |",
+            row.title,
+            median(row, &zookeeper).unwrap_or_else(|| "not measured".to_owned()),
+            spread(row, zookeeper.summary),
+            times(row.ratio(&own, &zookeeper)),
+            times(lead),
+            row.lead.map(|goal| format!("≥ {}", Unit::Times.show(goal))).unwrap_or_default(),
+            verdict(lead.zip(row.lead).map(|(lead, goal)| lead >= goal), has_failures),
+        );
+    }
+}
+
+fn verdict(is_met: Option<bool>, has_failures: bool) -> &'static str {
+    match is_met {
+        Some(_) if has_failures => "with failures",
+        Some(true) => "met",
+        Some(false) => "missed",
+        None => "",
+    }
+}
+
+fn times(ratio: Option<f64>) -> String {
+    ratio.map(|ratio| Unit::Times.show(ratio)).unwrap_or_default()
 }
 
 /// The content of the median's cell. `None` if the row was not measured.
@@ -216,7 +266,7 @@ fn commands(text: &mut String, run: &Run, rows: &[Row], records: &[Record]) {
         }
     }
     for step in steps {
-        for target in [Target::Rollcall, Target::Etcd] {
+        for target in Target::ALL {
             let done =
                 |record: &&Record| record.step == step && record.target == target && !record.command.is_empty();
             if let Some(record) = records.iter().find(done) {

@@ -55,7 +55,7 @@ fn report(per_s: f64, cpu_us: f64, p99_us: u64) -> Report {
         written_bytes: None,
     };
     let report = json!({
-        "work": "register", "target": "any", "parameters": {}, "operations": 1_000, "items": 2_000, "errors": 0,
+        "work": "register", "target": "any", "parameters": { "version": "3.8.0" }, "operations": 1_000, "items": 2_000, "errors": 0,
         "error_examples": [], "seconds": 10.0, "operations_per_s": per_s, "items_per_s": per_s * 2.0,
         "latency_us": { "p50": p99_us / 2, "p90": p99_us, "p99": p99_us, "p99_9": p99_us, "max": p99_us, "mean": 1.0 },
         "client_cpu_us_per_operation": 9.5, "server_cpu_us_per_operation": cpu_us, "server_cpu_us_per_item": cpu_us,
@@ -78,6 +78,7 @@ fn records() -> Vec<Record> {
         record("register-64", Target::Rollcall, 3, good(report(14_000.0, 91.0, 8_000))),
         record("register-64", Target::Etcd, 1, good(report(4_000.0, 400.0, 4_000))),
         record("register-64", Target::Etcd, 2, Outcome::Failure("no leader | none at all\nand more".to_owned())),
+        record("register-64", Target::ZooKeeper, 1, good(report(7_000.0, 500.0, 9_000))),
         record("heartbeat-batch-100", Target::Rollcall, 1, good(errors)),
         record("checkpoint-rare", Target::Rollcall, 1, good(report(2_000.0, 100.0, 4_000))),
         record("checkpoint-often", Target::Rollcall, 1, good(report(2_000.0, 100.0, 6_000))),
@@ -111,6 +112,22 @@ fn document_shows_medians_goals_ratios_and_failures() {
     let (rows, records) = (shown(), records());
     let measured = document::render(&run(Some("3.5.1")), &rows, &records, "benchmarks.svg");
     compare("document.md", &document::replace(document::FRAME, &measured).expect("a frame"));
+}
+
+#[test]
+fn lead_counts_against_the_better_peer() {
+    let verdict = |rates: &[(Target, f64)]| {
+        let measured =
+            |(target, per_s): &(Target, f64)| record("register-64", *target, 1, good(report(*per_s, 1.0, 1)));
+        let records: Vec<Record> = [(Target::Rollcall, 16_000.0)].iter().chain(rates).map(measured).collect();
+        let text = document::render(&run(Some("3.5.1")), &shown(), &records, "benchmarks.svg");
+        let line = text.lines().rfind(|line| line.starts_with("| register, 64 sessions |")).expect("a row");
+        line.splitn(6, '|').last().expect("cells").trim().to_owned()
+    };
+    let (etcd, zookeeper) = (Target::Etcd, Target::ZooKeeper);
+    assert_eq!(verdict(&[(etcd, 2_000.0), (zookeeper, 1_000.0)]), "etcd | 8× | ≥ 8× | met |");
+    assert_eq!(verdict(&[(etcd, 2_000.0), (zookeeper, 4_000.0)]), "ZooKeeper | 4× | ≥ 8× | missed |");
+    assert_eq!(verdict(&[(etcd, 2_000.0)]), "etcd, the only one | 8× | ≥ 8× | met |");
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! Benchmarks Rollcall and, if it is installed, etcd. It writes a document with every figure and its goal, and a
-//! picture.
+//! Benchmarks Rollcall and, if they are installed, etcd and ZooKeeper. It writes a document with every figure and its
+//! goal, and a picture.
 //!
-//! - Both get the same load on the same machine, in turn. Only one cluster runs at a time, and its data is on a real
+//! - All get the same load on the same machine, in turn. Only one cluster runs at a time, and its data is on a real
 //!   disk.
 //! - Every number in the document comes from a JSON report that is kept. Failed measurements are shown as failed.
 //! - Only the part of the document between two marks is replaced.
@@ -16,6 +16,7 @@ mod figures;
 mod golden;
 mod machine;
 mod measure;
+mod peers;
 mod plan;
 mod plot;
 mod rows;
@@ -33,7 +34,7 @@ use clap::Parser;
 use rollcall_bench::args::{parse_duration, parse_positive_duration};
 use rollcall_bench::chain;
 
-/// Measure Rollcall, and compare it with etcd
+/// Measure Rollcall, and compare it with etcd and ZooKeeper
 #[derive(Debug, Parser)]
 #[command(name = "bench-suite")]
 pub(crate) struct Args {
@@ -58,6 +59,9 @@ pub(crate) struct Args {
     /// Do not measure etcd, even if it is installed
     #[arg(long)]
     without_etcd: bool,
+    /// Do not measure ZooKeeper, even if it is installed
+    #[arg(long)]
+    without_zookeeper: bool,
     /// The directory for the raw reports; reports of earlier runs stay there until they are measured again, and the
     /// document shows them too [default: a new directory in bench/ in the target directory]
     #[arg(long, value_name = "DIR")]

@@ -45,6 +45,9 @@ pub(crate) async fn perform(
     scale: &Scale,
 ) -> Result<Vec<Measured>, Box<dyn Error>> {
     match &step.action {
+        Action::Load(arguments) if cluster.target() == Target::ZooKeeper => {
+            Ok(vec![load_when_warm(cluster, arguments, scale.java_warm_up).await?])
+        }
         Action::Load(arguments) => Ok(vec![load(cluster, arguments).await?]),
         Action::Failover(arguments) => {
             let mut all = Vec::new();
@@ -104,6 +107,22 @@ async fn load(cluster: &BenchCluster, arguments: &[String]) -> Result<Measured, 
         report.extra.insert("log_bytes_per_node".to_owned(), bytes.round().into());
         report.extra.insert("log_bytes_per_item".to_owned(), (bytes / report.items as f64).into());
     }
+    Ok(measured)
+}
+
+/// Repeats the load for the time of `warm_up`, and then measures it. The report also has the rates of the repetitions,
+/// which show whether they still rose.
+async fn load_when_warm(
+    cluster: &BenchCluster,
+    arguments: &[String],
+    warm_up: Duration,
+) -> Result<Measured, MeasureError> {
+    let (started, mut rates) = (std::time::Instant::now(), Vec::new());
+    while started.elapsed() < warm_up {
+        rates.push(generate(cluster, arguments).await?.report.operations_per_s);
+    }
+    let mut measured = generate(cluster, arguments).await?;
+    measured.report.extra.insert("warm_up_operations_per_s".to_owned(), rates.into());
     Ok(measured)
 }
 

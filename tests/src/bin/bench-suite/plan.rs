@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
+use crate::store::Target;
+
 /// The size of all measurements.
 #[derive(Clone, Debug)]
 pub(crate) struct Scale {
     pub(crate) duration: Duration,
     pub(crate) warm_up: Duration,
+    /// How long a load runs at ZooKeeper before its measurement, so that Java has compiled the code for it.
+    pub(crate) java_warm_up: Duration,
     /// Registrations for heartbeats.
     instances: u32,
     /// Registrations for memory, restarts and queries.
@@ -39,6 +43,7 @@ impl Scale {
         Self {
             duration,
             warm_up,
+            java_warm_up: Duration::from_secs(60),
             instances: 10_000,
             many: 200_000,
             sessions_most: 256,
@@ -64,6 +69,7 @@ impl Scale {
         Self {
             duration: Duration::from_millis(300),
             warm_up: Duration::from_millis(100),
+            java_warm_up: Duration::from_millis(100),
             instances: 200,
             many: 500,
             sessions_most: 8,
@@ -115,8 +121,8 @@ pub(crate) struct Scenario {
 pub(crate) struct Step {
     pub(crate) key: String,
     pub(crate) action: Action,
-    /// Whether the step can measure etcd too.
-    pub(crate) etcd: bool,
+    /// The systems that the step can measure.
+    pub(crate) targets: Vec<Target>,
 }
 
 pub(crate) enum Action {
@@ -144,18 +150,22 @@ impl Scenario {
         names.iter().any(|name| name == self.key || self.steps.iter().any(|step| step.key == *name))
     }
 
-    pub(crate) fn includes_etcd(&self) -> bool {
-        self.steps.iter().any(|step| step.etcd)
+    pub(crate) fn steps_for(&self, target: Target) -> Vec<&Step> {
+        self.steps.iter().filter(|step| step.targets.contains(&target)).collect()
     }
 }
 
 impl Step {
     fn new(key: impl Into<String>, action: Action) -> Self {
-        Self { key: key.into(), action, etcd: false }
+        Self { key: key.into(), action, targets: vec![Target::Rollcall] }
     }
 
     fn with_etcd(self) -> Self {
-        Self { etcd: true, ..self }
+        Self { targets: vec![Target::Rollcall, Target::Etcd], ..self }
+    }
+
+    fn with_all_peers(self) -> Self {
+        Self { targets: Target::ALL.to_vec(), ..self }
     }
 }
 
@@ -174,9 +184,9 @@ pub(crate) fn scenarios(scale: &Scale) -> Vec<Scenario> {
     let Scale { instances, many, sessions_most, .. } = scale;
 
     let register =
-        |key: &str, sessions: u16| load(key, format!("register --sessions {sessions} {window}")).with_etcd();
+        |key: &str, sessions: u16| load(key, format!("register --sessions {sessions} {window}")).with_all_peers();
     let heartbeat = |key: &str, sessions: u16| {
-        load(key, format!("heartbeat --sessions {sessions} --instances {instances} {window}")).with_etcd()
+        load(key, format!("heartbeat --sessions {sessions} --instances {instances} {window}")).with_all_peers()
     };
     // These have the same load and the same instances, so they show the cost of tokens and TLS.
     let secured = |key: &'static str, security: Security| {
@@ -189,7 +199,7 @@ pub(crate) fn scenarios(scale: &Scale) -> Vec<Scenario> {
         load(&format!("{work}-alone-{role}"), text).with_etcd()
     };
     let lookup = |kind: &str| {
-        load(&format!("lookup-{kind}"), format!("lookup --sessions {few} --consistency {kind} {window}")).with_etcd()
+        load(&format!("lookup-{kind}"), format!("lookup --sessions {few} --consistency {kind} {window}"))
     };
     // So many services that a node shares no answers.
     let spread = format!("lookup --sessions {few} --services {} --consistency local {window}", instances / 50);
@@ -242,7 +252,7 @@ pub(crate) fn scenarios(scale: &Scale) -> Vec<Scenario> {
                 alone("heartbeat", "follower", "--instances 100"),
             ],
         ),
-        Scenario::new("lookup", vec![lookup("local"), lookup("linearizable")]),
+        Scenario::new("lookup", vec![lookup("local").with_all_peers(), lookup("linearizable").with_etcd()]),
         Scenario::new("lookup-spread", vec![load("lookup-spread", spread).with_etcd()]),
         reads("reads-1", 1, 0),
         reads("reads-3", 3, 0),

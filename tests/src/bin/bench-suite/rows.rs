@@ -11,10 +11,12 @@ pub(crate) struct Row {
     pub(crate) title: String,
     pub(crate) unit: Unit,
     pub(crate) goal: Goal,
+    /// How many times better than the better peer Rollcall should be.
+    pub(crate) lead: Option<f64>,
     pub(crate) metric: Metric,
     /// Whether only a run with `--long` measures it.
     pub(crate) long: bool,
-    /// Whether etcd has no such number, although the step measures etcd too.
+    /// Whether the peers have no such number, although the step measures them too.
     pub(crate) only_rollcall: bool,
 }
 
@@ -67,9 +69,28 @@ pub(crate) struct Cell {
     pub(crate) errors: u64,
 }
 
+impl Cell {
+    pub(crate) fn has_failures(&self) -> bool {
+        self.errors > 0 || !self.failures.is_empty()
+    }
+}
+
 impl Row {
     fn new(step: impl Into<String>, title: impl Into<String>, unit: Unit, goal: Goal, metric: Metric) -> Self {
-        Self { step: step.into(), title: title.into(), unit, goal, metric, long: false, only_rollcall: false }
+        Self {
+            step: step.into(),
+            title: title.into(),
+            unit,
+            goal,
+            lead: None,
+            metric,
+            long: false,
+            only_rollcall: false,
+        }
+    }
+
+    fn lead(self, lead: impl Into<Option<f64>>) -> Self {
+        Self { lead: lead.into(), ..self }
     }
 
     fn long(self) -> Self {
@@ -99,6 +120,11 @@ impl Row {
         }
         cell.summary = Summary::from_numbers(&numbers);
         cell
+    }
+
+    /// How many times better the median of `own` is than that of `other`.
+    pub(crate) fn ratio(&self, own: &Cell, other: &Cell) -> Option<f64> {
+        self.goal.ratio(own.summary?.median, other.summary?.median)
     }
 
     fn number(&self, report: &Report, record: &Record, records: &[Record]) -> Option<f64> {
@@ -190,15 +216,16 @@ pub(crate) fn rows() -> Vec<Row> {
     let cpu = |report: &Report| report.server_cpu_us_per_operation;
     let cpu_per_item = |report: &Report| report.server_cpu_us_per_item;
 
-    for (work, sessions, least, most_us) in [
-        ("register", 64, 12_000.0, 90.0),
-        ("register", 256, 20_000.0, 90.0),
-        ("heartbeat", 64, 25_000.0, 40.0),
-        ("heartbeat", 256, 35_000.0, 40.0),
+    for (work, sessions, least, lead, most_us) in [
+        ("register", 64, 12_000.0, 8.0, 90.0),
+        ("register", 256, 20_000.0, 8.0, 90.0),
+        ("heartbeat", 64, 25_000.0, 2.0, 40.0),
+        ("heartbeat", 256, 35_000.0, 2.0, 40.0),
     ] {
         let step = format!("{work}-{sessions}");
         rows.extend([
-            Row::new(&step, format!("{work}, {sessions} sessions"), PerS, AtLeast(least), Metric::Direct(per_s)),
+            Row::new(&step, format!("{work}, {sessions} sessions"), PerS, AtLeast(least), Metric::Direct(per_s))
+                .lead(lead),
             Row::new(&step, "… processor time of all three servers, each", Us, AtMost(most_us), Metric::Direct(cpu)),
             Row::new(&step, "… latency, p99", Ms, Less, Metric::Direct(p99_ms)),
         ]);
@@ -234,10 +261,11 @@ pub(crate) fn rows() -> Vec<Row> {
             rows.push(Row::new(format!("{work}-alone-{role}"), title, Ms, AtMost(most_ms), Metric::Direct(p50_ms)));
         }
     }
-    for (kind, least, most_us) in [("local", 15_000.0, 60.0), ("linearizable", 12_000.0, 90.0)] {
+    for (kind, least, lead, most_us) in [("local", 15_000.0, Some(6.0), 60.0), ("linearizable", 12_000.0, None, 90.0)]
+    {
         let step = format!("lookup-{kind}");
         rows.extend([
-            Row::new(&step, format!("{kind} lookup of 100"), PerS, AtLeast(least), Metric::Direct(per_s)),
+            Row::new(&step, format!("{kind} lookup of 100"), PerS, AtLeast(least), Metric::Direct(per_s)).lead(lead),
             Row::new(&step, "… processor time of all three servers, each", Us, AtMost(most_us), Metric::Direct(cpu)),
             Row::new(&step, "… latency, p99", Ms, Less, Metric::Direct(p99_ms)),
         ]);
@@ -295,7 +323,8 @@ pub(crate) fn rows() -> Vec<Row> {
             Ms,
             AtMost(1.5),
             Metric::Direct(seen_p50),
-        ),
+        )
+        .lead(2.0),
         Row::new("watch-one", "… p99", Ms, Less, Metric::Direct(seen_p99)),
         Row::new(
             "watch-1000",
@@ -303,7 +332,8 @@ pub(crate) fn rows() -> Vec<Row> {
             Ms,
             AtMost(6.0),
             Metric::Direct(seen_p50),
-        ),
+        )
+        .lead(3.0),
         Row::new("watch-1000", "… p99", Ms, Less, Metric::Direct(seen_p99)),
         Row::new(
             "watch-1000",

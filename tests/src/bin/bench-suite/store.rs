@@ -19,13 +19,17 @@ const RUN: &str = "run.json";
 pub(crate) enum Target {
     Rollcall,
     Etcd,
+    ZooKeeper,
 }
 
 impl Target {
+    pub(crate) const ALL: [Self; 3] = [Self::Rollcall, Self::Etcd, Self::ZooKeeper];
+
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Rollcall => "rollcall",
             Self::Etcd => "etcd",
+            Self::ZooKeeper => "zookeeper",
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Runs all scenarios in repetitions, for Rollcall and etcd in turn.
+//! Runs all scenarios in repetitions, for Rollcall and its peers in turn.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -11,12 +11,12 @@ use std::time::Instant;
 
 use futures_util::FutureExt;
 use rollcall_bench::chain;
-use rollcall_tests::etcd::etcd_binary;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cluster::BenchCluster;
 use crate::machine::{Machine, ProcessorTime};
 use crate::measure::{Measured, perform, start_empty};
+use crate::peers::Peers;
 use crate::plan::{Action, Scale, Scenario, Step, scenarios};
 use crate::rows::rows;
 use crate::store::{Outcome, Record, Run, Store, Target};
@@ -51,7 +51,7 @@ struct Suite {
     scale: Scale,
     store: Store,
     data: PathBuf,
-    etcd: Option<PathBuf>,
+    peers: Peers,
     commit: String,
 }
 
@@ -85,13 +85,16 @@ pub(crate) async fn run(args: Args) -> crate::Outcome<()> {
     if machine.disk.is_memory() && !args.quick {
         return Err(SuiteError::InMemory { path: data }.into());
     }
-    let etcd = etcd_binary().filter(|_| !args.without_etcd);
-    let etcd_version = etcd.as_deref().map(version_of_etcd);
+    let peers = Peers::find(&args);
+    let etcd_version = peers.etcd_version();
     // With --only, the document still shows the earlier reports of etcd.
     let earlier_version = || store.run().ok().filter(|_| !args.only.is_empty())?.etcd_version;
     match &etcd_version {
         Some(version) => print_line(&format!("etcd {version} is measured too.")),
-        None => print_line("There is no etcd, so there is no comparison."),
+        None => print_line("There is no etcd, so there is no comparison with it."),
+    }
+    if peers.zookeeper.is_some() {
+        print_line("ZooKeeper is measured too.");
     }
     let program = std::env::var("ROLLCALL_BIN").map(|path| format!("ROLLCALL_BIN={path} ")).unwrap_or_default();
     let run = Run {
@@ -102,7 +105,7 @@ pub(crate) async fn run(args: Args) -> crate::Outcome<()> {
         quick: args.quick,
     };
     store.save_run(&run)?;
-    let suite = Suite { scale, store, data, etcd, commit: commit(), args };
+    let suite = Suite { scale, store, data, peers, commit: commit(), args };
     let failed = tokio::select! {
         failed = suite.measure(&all) => failed?,
         // Returning ends the clusters and removes their data.
@@ -125,14 +128,11 @@ impl Suite {
         let mut failed = 0;
         for repetition in 1..=repetitions {
             for scenario in chosen.iter().filter(|scenario| repetition == 1 || !scenario.long) {
-                let mut targets = vec![Target::Rollcall];
-                if scenario.includes_etcd() && self.etcd.is_some() {
-                    targets.push(Target::Etcd);
-                }
-                // Rollcall and etcd take turns in being the first.
-                if repetition % 2 == 0 {
-                    targets.reverse();
-                }
+                let mut targets = Target::ALL.to_vec();
+                targets.retain(|target| self.peers.can_measure(*target) && !scenario.steps_for(*target).is_empty());
+                // The systems take turns in being the first.
+                let first = (repetition as usize - 1) % targets.len();
+                targets.rotate_left(first);
                 for target in targets {
                     failed += self.scenario(scenario, target, repetition).await?;
                 }
@@ -144,8 +144,7 @@ impl Suite {
     /// Runs one scenario on a new cluster. The test harness reports errors by panics. A panic counts as a failed
     /// measurement, and the suite continues.
     async fn scenario(&self, scenario: &Scenario, target: Target, repetition: u32) -> crate::Outcome<usize> {
-        let steps: Vec<&Step> =
-            scenario.steps.iter().filter(|step| target == Target::Rollcall || step.etcd).collect();
+        let steps = scenario.steps_for(target);
         let (finished, failed) = (Cell::new(0), Cell::new(0));
         let work = self.steps(scenario, &steps, target, repetition, &finished, &failed);
         match AssertUnwindSafe(work).catch_unwind().await {
@@ -172,14 +171,7 @@ impl Suite {
         failed: &Cell<usize>,
     ) -> crate::Outcome<()> {
         let start = |nodes| {
-            BenchCluster::start(
-                target,
-                self.etcd.as_deref(),
-                &self.data,
-                nodes,
-                &scenario.settings,
-                scenario.security,
-            )
+            BenchCluster::start(target, &self.peers, &self.data, nodes, &scenario.settings, scenario.security)
         };
         let mut cluster = start(scenario.nodes).await;
         cluster.add_learners(scenario.learners).await;
@@ -312,13 +304,6 @@ pub(crate) fn shown_command(mut arguments: impl Iterator<Item = String>) -> Stri
         }
     }
     command
-}
-
-fn version_of_etcd(binary: &Path) -> String {
-    let output = Command::new(binary).arg("--version").output();
-    let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
-    let version = text.lines().find_map(|line| line.strip_prefix("etcd Version: "));
-    version.unwrap_or("of an unknown version").to_owned()
 }
 
 /// The current commit, and whether there are uncommitted changes.
