@@ -33,8 +33,8 @@ Followers pass them to the leader, which keeps them in memory only. A lookup rea
 etcd calls the local one serializable.
 - ZooKeeper gets the cheapest requests that it offers. A registration creates one ephemeral znode on the open session, \
 without a lease of its own. A heartbeat is a ping, which the session's node answers by itself. A lookup lists the \
-znodes of one service, and reads all of them in a second request. Each load runs for a minute before its measurement, \
-so that Java has compiled the code for it. The nodes accept any number of connections from one address.
+znodes of one service, and reads all of them in a second request. Each load runs for two minutes before its \
+measurement, so that Java has compiled the code for it. The nodes accept any number of connections from one address.
 - Memory is the growth of a node's resident set divided by the number of registrations, at the node where it is \
 highest. For etcd it includes the mapped pages of its database file.
 - Log bytes are the growth of a node's write-ahead files (`log/*.log`) during the measurement, averaged over the \

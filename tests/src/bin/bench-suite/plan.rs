@@ -43,7 +43,8 @@ impl Scale {
         Self {
             duration,
             warm_up,
-            java_warm_up: Duration::from_secs(60),
+            // On two slow cores, the rate of registrations rises for a minute and a half.
+            java_warm_up: Duration::from_secs(120),
             instances: 10_000,
             many: 200_000,
             sessions_most: 256,
