@@ -12,14 +12,14 @@ PROGRAMS = Path(__file__).parent.parent / "programs"
 
 
 class Program:
-    def __init__(self, process: subprocess.Popen[str]) -> None:
+    def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self.process = process
 
     def wait_for(self, text: str) -> str:
         """Reads lines until one contains this text, and returns it."""
         assert self.process.stdout is not None
         seen = []
-        for line in self.process.stdout:
+        for line in map(bytes.decode, self.process.stdout):
             if text in line:
                 return line.strip()
             seen.append(line)
@@ -31,7 +31,7 @@ class Program:
     def finish(self) -> tuple[int, str]:
         """Waits for the end, and returns the status and the rest of the output."""
         output, _ = self.process.communicate(timeout=150)
-        return self.process.returncode, output
+        return self.process.returncode, output.decode()
 
 
 @contextmanager
@@ -51,7 +51,8 @@ def run(name: str | Path, endpoints: Sequence[str], *arguments: str, **variables
         env={**os.environ, **settings},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
-        text=True,
+        # `communicate` reads the pipe itself, and would miss the lines that `wait_for` had left in a buffer.
+        bufsize=0,
         start_new_session=True,
     )
     try:
