@@ -231,6 +231,13 @@ impl Cluster {
         }
     }
 
+    /// Waits until local reads at every node show all that any node has shown or acknowledged. All nodes must run.
+    pub async fn catch_up(&self) {
+        for node in &self.nodes {
+            node.api.get("/api/services?limit=1&consistency=linearizable").await.ok();
+        }
+    }
+
     /// Waits until a node says that it is the leader, and returns its index in [`Self::nodes`].
     pub async fn leader(&self) -> usize {
         let running: Vec<usize> = (0..self.nodes.len()).filter(|index| self.nodes[*index].is_running()).collect();

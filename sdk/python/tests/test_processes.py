@@ -93,7 +93,7 @@ def test_stopped_program_registers_again(endpoints: list[str], client: Client) -
         program.signal(signal.SIGCONT)
         program.wait_for("lapsed")
         program.wait_for("held")
-        assert len(client.find(name="plain")) == 1
+        assert len(client.find(name="plain", consistency="linearizable")) == 1
 
 
 def test_forked_child_continues_without_the_registrations(endpoints: list[str]) -> None:

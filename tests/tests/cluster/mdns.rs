@@ -54,6 +54,7 @@ async fn client_finds_announced_nodes_and_moves_to_the_next() {
     let ready = succeeds(&["cluster", "wait", "--ready", "--voters", "3"]);
     assert!(ready.contains("ready"), "{ready}");
 
+    cluster.catch_up().await;
     // A node withdraws its announcement before it ends.
     cluster.nodes[0].term();
     assert!(cluster.nodes[0].wait_for_exit(DEADLINE).await.success());

@@ -132,6 +132,7 @@ async fn p3_a_tenant_that_floods_every_node_keeps_its_leases_and_disturbs_nobody
     }
     let quota = "--tenant loud tenant quota set --requests-per-second 5";
     succeeds(user(cluster, cluster.token(), quota));
+    cluster.catch_up().await;
 
     let end = Instant::now() + Duration::from_millis(2 * ttl_ms);
     let flood = |node: &Node| {

@@ -59,7 +59,7 @@ async fn clients_are_served(cluster: &mut Cluster) {
     succeeds(user(cluster, &["register", "--id", "c", "--name", "web", "--url", "http://c", "--ttl-ms", "1000"]));
     let follower = cluster.follower().await;
     wait_until("the silent instance has expired", DEADLINE, || async {
-        (cluster.nodes[follower].api.ids("").await.ok()? == ["a", "b"]).then_some(())
+        (cluster.nodes[follower].api.ids("consistency=linearizable").await.ok()? == ["a", "b"]).then_some(())
     })
     .await;
     let backup = cluster.directory().join("registry.backup");

@@ -82,7 +82,9 @@ impl Clients {
             process.signal(Signal::TERM);
             let status = process.wait_for_exit(DEADLINE).await;
             assert!(status.success(), "{id}: {status}");
-            assert_eq!(apis[0].get(&format!("/api/services/{id}")).await.status, 404, "{id} did not deregister");
+            // After the restarts, the agent may use another node, which can be ahead of this one.
+            let found = apis[0].get(&format!("/api/services/{id}?consistency=linearizable")).await;
+            assert_eq!(found.status, 404, "{id} did not deregister");
         }
         let last = apis[0].register("last", 600_000).await;
         let mut received = Vec::new();

@@ -69,6 +69,7 @@ async fn resolvers_find_five_thousand_instances(world: &World) {
         world.cluster.nodes[0].api.post("/api/services/register", &body).await.ok();
     };
     stream::iter(1..=MANY).for_each_concurrent(64, register).await;
+    world.cluster.catch_up().await;
     for (name, server) in world.resolvers() {
         for (record_type, count) in [("A", 4_092), ("SRV", 1_169)] {
             let question = format!("_many._tcp.service.rollcall.internal {record_type} at {name}");
@@ -109,6 +110,7 @@ async fn dead_instance_leaves_every_proxy(world: &mut World) {
 
 async fn dead_node_costs_no_backend(world: &mut World) {
     let expected: BTreeSet<_> = world.instances().collect();
+    world.cluster.catch_up().await;
     world.cluster.nodes[0].kill9();
     let (until, mut looks) = (Instant::now() + OUTAGE, pace(LOOK_INTERVAL));
     while Instant::now() < until {
