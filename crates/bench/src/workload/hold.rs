@@ -77,10 +77,13 @@ impl Work for Args {
         let lookups = Load { title: "lookups", kinds: &["lookup"], span, rate_per_s: Some(self.lookup_rate) };
         let plan = Arc::new(plan);
         let renew_block = |_| Renew { plan: plan.clone() };
-        let queries = held.queries();
+        let queries = held.queries(Consistency::Local);
         let lookup = |_| EachInTurn(queries.clone());
         let mut lookup_sessions = run.target.connect(self.sessions.node, LOOKUP_SESSIONS).await?;
-        queries[held.last_service()].wait_until_visible(&mut lookup_sessions, "look up a service").await?;
+        // After a linearizable read, a node has all registrations.
+        held.queries(Consistency::Linearizable)[0]
+            .wait_until_visible(&mut lookup_sessions, "look up a service")
+            .await?;
         let lookup_sessions = with_operation(lookup_sessions, lookup);
         let no_processes = Processes::default();
         let ((measured, _), (lookup_results, mut lookup_sessions)) = tokio::join!(
@@ -162,18 +165,13 @@ impl HeldInstances {
     }
 
     /// One query for each service, which must return all its instances.
-    fn queries(&self) -> Arc<Vec<CountedQuery>> {
+    fn queries(&self, consistency: Consistency) -> Arc<Vec<CountedQuery>> {
         let services = self.names.len() as u32;
         let find = |(service, name): (u32, &String)| {
             let instances = self.instances / services + u32::from(service < self.instances % services);
-            CountedQuery::new(&format!("name={name}"), instances, Consistency::Local)
+            CountedQuery::new(&format!("name={name}"), instances, consistency)
         };
         Arc::new((0..).zip(&self.names).map(find).collect())
-    }
-
-    /// The service of the last registered instance.
-    fn last_service(&self) -> usize {
-        (self.instances as usize - 1) % self.names.len()
     }
 }
 

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::heartbeat::{RandomHeartbeat, single_calls};
 use super::lookup::{Consistency, CountedQuery, register_service};
-use super::query::{Population, RandomQuery, search_times, wait_until_visible};
+use super::query::{Population, RandomQuery, search_times};
 use super::register::{Content, Register};
 use super::{ClosedLoop, Finished, Operation, Run, Work, ms};
 use crate::args::parse_positive_duration;
@@ -84,7 +84,7 @@ impl Work for Args {
         let (service_query, mut connections) =
             register_service(connections, LOOKUP_INSTANCES, ttl_ms, Consistency::Local).await?;
         let queries = population.queries(Consistency::Local);
-        wait_until_visible(&mut connections, &queries).await?;
+        population.wait_until_visible(&mut connections).await?;
 
         let heartbeats = single_calls(&documents, self.instances.into());
         let new = self.content.documents(run, "mixed", self.ttl);

@@ -50,7 +50,7 @@ impl Work for Args {
             register_all(connections, &population.documents(ttl_ms), self.instances.into()).await?;
         connections.truncate(sessions.into());
         let queries = population.queries(self.consistency);
-        wait_until_visible(&mut connections, &queries).await?;
+        population.wait_until_visible(&mut connections).await?;
 
         let ask = |place| RandomQuery::new(queries.clone(), run.random(place));
         let own = json!({
@@ -107,23 +107,21 @@ impl Population {
         Arc::new(documents.with_spare((self.groups * self.hits).into(), &usual(0)))
     }
 
-    pub(super) fn queries(&self, consistency: Consistency) -> Arc<Vec<CountedQuery>> {
-        let query = |group| {
-            let [capability, tag, label] = self.words_of(group);
-            let filter = format!("capabilities={capability}&tags={tag}&selector=find%3D{label}");
-            CountedQuery::new(&filter, self.hits, consistency)
-        };
-        Arc::new((0..self.groups).map(query).collect())
+    fn query(&self, group: u32, consistency: Consistency) -> CountedQuery {
+        let [capability, tag, label] = self.words_of(group);
+        let filter = format!("capabilities={capability}&tags={tag}&selector=find%3D{label}");
+        CountedQuery::new(&filter, self.hits, consistency)
     }
-}
 
-/// Waits until each node shows the last registered instances.
-pub(super) async fn wait_until_visible(
-    connections: &mut [Connection],
-    queries: &[CountedQuery],
-) -> Result<(), Error> {
-    let last = queries.last().expect("a population has a group");
-    last.wait_until_visible(connections, "query the registry").await
+    pub(super) fn queries(&self, consistency: Consistency) -> Arc<Vec<CountedQuery>> {
+        Arc::new((0..self.groups).map(|group| self.query(group, consistency)).collect())
+    }
+
+    /// Waits until each node has all instances. They were registered concurrently, so a local read of one group would
+    /// say nothing about the others.
+    pub(super) async fn wait_until_visible(&self, connections: &mut [Connection]) -> Result<(), Error> {
+        self.query(0, Consistency::Linearizable).wait_until_visible(connections, "query the registry").await
+    }
 }
 
 /// Queries a random group.
