@@ -94,6 +94,10 @@ async fn instances_are_found(cluster: &Cluster) {
     let spread = bench_without_errors(cluster, "lookup", &looped(&["--instances", "5", "--services", "3"])).await;
     assert_eq!(spread["parameters"]["services"], 3);
 
+    let compressed = bench_without_errors(cluster, "lookup", &looped(&["--instances", "20", "--compressed"])).await;
+    let [short, long] = [&compressed, &paced].map(|report| number(&report["extra"]["answer_bytes"]));
+    assert!(0.0 < short && 4.0 * short < long, "{long} bytes became {short}");
+
     let queried = bench_without_errors(cluster, "query", &looped(&["--instances", "50", "--hits", "5"])).await;
     assert!(number(&queried["extra"]["search_time_us"]["max"]) > 0.0, "{queried:#}");
     let mixed =

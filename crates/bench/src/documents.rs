@@ -53,7 +53,7 @@ impl Shape {
     }
 }
 
-/// Text made of words, so that compression does not remove it.
+/// Text made of words, like real metadata. All instances of a service get the same one.
 fn filler(bytes: usize) -> String {
     const WORDS: &[&str] =
         &["reads", "invoices", "and", "answers", "questions", "about", "them", "in", "many", "tongues"];

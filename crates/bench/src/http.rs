@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::HeaderMap;
+use hyper::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use rollcall_api::Problem;
@@ -24,6 +24,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
+use crate::compression::decompress;
 use crate::error::RequestError;
 
 /// Size of the kept end of a response, which contains the numbers that follow a page.
@@ -95,11 +96,19 @@ pub(crate) struct Call {
     body: Bytes,
     expected: StatusCode,
     keep: KeepBody,
+    accepts_zstd: bool,
 }
 
 impl Call {
     pub(crate) fn get(uri: Uri) -> Self {
-        Self { method: Method::GET, uri, body: Bytes::new(), expected: StatusCode::OK, keep: KeepBody::Nothing }
+        Self {
+            method: Method::GET,
+            uri,
+            body: Bytes::new(),
+            expected: StatusCode::OK,
+            keep: KeepBody::Nothing,
+            accepts_zstd: false,
+        }
     }
 
     pub(crate) fn post(uri: Uri, body: impl Into<Bytes>) -> Self {
@@ -113,6 +122,10 @@ impl Call {
 
     pub(crate) fn keep(self, keep: KeepBody) -> Self {
         Self { keep, ..self }
+    }
+
+    pub(crate) fn accept_zstd(self, accepts_zstd: bool) -> Self {
+        Self { accepts_zstd, ..self }
     }
 }
 
@@ -152,7 +165,7 @@ impl Connection {
         &self.headers
     }
 
-    /// The length of the last response body, with what was not kept.
+    /// The length of the last response body as it arrived, with what was not kept.
     pub(crate) fn body_bytes(&self) -> u64 {
         self.body_bytes
     }
@@ -211,7 +224,13 @@ impl Connection {
         let (head, body) = self.ask(call).await?.into_parts();
         let keep = if head.status == call.expected { call.keep } else { KeepBody::All };
         self.headers = head.headers;
-        self.receive(body, keep).await?;
+        if call.accepts_zstd && self.headers.contains_key(CONTENT_ENCODING) {
+            self.receive(body, KeepBody::All).await?;
+            let compressed = std::mem::take(&mut self.body);
+            decompress(&compressed, |text| append(&mut self.body, text, keep))?;
+        } else {
+            self.receive(body, keep).await?;
+        }
         Ok(head.status)
     }
 
@@ -230,6 +249,9 @@ impl Connection {
         *request.uri_mut() = call.uri.clone();
         *request.headers_mut() =
             if call.body.is_empty() { &self.endpoint.headers } else { &self.endpoint.headers_of_json }.clone();
+        if call.accepts_zstd {
+            request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("zstd"));
+        }
         http.respond(request).await.map_err(|source| self.endpoint.broken(source))
     }
 

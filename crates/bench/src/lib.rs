@@ -45,6 +45,7 @@
 //! | `envoy` | receives the endpoints of a service as Envoy does |
 
 pub mod args;
+mod compression;
 pub mod documents;
 pub mod engine;
 mod envoy;

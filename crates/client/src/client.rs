@@ -290,7 +290,7 @@ impl Client {
     /// 400 for a malformed filter; 410 `cursor_expired`; 503 or 504 if the requested consistency cannot be reached in
     /// time.
     pub async fn discover(&self, query: &DiscoverQuery) -> Result<DiscoverResponse, Error> {
-        let request = Request::new(Method::GET, &["api", "services"], Repeat::Safe);
+        let request = Request::new(Method::GET, &["api", "services"], Repeat::Safe).accept_compressed();
         self.send(&request.after_own_writes(query.consistency).query(query.parameters())).await
     }
 

@@ -103,6 +103,7 @@
 mod backup;
 mod client;
 mod cluster;
+mod compression;
 mod departures;
 mod diagnostics;
 mod directory;

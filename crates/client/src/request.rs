@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use rollcall_api::header::{CLUSTER, REQUEST_TIMEOUT_MS};
 use rollcall_api::{Problem, QuotaKind};
@@ -26,6 +26,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::client::Client;
+use crate::compression;
 use crate::error::{Error, WatchFault};
 use crate::granting_cluster::GrantingCluster;
 use crate::own_writes::{OwnWrite, REVISION_NOT_REACHED, REVISION_WAIT};
@@ -96,6 +97,11 @@ impl Request {
     pub(crate) fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.insert(name, value);
         self
+    }
+
+    /// For [`Client::send`], if the response can be long.
+    pub(crate) fn accept_compressed(self) -> Self {
+        self.header(ACCEPT_ENCODING, compression::ZSTD)
     }
 
     pub(crate) fn json<T: Serialize>(mut self, body: &T) -> Result<Self, Error> {
@@ -367,10 +373,14 @@ impl ResponseKind for WholeBody {
         let status = response.status();
         client.own_writes().note(response.headers(), request.is_write && status.is_success());
         let cluster = response.headers().get(CLUSTER).cloned();
+        let is_compressed = compression::is_compressed(response.headers());
         let body = response.bytes().await.map_err(in_vain)?;
+        let body = if is_compressed { compression::decompress(&body) } else { Ok(body) };
         if !status.is_success() {
-            return Err(refused(status, &body));
+            // The status says enough to try another node.
+            return Err(refused(status, &body.unwrap_or_default()));
         }
+        let body = body.map_err(|source| undecodable(endpoint, status, &source))?;
         // Reads grant no lease.
         if let Some(granting) = client.granting_cluster().filter(|_| request.method != Method::GET) {
             granting.learn(cluster.as_ref());
@@ -428,6 +438,12 @@ fn transport_failure(endpoint: &Url, timeout: Duration, source: reqwest::Error) 
 fn timed_out(endpoint: &Url, timeout: Duration, may_have_been_applied: bool) -> Error {
     let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
     Error::Timeout { endpoint: endpoint.to_string(), timeout_ms, may_have_been_applied }
+}
+
+fn undecodable(endpoint: &Url, status: StatusCode, source: &std::io::Error) -> Failure {
+    let source = serde::de::Error::custom(format_args!("decompress the body: {source}"));
+    let error = Error::Answer { endpoint: endpoint.to_string(), status: status.as_u16(), source };
+    Failure { error, unsent: false }
 }
 
 fn refused(status: StatusCode, body: &[u8]) -> Failure {

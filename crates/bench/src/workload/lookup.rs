@@ -35,6 +35,9 @@ pub struct Args {
     /// Return the node's current state, or every write that was acknowledged before
     #[arg(long, value_enum, default_value_t)]
     consistency: Consistency,
+    /// Ask for compressed answers, as the Rust SDK does, and decompress each one
+    #[arg(long)]
+    compressed: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -57,15 +60,18 @@ impl Work for Args {
     async fn run(&self, run: &Run) -> Result<Finished, Error> {
         let ttl_ms = self.closed_loop.lasting_ttl_ms();
         let connections = self.closed_loop.connect(run).await?;
-        let (queries, connections) = self.register(connections, ttl_ms).await?;
-        let queries = Arc::new(queries);
+        let (queries, mut connections) = self.register(connections, ttl_ms).await?;
+        let queries: Arc<Vec<_>> =
+            Arc::new(queries.into_iter().map(|query| query.compressed(self.compressed)).collect());
+        queries[0].wait_until_visible(&mut connections[..1], "look up a service").await?;
+        let answer_bytes = connections[0].body_bytes();
         let sessions = with_operation(connections, |_| EachInTurn(queries.clone()));
         let own = json!({
             "instances": self.instances, "services": self.services, "consistency": self.consistency.word(),
-            "ttl_ms": ttl_ms,
+            "compressed": self.compressed, "ttl_ms": ttl_ms,
         });
         let (report, _) = self.closed_loop.run(run, "lookup", &["lookup"], sessions, own).await;
-        Ok(run.finish(report))
+        Ok(run.finish(report.with_extra(json!({ "answer_bytes": answer_bytes }))))
     }
 }
 
@@ -122,6 +128,10 @@ impl CountedQuery {
         let uri = format!("/api/services?{filter}&limit={limit}&consistency={}", consistency.word());
         let call = Call::get(Uri::try_from(uri).expect("filters are percent-encoded")).keep(KeepBody::Tail);
         Self { call, expected }
+    }
+
+    fn compressed(self, compressed: bool) -> Self {
+        Self { call: self.call.accept_zstd(compressed), ..self }
     }
 
     /// Repeats the query at each connection until its node shows registrations from other nodes. Parses the whole

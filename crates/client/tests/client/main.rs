@@ -1,5 +1,6 @@
 //! Tests of the client against stub nodes with scripted responses.
 
+mod compression;
 mod directory;
 mod failover;
 mod keep_alive;

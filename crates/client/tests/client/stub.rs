@@ -33,6 +33,8 @@ impl ReceivedRequest {
 
 pub(crate) enum Reaction {
     Answer(u16, Value),
+    /// Responds with these bytes, and says that zstd has compressed them.
+    Compressed(u16, Vec<u8>),
     /// Reads the request and closes the connection.
     Disconnect,
     /// Reads the request and never responds.
@@ -129,6 +131,9 @@ impl Stub {
                 tell.notify_waiters();
                 match reaction {
                     Reaction::Answer(status, body) => answer(stream, status, &body).await,
+                    Reaction::Compressed(status, body) => {
+                        respond(stream, status, "content-encoding: zstd\r\n", &body).await
+                    }
                     Reaction::Disconnect => drop(stream),
                     Reaction::Hang => hung.push(stream),
                     Reaction::Events(feed) => drop(streams.spawn(feed.write(stream))),
@@ -204,14 +209,17 @@ async fn read_request(stream: &mut TcpStream) -> Option<ReceivedRequest> {
 }
 
 /// The member `headers` of the body becomes headers.
-async fn answer(mut stream: TcpStream, status: u16, body: &Value) {
+async fn answer(stream: TcpStream, status: u16, body: &Value) {
     let headers = body["headers"].as_object().into_iter().flatten();
     let headers: String = headers.map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-    let body = body.to_string();
+    respond(stream, status, &headers, body.to_string().as_bytes()).await;
+}
+
+async fn respond(mut stream: TcpStream, status: u16, headers: &str, body: &[u8]) {
     let length = body.len();
     let head = format!("HTTP/1.1 {status} Status\r\n{headers}content-length: {length}\r\nconnection: close\r\n\r\n");
     // The client may have closed the connection.
-    let _ = stream.write_all((head + &body).as_bytes()).await;
+    let _ = stream.write_all(&[head.as_bytes(), body].concat()).await;
 }
 
 /// A problem as a node formats it.

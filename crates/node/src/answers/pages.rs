@@ -121,15 +121,24 @@ impl RecentPages {
     }
 
     /// Returns the body for the caller, and keeps it if its question was just asked already.
-    fn offer(&self, format: &'static str, search: Search, page: &Page, moment: Moment, text: Vec<u8>) -> Bytes {
+    fn offer(
+        &self,
+        format: &'static str,
+        search: Search,
+        page: &Page,
+        moment: Moment,
+        text: Vec<u8>,
+        encode: impl FnOnce(Vec<u8>) -> Vec<u8>,
+    ) -> Bytes {
         let question = PageQuestion::if_shareable(format, &search).filter(|_| text.len() >= TEXT_BYTES_MIN);
-        let Some(question) = question else { return text.into() };
+        let encoded = encode(text);
+        let Some(question) = question else { return encoded.into() };
         let ((hash, slot), now) = (self.slot(&question), moment.cluster_time);
         let before = std::mem::replace(&mut *slot.lock(), Slot { asked: Some((hash, now)), kept: None }).asked;
         // Threads can come here in another order than they read the clock.
         let is_repeated = before.is_some_and(|(asked, at)| asked == hash && now < at.plus_ms(AGE_MS_MAX));
-        let (bytes, text) = (text.capacity(), Bytes::from(text));
-        let Some(body) = is_repeated.then(|| self.share(&text, bytes, now)).flatten() else { return text };
+        let (bytes, encoded) = (encoded.capacity(), Bytes::from(encoded));
+        let Some(body) = is_repeated.then(|| self.share(&encoded, bytes, now)).flatten() else { return encoded };
         slot.lock().kept = Some(Arc::new(KeptPage {
             format,
             query: search.query,
@@ -169,8 +178,9 @@ impl Node {
         Some(shared)
     }
 
-    /// Offers the text of a page to other clients with the same search, and returns the body for this one. `format`
-    /// must name everything else on which the text depends. `moment` is that of the view that found the page.
+    /// Offers the text of a page to other clients with the same search, and returns the body for this one. `encode`
+    /// makes the body of the text, for example by compressing it. `format` must name everything else on which the body
+    /// depends. `moment` is that of the view that found the page.
     pub fn share_page(
         &self,
         format: &'static str,
@@ -178,8 +188,9 @@ impl Node {
         page: &Page,
         moment: Moment,
         text: Vec<u8>,
+        encode: impl FnOnce(Vec<u8>) -> Vec<u8>,
     ) -> Bytes {
-        self.answers().pages.offer(format, search, page, moment, text)
+        self.answers().pages.offer(format, search, page, moment, text, encode)
     }
 }
 

@@ -1,36 +1,89 @@
-//! Compresses long texts for the clients that read gzip. Lists of instances repeat the names of their members, so
+//! Compresses long texts for the clients that accept it. Lists of instances repeat the names of their members, so
 //! they become much shorter.
+//!
+//! Clients of other registries read gzip. Pages of the native API use zstd, which takes half the time: most of them are
+//! written for a single client.
 
+use std::cell::RefCell;
+use std::convert::Infallible;
 use std::io::Write;
 
 use axum::body::Body;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use zstd::bulk::Compressor;
+
+use super::reply::USUAL_HEADERS;
 
 /// A shorter text fits into one packet anyway.
 const TEXT_BYTES_MIN: usize = 1_024;
 
-/// Every gzip file begins with these bytes, and no text of a protocol does.
-const GZIP_BEGIN: [u8; 2] = [0x1f, 0x8b];
+/// For a shorter page, compressing takes more processor time than it saves, even if clients share the page.
+const PAGE_BYTES_MIN: usize = 16 << 10;
+
+/// Levels below 0 only replace repetitions. Level 1 takes up to half as long again, and saves a few percent of the text.
+const ZSTD_LEVEL: i32 = -1;
+
+/// Every compressed body begins with the bytes of its coding, and no text of a protocol does.
+const MAGIC_NUMBERS: [(&str, &[u8]); 2] = [("gzip", &[0x1f, 0x8b]), ("zstd", &[0x28, 0xb5, 0x2f, 0xfd])];
+
+thread_local! {
+    /// Reused, because a new one allocates and clears its tables. No frame refers to an earlier one.
+    static ZSTD: RefCell<Compressor<'static>> = RefCell::new(Compressor::new(ZSTD_LEVEL).expect("a valid level"));
+}
+
+/// The content coding in which a client gets long pages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PageCoding {
+    Identity,
+    Zstd,
+}
+
+impl<S: Sync> FromRequestParts<S> for PageCoding {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(if accepts(&parts.headers, &["zstd"]) { Self::Zstd } else { Self::Identity })
+    }
+}
+
+impl PageCoding {
+    /// The body for [`text_response`].
+    pub(crate) fn encode(self, text: Vec<u8>) -> Vec<u8> {
+        if self == Self::Identity || text.len() < PAGE_BYTES_MIN {
+            return text;
+        }
+        let body = ZSTD.with_borrow_mut(|zstd| zstd.compress(&text)).expect("there is room for the worst case");
+        // The budget for responses counts only the length. A copy, because the allocator may not shrink a block.
+        body.as_slice().to_vec()
+    }
+}
 
 /// Whether the client reads gzip.
 pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
-    let names_gzip = |value: &HeaderValue| value.to_str().unwrap_or_default().split(',').any(allows_gzip);
-    headers.get_all(header::ACCEPT_ENCODING).iter().any(names_gzip)
+    accepts(headers, &["gzip", "x-gzip"])
+}
+
+/// Whether the client reads the coding that has these names.
+fn accepts(headers: &HeaderMap, names: &[&str]) -> bool {
+    let values = headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).any(|item| allows(item, names))
 }
 
 /// Judges an item of `Accept-Encoding`, such as `gzip;q=0.5`. The weight 0 forbids an encoding.
-fn allows_gzip(item: &str) -> bool {
+fn allows(item: &str, names: &[&str]) -> bool {
     let mut parts = item.split(';').map(str::trim);
-    let is_gzip = parts.next().is_some_and(|name| matches!(&*name.to_ascii_lowercase(), "gzip" | "x-gzip"));
+    let is_named = parts.next().is_some_and(|coding| names.iter().any(|name| coding.eq_ignore_ascii_case(name)));
     let is_zero = |weight: &str| weight.trim().trim_matches(['0', '.']).is_empty();
     let forbids = |part: &str| {
         part.split_once('=').is_some_and(|(name, weight)| name.trim().eq_ignore_ascii_case("q") && is_zero(weight))
     };
-    is_gzip && !parts.any(forbids)
+    is_named && !parts.any(forbids)
 }
 
 /// The body of a response with this text. [`text_response`] tells the client whether it is compressed.
@@ -53,16 +106,17 @@ fn compress(text: &[u8], level: Compression) -> Bytes {
     written.expect("a vector takes all bytes").into()
 }
 
-/// A response with a body of [`text_body`].
+/// A response with a text, which may be compressed.
 pub(crate) fn text_response(body: Bytes, content_type: &'static str) -> Response {
-    let is_gzip = body.starts_with(&GZIP_BEGIN);
+    let coding = MAGIC_NUMBERS.iter().find(|(_, magic)| body.starts_with(magic));
     let mut response = Response::new(Body::from(body));
     let headers = response.headers_mut();
+    headers.reserve(USUAL_HEADERS);
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     // So a cache does not give a compressed response to other clients.
     headers.insert(header::VARY, HeaderValue::from_static("Accept-Encoding"));
-    if is_gzip {
-        headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    if let Some((name, _)) = coding {
+        headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static(name));
     }
     response
 }
@@ -87,6 +141,20 @@ mod tests {
             assert!(!accepts(text), "{text}");
         }
         assert!(!accepts_gzip(&HeaderMap::new()));
+    }
+
+    #[test]
+    fn p11_compressed_page_holds_no_more_memory_than_its_length() {
+        let body = PageCoding::Zstd.encode(vec![b'a'; 1 << 20]);
+        assert!(body.capacity() < 1_000, "{} bytes for {}", body.capacity(), body.len());
+    }
+
+    #[test]
+    fn p10_compressed_page_does_not_depend_on_earlier_ones() {
+        let text = (0..5_000).flat_map(|n| format!("{n},").into_bytes()).collect::<Vec<_>>();
+        let [first, second] = [(); 2].map(|()| PageCoding::Zstd.encode(text.clone()));
+        assert_eq!(first, second);
+        assert_eq!(zstd::decode_all(&second[..]).unwrap(), text);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::fault::Faults;
 use super::header_names;
 
 /// How many headers a handler and the edge give to a usual response.
-const USUAL_HEADERS: usize = 10;
+pub(super) const USUAL_HEADERS: usize = 10;
 
 /// When a client should try again, unless the node knows better.
 pub(super) const RETRY_AFTER_MS: u64 = 1_000;

@@ -1,11 +1,11 @@
-//! Clients that read gzip get long texts compressed.
+//! Clients that accept it get long texts compressed.
 
 use std::io::Read;
 
 use flate2::read::GzDecoder;
 use reqwest::Method;
-use reqwest::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderValue};
-use serde_json::json;
+use reqwest::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderValue, VARY};
+use serde_json::{Value, json};
 
 use crate::node::Node;
 
@@ -45,4 +45,39 @@ async fn long_texts_are_compressed_for_clients_that_accept_gzip() {
     }
     let (encoding, short) = get("/v1/catalog/services", "gzip").await;
     assert_eq!((encoding, &short[..]), (None, &br#"{"web":[]}"#[..]), "it fits into a packet");
+}
+
+/// Returns whether a page was compressed, and its content.
+pub(crate) async fn look_up(node: &Node, query: &str, accepted: &str) -> (bool, Value) {
+    let request = node.request(Method::GET, &format!("/api/services?{query}")).header(ACCEPT_ENCODING, accepted);
+    let response = request.send().await.expect("the node answers");
+    assert_eq!(response.headers()[VARY], "Accept-Encoding");
+    let is_zstd = response.headers().get(CONTENT_ENCODING).is_some_and(|coding| coding == "zstd");
+    let body = response.bytes().await.expect("the answer is complete");
+    let text = if is_zstd { zstd::decode_all(&body[..]).expect("a whole frame") } else { body.to_vec() };
+    assert!(!is_zstd || body.len() * 4 < text.len(), "{} bytes became {}", text.len(), body.len());
+    (is_zstd, serde_json::from_slice(&text).expect("JSON"))
+}
+
+#[tokio::test]
+async fn long_pages_are_compressed_for_clients_that_accept_zstd() {
+    let node = Node::start().await;
+    let ids: Vec<_> = (10..60).map(|number| format!("web-{number}")).collect();
+    for id in &ids {
+        let instance = json!({"id": id, "name": "web", "url": "http://a", "ttl_ms": 600_000});
+        assert_eq!(node.register(instance).await.status, 201);
+    }
+    for (limit, accepted, expected) in [
+        (50, "zstd", true),
+        (50, "gzip, br, ZSTD;q=0.5", true),
+        (50, "gzip, deflate", false),
+        (50, "zstd;q=0", false),
+        (50, "*", false),
+        (10, "zstd", false),
+    ] {
+        let (is_compressed, page) = look_up(&node, &format!("limit={limit}"), accepted).await;
+        assert_eq!(is_compressed, expected, "{limit} instances for {accepted}");
+        let found = page["services"].as_array().expect("a list").iter().map(|service| &service["id"]);
+        assert!(found.eq(&ids[..limit]), "{page}");
+    }
 }

@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::json;
 
+use crate::compression;
 use crate::node::{Node, answer};
 
 const TENANTS: [&str; 2] = ["one", "two"];
@@ -17,11 +18,11 @@ async fn shared_pages(node: &Node) -> u64 {
     value.and_then(|value| value.parse().ok()).expect("a number")
 }
 
-/// Changes the tenant's instance, and returns the revision. Its page is long enough to be shared.
+/// Changes the tenant's instance, and returns the revision. Its page is long enough to be shared and compressed.
 async fn register(node: &Node, tenant: &str, version: u32) -> u64 {
     let body = json!({
         "id": "a", "name": "web", "url": format!("http://{tenant}/{version}"), "ttl_ms": 600_000,
-        "metadata": {"note": "x".repeat(10_000)},
+        "metadata": {"note": "x".repeat(20_000)},
     });
     let request = node.request(Method::POST, "/api/services/register").header("x-tenant-id", tenant);
     answer(request.json(&body)).await.revision()
@@ -46,4 +47,22 @@ async fn p8_p10_shared_page_shows_the_last_write_of_its_own_tenant() {
         version >= 2 && shared_pages(&node).await > 0
     };
     node.until("clients share a page", round).await;
+}
+
+#[tokio::test]
+async fn shared_page_has_the_coding_that_its_client_accepts() {
+    let node = Node::start().await;
+    register(&node, "default", 0).await;
+    let look_up = async |accepted: &str| {
+        let (is_compressed, page) = compression::look_up(&node, "name=web", accepted).await;
+        assert_eq!((is_compressed, &page["services"][0]["id"]), (accepted == "zstd", &json!("a")));
+    };
+    for codings in [&["zstd"][..], &["zstd", "identity"]] {
+        let before = shared_pages(&node).await;
+        let round = async || {
+            join_all(codings.iter().copied().cycle().take(32).map(look_up)).await;
+            shared_pages(&node).await >= before + 8
+        };
+        node.until("clients share pages", round).await;
+    }
 }

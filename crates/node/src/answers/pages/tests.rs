@@ -14,6 +14,7 @@ struct Registry {
     pages: RecentPages,
     /// How many pages were written.
     written: u8,
+    encode: fn(Vec<u8>) -> Vec<u8>,
 }
 
 fn tenant(name: &str) -> TenantId {
@@ -28,7 +29,7 @@ impl Registry {
     /// Has two instances of `web` with the leases 1 and 2, and one of `db` with the lease 3.
     fn new(bytes_max: usize) -> Self {
         let (state, pages) = (State::new(Options::default()), RecentPages::new(bytes_max));
-        let mut registry = Self { state, now: ClusterTime(100), pages, written: 0 };
+        let mut registry = Self { state, now: ClusterTime(100), pages, written: 0, encode: |text| text };
         for (id, name) in [("a", "web"), ("b", "web"), ("c", "db")] {
             registry.register(id, name);
         }
@@ -70,7 +71,7 @@ impl Registry {
     fn write(&mut self, search: &Search, bytes: usize) -> Bytes {
         self.written += 1;
         let (page, moment) = (self.state.query(&search.query), Moment::new(&self.state, self.now));
-        self.pages.offer(FORMAT, search.clone(), &page, moment, vec![self.written; bytes])
+        self.pages.offer(FORMAT, search.clone(), &page, moment, vec![self.written; bytes], self.encode)
     }
 
     /// Two clients ask at once. Returns the body of the second.
@@ -93,6 +94,13 @@ fn page_is_shared_only_if_it_is_long_and_asked_for_twice_at_once() {
     let body = registry.write(&web, TEXT_BYTES_MIN);
     let shared = registry.shared(FORMAT, &web).expect("the question was repeated");
     assert_eq!((shared.body, shared.revision), (body, Revision(3)));
+}
+
+#[test]
+fn long_page_is_shared_although_its_encoded_body_is_short() {
+    let (mut registry, web) = (Registry { encode: |text| text[..3].to_vec(), ..Registry::new(3) }, search("web"));
+    assert_eq!(registry.write_twice(&web)[..], [2; 3]);
+    assert_eq!(registry.shared(FORMAT, &web).expect("only the body takes room").body[..], [2; 3]);
 }
 
 #[test]

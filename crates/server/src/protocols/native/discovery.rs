@@ -14,19 +14,20 @@ use rollcall_replica::Consistency;
 use super::cursor::{Cursor, CursorError, CursorQuery};
 use super::params::{self, DiscoveryQuery, Federated, LongPoll, RankQuery};
 use super::{Native, refresh_peers};
-use crate::http::{ActiveRequest, Failure, Filters, ReadRefusals, RequestCaller, json_text, with_read_headers};
+use crate::http::{
+    ActiveRequest, Failure, Filters, PageCoding, ReadRefusals, RequestCaller, text_response, with_read_headers,
+};
 use crate::render::{self, OtherClusters};
 
 /// A page ends early at about this size. A thousand of the largest registrations would take 64 MiB.
 const PAGE_BYTES_MAX: usize = 16 << 20;
 
-/// Names these pages among those that clients share. Only pages without ranks are shared, and they have one form.
-const PAGE_FORMAT: &str = "native";
-
 /// Find instances
 ///
 /// Repeat a filter, or separate its values by commas. An instance must have all the given tags and capabilities. For
 /// every other filter, one matching value is enough. Without `status`, all instances except `offline` ones match.
+///
+/// A client that sends `Accept-Encoding: zstd` gets long pages compressed.
 #[utoipa::path(
     get, path = "/api/services", tag = "services", operation_id = "discover",
     params(
@@ -54,6 +55,7 @@ pub(super) async fn discover(
     State(native): State<Native>,
     Extension(work): Extension<ActiveRequest>,
     mut by: RequestCaller,
+    coding: PageCoding,
     uri: Uri,
 ) -> Result<Response, Failure> {
     let DiscoveryQuery { filter, sort, rank, explain, limit, cursor, poll, mut consistency, federated } =
@@ -94,9 +96,11 @@ pub(super) async fn discover(
     let freshness = node.wait_for(&by, consistency).await?;
 
     search = search.page(cursor.as_ref().map(|cursor| cursor.position.clone()), limit);
-    let respond =
-        |revision, body| with_read_headers(ReadPoint { revision, freshness }, json_text(StatusCode::OK, body));
-    if let Some(SharedPage { revision, body }) = node.shared_page(&by, PAGE_FORMAT, &search) {
+    let respond = |revision, body| {
+        with_read_headers(ReadPoint { revision, freshness }, text_response(body, "application/json"))
+    };
+    let format = page_format(coding);
+    if let Some(SharedPage { revision, body }) = node.shared_page(&by, format, &search) {
         return Ok(respond(revision, body));
     }
     let (page, epoch, ranked_by, moment) = node.read(&by, |view| {
@@ -125,7 +129,15 @@ pub(super) async fn discover(
     let next_cursor = page.next.clone().map(next);
     let others = OtherClusters { count: foreign, sources: sources.as_deref() };
     render::finish_discovery(&mut text, &page, others, begun.elapsed(), next_cursor.as_deref());
-    Ok(respond(page.revision, node.share_page(PAGE_FORMAT, search, &page, moment, text)))
+    Ok(respond(page.revision, node.share_page(format, search, &page, moment, text, |text| coding.encode(text))))
+}
+
+/// Names a page among those that clients share. Only pages without ranks are shared, and their text has one form.
+fn page_format(coding: PageCoding) -> &'static str {
+    match coding {
+        PageCoding::Identity => "native",
+        PageCoding::Zstd => "native+zstd",
+    }
 }
 
 fn cursor_query<'a>(search: &'a Search, rank: &'a RankQuery) -> CursorQuery<'a> {
