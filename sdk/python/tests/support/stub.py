@@ -85,6 +85,8 @@ class Stub:
                     head += f"rollcall-revision: {body['revision']}\r\n"
                 if status == 200 and "epoch" in body:
                     head += f"rollcall-epoch: {body['epoch']}\r\n"
+                if "coding" in body:
+                    head += f"content-encoding: {body['coding']}\r\n"
                 if "cluster" in body:
                     head += f"rollcall-cluster: {body['cluster']}\r\n"
                 connection.sendall(head.encode() + b"connection: close\r\n\r\n" + text)

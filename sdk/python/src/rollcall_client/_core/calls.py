@@ -14,6 +14,7 @@ from ..service import Service
 from . import answers
 from .granting_cluster import GrantingCluster
 from .nodes import Nodes, Request
+from .transport import compression_headers
 
 SERVICES = "/api/services"
 HEARTBEATS = "/api/heartbeats"
@@ -76,6 +77,7 @@ async def _all_pages(
     while limit is None or len(found) < limit:
         size = PAGE_MAX if limit is None else min(limit - len(found), PAGE_MAX)
         request = read_request(SERVICES, (*filters, ("limit", str(size)), *cursor), consistency)
+        request = replace(request, headers=compression_headers())
         page = answers.parse(await nodes.send(request, time_left(deadline)), "services")
         found += map(Service.from_raw, page["services"])
         if not page.get("next_cursor"):

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Generator, Mapping
 from contextlib import contextmanager
+from functools import cache
 from ipaddress import ip_address
 from typing import Any
 
@@ -44,6 +45,13 @@ def factory(settings: Settings) -> Factory:
     limits = httpx2.Limits(max_connections=None, max_keepalive_connections=20, keepalive_expiry=IDLE_MAX)
     # Plain http needs no certificates, and reading those of the system takes time.
     return lambda: _Network(verify=False if tls is None else tls, limits=limits)
+
+
+@cache
+def compression_headers() -> Mapping[str, str]:
+    """Asks for a compressed answer if httpx2 can read zstd. That depends on Python and on the installed packages."""
+    with httpx2.Client(transport=httpx2.BaseTransport(), trust_env=False) as client:
+        return {"Accept-Encoding": "zstd"} if "zstd" in client.headers["Accept-Encoding"] else {}
 
 
 class _Network(httpx2.AsyncHTTPTransport):
@@ -108,7 +116,7 @@ async def exchange(
         if isinstance(error, (TimeoutError, httpx2.TimeoutException)):
             reason = "no answer in time" if sent else "no connection in time"
             raise AttemptError(reason, reached=sent, not_applied=not sent, timed_out=True) from error
-        if isinstance(error, (httpx2.TransportError, OSError)):
+        if isinstance(error, (httpx2.TransportError, httpx2.DecodingError, OSError)):
             raise AttemptError(first_cause(error), reached=sent, not_applied=not sent) from error
         raise
 

@@ -1,0 +1,52 @@
+"""Lookups ask for compressed pages, if this Python can read them."""
+
+import subprocess
+import sys
+from collections.abc import Callable
+
+import httpx2
+import pytest
+from conftest import Cluster
+from support.stub import Reaction, Received, Stub, service
+
+from rollcall_client import Client
+
+Start = Callable[[Callable[[Received, int], Reaction]], Stub]
+
+PAGE = {"services": [service("a")], "total_count": 1, "revision": 7}
+
+
+def test_long_page_arrives_compressed(real: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    client, metadata = real.client(), {"note": "words " * 3000}
+    client.register_once("web", "http://a", metadata=metadata)
+    responses: list[httpx2.Response] = []
+    send = httpx2.AsyncHTTPTransport.handle_async_request
+
+    async def record(transport: httpx2.AsyncHTTPTransport, request: httpx2.Request) -> httpx2.Response:
+        responses.append(await send(transport, request))
+        return responses[-1]
+
+    monkeypatch.setattr(httpx2.AsyncHTTPTransport, "handle_async_request", record)
+    assert [found.metadata for found in client.find()] == [metadata]
+    assert responses[-1].headers["content-encoding"] == "zstd"
+
+
+def test_client_tries_another_node_if_it_cannot_decompress_a_page(stub: Start) -> None:
+    broken = stub(lambda _request, _before: (200, {"services": [], "coding": "zstd"}))
+    other = stub(lambda _request, _before: (200, PAGE))
+    with Client([broken.endpoint, other.endpoint]) as client:
+        assert [found.id for found in client.find()] == ["a"]
+    assert broken.seen[0].headers["accept-encoding"] == "zstd"
+
+
+def test_python_without_zstd_asks_for_plain_pages(stub: Start) -> None:
+    node = stub(lambda _request, _before: (200, PAGE))
+    program = f"""
+import sys
+sys.path[:] = {sys.path!r}
+sys.modules["backports.zstd"] = sys.modules["compression.zstd"] = None
+from rollcall_client import Client
+Client({node.endpoint!r}).find()
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
+    assert "accept-encoding" not in node.seen[0].headers
