@@ -35,6 +35,9 @@ etcd calls the local one serializable.
 without a lease of its own. A heartbeat is a ping, which the session's node answers by itself. A lookup lists the \
 znodes of one service, and reads all of them in a second request. Each load runs for two minutes before its \
 measurement, so that Java has compiled the code for it. The nodes accept any number of connections from one address.
+- A compressed lookup is a local one whose client accepts zstd. The load generator decompresses each answer. The \
+figures of the peers in these rows are those of their usual lookups, without compression. The instances of a service \
+register the same document except for id and URL, which is the best case for compression.
 - Memory is the growth of a node's resident set divided by the number of registrations, at the node where it is \
 highest. For etcd it includes the mapped pages of its database file.
 - Log bytes are the growth of a node's write-ahead files (`log/*.log`) during the measurement, averaged over the \

@@ -131,6 +131,20 @@ fn lead_counts_against_the_better_peer() {
 }
 
 #[test]
+fn compressed_lookups_count_against_the_usual_lookups_of_peers() {
+    let records = [
+        record("lookup-local", Target::Rollcall, 1, good(report(4_000.0, 1.0, 1))),
+        record("lookup-compressed", Target::Rollcall, 1, good(report(7_000.0, 1.0, 1))),
+        record("lookup-local", Target::Etcd, 1, good(report(1_000.0, 1.0, 1))),
+    ];
+    let ratios = ["lookup-local", "lookup-compressed"].map(|step| {
+        let row = rows().into_iter().find(|row| row.step == step).expect("a row");
+        row.ratio(&row.cell(&records, Target::Rollcall), &row.cell(&records, Target::Etcd))
+    });
+    assert_eq!(ratios, [Some(4.0), Some(7.0)]);
+}
+
+#[test]
 fn picture_compares_with_etcd() {
     compare("against-etcd.svg", &plot::render(&shown(), &records()));
 }

@@ -204,6 +204,8 @@ pub(crate) fn scenarios(scale: &Scale) -> Vec<Scenario> {
     };
     // So many services that a node shares no answers.
     let spread = format!("lookup --sessions {few} --services {} --consistency local {window}", instances / 50);
+    let compressed = format!("lookup --sessions {few} --consistency local --compressed {window}");
+    let spread_compressed = load("lookup-spread-compressed", format!("{spread} --compressed"));
     // The same lookups at clusters of different sizes, so they show whether more nodes make a lookup more expensive.
     let reads = |key: &str, nodes: usize, learners: usize| {
         let text = format!("lookup --sessions {few} --consistency local {window}");
@@ -253,8 +255,15 @@ pub(crate) fn scenarios(scale: &Scale) -> Vec<Scenario> {
                 alone("heartbeat", "follower", "--instances 100"),
             ],
         ),
-        Scenario::new("lookup", vec![lookup("local").with_all_peers(), lookup("linearizable").with_etcd()]),
-        Scenario::new("lookup-spread", vec![load("lookup-spread", spread).with_etcd()]),
+        Scenario::new(
+            "lookup",
+            vec![
+                lookup("local").with_all_peers(),
+                load("lookup-compressed", compressed),
+                lookup("linearizable").with_etcd(),
+            ],
+        ),
+        Scenario::new("lookup-spread", vec![load("lookup-spread", spread).with_etcd(), spread_compressed]),
         reads("reads-1", 1, 0),
         reads("reads-3", 3, 0),
         reads("reads-5", 5, 0),

@@ -8,6 +8,8 @@ use crate::store::{Outcome, Record, Target};
 /// One row, with one number.
 pub(crate) struct Row {
     pub(crate) step: String,
+    /// The step that measures the peers, if they do not take part in `step`.
+    step_of_peers: Option<&'static str>,
     pub(crate) title: String,
     pub(crate) unit: Unit,
     pub(crate) goal: Goal,
@@ -79,6 +81,7 @@ impl Row {
     fn new(step: impl Into<String>, title: impl Into<String>, unit: Unit, goal: Goal, metric: Metric) -> Self {
         Self {
             step: step.into(),
+            step_of_peers: None,
             title: title.into(),
             unit,
             goal,
@@ -91,6 +94,10 @@ impl Row {
 
     fn lead(self, lead: impl Into<Option<f64>>) -> Self {
         Self { lead: lead.into(), ..self }
+    }
+
+    fn against(self, step_of_peers: &'static str) -> Self {
+        Self { step_of_peers: Some(step_of_peers), ..self }
     }
 
     fn long(self) -> Self {
@@ -106,7 +113,8 @@ impl Row {
         if self.only_rollcall && target != Target::Rollcall {
             return cell;
         }
-        for record in records.iter().filter(|record| record.step == self.step && record.target == target) {
+        let step = self.step_of_peers.filter(|_| target != Target::Rollcall).unwrap_or(&self.step);
+        for record in records.iter().filter(|record| record.step == step && record.target == target) {
             match &record.outcome {
                 Outcome::Failure(text) => cell.failures.push(text.clone()),
                 Outcome::Report(report) => match self.number(report, record, records) {
@@ -180,6 +188,28 @@ fn rss_bytes_per_item(report: &Report) -> Option<f64> {
     let growths: Option<Vec<f64>> = report.nodes.iter().map(growth).collect();
     let most = growths?.into_iter().max_by(f64::total_cmp)?;
     (report.items > 0).then(|| most / report.items as f64)
+}
+
+/// Lookups with compressed answers, against the usual lookups of the peers.
+fn rows_of_compression() -> Vec<Row> {
+    use Goal::{Less, More};
+    use Unit::{Bytes, Ms, PerS, Us};
+    let cpu = |report: &Report| report.server_cpu_us_per_operation;
+    let bytes = |report: &Report| extra(report, &["answer_bytes"]);
+    let mut rows = Vec::new();
+    for (step, plain, title) in [
+        ("lookup-compressed", "lookup-local", "compressed lookup of 100"),
+        ("lookup-spread-compressed", "lookup-spread", "compressed lookup, 200 services"),
+    ] {
+        rows.extend([
+            Row::new(step, title, PerS, More, Metric::Direct(per_s)).against(plain),
+            Row::new(step, "… processor time of all three servers, each", Us, Less, Metric::Direct(cpu))
+                .against(plain),
+            Row::new(step, "… latency, p99", Ms, Less, Metric::Direct(p99_ms)).against(plain),
+            Row::new(step, "… size of an answer", Bytes, Less, Metric::Direct(bytes)),
+        ]);
+    }
+    rows
 }
 
 /// Lookups at clusters of different sizes, against a single node.
@@ -274,6 +304,7 @@ pub(crate) fn rows() -> Vec<Row> {
         Row::new("lookup-spread", "local lookup of 100, of 200 services in turn", PerS, More, Metric::Direct(per_s)),
         Row::new("lookup-spread", "… processor time of all three servers, each", Us, Less, Metric::Direct(cpu)),
     ]);
+    rows.extend(rows_of_compression());
     rows.extend(rows_of_reads());
     let search = |report: &Report| extra(report, &["search_time_us", "p99"]);
     rows.push(Row::new(
