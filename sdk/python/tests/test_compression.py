@@ -2,16 +2,13 @@
 
 import subprocess
 import sys
-from collections.abc import Callable
 
 import httpx2
 import pytest
 from conftest import Cluster
-from support.stub import Reaction, Received, Stub, service
+from support.stub import Start, service
 
 from rollcall_client import Client
-
-Start = Callable[[Callable[[Received, int], Reaction]], Stub]
 
 PAGE = {"services": [service("a")], "total_count": 1, "revision": 7}
 

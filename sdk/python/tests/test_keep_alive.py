@@ -1,16 +1,13 @@
 """The requests that keep a registration alive. Some tests have the names of those in the Rust SDK."""
 
 import time
-from collections.abc import Callable
 from typing import Any
 
 import pytest
-from support.stub import Reaction, Received, Stub, problem
+from support.stub import Reaction, Received, Start, problem
 from support.until import until
 
 from rollcall_client import Client, LeaseState, LimitError, UnavailableError
-
-Start = Callable[[Callable[[Received, int], Reaction]], Stub]
 
 URL = "http://10.0.0.7:8080"
 

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 
 import pytest
-from support.stub import Reaction, Received, Stub, closed_endpoint, problem
+from support.stub import Reaction, Received, Start, Stub, closed_endpoint, problem
 
 from rollcall_client import (
     Client,
@@ -23,8 +23,6 @@ from rollcall_client import (
     RollcallError,
     UnavailableError,
 )
-
-Start = Callable[[Callable[[Received, int], Reaction]], Stub]
 
 EMPTY = (200, {"services": [], "total_count": 0, "revision": 7})
 

@@ -2,17 +2,14 @@
 
 import asyncio
 import threading
-from collections.abc import Callable
 
 import pytest
 from conftest import Cluster
-from support.stub import Reaction, Received, Stub, event_stream, service
+from support.stub import Start, event_stream, service
 from support.until import until
 
 from rollcall_client import Change, Client, HistoryGoneError, InvalidRequestError
 from rollcall_client.testing import FakeCluster
-
-Start = Callable[[Callable[[Received, int], Reaction]], Stub]
 
 URL = "http://10.0.0.7:8080"
 

@@ -93,6 +93,10 @@ class Stub:
                 connection.close()
 
 
+Start = Callable[[Callable[[Received, int], Reaction]], Stub]
+"""The type of the fixture `stub`."""
+
+
 def service(id: str) -> dict[str, Any]:
     """An instance as a node shows it."""
     shown: dict[str, Any] = {"id": id, "name": "web", "url": "http://10.0.0.7:8080", "type": "service"}
