@@ -1,4 +1,4 @@
-//! Decompresses pages. The load generator needs only their ends, but it does all the work of a real client for this.
+//! Decompresses pages. Unlike the SDKs, the load generator reuses its decompressor and its buffer.
 
 use std::cell::RefCell;
 

@@ -1,8 +1,8 @@
 //! Compresses long texts for the clients that accept it. Lists of instances repeat the names of their members, so
 //! they become much shorter.
 //!
-//! Clients of other registries read gzip. Pages of the native API use zstd, which takes half the time: most of them are
-//! written for a single client.
+//! Clients of other registries read gzip. A page of the native API often serves only one client, so it uses zstd, which
+//! takes half the time.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -24,13 +24,13 @@ use super::reply::USUAL_HEADERS;
 const TEXT_BYTES_MIN: usize = 1_024;
 
 /// For a shorter page, compressing takes more processor time than it saves, even if clients share the page.
-const PAGE_BYTES_MIN: usize = 16 << 10;
+const ZSTD_BYTES_MIN: usize = 16 << 10;
 
 /// The thread that compresses a page answers no heartbeat meanwhile. Text that repeats little takes 5 ms for each MiB,
 /// so this takes about as long as writing the longest page.
-const PAGE_BYTES_MAX: usize = 4 << 20;
+const ZSTD_BYTES_MAX: usize = 4 << 20;
 
-/// Levels below 0 only replace repetitions. Level 1 takes up to half as long again, and saves a few percent of the text.
+/// Levels below 0 only replace repetitions. Level 1 takes 30 to 60 % longer, and saves a few percent of the text.
 const ZSTD_LEVEL: i32 = -1;
 
 /// Every compressed body begins with the bytes of its coding, and no text of a protocol does.
@@ -59,7 +59,7 @@ impl<S: Sync> FromRequestParts<S> for PageCoding {
 impl PageCoding {
     /// The body for [`text_response`].
     pub(crate) fn encode(self, text: Vec<u8>) -> Vec<u8> {
-        if self == Self::Identity || !(PAGE_BYTES_MIN..=PAGE_BYTES_MAX).contains(&text.len()) {
+        if self == Self::Identity || !(ZSTD_BYTES_MIN..=ZSTD_BYTES_MAX).contains(&text.len()) {
             return text;
         }
         let body = ZSTD.with_borrow_mut(|zstd| zstd.compress(&text)).expect("there is room for the worst case");
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn pages_are_compressed_only_between_both_limits() {
-        let lengths = [PAGE_BYTES_MIN - 1, PAGE_BYTES_MIN, PAGE_BYTES_MAX, PAGE_BYTES_MAX + 1];
+        let lengths = [ZSTD_BYTES_MIN - 1, ZSTD_BYTES_MIN, ZSTD_BYTES_MAX, ZSTD_BYTES_MAX + 1];
         let is_compressed = lengths.map(|bytes| PageCoding::Zstd.encode(vec![b'a'; bytes]).len() < bytes);
         assert_eq!(is_compressed, [false, true, true, false]);
     }
