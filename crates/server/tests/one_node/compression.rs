@@ -59,14 +59,20 @@ pub(crate) async fn look_up(node: &Node, query: &str, accepted: &str) -> (bool, 
     (is_zstd, serde_json::from_slice(&text).expect("JSON"))
 }
 
-#[tokio::test]
-async fn long_pages_are_compressed_for_clients_that_accept_zstd() {
-    let node = Node::start().await;
+/// Registers enough instances for a long page, and returns their ids.
+async fn fill(node: &Node) -> Vec<String> {
     let ids: Vec<_> = (10..60).map(|number| format!("web-{number}")).collect();
     for id in &ids {
         let instance = json!({"id": id, "name": "web", "url": "http://a", "ttl_ms": 600_000});
         assert_eq!(node.register(instance).await.status, 201);
     }
+    ids
+}
+
+#[tokio::test]
+async fn long_pages_are_compressed_for_clients_that_accept_zstd() {
+    let node = Node::start().await;
+    let ids = fill(&node).await;
     for (limit, accepted, expected) in [
         (50, "zstd", true),
         (50, "gzip, br, ZSTD;q=0.5", true),
@@ -80,4 +86,14 @@ async fn long_pages_are_compressed_for_clients_that_accept_zstd() {
         let found = page["services"].as_array().expect("a list").iter().map(|service| &service["id"]);
         assert!(found.eq(&ids[..limit]), "{page}");
     }
+}
+
+#[tokio::test]
+async fn operator_turns_compression_of_pages_off() {
+    let mut settings = Node::founder();
+    settings.protocols.native.compress_lookups = Some(false);
+    let node = Node::start_with(settings).await;
+    let ids = fill(&node).await;
+    let (is_compressed, page) = look_up(&node, "limit=50", "zstd").await;
+    assert_eq!((is_compressed, page["services"].as_array().map(Vec::len)), (false, Some(ids.len())));
 }

@@ -55,12 +55,13 @@ pub(super) async fn discover(
     State(native): State<Native>,
     Extension(work): Extension<ActiveRequest>,
     mut by: RequestCaller,
-    coding: PageCoding,
+    accepted: PageCoding,
     uri: Uri,
 ) -> Result<Response, Failure> {
     let DiscoveryQuery { filter, sort, rank, explain, limit, cursor, poll, mut consistency, federated } =
         params::discovery(&uri)?;
     let node = &native.node;
+    let coding = if native.compresses_lookups { accepted } else { PageCoding::Identity };
     if let Some(poll) = poll {
         // A waiting request does not count as one in progress.
         work.release_slot();

@@ -54,7 +54,7 @@ use rollcall_registry::{SettingChange, SettingOutcome};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{NoSettings, ProtocolContext};
+use super::{ProtocolContext, SettingRules};
 use crate::http::{
     Access, Endpoint, Failure, Faults, JsonBody, Protocol, body_missing, json, read_json_body, routes,
     set_revision_header, with,
@@ -63,16 +63,27 @@ use crate::limits::BODY_BYTES_MAX;
 use crate::metrics::Exposition;
 use crate::registration::RegistrationLimits;
 use crate::render::Renderer;
+use crate::settings::settings;
 use frame::EventEncoding;
 use params::Federated;
 
-pub(crate) type Settings = NoSettings;
+settings! {
+    /// The settings of the native API.
+    pub struct Settings => Config {
+        /// Compress long pages of `GET /api/services` for clients that accept zstd. This saves most of their bytes, but
+        /// takes more processor time unless clients share a page.
+        compress_lookups: bool = true, "BOOL";
+    }
+}
+
+impl SettingRules for Config {}
 
 /// The state that the API's handlers share.
 #[derive(Clone)]
 pub(super) struct Native {
     node: Node,
     limits: RegistrationLimits,
+    compresses_lookups: bool,
     renderer: Arc<Renderer>,
     /// Encodes changes for watchers, once for all with the same query.
     encoding: Arc<dyn Encoding>,
@@ -85,12 +96,13 @@ impl FromRef<Native> for Node {
     }
 }
 
-pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Protocol {
+pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Protocol {
     use Load::{Always, Diagnostics, Heartbeat, Read, Write};
     let renderer = Arc::<Renderer>::default();
     let native = Native {
         node: context.node.clone(),
         limits: context.common.registrations,
+        compresses_lookups: config.compress_lookups,
         encoding: Arc::new(EventEncoding::new(renderer.clone())),
         renderer,
         exposition: context.exposition.clone(),
