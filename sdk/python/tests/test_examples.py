@@ -3,6 +3,7 @@
 import re
 import signal
 import socket
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -26,30 +27,41 @@ def client(endpoints: list[str]) -> Iterator[Client]:
         yield found
 
 
-def test_tool_finds_the_agent_and_calls_it(endpoints: list[str], client: Client) -> None:
+@pytest.fixture
+def port() -> Iterator[int]:
+    """A port at which a program can listen. Linux gives it to no other socket meanwhile."""
+    with socket.socket() as reserved:
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reserved.bind(("127.0.0.1", 0))
+        number = reserved.getsockname()[1]
+        if sys.platform != "linux":
+            # Other systems would refuse the port to the program too.
+            reserved.close()
+        yield number
+
+
+def test_tool_finds_the_agent_and_calls_it(endpoints: list[str], client: Client, port: int) -> None:
     for needed in ("fastapi", "uvicorn", "langchain_core"):
         pytest.importorskip(needed)
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = str(free.getsockname()[1])
-    with run(EXAMPLES / "agent.py", endpoints, PORT=port) as agent:
+    with run(EXAMPLES / "agent.py", endpoints, PORT=str(port)) as agent:
         agent.wait_for("word-counter is held")
         with run(EXAMPLES / "tool.py", endpoints) as tool:
             status, output = tool.finish()
         assert (status, output) == (0, "capabilities: ['count-words']\nanswer: the: 3, cat: 1, saw: 1\n")
         agent.signal(signal.SIGTERM)
         agent.wait_for("word-counter is closed")
-    assert client.find(name="word-counter") == []
+    assert client.find(name="word-counter", consistency="linearizable") == []
 
 
 def test_plain_agent_counts_words(endpoints: list[str], client: Client) -> None:
     with run(EXAMPLES / "plain.py", endpoints, PORT="0") as agent:
         agent.wait_for("word-counter is held")
-        url = client.pick(capabilities="count-words").url
+        url = client.pick(capabilities="count-words", wait=60).url
         assert httpx2.post(f"{url}/tasks", json={"text": "the cat saw the dog"}).json() == "the: 2, cat: 1, saw: 1"
         assert httpx2.post(f"{url}/tasks", json=["the cat"]).status_code == 400
         agent.signal(signal.SIGTERM)
         agent.wait_for("word-counter is closed")
-    assert client.find(name="word-counter") == []
+    assert client.find(name="word-counter", consistency="linearizable") == []
 
 
 def test_plain_a2a_agent_is_found_by_what_it_can_do(nodes: Nodes) -> None:

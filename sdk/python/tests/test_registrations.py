@@ -43,8 +43,8 @@ def test_lease_is_renewed(cluster: Cluster) -> None:
 def test_closing_the_client_deregisters_everything(cluster: Cluster) -> None:
     with cluster.unclosed() as client:
         registrations = [client.register("sensor", f"mqtt://broker/{n}") for n in range(20)]
-        assert len(cluster.client().find(name="sensor")) == 20
-    assert cluster.client().find() == []
+        assert len(cluster.client().find(name="sensor", consistency="linearizable")) == 20
+    assert cluster.client().find(consistency="linearizable") == []
     assert {me.state for me in registrations} == {"closed"}
 
 
@@ -101,7 +101,7 @@ def test_newer_registration_keeps_the_id(cluster: Cluster) -> None:
     with pytest.raises(ConflictError, match="web-1"):
         old.report(status="active")
     old.close()
-    assert cluster.client().get("web-1").url == "http://10.0.0.8:8080"
+    assert [found.url for found in cluster.client().find(consistency="linearizable")] == ["http://10.0.0.8:8080"]
     assert new.state == "held"
 
 
@@ -120,7 +120,7 @@ def test_several_clients_share_no_lease(cluster: Cluster) -> None:
     one, two = cluster.client().register("web", URL), cluster.client().register("web", URL)
     assert one.id != two.id
     one.close()
-    assert [found.id for found in cluster.client().find()] == [two.id]
+    assert [found.id for found in cluster.client().find(consistency="linearizable")] == [two.id]
 
 
 def test_async_client_calls_on_state_in_the_loop_of_the_program(cluster: Cluster) -> None:

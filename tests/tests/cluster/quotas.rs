@@ -222,11 +222,13 @@ async fn cluster_works_with_all_security_features() {
     let mut register = user(&cluster, &agent, &format!("register --id signed --url http://old {signed}"));
     register.arg("-o").arg("json");
     succeeds(register);
+    cluster.catch_up().await;
     let old = cluster.nodes[0].api.clone().with_token(&agent).get("/api/services/signed/signature").await.ok();
     succeeds(user(&cluster, &agent, &format!("register --id signed --url http://new {signed}")));
     succeeds(user(&cluster, &agent, "register --id plain --name web --url http://plain --ttl-ms 600000"));
     succeeds(user(&cluster, &agent, "heartbeat plain"));
     assert!(succeeds(user(&cluster, &reader, "discover --name web --consistency linearizable")).contains("2 of 2"));
+    cluster.catch_up().await;
     assert!(succeeds(user(&cluster, &reader, "get signed")).contains("http://new"));
     succeeds(user(&cluster, &reader, "pick --name web"));
 

@@ -22,6 +22,7 @@ async fn template_follows_its_registry_through_bursts_failovers_and_outages() {
     let read = |name: &str| fs::read_to_string(path(name)).unwrap_or_default();
     fs::write(path("web.j2"), "{% for s in services('web') %}\n{{ s.address }}\n{% endfor %}").expect("a file");
     cluster.nodes[0].api.register("web-0", TTL_MS).await;
+    cluster.catch_up().await;
 
     let endpoints: Vec<_> = cluster.nodes.iter().map(|node| node.client_address()).collect();
     let mut command = rollcall();
