@@ -1,9 +1,9 @@
-//! Programs from PyPI.
+//! Programs from PyPI and conda-forge.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A program in an environment that `scripts/lib.sh` creates for packages from PyPI. None if it could not install them.
+/// A program in an environment that `scripts/python-tools.sh` creates. None if it could not install the packages.
 pub fn python_tool(environment: &str, program: &str) -> Option<PathBuf> {
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
     let home = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache"));

@@ -31,9 +31,10 @@ fn yamllint_accepts_the_manifests() {
 
 #[test]
 fn shellcheck_accepts_the_scripts_of_the_package() {
-    let Some(mut shellcheck) = lint("shellcheck") else {
+    let Some(mut shellcheck) = python_tool("shellcheck", "shellcheck").map(Command::new) else {
         return skip("shellcheck", "scripts/test could not install it");
     };
+    shellcheck.current_dir(workspace());
     shellcheck.args(["build", "postinst", "prerm", "postrm"].map(|name| format!("cluster/debian/{name}")));
     assert_accepted(shellcheck);
 }
