@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from support.nodes import Nodes, three_nodes
 from support.served import served
-from support.stub import Reaction, Received, Stub
+from support.stub import Reaction, Received, Start, Stub
 
 from rollcall_client import AsyncClient, Client
 from rollcall_client.testing import FakeCluster
@@ -95,7 +95,7 @@ def endpoints(request: pytest.FixtureRequest) -> Iterator[list[str]]:
 
 
 @pytest.fixture
-def stub() -> Iterator[Callable[[Callable[[Received, int], Reaction]], Stub]]:
+def stub() -> Iterator[Start]:
     """Starts stub nodes, and ends them after the test."""
     started: list[Stub] = []
 

@@ -56,7 +56,8 @@ def test_tool_finds_the_agent_and_calls_it(endpoints: list[str], client: Client,
 def test_plain_agent_counts_words(endpoints: list[str], client: Client) -> None:
     with run(EXAMPLES / "plain.py", endpoints, PORT="0") as agent:
         agent.wait_for("word-counter is held")
-        url = client.pick(capabilities="count-words", wait=60).url
+        [url] = [found.url for found in client.find(capabilities="count-words", consistency="linearizable")]
+        assert client.pick(capabilities="count-words").url == url
         assert httpx2.post(f"{url}/tasks", json={"text": "the cat saw the dog"}).json() == "the: 2, cat: 1, saw: 1"
         assert httpx2.post(f"{url}/tasks", json=["the cat"]).status_code == 400
         agent.signal(signal.SIGTERM)

@@ -101,7 +101,8 @@ def test_newer_registration_keeps_the_id(cluster: Cluster) -> None:
     with pytest.raises(ConflictError, match="web-1"):
         old.report(status="active")
     old.close()
-    assert [found.url for found in cluster.client().find(consistency="linearizable")] == ["http://10.0.0.8:8080"]
+    [found] = cluster.client().find(consistency="linearizable")
+    assert (found.id, found.url) == ("web-1", "http://10.0.0.8:8080")
     assert new.state == "held"
 
 
