@@ -1,7 +1,9 @@
 """Lookups ask for compressed pages, if this Python can read them."""
 
+import json
 import subprocess
 import sys
+import tracemalloc
 
 import httpx2
 import pytest
@@ -10,7 +12,20 @@ from support.stub import Start, service
 
 from rollcall_client import Client
 
+if sys.version_info >= (3, 14):
+    from compression import zstd
+else:
+    from backports import zstd
+
 PAGE = {"services": [service("a")], "total_count": 1, "revision": 7}
+HEAD = b"HTTP/1.1 200 OK\r\ncontent-encoding: zstd\r\nconnection: close\r\n\r\n"
+MIB = 1 << 20
+
+
+def padded_page(mebibytes: int) -> bytes:
+    """A short answer whose text has this length."""
+    page = json.dumps({**PAGE, "services": [service("padded")]}).encode()
+    return HEAD + zstd.compress(page.ljust(MIB)) + zstd.compress(b" " * MIB) * (mebibytes - 1)
 
 
 def test_long_page_arrives_compressed(real: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -29,11 +44,25 @@ def test_long_page_arrives_compressed(real: Cluster, monkeypatch: pytest.MonkeyP
 
 
 def test_client_tries_another_node_if_it_cannot_decompress_a_page(stub: Start) -> None:
-    broken = stub(lambda _request, _before: (200, {"services": [], "coding": "zstd"}))
+    broken = stub(lambda _request, _before: HEAD + b'{"services": []}')
     other = stub(lambda _request, _before: (200, PAGE))
     with Client([broken.endpoint, other.endpoint]) as client:
         assert [found.id for found in client.find()] == ["a"]
     assert broken.seen[0].headers["accept-encoding"] == "zstd"
+
+
+@pytest.mark.parametrize(("mebibytes", "expected"), [(64, "padded"), (65, "a"), (512, "a")])
+def test_client_decompresses_at_most_64_mib(stub: Start, mebibytes: int, expected: str) -> None:
+    answer = padded_page(mebibytes)
+    first, other = stub(lambda _request, _before: answer), stub(lambda _request, _before: (200, PAGE))
+    tracemalloc.start()
+    try:
+        with Client([first.endpoint, other.endpoint], timeout=60) as client:
+            assert [found.id for found in client.find()] == [expected]
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 256 * MIB
 
 
 def test_python_without_zstd_asks_for_plain_pages(stub: Start) -> None:

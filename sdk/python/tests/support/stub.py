@@ -19,8 +19,11 @@ class Received:
     body: Any
 
 
-Reaction = tuple[int, Any] | str
-"""Status and body of an answer, or `disconnect`, `hang`, or the text of an event stream, after lines with headers."""
+Reaction = tuple[int, Any] | bytes | str
+"""Status and body of an answer, or all its bytes.
+
+Or `disconnect`, `hang`, or the text of an event stream, after lines with headers.
+"""
 
 
 class Stub:
@@ -72,6 +75,9 @@ class Stub:
                 self._open.append(connection)
             elif reaction == "disconnect":
                 connection.close()
+            elif isinstance(reaction, bytes):
+                connection.sendall(reaction)
+                connection.close()
             elif isinstance(reaction, str):
                 headers, end, events = reaction.rpartition("\r\n")
                 head = f"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n{headers}{end}\r\n"
@@ -85,8 +91,6 @@ class Stub:
                     head += f"rollcall-revision: {body['revision']}\r\n"
                 if status == 200 and "epoch" in body:
                     head += f"rollcall-epoch: {body['epoch']}\r\n"
-                if "coding" in body:
-                    head += f"content-encoding: {body['coding']}\r\n"
                 if "cluster" in body:
                     head += f"rollcall-cluster: {body['cluster']}\r\n"
                 connection.sendall(head.encode() + b"connection: close\r\n\r\n" + text)

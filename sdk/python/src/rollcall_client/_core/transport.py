@@ -17,6 +17,9 @@ CONNECT_TIMEOUT = 1.0
 IDLE_MAX = 30.0
 """Many load balancers close a connection after 60 s without a request, perhaps while the next one is on its way."""
 
+TEXT_BYTES_MAX = 64 << 20
+"""Four times the longest page of a node. Without a limit, a short compressed body could fill the memory."""
+
 Factory = Callable[[], httpx2.AsyncBaseTransport]
 
 _in_memory: list[Factory] = []
@@ -107,9 +110,7 @@ async def exchange(
         async with asyncio.timeout(timeout):
             response = await transport.handle_async_request(request)
             response.request = request
-            if not (is_stream and response.is_success):
-                await response.aread()
-            return response
+            return response if is_stream and response.is_success else await _read(response)
     except BaseException as error:
         if response is not None:
             await response.aclose()
@@ -119,6 +120,22 @@ async def exchange(
         if isinstance(error, (httpx2.TransportError, httpx2.DecodingError, OSError)):
             raise AttemptError(first_cause(error), reached=sent, not_applied=not sent) from error
         raise
+
+
+async def _read(response: httpx2.Response) -> httpx2.Response:
+    """Returns the answer with its whole text."""
+    if "content-encoding" not in response.headers:
+        await response.aread()
+        return response
+    text = bytearray()
+    async for part in response.aiter_bytes():
+        text += part
+        if len(text) > TEXT_BYTES_MAX:
+            raise httpx2.DecodingError(f"the decompressed answer is longer than {TEXT_BYTES_MAX >> 20} MiB")
+    # A response cannot be read twice, and the new one must not decompress the text again.
+    headers = response.headers.copy()
+    del headers["content-encoding"]
+    return httpx2.Response(response.status_code, headers=headers, content=bytes(text), request=response.request)
 
 
 def first_cause(error: BaseException) -> str:
