@@ -14,8 +14,9 @@ WORDS = {"hello": "kalimera", "thanks": "efcharisto"}
 
 
 def free_url() -> str:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
+    with socket.create_server(("127.0.0.1", 0)) as probe, socket.create_connection(probe.getsockname()):
+        # The closed connection stays in TIME_WAIT, so Linux keeps its port free until the agent listens.
+        probe.accept()[0].close()
         return f"http://127.0.0.1:{probe.getsockname()[1]}"
 
 
