@@ -134,8 +134,10 @@ class Core:
         try:
             return await call
         except asyncio.CancelledError:
-            if self.is_closed:
-                # Otherwise it would look as if the program had cancelled the call.
+            if self.is_closed and (task := asyncio.current_task()):
+                # If the program has cancelled the call too, nobody asks for the error, and asyncio would log that.
+                task.add_done_callback(lambda done: done.exception())
+                # A program that still waits must not think that it has cancelled the call.
                 raise RuntimeError(CLOSED) from None
             raise
 
