@@ -92,6 +92,19 @@ fn suite_compares_lookups_at_clusters_of_different_sizes() {
     assert_eq!(raw["outcome"]["report"]["nodes"].as_array().map(Vec::len), Some(5), "{raw}");
 }
 
+/// The suite fails if the server does not recognise the requests of a workload.
+#[test]
+fn suite_measures_the_replay_server() {
+    let output = directory();
+    assert_success(&suite(&output, &["--without-etcd", "--only", "register-64,lookup"], |_| ()));
+    let document = text(&output, "BENCHMARKS.md");
+    let (_, table) = document.split_once("| without any work |").expect("the table of the replay server");
+    for title in ["register, 64 sessions", "local lookup of 100"] {
+        let cells = row(table, title);
+        assert!(cells[2].ends_with("/s") && cells[4].ends_with('×'), "{cells:?}");
+    }
+}
+
 #[test]
 fn suite_compares_with_etcd() {
     if etcd_binary().is_none() {

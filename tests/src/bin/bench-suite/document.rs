@@ -35,6 +35,8 @@ etcd calls the local one serializable.
 without a lease of its own. A heartbeat is a ping, which the session's node answers by itself. A lookup lists the \
 znodes of one service, and reads all of them in a second request. Each load runs for two minutes before its \
 measurement, so that Java has compiled the code for it. The nodes accept any number of connections from one address.
+- The replay server is one thread that answers every request with the bytes of one real answer. It stores and \
+replicates nothing, so it shows what the machine and the load generator allow.
 - A compressed lookup is a local one whose client accepts zstd. The load generator decompresses each answer. The \
 figures of the peers in these rows are those of their usual lookups, without compression. The instances of a service \
 register the same document except for id and URL, which is the best case for compression.
@@ -79,6 +81,7 @@ pub(crate) fn render(run: &Run, rows: &[Row], records: &[Record], plot: &str) ->
     let mut text = text.replace("(file)", &format!("({plot})"));
     table(&mut text, run, rows, records);
     table_of_leads(&mut text, rows, records);
+    table_of_replay(&mut text, rows, records);
     let _ = write!(text, "\n{NOTES}");
     failures(&mut text, rows, records);
     commands(&mut text, run, rows, records);
@@ -167,17 +170,11 @@ fn table_of_leads(text: &mut String, rows: &[Row], records: &[Record]) {
     text.push_str("\n| against both peers | ZooKeeper | spread | ratio | the better peer | ratio to it | goal | |\n");
     text.push_str("|---|--:|--:|--:|---|--:|--:|---|\n");
     for row in rows {
-        let [own, etcd, zookeeper] = Target::ALL.map(|target| row.cell(records, target));
+        let [own, etcd, zookeeper, _] = Target::ALL.map(|target| row.cell(records, target));
         if row.lead.is_none() && zookeeper == Cell::default() {
             continue;
         }
-        let (better, lead) = match (row.ratio(&own, &etcd), row.ratio(&own, &zookeeper)) {
-            (Some(etcd), Some(zookeeper)) if etcd <= zookeeper => ("etcd", Some(etcd)),
-            (Some(_), Some(zookeeper)) => ("ZooKeeper", Some(zookeeper)),
-            (Some(etcd), None) => ("etcd, the only one", Some(etcd)),
-            (None, Some(zookeeper)) => ("ZooKeeper, the only one", Some(zookeeper)),
-            (None, None) => ("", None),
-        };
+        let (better, lead) = lead_over_better_peer(row, &own, &etcd, &zookeeper);
         let has_failures = [&own, &etcd, &zookeeper].into_iter().any(Cell::has_failures);
         let _ = writeln!(
             text,
@@ -190,6 +187,39 @@ fn table_of_leads(text: &mut String, rows: &[Row], records: &[Record]) {
             row.lead.map(|goal| format!("≥ {}", Unit::Times.show(goal))).unwrap_or_default(),
             verdict(lead.zip(row.lead).map(|(lead, goal)| lead >= goal), has_failures),
         );
+    }
+}
+
+/// The figures of the replay server. Where it misses a goal for the lead, faster nodes would miss it too.
+fn table_of_replay(text: &mut String, rows: &[Row], records: &[Record]) {
+    text.push_str("\n| without any work | replay server | spread | Rollcall against it ");
+    text.push_str("| it against the better peer | goal | |\n|---|--:|--:|--:|--:|--:|---|\n");
+    for row in rows {
+        let [own, etcd, zookeeper, replay] = Target::ALL.map(|target| row.cell(records, target));
+        let (Some(goal), Some(median)) = (row.lead, median(row, &replay)) else { continue };
+        let (_, lead) = lead_over_better_peer(row, &replay, &etcd, &zookeeper);
+        let has_failures = [&replay, &etcd, &zookeeper].into_iter().any(Cell::has_failures);
+        let _ = writeln!(
+            text,
+            "| {} | {median} | {} | {} | {} | ≥ {} | {} |",
+            row.title,
+            spread(row, replay.summary),
+            times(row.ratio(&own, &replay)),
+            times(lead),
+            Unit::Times.show(goal),
+            verdict(lead.map(|lead| lead >= goal), has_failures),
+        );
+    }
+}
+
+/// Names the better peer, and says how many times better `own` is.
+fn lead_over_better_peer(row: &Row, own: &Cell, etcd: &Cell, zookeeper: &Cell) -> (&'static str, Option<f64>) {
+    match (row.ratio(own, etcd), row.ratio(own, zookeeper)) {
+        (Some(etcd), Some(zookeeper)) if etcd <= zookeeper => ("etcd", Some(etcd)),
+        (Some(_), Some(zookeeper)) => ("ZooKeeper", Some(zookeeper)),
+        (Some(etcd), None) => ("etcd, the only one", Some(etcd)),
+        (None, Some(zookeeper)) => ("ZooKeeper, the only one", Some(zookeeper)),
+        (None, None) => ("", None),
     }
 }
 

@@ -79,6 +79,7 @@ fn records() -> Vec<Record> {
         record("register-64", Target::Etcd, 1, good(report(4_000.0, 400.0, 4_000))),
         record("register-64", Target::Etcd, 2, Outcome::Failure("no leader | none at all\nand more".to_owned())),
         record("register-64", Target::ZooKeeper, 1, good(report(7_000.0, 500.0, 9_000))),
+        record("register-64", Target::Replay, 1, good(report(42_000.0, 12.0, 2_000))),
         record("heartbeat-batch-100", Target::Rollcall, 1, good(errors)),
         record("checkpoint-rare", Target::Rollcall, 1, good(report(2_000.0, 100.0, 4_000))),
         record("checkpoint-often", Target::Rollcall, 1, good(report(2_000.0, 100.0, 6_000))),
@@ -128,6 +129,17 @@ fn lead_counts_against_the_better_peer() {
     assert_eq!(verdict(&[(etcd, 2_000.0), (zookeeper, 1_000.0)]), "etcd | 8× | ≥ 8× | met |");
     assert_eq!(verdict(&[(etcd, 2_000.0), (zookeeper, 4_000.0)]), "ZooKeeper | 4× | ≥ 8× | missed |");
     assert_eq!(verdict(&[(etcd, 2_000.0)]), "etcd, the only one | 8× | ≥ 8× | met |");
+}
+
+#[test]
+fn replay_server_is_compared_with_the_better_peer_but_is_no_peer() {
+    let rates = Target::ALL.into_iter().zip([16_000.0, 2_000.0, 8_000.0, 40_000.0]);
+    let records: Vec<Record> =
+        rates.map(|(target, per_s)| record("register-64", target, 1, good(report(per_s, 1.0, 1)))).collect();
+    let text = document::render(&run(Some("3.5.1")), &shown(), &records, "benchmarks.svg");
+    let lines: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("| register, 64 sessions | ")).collect();
+    assert_eq!(lines[1], "8,000 /s | one run | 2× | ZooKeeper | 2× | ≥ 8× | missed |");
+    assert_eq!(lines[2], "40,000 /s | one run | 0.4× | 5× | ≥ 8× | missed |");
 }
 
 #[test]

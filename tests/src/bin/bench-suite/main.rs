@@ -19,6 +19,7 @@ mod measure;
 mod peers;
 mod plan;
 mod plot;
+mod replay;
 mod rows;
 mod store;
 mod suite;

@@ -12,6 +12,7 @@ use tokio::process::Command;
 
 use crate::cluster::BenchCluster;
 use crate::plan::{Action, Scale, Step};
+use crate::replay::ReplayServer;
 use crate::store::Target;
 use crate::watch::{LogWatch, MemoryWatch};
 
@@ -31,6 +32,10 @@ pub(crate) enum MeasureError {
     Parse(#[source] serde_json::Error),
     #[error("the report does not name the process that was ended")]
     NoEndedProcess,
+    #[error("run the replay server")]
+    Replay(#[source] std::io::Error),
+    #[error("the replay server recognised no request of the workload")]
+    NotReplayed,
 }
 
 pub(crate) struct Measured {
@@ -45,10 +50,11 @@ pub(crate) async fn perform(
     scale: &Scale,
 ) -> Result<Vec<Measured>, Box<dyn Error>> {
     match &step.action {
-        Action::Load(arguments) if cluster.target() == Target::ZooKeeper => {
-            Ok(vec![load_when_warm(cluster, arguments, scale.java_warm_up).await?])
-        }
-        Action::Load(arguments) => Ok(vec![load(cluster, arguments).await?]),
+        Action::Load(arguments) => Ok(vec![match &*cluster {
+            BenchCluster::Rollcall(_) | BenchCluster::Etcd(_) => load(cluster, arguments).await?,
+            BenchCluster::ZooKeeper(_) => load_when_warm(cluster, arguments, scale.java_warm_up).await?,
+            BenchCluster::Replay(real) => load_replay(cluster, real.nodes[0].client_address(), arguments).await?,
+        }]),
         Action::Failover(arguments) => {
             let mut all = Vec::new();
             for _ in 0..scale.kills {
@@ -124,6 +130,21 @@ async fn load_when_warm(
     let mut measured = generate(cluster, arguments).await?;
     measured.report.extra.insert("warm_up_operations_per_s".to_owned(), rates.into());
     Ok(measured)
+}
+
+/// Runs the load generator at a server that repeats one answer of `node`.
+async fn load_replay(cluster: &BenchCluster, node: String, arguments: &[String]) -> Result<Measured, MeasureError> {
+    let server = ReplayServer::bind(node, &arguments[0]).await.map_err(MeasureError::Replay)?;
+    let (mut command, name) = cluster.generator();
+    command.env("ROLLCALL_ENDPOINTS", server.address().map_err(MeasureError::Replay)?.to_string());
+    let report = tokio::select! {
+        report = run(command, arguments) => report?,
+        error = server.run() => return Err(MeasureError::Replay(error)),
+    };
+    if !server.has_recorded() {
+        return Err(MeasureError::NotReplayed);
+    }
+    Ok(Measured { command: format!("{name} {}", arguments.join(" ")), report })
 }
 
 /// The process that the load generator has ended.

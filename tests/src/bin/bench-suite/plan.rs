@@ -165,7 +165,7 @@ impl Step {
         Self { targets: vec![Target::Rollcall, Target::Etcd], ..self }
     }
 
-    fn with_all_peers(self) -> Self {
+    fn with_all_targets(self) -> Self {
         Self { targets: Target::ALL.to_vec(), ..self }
     }
 }
@@ -185,9 +185,9 @@ pub(crate) fn scenarios(scale: &Scale) -> Vec<Scenario> {
     let Scale { instances, many, sessions_most, .. } = scale;
 
     let register =
-        |key: &str, sessions: u16| load(key, format!("register --sessions {sessions} {window}")).with_all_peers();
+        |key: &str, sessions: u16| load(key, format!("register --sessions {sessions} {window}")).with_all_targets();
     let heartbeat = |key: &str, sessions: u16| {
-        load(key, format!("heartbeat --sessions {sessions} --instances {instances} {window}")).with_all_peers()
+        load(key, format!("heartbeat --sessions {sessions} --instances {instances} {window}")).with_all_targets()
     };
     // These have the same load and the same instances, so they show the cost of tokens and TLS.
     let secured = |key: &'static str, security: Security| {
@@ -258,7 +258,7 @@ pub(crate) fn scenarios(scale: &Scale) -> Vec<Scenario> {
         Scenario::new(
             "lookup",
             vec![
-                lookup("local").with_all_peers(),
+                lookup("local").with_all_targets(),
                 load("lookup-compressed", compressed),
                 lookup("linearizable").with_etcd(),
             ],
