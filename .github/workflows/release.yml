@@ -17,11 +17,7 @@ jobs:
       - uses: actions/checkout@v5
       - name: Compare the tag with the version
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      # The compiled RocksDB, which changes rarely.
-      - uses: actions/cache@v4
-        with:
-          path: ~/.cache/rollcall/rocksdb
-          key: rocksdb-${{ hashFiles('Cargo.lock', 'scripts/rocksdb', 'scripts/release-tools.sh') }}
+      # No cache: the run of a tag cannot restore what the run of another tag has saved.
       - run: ./scripts/package
         env:
           ROLLCALL_MAINTAINER: "${{ github.repository_owner }} <${{ github.repository_owner }}@users.noreply.github.com>"
@@ -59,6 +55,9 @@ jobs:
           cd dist
           rm SHA256SUMS
           sha256sum -- * >SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes -- *
+          # A version such as 0.3.0-rc.1 must not become the latest release, which users install.
+          prerelease=false
+          if [[ "${GITHUB_REF_NAME%%+*}" == *-* ]]; then prerelease=true; fi
+          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes --prerelease="$prerelease" -- *
         env:
           GH_TOKEN: ${{ github.token }}
