@@ -7,6 +7,7 @@ import os
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from urllib.parse import urlsplit
 
 import uvicorn
 from fastapi import FastAPI
@@ -50,4 +51,6 @@ def count_words(task: Task) -> str:
 
 
 if __name__ == "__main__":
-    uvicorn.run(app, port=PORT, log_level="warning")
+    # It listens at the address that it registers.
+    host = urlsplit(AsyncClient().own_url(PORT)).hostname or "127.0.0.1"
+    uvicorn.run(app, host=host, port=PORT, log_level="warning")

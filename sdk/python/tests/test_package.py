@@ -1,6 +1,7 @@
 """What users install."""
 
 import os
+import re
 import subprocess
 import sys
 import tarfile
@@ -39,7 +40,8 @@ def repository_of_the_package(directory: Path) -> str:
     git(directory, "add", "--all")
     author = ("-c", "user.name=a", "-c", "user.email=a@example.com", "-c", "commit.gpgsign=false")
     git(directory, *author, "commit", "--quiet", "--no-verify", "--message", "Add the package")
-    return directory.as_uri()
+    # After `name @`, pip wants a host.
+    return directory.as_uri().replace("file://", "file://localhost")
 
 
 def git(repository: Path, *arguments: str) -> None:
@@ -52,6 +54,8 @@ def test_wheel_and_sdist_have_what_they_need(tmp_path: Path) -> None:
     assert {file.name for file in tmp_path.iterdir()} == {f"{name}-py3-none-any.whl", f"{name}.tar.gz"}
     with zipfile.ZipFile(tmp_path / f"{name}-py3-none-any.whl") as wheel:
         files = wheel.namelist()
+        assert wheel.read(f"{name}.dist-info/licenses/LICENSE") == (REPOSITORY / "LICENSE").read_bytes()
+        assert not re.findall(rb"\]\((?!https://)", wheel.read(f"{name}.dist-info/METADATA")), "a relative link"
     assert "rollcall_client/py.typed" in files
     assert {file.split("/")[0] for file in files} == {"rollcall_client", f"{name}.dist-info"}
     with tarfile.open(tmp_path / f"{name}.tar.gz") as sdist:
@@ -64,7 +68,7 @@ def test_package_installs_from_a_repository(tmp_path: Path) -> None:
     # The tests have no network, so the packages that a build needs come from here.
     offline = ("--no-index", "--no-deps", "--no-build-isolation")
     repository, packages = repository_of_the_package(tmp_path / "repository"), tmp_path / "packages"
-    url = f"git+{repository}#subdirectory=sdk/python"
+    url = f"rollcall-client[signing] @ git+{repository}#subdirectory=sdk/python"
     python("-m", "pip", "install", "--quiet", *offline, "--target", str(packages), url)
     installed = python("-c", "import rollcall_client; print(rollcall_client.__file__)", path=packages)
     assert Path(installed.strip()).parent == packages / "rollcall_client"

@@ -4,6 +4,7 @@ import os
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from ._core import fork
 from ._core.attempts import Attempts, Errors
 from ._core.closing import AsyncClosing, Closing
 from ._core.core import Core
@@ -16,7 +17,7 @@ R = TypeVar("R")
 
 
 class _Base:
-    """What both kinds of directory do in memory. It never waits."""
+    """What both kinds of directory do in memory. Only the first use in a forked child waits."""
 
     def __init__(self, core: Core, mirror: Mirror) -> None:
         self._core = core
@@ -57,20 +58,22 @@ class _Base:
 
         >>> translators.report_failure(translators.pick())
         """
-        self._mirror.report(service, failed=True)
+        self._current().report(service, failed=True)
 
     def report_success(self, service: Service) -> None:
         """A call to this instance succeeded.
 
         >>> translators.report_success(translators.pick())
         """
-        self._mirror.report(service, failed=False)
+        self._current().report(service, failed=False)
 
     def _current(self) -> Mirror:
         if self._process != os.getpid():
-            # This is a forked child, which needs a connection of its own.
+            # This is a forked child, whose data is as old as the fork. Each of its threads waits for new data.
+            fork.notice()
+            if not self._mirror.is_closed:
+                self._core.wait(self._mirror.catch_up(self._core.nodes.timeout))
             self._process = os.getpid()
-            self._core.start(self._mirror.start())
         return self._mirror
 
 

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Unpack
 
 from . import arguments
+from ._core import fork
 from ._core.closing import AsyncClosing, Closing
 from ._core.core import Core
 from ._core.lease import Lease, LeaseState
@@ -17,8 +18,13 @@ class _Base:
 
     def __init__(self, core: Core, lease: Lease) -> None:
         self._core = core
-        self._lease = lease
+        self._kept = lease
         core.belong_to(self)
+
+    @property
+    def _lease(self) -> Lease:
+        fork.notice()
+        return self._kept
 
     @property
     def id(self) -> str:

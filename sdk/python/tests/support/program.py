@@ -4,8 +4,8 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Generator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Generator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 
 PROGRAMS = Path(__file__).parent.parent / "programs"
@@ -34,9 +34,18 @@ class Program:
         return self.process.returncode, output.decode()
 
 
-@contextmanager
-def run(name: str | Path, endpoints: Sequence[str], *arguments: str, **variables: str) -> Generator[Program]:
+def run(
+    name: str | Path, endpoints: Sequence[str], *arguments: str, **variables: str
+) -> AbstractContextManager[Program]:
     """Runs a program of the directory `programs`, or one with its path."""
+    return run_command([sys.executable, str(PROGRAMS / name), *arguments], endpoints, variables)
+
+
+@contextmanager
+def run_command(
+    command: Sequence[str], endpoints: Sequence[str], variables: Mapping[str, str], files: Sequence[int] = ()
+) -> Generator[Program]:
+    """Runs any command, which inherits these open files."""
     settings = {
         "ROLLCALL_ENDPOINTS": ",".join(endpoints),
         "PYTHONUNBUFFERED": "1",
@@ -44,7 +53,6 @@ def run(name: str | Path, endpoints: Sequence[str], *arguments: str, **variables
         "PYTHONWARNINGS": "ignore::DeprecationWarning",
         **variables,
     }
-    command = [sys.executable, str(PROGRAMS / name), *arguments]
     # The program gets a process group of its own, so that its children end with it.
     process = subprocess.Popen(
         command,
@@ -53,6 +61,7 @@ def run(name: str | Path, endpoints: Sequence[str], *arguments: str, **variables
         stderr=subprocess.STDOUT,
         # `communicate` reads the pipe itself, and would miss the lines that `wait_for` had left in a buffer.
         bufsize=0,
+        pass_fds=files,
         start_new_session=True,
     )
     try:

@@ -20,7 +20,7 @@ class Attempts:
         self._service = mirror.pick("least_recently_failed")
         self._left = count
         self._retry_on = retry_on
-        self._tried: set[str] = set()
+        self._tried: list[Service] = []
 
     def __iter__(self) -> Iterator["Attempts"]:
         while True:
@@ -38,7 +38,7 @@ class Attempts:
         if not isinstance(error, Exception) or not (is_unreached(error) or isinstance(error, self._retry_on)):
             return False
         self._mirror.report(self._service, failed=True)
-        self._tried.add(self._service.id)
+        self._tried.append(self._service)
         self._left -= 1
         other = self._mirror.pick_other(self._tried) if self._left else None
         if other is None:

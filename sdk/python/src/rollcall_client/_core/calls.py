@@ -103,7 +103,9 @@ async def register(
     nodes: Nodes, document: Mapping[str, Any], timeout: float | None, cluster: GrantingCluster | None = None
 ) -> Any:
     """Registers an instance. The document has an id, so a repeated request is a renewal."""
-    request = Request("POST", f"{SERVICES}/register", body=encode(document), can_repeat=True, cluster=cluster)
+    request = Request(
+        "POST", f"{SERVICES}/register", body=encode(document), can_repeat=True, cluster=cluster, lane="registrations"
+    )
     return answers.parse(await nodes.send(request, timeout), "service", "lease")
 
 
@@ -134,7 +136,9 @@ async def renew(
 
 async def _heartbeats(nodes: Nodes, cluster: GrantingCluster, body: Mapping[str, Any], timeout: float) -> Any:
     content, only_renews = encode(body), "reports" not in body
-    request = Request("POST", HEARTBEATS, body=content, can_repeat=True, only_renews=only_renews, cluster=cluster)
+    request = Request(
+        "POST", HEARTBEATS, body=content, can_repeat=True, only_renews=only_renews, cluster=cluster, lane="heartbeats"
+    )
     return answers.parse(await nodes.send(request, timeout), "not_found", "superseded")
 
 
@@ -143,7 +147,7 @@ async def report(
 ) -> Any:
     """Renews one lease, and reports status and metadata."""
     path, body = service_path(id, "heartbeat"), encode({"lease_id": lease_id, **values})
-    request = Request("POST", path, body=body, can_repeat=True, cluster=cluster)
+    request = Request("POST", path, body=body, can_repeat=True, cluster=cluster, lane="registrations")
     return answers.parse(await nodes.send(request, timeout))
 
 
@@ -159,14 +163,16 @@ async def deregister(
     params = () if lease_id is None else (("lease_id", str(lease_id)),)
     body = None if signature is None else encode({"deregistration_signature": signature})
     can_repeat = lease_id is not None
-    request = Request("DELETE", service_path(id), params, body, can_repeat=can_repeat, cluster=cluster)
+    request = Request(
+        "DELETE", service_path(id), params, body, can_repeat=can_repeat, cluster=cluster, lane="registrations"
+    )
     await nodes.send(request, timeout)
 
 
 async def deregister_all(nodes: Nodes, cluster: GrantingCluster, leases: Sequence[int], timeout: float) -> set[int]:
     """Deregisters the instances with these leases of a cluster. Returns the leases that a node refused to end."""
     body = encode({"leases": list(leases)})
-    request = Request("POST", DEREGISTRATIONS, body=body, can_repeat=True, cluster=cluster)
+    request = Request("POST", DEREGISTRATIONS, body=body, can_repeat=True, cluster=cluster, lane="registrations")
     answer = answers.parse(await nodes.send(request, timeout), "not_found", "superseded")
     return {refused["lease_id"] for refused in answer.get("refused", ())}
 
@@ -180,7 +186,7 @@ async def request(
     method = method.upper()
     content = None if body is None else encode(body)
     # A path may be encoded already.
-    wanted = Request(method, quote(path, safe="/%?&=+,;:@!$'()*~"), _flat(params), content)
+    wanted = Request(method, quote(path, safe="/%?&=+,;:@!$'()*~"), _flat(params), content, lane="other_routes")
     if wanted.is_read:
         wanted = replace(wanted, can_repeat=True)
     return answers.content(await nodes.send(wanted, timeout))

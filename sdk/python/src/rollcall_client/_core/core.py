@@ -26,17 +26,25 @@ class Core:
     """Both clients run their calls here. The first call starts the thread."""
 
     def __init__(self, settings: Settings) -> None:
+        fork.warn_of_unsafe_forks()
         self.nodes = Nodes(settings)
         self.registrar = Registrar(self.nodes, Signer(settings.signing_key) if settings.signing_key else None)
-        self.leases = Leases(self.nodes, self.registrar, self._stop_if_unused)
+        self._leases = Leases(self.nodes, self.registrar, self._stop_if_unused)
         self.is_closed = False
         self._followers: set[Follower] = set()
         self._users: set[object] = set()
         """A token for each client and registration through which the program can still start a call."""
         self._thread: LoopThread | None = None
 
+    @property
+    def leases(self) -> Leases:
+        """The registrations of this process."""
+        fork.notice()
+        return self._leases
+
     def start(self, call: Coroutine[Any, Any, T]) -> Future[T]:
         """Runs a call in the client's own loop. To cancel it, cancel the future."""
+        fork.notice()
         if self.is_closed:
             call.close()
             raise RuntimeError(CLOSED)
@@ -75,6 +83,7 @@ class Core:
 
     def unfollow(self, follower: Follower) -> None:
         """Ends a watch or a directory soon. Never waits, because finalizers call it."""
+        fork.notice()
         follower.is_closed = True
         self._followers.discard(follower)
         if self._thread is not None:
@@ -93,11 +102,12 @@ class Core:
         self._users.add(object())
         for follower in tuple(self._followers):
             follower.close()
-        await self.leases.close_all()
+        await self._leases.close_all()
         await self.nodes.close()
 
     def close(self) -> None:
         """Closes the client, and waits until its instances are deregistered."""
+        fork.notice()
         if self._thread is not None and not self.is_closed:
             try:
                 self.wait(self.finish())
@@ -106,6 +116,7 @@ class Core:
 
     async def aclose(self) -> None:
         """Does as `close`, without blocking the caller's loop."""
+        fork.notice()
         if self._thread is not None and not self.is_closed:
             try:
                 await self.join(self.finish())
@@ -114,6 +125,7 @@ class Core:
 
     def stop(self) -> None:
         """Ends the thread soon, without a request. All calls that still run fail. Never waits, as `unfollow`."""
+        fork.notice()
         self.is_closed = True
         fork.running.discard(self)
         if self._thread is not None:
@@ -121,10 +133,11 @@ class Core:
 
     def leave_to_parent(self) -> object:
         """Continues in a forked child with a thread and connections of its own. See `fork`."""
-        parents = self._thread, self.leases, self.nodes.leave_to_parent()
-        self.leases.leave_to_parent()
-        self.leases = Leases(self.nodes, self.registrar, self._stop_if_unused)
+        parents = self._thread, self._leases, self.nodes.leave_to_parent()
+        self._leases.leave_to_parent()
+        self._leases = Leases(self.nodes, self.registrar, self._stop_if_unused)
         self._thread = None
+        notify.leave_to_parent()
         return parents
 
     def _forget(self, token: object) -> None:
@@ -132,7 +145,7 @@ class Core:
         self._stop_if_unused()
 
     def _stop_if_unused(self) -> None:
-        if not self._users and self.leases.is_empty and not self._followers:
+        if not self._users and self._leases.is_empty and not self._followers:
             self.stop()
 
     async def _guard(self, call: Coroutine[Any, Any, T]) -> T:
@@ -157,6 +170,7 @@ def _close_if_not_begun(*coroutines: Coroutine[Any, Any, Any]) -> None:
 @atexit.register
 def _close_all() -> None:
     """At the interpreter's end, the remaining registrations end too."""
+    fork.notice()
     clients = [client for client in tuple(fork.running) if isinstance(client, Core) and not client.is_closed]
     wait([client.start(client.finish()) for client in clients], CLOSE_TIMEOUT + 1)
     for client in clients:

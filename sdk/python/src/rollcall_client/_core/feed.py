@@ -59,6 +59,10 @@ class Feed:
         self._cluster: str | None = None
         """The cluster of the last connection, if its node named one."""
 
+    def forget_point(self) -> None:
+        """Lets the next connection begin with a snapshot, and deliver all differences at once."""
+        self._point = None
+
     async def run(self, receiver: Receiver) -> None:
         """Delivers changes until a node refuses the search, or the nodes no longer keep what the feed needs."""
         pause = PAUSE_MIN
@@ -135,6 +139,7 @@ class Feed:
             can_repeat=True,
             after_own_writes=self._point is None,
             is_stream=True,
+            lane="streams",
         )
 
     def _changes(self, event: httpx2.ServerSentEvent, snapshot: dict[str, Service]) -> list[Change]:

@@ -4,8 +4,11 @@ A forked child has a copy of its parent's clients, but no thread that runs them.
 connections, and must never free them either: that would end them for the parent too.
 """
 
+import logging
 import os
+import sys
 import threading
+from functools import cache
 from typing import Protocol
 
 lock = threading.RLock()
@@ -27,13 +30,44 @@ running: set[Forkable] = set()
 
 _of_parent: list[object] = []
 
+_process = os.getpid()
+"""The process to which `lock` and `running` belong."""
 
-def _in_child() -> None:
-    for client in tuple(running):
-        _of_parent.append(client.leave_to_parent())
-    running.clear()
-    lock.release()
+_new_locks: "dict[int, threading.RLock]" = {}
+
+
+def notice() -> None:
+    """Leaves everything to the parent, if this is a new process. Each use of a client begins with it.
+
+    Python's hooks are not enough: uWSGI forks in C, without them. The process id shows every fork.
+    """
+    global lock, _process
+    process = os.getpid()
+    if process == _process:
+        return
+    # A thread of the parent may hold the old lock. All threads of the child get the same new one.
+    lock = _new_locks.setdefault(process, threading.RLock())
+    with lock:
+        while process != _process and running:
+            _of_parent.append(running.pop().leave_to_parent())
+        _process = process
+
+
+@cache
+def warn_of_unsafe_forks() -> None:
+    """The master of uWSGI forks without the GIL. If another thread has it then, the child never runs any Python."""
+    uwsgi = sys.modules.get("uwsgi")
+    options = getattr(uwsgi, "opt", None)
+    if uwsgi and options and uwsgi.worker_id() == 0 and "py-call-uwsgi-fork-hooks" not in options:
+        logging.getLogger("rollcall_client").warning(
+            "start uWSGI with --py-call-uwsgi-fork-hooks or --lazy-apps: otherwise a worker can hang at its start"
+        )
+
+
+def _before() -> None:
+    notice()
+    lock.acquire()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=lock.acquire, after_in_parent=lock.release, after_in_child=_in_child)
+    os.register_at_fork(before=_before, after_in_parent=lambda: lock.release(), after_in_child=notice)

@@ -28,6 +28,7 @@ class Inbox(Follower):
 
     def take(self) -> Change | None:
         """Returns the next change. None if the program must wait for it."""
+        fork.notice()
         with fork.lock:
             while self._waiting:
                 change, self.point = self._waiting.popleft()

@@ -53,6 +53,8 @@ class Lease:
         """The cluster that granted the lease."""
         self.reported: dict[str, Any] = {}
         """Status and metadata from `report`. They are sent again after the registry has lost the lease."""
+        self.is_draining = False
+        """Whether the program's web server is shutting down."""
         self.has_news = False
         """Whether no node has these values yet."""
         self.outcome_unknown = False
@@ -86,6 +88,16 @@ class Lease:
     def can_close_with_others(self) -> bool:
         """Whether its lease is certainly known, and no request is changing it."""
         return not (self.lease_id is None or self.is_final or self.outcome_unknown or self.request.locked())
+
+    @property
+    def news(self) -> dict[str, Any]:
+        """What the nodes must know. No report of the program brings traffic back to a closed port."""
+        return {**self.reported, "status": "maintenance"} if self.is_draining else self.reported
+
+    def drain(self, is_draining: bool) -> None:
+        """Lets a heartbeat take the instance out of service now, or give it its own status again."""
+        self.is_draining, self.has_news, self.due_at = is_draining, True, 0.0
+        self.reported = {"status": self.document.get("status") or "active", **self.reported}
 
     def enter(self, state: LeaseState, error: RollcallError | None = None) -> None:
         """Changes the state, and tells the program and the log if it is another one."""

@@ -10,7 +10,7 @@ from time import monotonic, time
 from typing import Any
 
 from ..errors import ConflictError, NotFoundError, RefusedError, RollcallError, UnavailableError
-from . import calls
+from . import calls, web_server
 from .answers import is_other_cluster, is_refusal, is_transient
 from .lease import Lease
 from .nodes import Nodes
@@ -37,7 +37,7 @@ CLOSING_MAX = 32
 """How many instances are deregistered at the same time."""
 
 LOOK_EVERY = 1.0
-"""How often the clocks are compared, in seconds."""
+"""How often the client compares the clocks and looks at the web server, in seconds."""
 
 
 class Leases:
@@ -101,7 +101,7 @@ class Leases:
         try:
             await self._send_news(lease)
         except RefusedError:
-            lease.reported, lease.has_news = before, False
+            lease.reported, lease.has_news = before, lease.is_draining
             raise
 
     async def change(self, lease: Lease, members: dict[str, Any]) -> None:
@@ -193,11 +193,14 @@ class Leases:
                 self._closed(lease)
 
     async def _send_heartbeats(self) -> None:
-        ahead = time() - monotonic()
+        ahead, is_stopping = time() - monotonic(), False
         while True:
             now = monotonic()
             # The monotonic clock stands still while the machine sleeps, but leases expire.
             slept, ahead = time() - now - ahead > LOOK_EVERY, time() - now
+            was_stopping, is_stopping = is_stopping, web_server.is_stopping()
+            if was_stopping or is_stopping:
+                self._drain(is_stopping)
             if slept or self._due_at <= now:
                 self._renew_due(now, slept)
             self._wake.clear()
@@ -206,6 +209,13 @@ class Leases:
                     await self._wake.wait()
             except TimeoutError:
                 continue
+
+    def _drain(self, is_draining: bool) -> None:
+        """The instances stay registered, because requests that still run may use their registrations."""
+        for lease in self._kept:
+            if lease.is_draining != is_draining:
+                lease.drain(is_draining)
+                self._expect(lease.due_at)
 
     def _expect(self, due_at: float) -> None:
         """A lease is due at this time."""
@@ -231,8 +241,9 @@ class Leases:
     async def _renew(self, batch: Sequence[Lease]) -> None:
         leases = {lease.lease_id: lease for lease in batch if lease.lease_id is not None}
         sent_at, cluster = monotonic(), batch[0].cluster
-        news = {lease_id: lease.reported for lease_id, lease in leases.items() if lease.has_news}
+        news = {lease_id: lease.news for lease_id, lease in leases.items() if lease.has_news}
         news = dict(islice(news.items(), REPORTS_MAX))
+        reported = {lease_id: leases[lease_id].reported for lease_id in news}
         answer: dict[str, Any]
         try:
             answer, has_news = await calls.renew(self._nodes, cluster, list(leases), news, self._time_for(batch))
@@ -266,7 +277,7 @@ class Leases:
                 lease.cluster.learn(cluster.name)
                 lease.renewed(sent_at)
                 if has_news and lease_id in news:
-                    lease.has_news = lease.reported is not news[lease_id]
+                    lease.has_news = lease.reported is not reported[lease_id]
                 if lease_id in refused:
                     log.warning("a node refuses what %s reports: %s", lease.id, refused[lease_id])
                 if lease.has_news:
@@ -279,7 +290,7 @@ class Leases:
 
     async def _report_again(self, lease: Lease) -> None:
         """A new lease begins without what the program reported."""
-        if lease.reported:
+        if lease.news:
             lease.has_news = True
             await self._deliver_news(lease)
 
@@ -298,7 +309,7 @@ class Leases:
             sent_at, values = monotonic(), lease.reported
             timeout = self._time_for([lease])
             try:
-                await calls.report(self._nodes, lease.cluster, lease.id, lease.lease_id, values, timeout)
+                await calls.report(self._nodes, lease.cluster, lease.id, lease.lease_id, lease.news, timeout)
             except UnavailableError as error:
                 lease.missed(error)
                 self._expect(lease.due_at)

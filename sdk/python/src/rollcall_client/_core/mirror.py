@@ -9,7 +9,7 @@ from ..service import Change, Service
 from . import fork
 from .feed import Feed
 from .follower import Follower
-from .selection import Chooser, Strategy, selectable
+from .selection import Chooser, Strategy, selectable, server_of
 
 REFUSED_PAUSE = 5.0
 """A refusal may end, such as that of an expired token. So a complete directory tries again."""
@@ -27,19 +27,31 @@ class Mirror(Follower):
         self._views: tuple[tuple[Service, ...], list[Service]] | None = None
         """All instances, sorted by id, and those to choose from. None after a change."""
         self._complete = asyncio.Event()
+        self._answered = asyncio.Event()
+        """Whether the feed has delivered data or an error in this process."""
         self._chooser = Chooser()
 
     async def open(self, timeout: float) -> None:
         """Waits for all matching instances."""
-        await self.start()
-        try:
-            async with asyncio.timeout(timeout):
-                await self._complete.wait()
-        except TimeoutError:
-            self.error = self.error or DeadlineError(f"no node answers within {round(timeout, 2):g} s")
+        await self._start_until(self._complete, timeout)
         if self.error is not None:
             self.close()
             raise self.error
+
+    async def catch_up(self, timeout: float) -> None:
+        """Waits in a forked child until the instances are up to date, or `error` says why they are not."""
+        if not self._runs_here():
+            self._answered = asyncio.Event()
+            self._feed.forget_point()
+        await self._start_until(self._answered, timeout)
+
+    async def _start_until(self, event: asyncio.Event, timeout: float) -> None:
+        await self.start()
+        try:
+            async with asyncio.timeout(timeout):
+                await event.wait()
+        except TimeoutError:
+            self.error = self.error or DeadlineError(f"no node answers within {round(timeout, 2):g} s")
 
     def get(self, id: str) -> Service | None:
         """Returns the instance with this id."""
@@ -61,9 +73,12 @@ class Mirror(Follower):
             raise NobodyFitsError(404, "nobody_fits", found)
         return self._chooser.choose(candidates, strategy)
 
-    def pick_other(self, tried: set[str]) -> Service | None:
-        """Chooses an instance whose id is not among these. None if there is no other."""
-        others = selectable([service for service in self.views()[0] if service.id not in tried], self._any_status)
+    def pick_other(self, tried: Sequence[Service]) -> Service | None:
+        """Chooses an instance that is not among these, if possible at another server. None if there is no other."""
+        ids, servers = {service.id for service in tried}, {server_of(service) for service in tried}
+        untried = [service for service in self.views()[0] if service.id not in ids]
+        elsewhere = [service for service in untried if server_of(service) not in servers]
+        others = selectable(elsewhere, self._any_status) or selectable(untried, self._any_status)
         return self._chooser.choose(others, "least_recently_failed") if others else None
 
     def report(self, service: Service, failed: bool) -> None:
@@ -81,17 +96,19 @@ class Mirror(Follower):
             self._views = None
         self.error = None
         self._complete.set()
+        self._answered.set()
 
     def interrupted(self, error: RollcallError) -> None:
         """Remembers why no updates arrive."""
         self.error = error
+        self._answered.set()
 
     async def _run(self) -> None:
         while True:
             try:
                 await self._feed.run(self)
             except RollcallError as error:
-                self.error = error
+                self.interrupted(error)
                 if not self._complete.is_set():
                     self._complete.set()
                     return

@@ -10,6 +10,7 @@ After a round without an answer the client pauses, a little longer each time, un
 endpoint accepted a connection in a round, the request fails at once.
 
 The Rust SDK has the same rules (`crates/client/src/request.rs`). Tests with the same names keep both equal.
+Only here a connection that was not made in time gets more rounds, because the program itself can delay the loop.
 """
 
 import asyncio
@@ -32,11 +33,15 @@ from .granting_cluster import HEADER, GrantingCluster
 from .own_writes import REVISION_WAIT, OwnWrite, OwnWrites
 from .token import TokenSource
 from .transport import AttemptError
+from .turns import Lane, Turns
 
 log = logging.getLogger("rollcall_client")
 
 PAUSE_MIN = 0.05
 PAUSE_MAX = 1.0
+
+SLOW_ROUNDS_MAX = 3
+"""A request fails after so many rounds without a connection in time. That time also runs while the loop is busy."""
 
 NODE_TIMEOUT_MS_MAX = 60_000
 """The longest timeout that a node accepts."""
@@ -61,6 +66,7 @@ class Request:
     after_own_writes: bool = False
     """Whether the answer must include what this client wrote last."""
     is_stream: bool = False
+    lane: Lane = "calls"
     cluster: GrantingCluster | None = None
     """The only cluster that may answer. If it is not known yet, the first that accepts the request. None for any."""
 
@@ -84,15 +90,25 @@ class _Failures:
     """Whether a node of the present round has not reached the revision that the client wrote last."""
     limits: dict[str, LimitError] = field(default_factory=dict)
     """The endpoints whose nodes have reached a limit of their own."""
+    slow: bool = False
+    """Whether an attempt of the present round ran out of time."""
+    rounds: int = 0
 
     def begin_round(self) -> None:
-        self.reached = self.behind = False
+        self.reached = self.behind = self.slow = False
+        self.rounds += 1
+
+    @property
+    def may_pass(self) -> bool:
+        """Whether another round is worth its time."""
+        return self.reached or (self.slow and self.rounds < SLOW_ROUNDS_MAX)
 
     def add(self, endpoint: str, error: AttemptError) -> None:
         self.reasons[endpoint] = error.reason
         self.answered |= bool(error.code)
         self.timed_out |= error.timed_out
         self.may_have_been_applied |= not error.not_applied
+        self.slow |= error.timed_out
         self.reached |= error.reached
         self.behind |= error.code == "revision_not_reached"
         if isinstance(error.__cause__, LimitError):
@@ -126,12 +142,14 @@ class Nodes:
         self._transport: httpx2.AsyncBaseTransport | None = None
         self._preferred = 0
         self._own_writes = OwnWrites()
+        self._turns = Turns()
 
     def leave_to_parent(self) -> object:
         """Forgets the connections in a forked child, and returns them."""
-        connections, self._transport = self._transport, None
+        parents = self._transport, self._turns
+        self._transport, self._turns = None, Turns()
         self._token.unlock()
-        return connections
+        return parents
 
     async def close(self) -> None:
         """Closes all connections."""
@@ -156,7 +174,12 @@ class Nodes:
     async def find(self, request: Request, timeout: float | None = None) -> tuple[str, httpx2.Response]:
         """Does as `send`, and also returns the endpoint of the node."""
         timeout = self.limit(timeout)
-        deadline, pause, failures = monotonic() + timeout, PAUSE_MIN, _Failures()
+        deadline = monotonic() + timeout
+        async with self._turns.take(request.lane, timeout):
+            return await self._rounds(request, timeout, deadline)
+
+    async def _rounds(self, request: Request, timeout: float, deadline: float) -> tuple[str, httpx2.Response]:
+        pause, failures = PAUSE_MIN, _Failures()
         own_write = self._own_writes.last if request.after_own_writes else None
         while True:
             failures.begin_round()
@@ -177,7 +200,7 @@ class Nodes:
                 own_write = None
                 continue
             left = deadline - monotonic()
-            if left < PAUSE_MIN or not failures.reached:
+            if left < PAUSE_MIN or not failures.may_pass:
                 raise failures.error(timeout)
             await asyncio.sleep(min(pause * random.uniform(0.5, 1), left / 2))
             pause = min(pause * 2, PAUSE_MAX)

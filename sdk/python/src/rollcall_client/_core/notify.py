@@ -10,6 +10,7 @@ from contextlib import suppress
 from queue import SimpleQueue
 from time import monotonic
 
+from . import fork
 from .lease import FINAL, LeaseState
 
 log = logging.getLogger("rollcall_client")
@@ -40,9 +41,15 @@ def in_thread(on_state: OnState) -> Callable[[LeaseState], None]:
         _threads.discard(thread)
 
     thread = threading.Thread(target=run, name="rollcall-on-state", daemon=True)
+    fork.notice()
     _threads.add(thread)
     thread.start()
     return states.put
+
+
+def leave_to_parent() -> None:
+    """A forked child has none of the threads."""
+    _threads.clear()
 
 
 def wait_for_threads(timeout: float) -> None:

@@ -2,6 +2,7 @@
 
 import itertools
 import random
+import re
 from collections.abc import Sequence
 from time import monotonic
 from typing import Literal
@@ -30,6 +31,12 @@ def selectable(services: Sequence[Service], any_status: bool) -> list[Service]:
     sound = ([service for service in group if not service.suspect] for group in groups)
     none: list[Service] = []
     return next((list(group) for group in (*sound, *groups) if group), none)
+
+
+def server_of(service: Service) -> str:
+    """Returns the URL without its path. The workers of a server share it, and so do its agents."""
+    server = re.match(r"[^/]*//[^/?#]+", service.url)
+    return server[0].lower() if server else service.url
 
 
 def least_loaded(services: Sequence[Service]) -> list[Service]:
@@ -67,9 +74,13 @@ class Chooser:
         if strategy != "least_recently_failed" or not self._failures:
             return services[start]
         failures, recent = self._failures, monotonic() - FORGOTTEN_AFTER
+        # The workers of a server have one URL, and fail together.
+        by_url: dict[str, float] = {}
+        for service in services:
+            by_url[service.url] = max(by_url.get(service.url, recent), failures.get(_key(service), recent))
 
-        def last_failure(service: Service) -> float:
-            return max(failures.get(_key(service), recent), recent)
+        def last_failure(service: Service) -> tuple[float, float]:
+            return by_url[service.url], max(failures.get(_key(service), recent), recent)
 
         return min((*services[start:], *services[:start]), key=last_failure)
 

@@ -10,6 +10,7 @@ from typing import Any
 import httpx2
 
 from ..settings import Settings
+from .turns import CONNECTIONS_KEPT
 
 CONNECT_TIMEOUT = 1.0
 """Nodes share a network, and a dead one must not use up the whole time of a request."""
@@ -45,7 +46,9 @@ def factory(settings: Settings) -> Factory:
     if _in_memory:
         return _in_memory[-1]
     tls = settings.tls()
-    limits = httpx2.Limits(max_connections=None, max_keepalive_connections=20, keepalive_expiry=IDLE_MAX)
+    limits = httpx2.Limits(
+        max_connections=None, max_keepalive_connections=CONNECTIONS_KEPT, keepalive_expiry=IDLE_MAX
+    )
     # Plain http needs no certificates, and reading those of the system takes time.
     return lambda: _Network(verify=False if tls is None else tls, limits=limits)
 
