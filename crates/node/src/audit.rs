@@ -3,8 +3,8 @@
 //! lease.
 
 use rollcall_registry::{
-    AccessTokenCommand, Command, DefinitionChange, DefinitionKey, FederationCommand, JoinTokenCommand, OrderKind,
-    Outcome, Reach, Refusal, Revision, SettingChange, SignatureCommand, TenantId,
+    AccessTokenCommand, Command, DefinitionChange, DefinitionKey, FederationCommand, HealthChange, JoinTokenCommand,
+    OrderKind, Outcome, Reach, Refusal, Revision, SettingChange, SignatureCommand, Subject, TenantId,
 };
 use rollcall_replica::{Applied, Operation, SubmitError};
 
@@ -48,6 +48,9 @@ impl AuditRecord {
             Command::SetMaintenance { tenant, id, maintenance, .. } => {
                 (describe_maintenance(maintenance.is_some()), Some(tenant), id.to_string())
             }
+            Command::Health { tenant, subject, change, .. } => {
+                return Self::for_health(tenant, subject, change, before);
+            }
             Command::Signatures(SignatureCommand::SetMode { tenant, mode }) => {
                 let mode = mode.map_or("default", |mode| mode.as_str());
                 ("signatures.set", Some(tenant), mode.to_owned())
@@ -84,6 +87,24 @@ impl AuditRecord {
         Some(Self { action, tenant: tenant.cloned(), id, before })
     }
 
+    fn for_health(tenant: &TenantId, subject: &Subject, change: &HealthChange, before: Revision) -> Option<Self> {
+        let name = subject.name();
+        let (name, before) = match subject {
+            Subject::Instance(_) => (name.to_owned(), before),
+            Subject::Machine(_) if matches!(change, HealthChange::Report { .. }) => return None,
+            // A change of a machine without instances takes no revision.
+            Subject::Machine(_) => (format!("machine {name}"), Revision(0)),
+        };
+        let (action, id) = match change {
+            HealthChange::PutCheck(check) => ("check.set", format!("{name} {}", check.definition.id)),
+            HealthChange::RemoveCheck { id } => ("check.remove", format!("{name} {id}")),
+            HealthChange::Report { .. } | HealthChange::SetMachine(_) => ("update", name),
+            HealthChange::Order(order) => (describe_maintenance(order.maintenance.is_some()), name),
+            HealthChange::Observe { .. } => return None,
+        };
+        Some(Self { action, tenant: Some(tenant.clone()), id, before })
+    }
+
     pub(crate) fn for_operation(operation: &Operation) -> Self {
         let (action, id) = match operation {
             Operation::Add { peer_address, .. } => ("member.add", peer_address.clone()),
@@ -111,6 +132,9 @@ impl AuditRecord {
                     Some(registered.revision).filter(|revision| *revision > self.before)
                 }
                 Outcome::Heartbeat(outcome) => Some(outcome.revision).filter(|revision| *revision > self.before),
+                Outcome::Observed { revision } => {
+                    Some(*revision).filter(|revision| *revision > self.before || self.before == Revision(0))
+                }
                 Outcome::Deregistered { revision } => Some(*revision),
                 Outcome::TenantSetting(outcome) => outcome.changed.then_some(outcome.revision),
                 Outcome::JoinToken(_)
@@ -130,7 +154,6 @@ impl AuditRecord {
                 Outcome::Refused(_)
                 | Outcome::Renewed { .. }
                 | Outcome::Expired { .. }
-                | Outcome::Observed { .. }
                 | Outcome::TokenUseRecorded => None,
             },
             Err(error) if error.may_have_been_applied() => {
@@ -195,9 +218,8 @@ fn describe_maintenance(begins: bool) -> &'static str {
 
 fn describe_setting(change: &SettingChange) -> (&'static str, String) {
     match change {
-        SettingChange::GiveOrder { id, kind: OrderKind::Maintenance, .. } => {
-            (describe_maintenance(true), id.to_string())
-        }
+        SettingChange::GiveOrder { id, kind: OrderKind::Maintenance, .. }
+        | SettingChange::OperatorMaintenance { id, .. } => (describe_maintenance(true), id.to_string()),
         SettingChange::GiveOrder { id, kind: OrderKind::Drain, .. } => ("drain.begin", id.to_string()),
         SettingChange::LiftOrder { id, kind } | SettingChange::LiftOrderBecause { id, kind, .. } => {
             let action = if *kind == OrderKind::Drain { "drain.end" } else { describe_maintenance(false) };

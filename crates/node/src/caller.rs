@@ -134,6 +134,7 @@ impl Caller {
             | Command::Heartbeat { .. }
             | Command::Deregister { .. }
             | Command::SetMaintenance { .. }
+            | Command::Health { .. }
             | Command::AccessToken(_) => {}
             // Definitions belong to no service.
             Command::Define { .. } => {}

@@ -34,6 +34,7 @@ mod clusters;
 mod environment;
 mod error;
 mod groups;
+mod health;
 mod history;
 mod leases;
 mod limits;

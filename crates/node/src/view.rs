@@ -6,8 +6,8 @@ use rollcall_registry::query::Forgotten;
 use rollcall_registry::{
     AccessToken, AlertProgress, AlertTarget, ClusterTime, Compatibility, Definition, DefinitionKey, DefinitionName,
     Epoch, FederatedPage, Filter, ForeignOrigin, InstanceId, InstanceView as Instance, JoinToken, Key, LeaseId,
-    Location, Order, Orders, OwnerName, PinnedKey, Position, ProtectionStatus, Query, Quota, RankWeights, Ranking,
-    Revision, Score, SignatureMode, Sort, State, TargetName, TenantChecks, TenantId, Trust, Usage,
+    Location, Machine, Order, Orders, OwnerName, PinnedKey, Position, ProtectionStatus, Query, Quota, RankWeights,
+    Ranking, Revision, Score, SignatureMode, Sort, State, TargetName, TenantChecks, TenantId, Trust, Usage,
 };
 
 use crate::caller::Caller;
@@ -175,6 +175,21 @@ impl<'s> View<'s> {
 
     pub fn orders_for(&self, id: &InstanceId) -> Orders {
         self.state.orders_for(&self.by.tenant, id)
+    }
+
+    /// None if the machine has neither checks nor maintenance.
+    pub fn machine(&self, name: &str) -> Option<&'s Machine> {
+        self.state.machine(&self.by.tenant, name)
+    }
+
+    /// The machines with checks or maintenance, by name.
+    pub fn machines(&self) -> impl Iterator<Item = &'s Machine> + use<'s> {
+        self.state.machines_of(&self.by.tenant)
+    }
+
+    /// Changes whenever a machine of any tenant changes. It is for caches, and no client may see it.
+    pub fn machines_fingerprint(&self) -> u128 {
+        self.state.machines_fingerprint()
     }
 
     /// The tenant's setting for checks.

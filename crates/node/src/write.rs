@@ -6,8 +6,8 @@ use rollcall_registry::{
     AccessRole, AccessToken, AccessTokenCommand, AccessTokenId, Actor, ClusterSeed, Command, Condition, Defined,
     DefinitionChange, FeatureLevel, FederationCommand, FederationOutcome, HeartbeatOutcome, Instance, InstanceId,
     JoinToken, JoinTokenCommand, JoinTokenId, LeaseId, LeaseSet, Metadata, NewAccessToken, Outcome, OwnerKey,
-    PackedRegistration, Reach, Refusal, Registered, RegisteredStatus, Revision, Scopes, SettingChange,
-    SettingOutcome, SignatureCommand, SignatureMode, Signing, State, Status, Viewer, WallTime,
+    PackedRegistration, Reach, Refusal, Registered, RegisteredChecks, RegisteredStatus, Revision, Scopes,
+    SettingChange, SettingOutcome, SignatureCommand, SignatureMode, Signing, State, Status, Viewer, WallTime,
 };
 use rollcall_replica::{
     Applied, JoinSecret, OperateError, Operation, OperationOptions, OperationReport, SubmitError, TokenSecret,
@@ -74,7 +74,7 @@ pub struct TokenWithSecret<T> {
 
 impl Node {
     /// Submits a command in the caller's name, and waits until this node has applied it.
-    async fn submit(&self, by: &Caller, command: Command) -> Result<Applied, Error> {
+    pub(crate) async fn submit(&self, by: &Caller, command: Command) -> Result<Applied, Error> {
         self.submit_unattributed(by, by.authorize(command)?).await
     }
 
@@ -144,12 +144,31 @@ impl Node {
 
     /// Registers an instance.
     pub async fn register(&self, by: &Caller, new: impl Into<NewRegistration>) -> Result<Registered, Error> {
-        let NewRegistration { registration, condition, key, status } = new.into();
+        self.submit_registration(by, new.into(), None).await
+    }
+
+    /// Registers an instance together with its named checks. It needs [`Self::has_named_checks`].
+    pub async fn register_with_checks(
+        &self,
+        by: &Caller,
+        new: NewRegistration,
+        checks: RegisteredChecks,
+    ) -> Result<Registered, Error> {
+        self.submit_registration(by, new, Some(Box::new(checks))).await
+    }
+
+    async fn submit_registration(
+        &self,
+        by: &Caller,
+        new: NewRegistration,
+        checks: Option<Box<RegisteredChecks>>,
+    ) -> Result<Registered, Error> {
+        let NewRegistration { registration, condition, key, status } = new;
         let (tenant, mode) = (by.tenant.clone(), self.config().signatures);
         // Older nodes cannot read `signing`, so plain registrations omit it.
         let is_plain = key.is_none() && registration.view().extras.signature.is_none();
         let signing = (!is_plain || mode != SignatureMode::Accepted).then_some(Signing { mode, key });
-        let command = Command::Register { tenant, registration, condition, by: None, signing, status };
+        let command = Command::Register { tenant, registration, condition, by: None, signing, status, checks };
         match self.submit(by, command).await?.outcome {
             Outcome::Registered(registered) => Ok(registered),
             other => Err(into_refusal("a registration", other)),
@@ -181,7 +200,7 @@ impl Node {
     }
 
     /// Whether an instance exists that the caller may not see.
-    fn is_hidden(&self, by: &Caller, id: &InstanceId) -> bool {
+    pub(crate) fn is_hidden(&self, by: &Caller, id: &InstanceId) -> bool {
         let there = |state: &State| state.get(&by.tenant, id).is_some_and(|view| !by.viewer.sees(&view.instance));
         by.viewer != Viewer::All && self.running(by).replica.registry().read(there)
     }
@@ -245,25 +264,6 @@ impl Node {
         }))
     }
 
-    /// Starts or ends the maintenance of an instance, for clients that do this to their own instances. A caller that
-    /// may deregister an instance may do so. None ends the maintenance. Otherwise it has this reason, which replaces
-    /// an earlier one. The caller gets the same answer for a hidden instance as for a missing one.
-    pub async fn set_own_maintenance(
-        &self,
-        by: &Caller,
-        id: &InstanceId,
-        maintenance: Option<Option<Box<str>>>,
-    ) -> Result<Revision, Error> {
-        if self.is_hidden(by, id) {
-            return Err(Error::Refused(Refusal::NotRegistered));
-        }
-        let (tenant, id) = (by.tenant.clone(), id.clone());
-        match self.submit(by, Command::SetMaintenance { tenant, id, maintenance, by: None }).await?.outcome {
-            Outcome::TenantSetting(outcome) => Ok(outcome.revision),
-            other => Err(into_refusal("an order for maintenance", other)),
-        }
-    }
-
     /// Changes a setting of the tenant, or an operator's order for an instance.
     pub async fn set(&self, by: &Caller, change: SettingChange) -> Result<SettingOutcome, Error> {
         if let Some(principal) = by.principal() {
@@ -282,6 +282,7 @@ impl Node {
                 |view| principal.check_service(view.instance.registration().name),
             )?;
         }
+        let change = if self.has_named_checks(by) { change.by_operator() } else { change };
         let command = |change| Command::ChangeSetting { tenant: by.tenant.clone(), change, by: None };
         let applied = match self.submit(by, command(change.clone())).await {
             // Older nodes can read neither who changes a setting, nor why an order ends.
@@ -488,7 +489,7 @@ pub(crate) fn into_renewed(Applied { outcome, revision, .. }: Applied) -> Renewe
 }
 
 /// Returns the refusal in an outcome. Any other outcome is a bug.
-fn into_refusal(what: &str, outcome: Outcome) -> Error {
+pub(crate) fn into_refusal(what: &str, outcome: Outcome) -> Error {
     match outcome {
         Outcome::Refused(refusal) => refusal.into(),
         other => unreachable!("unexpected outcome of {what}: {other:?}"),

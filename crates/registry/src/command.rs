@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::access::{AccessToken, AccessTokenCommand, AccessTokenRefusal, Actor};
+use crate::checks::{HealthChange, RegisteredChecks, Subject};
 use crate::definition::{Defined, DefinitionChange, DefinitionRefusal};
 use crate::federation::{FederationCommand, FederationOutcome, FederationRefusal};
 use crate::health::Verdict;
@@ -81,6 +82,8 @@ pub enum Command {
         signing: Option<Signing>,
         /// None: a new incarnation is active, and an unchanged one keeps its status.
         status: Option<RegisteredStatus>,
+        /// None: the instance lives by its lease, and has no machine.
+        checks: Option<Box<RegisteredChecks>>,
     },
     /// Renews leases and changes nothing else. Leases of another tenant, or that `by` may not change, count as not
     /// found.
@@ -145,13 +148,20 @@ pub enum Command {
         id: InstanceId,
         lease: LeaseId,
     },
-    /// Starts or ends the maintenance of a registered instance, for a client that may change it. An operator gives
-    /// the same order by [`SettingChange::GiveOrder`], also for ids that are not registered.
+    /// Starts or ends maintenance without an author, for a client that may change the instance. From feature level 7
+    /// on, nodes write [`HealthChange::Order`] instead.
     SetMaintenance {
         tenant: TenantId,
         id: InstanceId,
         /// None ends the maintenance. Otherwise it has this reason, or none.
         maintenance: Option<Option<Box<str>>>,
+        by: Option<Actor>,
+    },
+    /// Changes a named check or a client's order. Its outcome is [`Outcome::Observed`].
+    Health {
+        tenant: TenantId,
+        subject: Subject,
+        change: HealthChange,
         by: Option<Actor>,
     },
 }
@@ -165,6 +175,7 @@ macro_rules! actor_of {
             | Command::Heartbeat { by, .. }
             | Command::Deregister { by, .. }
             | Command::SetMaintenance { by, .. }
+            | Command::Health { by, .. }
             | Command::ChangeSetting { by, .. } => Some(by),
             Command::Expire { .. }
             | Command::JoinToken(_)
@@ -181,7 +192,7 @@ macro_rules! actor_of {
 impl Command {
     /// Without an identity, a signature or a status.
     pub fn register(tenant: TenantId, registration: PackedRegistration, condition: Condition) -> Self {
-        Self::Register { tenant, registration, condition, by: None, signing: None, status: None }
+        Self::Register { tenant, registration, condition, by: None, signing: None, status: None, checks: None }
     }
 
     /// Without an identity or a signature.
@@ -227,11 +238,31 @@ impl Command {
         self
     }
 
+    /// Adds the checks that come with a registration. No effect on other commands.
+    #[must_use]
+    pub fn with_checks(mut self, given: RegisteredChecks) -> Self {
+        if let Self::Register { checks, .. } = &mut self {
+            *checks = Some(Box::new(given));
+        }
+        self
+    }
+
+    /// Whether a client sends the command to keep a lease or a check from expiring.
+    pub fn is_heartbeat(&self) -> bool {
+        matches!(
+            self,
+            Self::Renew { .. } | Self::Heartbeat { .. } | Self::Health { change: HealthChange::Report { .. }, .. }
+        )
+    }
+
     /// Estimates the size of the command in a log entry.
     pub fn bytes(&self) -> usize {
         let of_actor = |by: &Option<Actor>| if by.is_some() { 64 } else { 0 };
         match self {
-            Self::Register { registration, by, .. } => registration.bytes() + of_actor(by),
+            Self::Register { registration, by, checks, .. } => {
+                registration.bytes() + checks.as_ref().map_or(0, |checks| checks.bytes()) + of_actor(by)
+            }
+            Self::Health { subject, change, by, .. } => subject.name().len() + change.bytes() + of_actor(by),
             Self::Renew { leases, by, .. } => leases.as_slice().len() * 8 + of_actor(by),
             Self::Heartbeat { metadata, by, .. } => {
                 metadata.as_ref().map_or(64, |metadata| metadata.bytes()) + of_actor(by)

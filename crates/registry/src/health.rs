@@ -1,8 +1,9 @@
-//! The status that clients see. It depends on the instance's own report, on health checks and on operators' orders.
+//! The status that clients see. It depends on the instance's own report, on health checks and on orders.
 //! Each has its own field, so none overwrites another.
 
 use serde::{Deserialize, Serialize};
 
+use crate::checks::{Check, CheckState, Lifetime};
 use crate::ids::WallTime;
 use crate::registration::{Status, text_enum};
 
@@ -48,7 +49,7 @@ text_enum! {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
     pub reason: Option<Box<str>>,
-    /// When an operator first gave the order. A new reason does not change it.
+    /// When the order was first given. A new reason does not change it.
     pub since: WallTime,
 }
 
@@ -59,13 +60,34 @@ pub struct Orders {
     pub maintenance: Option<Order>,
     /// The instance gets no new traffic. The order ends when the instance is removed.
     pub drain: Option<Order>,
+    /// Whether `maintenance` is known to be an operator's. Otherwise it has no author, and a client can end it too.
+    pub by_operator: bool,
+    /// Maintenance that a client ordered. It ends when the instance is removed.
+    pub client: Option<Order>,
+    /// A copy of the maintenance of the instance's machine.
+    pub machine: Option<Order>,
 }
 
 impl Orders {
-    pub const NONE: &'static Self = &Self { maintenance: None, drain: None };
+    const EMPTY: Self = Self { maintenance: None, drain: None, by_operator: false, client: None, machine: None };
+    pub const NONE: &'static Self = &Self::EMPTY;
 
     pub fn is_empty(&self) -> bool {
-        *self == *Self::NONE
+        self.all().next().is_none()
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Order> {
+        [&self.maintenance, &self.client, &self.drain, &self.machine].into_iter().flatten()
+    }
+
+    /// The order to show where there is room for one, apart from that of the machine.
+    pub fn of_instance(&self) -> Option<&Order> {
+        self.maintenance.as_ref().or(self.client.as_ref()).or(self.drain.as_ref())
+    }
+
+    /// The maintenance to show where there is room for one, whoever ordered it.
+    pub fn any_maintenance(&self) -> Option<&Order> {
+        self.maintenance.as_ref().or(self.client.as_ref()).or(self.machine.as_ref())
     }
 
     pub fn get(&self, kind: OrderKind) -> Option<&Order> {
@@ -77,7 +99,7 @@ impl Orders {
 
     /// The orders for an id that is not registered.
     pub fn for_unregistered(maintenance: Order) -> Self {
-        Self { maintenance: Some(maintenance), drain: None }
+        Self { maintenance: Some(maintenance), ..Self::EMPTY }
     }
 
     pub(crate) fn with(mut self, kind: OrderKind, order: Option<Order>) -> Self {
@@ -87,10 +109,66 @@ impl Orders {
         }
         self
     }
+}
+
+/// The orders and named checks of one instance. The order of the fields is the stored format.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Health {
+    pub orders: Orders,
+    /// A protocol's own word for the client's order.
+    pub order_label: Option<Box<str>>,
+    /// In the order in which they were added.
+    pub checks: Vec<Check>,
+    pub machine: Option<Box<str>>,
+    /// Copies of the machine's checks.
+    pub machine_checks: Vec<Check>,
+    pub lifetime: Lifetime,
+}
+
+impl Health {
+    pub(crate) const NONE: &'static Self = &Self {
+        orders: Orders::EMPTY,
+        order_label: None,
+        checks: Vec::new(),
+        machine: None,
+        machine_checks: Vec::new(),
+        lifetime: Lifetime::Lease,
+    };
+
+    /// The instance's own checks, then those of its machine.
+    pub fn all_checks(&self) -> impl Iterator<Item = &Check> {
+        self.checks.iter().chain(&self.machine_checks)
+    }
+
+    /// Whether it has only what all releases can store: maintenance without an author, and a drain.
+    pub(crate) fn fits_first_format(&self) -> bool {
+        let Self { orders, order_label, checks, machine, machine_checks, lifetime } = self;
+        matches!(orders, Orders { maintenance: _, drain: _, by_operator: false, client: None, machine: None })
+            && matches!((order_label, machine, lifetime), (None, None, Lifetime::Lease))
+            && checks.is_empty()
+            && machine_checks.is_empty()
+    }
+
+    pub(crate) fn settle_lifetime(&mut self) {
+        if self.lifetime == Lifetime::LeaseOrChecks && !self.checks.is_empty() {
+            self.lifetime = Lifetime::Checks;
+        }
+    }
+
+    /// Whether a client must renew a lease with this TTL.
+    pub(crate) fn needs_heartbeats(&self, lease_ms: u32) -> bool {
+        let mut ttls = self.checks.iter().filter_map(|check| check.definition.ttl_ms());
+        self.lifetime != Lifetime::Checks || ttls.any(|ttl_ms| ttl_ms <= lease_ms)
+    }
 
     pub(crate) fn bytes(&self) -> usize {
-        let orders = [&self.maintenance, &self.drain].into_iter().flatten();
-        orders.filter_map(|order| order.reason.as_ref()).map(|reason| reason.len()).sum()
+        let texts = self.orders.all().map(|order| &order.reason).chain([&self.order_label, &self.machine]);
+        texts.flatten().map(|text| text.len()).chain(self.all_checks().map(Check::bytes)).sum()
+    }
+
+    /// Results do not count towards a quota, because none may be refused.
+    pub(crate) fn quota_bytes(&self) -> u64 {
+        self.checks.iter().map(|check| check.definition.bytes() as u64).sum()
     }
 }
 
@@ -109,12 +187,26 @@ pub struct Observed {
     pub since: WallTime,
 }
 
+/// The worst result of all checks. `observed` is that of the check in the registration.
+pub(crate) fn worst<'a>(observed: Option<Observed>, named: impl Iterator<Item = &'a Check>) -> Option<Observed> {
+    let named = named.map(|check| {
+        let verdict = match check.state {
+            CheckState::Passing => Verdict::Healthy,
+            CheckState::Warning => Verdict::Degraded,
+            CheckState::Unchecked | CheckState::Critical | CheckState::Expired => Verdict::Error,
+        };
+        Observed { verdict, since: check.since }
+    });
+    let all = named.chain(observed.filter(|observed| !observed.verdict.is_obstacle()));
+    all.max_by_key(|observed| (observed.verdict, observed.since))
+}
+
 /// The status that clients see. The first rule that applies decides:
 ///
 /// 1. The lease has expired: `offline`.
-/// 2. An operator ordered maintenance or drain: `maintenance`.
+/// 2. The instance or its machine has an order: `maintenance`.
 /// 3. The instance reports `offline`, `maintenance` or `error`: its own report, because it knows best what is wrong.
-/// 4. Checks found an error: `error`.
+/// 4. A check found an error, missed its TTL, or is a named one without a result yet: `error`.
 /// 5. Checks found the instance degraded, or it reports so: `degraded`.
 /// 6. Otherwise: `active`.
 pub(crate) fn status(lapsed: bool, orders: &Orders, reported: Status, observed: Option<Verdict>) -> Status {

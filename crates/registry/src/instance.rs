@@ -1,8 +1,11 @@
 //! One registered endpoint, as the state stores it.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::health::{self, Observed, Orders};
+use crate::checks::{Check, CheckState, Lifetime};
+use crate::health::{self, Health, Observed, Order, Orders};
 use crate::ids::{InstanceId, LeaseId, PrincipalId, Revision, TenantId, WallTime};
 use crate::metadata::{Metadata, MetadataValue, Pair};
 use crate::registration::{PackedRegistration, RegistrationView, Status};
@@ -30,8 +33,13 @@ struct Fields {
     reported_metadata: Option<Metadata>,
     superseded: Vec<LeaseId>,
     registered_by: Option<PrincipalId>,
-    orders: Orders,
+    /// None instead of the default.
+    health: Option<Arc<Health>>,
     observed: Option<Observed>,
+}
+
+fn shared(health: Health) -> Option<Arc<Health>> {
+    (health != *Health::NONE).then(|| Arc::new(health))
 }
 
 /// The stored form. Add variants only at the end: their position is the format.
@@ -39,7 +47,9 @@ struct Fields {
 enum Stored {
     Nothing,
     Usual(Option<Metadata>, Vec<LeaseId>, Option<PrincipalId>),
-    Whole(Option<Metadata>, Vec<LeaseId>, Option<PrincipalId>, Orders, Option<Observed>),
+    Whole(Option<Metadata>, Vec<LeaseId>, Option<PrincipalId>, [Option<Order>; 2], Option<Observed>),
+    /// Only commands of feature level 7 lead to it.
+    WithChecks(Option<Metadata>, Vec<LeaseId>, Option<PrincipalId>, Box<Health>, Option<Observed>),
 }
 
 /// [`Stored`] by reference, for writing.
@@ -47,17 +57,22 @@ enum Stored {
 enum StoredRef<'a> {
     Nothing,
     Usual(&'a Option<Metadata>, &'a [LeaseId], &'a Option<PrincipalId>),
-    Whole(&'a Option<Metadata>, &'a [LeaseId], &'a Option<PrincipalId>, &'a Orders, Option<Observed>),
+    Whole(&'a Option<Metadata>, &'a [LeaseId], &'a Option<PrincipalId>, [&'a Option<Order>; 2], Option<Observed>),
+    WithChecks(&'a Option<Metadata>, &'a [LeaseId], &'a Option<PrincipalId>, &'a Health, Option<Observed>),
 }
 
 impl Serialize for RareFields {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let stored = match self.0.as_deref() {
             None => StoredRef::Nothing,
-            Some(Fields { reported_metadata, superseded, registered_by, orders, observed }) => {
-                if orders.is_empty() && observed.is_none() {
+            Some(Fields { reported_metadata, superseded, registered_by, health: _, observed }) => {
+                let (health, orders) = (self.health(), self.orders());
+                if !health.fits_first_format() {
+                    StoredRef::WithChecks(reported_metadata, superseded, registered_by, health, *observed)
+                } else if orders.is_empty() && observed.is_none() {
                     StoredRef::Usual(reported_metadata, superseded, registered_by)
                 } else {
+                    let orders = [&orders.maintenance, &orders.drain];
                     StoredRef::Whole(reported_metadata, superseded, registered_by, orders, *observed)
                 }
             }
@@ -73,8 +88,13 @@ impl<'de> Deserialize<'de> for RareFields {
             Stored::Usual(reported_metadata, superseded, registered_by) => {
                 Fields { reported_metadata, superseded, registered_by, ..Fields::default() }
             }
-            Stored::Whole(reported_metadata, superseded, registered_by, orders, observed) => {
-                Fields { reported_metadata, superseded, registered_by, orders, observed }
+            Stored::Whole(reported_metadata, superseded, registered_by, [maintenance, drain], observed) => {
+                let orders = Orders { maintenance, drain, ..Orders::default() };
+                let health = shared(Health { orders, ..Health::default() });
+                Fields { reported_metadata, superseded, registered_by, health, observed }
+            }
+            Stored::WithChecks(reported_metadata, superseded, registered_by, health, observed) => {
+                Fields { reported_metadata, superseded, registered_by, health: shared(*health), observed }
             }
         }))
     }
@@ -113,13 +133,42 @@ impl RareFields {
         self.0.as_ref()?.registered_by.as_ref()
     }
 
+    pub fn health(&self) -> &Health {
+        self.0.as_ref().and_then(|fields| fields.health.as_deref()).unwrap_or(Health::NONE)
+    }
+
     pub fn orders(&self) -> &Orders {
-        self.0.as_ref().map_or(Orders::NONE, |fields| &fields.orders)
+        &self.health().orders
+    }
+
+    pub fn order_label(&self) -> Option<&str> {
+        self.health().order_label.as_deref()
+    }
+
+    pub fn checks(&self) -> &[Check] {
+        &self.health().checks
+    }
+
+    pub fn machine(&self) -> Option<&str> {
+        self.health().machine.as_deref()
+    }
+
+    pub fn machine_checks(&self) -> &[Check] {
+        &self.health().machine_checks
+    }
+
+    pub fn lifetime(&self) -> Lifetime {
+        self.health().lifetime
     }
 
     /// The result of health checks since the last registration.
     pub fn observed(&self) -> Option<Observed> {
         self.0.as_ref()?.observed
+    }
+
+    /// The worst of [`Self::observed`] and all named checks. An obstacle is no result.
+    pub fn worst_result(&self) -> Option<Observed> {
+        health::worst(self.0.as_ref()?.observed, self.health().all_checks())
     }
 
     pub(crate) fn with_reported(&self, metadata: impl Into<Option<Metadata>>) -> Self {
@@ -128,7 +177,12 @@ impl RareFields {
 
     #[must_use]
     pub fn with_orders(&self, orders: Orders) -> Self {
-        Self::from_fields(Fields { orders, ..self.fields() })
+        self.with_health(Health { orders, ..self.health().clone() })
+    }
+
+    #[must_use]
+    pub fn with_health(&self, health: Health) -> Self {
+        Self::from_fields(Fields { health: shared(health), ..self.fields() })
     }
 
     #[must_use]
@@ -136,13 +190,13 @@ impl RareFields {
         Self::from_fields(Fields { observed, ..self.fields() })
     }
 
-    /// The fields after a new registration replaces the one with `lease`. Orders stay. Reported metadata and check
-    /// results are dropped, and so is the oldest lease beyond [`SUPERSEDED_MAX`].
-    pub(crate) fn after(&self, lease: LeaseId, registered_by: Option<PrincipalId>) -> Self {
+    /// The fields after a new registration replaces the one with `lease`. Reported metadata and the result of
+    /// that registration's own check are dropped, and so is the oldest lease beyond [`SUPERSEDED_MAX`].
+    pub(crate) fn after(&self, lease: LeaseId, registered_by: Option<PrincipalId>, health: Health) -> Self {
         let superseded = self.superseded();
         let kept = &superseded[(superseded.len() + 1).saturating_sub(SUPERSEDED_MAX)..];
         let superseded = [kept, &[lease]].concat();
-        Self::from_fields(Fields { superseded, registered_by, orders: self.orders().clone(), ..Fields::default() })
+        Self::from_fields(Fields { superseded, registered_by, health: shared(health), ..Fields::default() })
     }
 }
 
@@ -197,7 +251,7 @@ impl Instance {
     pub fn bytes(&self) -> usize {
         let reported = self.rare.reported_metadata().map_or(0, Metadata::bytes);
         let registered_by = self.rare.registered_by().map_or(0, |by| by.as_str().len());
-        let rare = size_of_val(self.rare.superseded()) + registered_by + self.rare.orders().bytes();
+        let rare = size_of_val(self.rare.superseded()) + registered_by + self.rare.health().bytes();
         BYTES_BESIDE_TEXTS + self.registration.bytes() + reported + rare
     }
 
@@ -209,10 +263,17 @@ impl Instance {
         self.registration.view()
     }
 
-    /// The status that clients see. It depends on the instance's report, operators' orders and check results.
+    /// The status that clients see, in every protocol. It depends on the instance's report, orders and checks.
     pub fn status(&self) -> Status {
-        let observed = self.rare.observed().map(|observed| observed.verdict);
+        let observed = self.rare.worst_result().map(|observed| observed.verdict);
         health::status(self.is_lapsed(), self.rare.orders(), self.reported_status, observed)
+    }
+
+    /// The status without the checks that have had no result yet. Those keep traffic away, but are no cause for alerts.
+    pub fn known_status(&self) -> Status {
+        let known = self.rare.health().all_checks().filter(|check| check.state != CheckState::Unchecked);
+        let verdict = health::worst(self.rare.observed(), known).map(|worst| worst.verdict);
+        health::status(self.is_lapsed(), self.rare.orders(), self.reported_status, verdict)
     }
 
     /// One metadata value as clients see it. A value from a heartbeat replaces that of the registration.

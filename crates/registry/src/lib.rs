@@ -22,7 +22,7 @@
 //!    have the sets for it. [`rank`] sorts the result, and `mark` skips most earlier versions. `filter_index` finds the
 //!    watchers of a change, and [`escaping`] has the syntax of filter values. `folding` finds other spellings of a
 //!    name, and `beginning` names that begin with a text. `keys` indexes what only a protocol can read.
-//! 4. [`health`] and `protection`: the status that clients see, and what protects instances from a mass expiry.
+//! 4. [`health`], [`checks`] and `protection`: the status that clients see, and what prevents a mass expiry.
 //! 5. [`access`], [`quota`], [`tenant_setting`], `alerting` and [`definition`]: tokens, tenant settings, and schemas of
 //!    agents.
 //! 6. [`federation`]: other clusters, and the copies of their instances.
@@ -34,6 +34,7 @@ pub mod access;
 mod alerting;
 mod beginning;
 mod bitmap;
+pub mod checks;
 pub mod command;
 mod coordinates;
 pub mod definition;
@@ -85,6 +86,10 @@ pub use alerting::{
     TARGET_URL_BYTES_MAX, TARGETS_MAX,
 };
 pub use beginning::{Beginning, begins_in_any_case};
+pub use checks::{
+    Check, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, HealthChange, Lifetime, NewCheck,
+    RegisteredChecks, Subject,
+};
 pub use command::{
     BatchId, Command, Condition, HeartbeatOutcome, LeaseSet, OnceBatch, Outcome, Proposal, Refusal, Registered,
     RegisteredStatus,
@@ -103,7 +108,7 @@ pub use federation::{
 pub use filter::{Filter, VersionRange};
 pub use filter_index::FilterIndex;
 pub use folding::{FoldedText, fold};
-pub use health::{CheckScope, Observed, Order, OrderKind, Orders, TenantChecks, Verdict};
+pub use health::{CheckScope, Health, Observed, Order, OrderKind, Orders, TenantChecks, Verdict};
 pub use history::{Change, ChangeKind, HistoryLimits};
 pub use host::HostKind;
 pub use ids::{
@@ -124,9 +129,9 @@ pub use quota::{Quota, QuotaKind, Usage};
 pub use rank::{Location, RankWeights, RankWeightsError, Ranking, Score, Trust, TrustError};
 pub use registration::{Kind, PackedRegistration, Protocol, Registration, RegistrationView, Status, Visibility};
 pub use state::{
-    Admission, JoinToken, JoinTokenCommand, JoinTokenId, JoinTokenRefusal, Lookup, NODE_ADDRESS_BYTES_MAX, Options,
-    OwnerKey, PeerChange, PinnedKey, SignatureCommand, SignatureKey, SignatureMode, SignatureRefusal, SignatureRow,
-    Signing, State, StatusStart, check_reported_size,
+    Admission, JoinToken, JoinTokenCommand, JoinTokenId, JoinTokenRefusal, Lookup, Machine, NODE_ADDRESS_BYTES_MAX,
+    Options, OwnerKey, PeerChange, PinnedKey, SignatureCommand, SignatureKey, SignatureMode, SignatureRefusal,
+    SignatureRow, Signing, State, StatusStart, check_reported_size,
 };
 pub use tally::{MARGIN_PARTS, Tally};
 pub use tenant_setting::{SettingChange, SettingContent, SettingKey, SettingOutcome, TenantSetting};

@@ -24,7 +24,7 @@ text_enum! {
 pub struct Quota {
     /// Most registered instances, including offline ones.
     pub registrations: Option<u64>,
-    /// Most bytes of registrations, with the metadata that heartbeats report.
+    /// Most bytes of registrations, with their named checks and the metadata that heartbeats report.
     pub bytes: Option<u64>,
     /// Most watchers at each node.
     pub watchers: Option<u64>,
@@ -58,4 +58,5 @@ pub(crate) fn registration_bytes(registration: &PackedRegistration, reported: Op
 
 pub(crate) fn instance_bytes(instance: &Instance) -> u64 {
     registration_bytes(&instance.registration, instance.rare.reported_metadata())
+        + instance.rare.health().quota_bytes()
 }

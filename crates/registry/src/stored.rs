@@ -12,6 +12,7 @@ use std::borrow::Cow::{self, Borrowed};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::access::{AccessTokenCommand, Actor};
+use crate::checks::{HealthChange, RegisteredChecks, Subject};
 use crate::command::{Command, Condition, LeaseSet, RegisteredStatus};
 use crate::definition::DefinitionChange;
 use crate::federation::FederationCommand;
@@ -49,6 +50,15 @@ pub(crate) enum StoredCommand<'a> {
     ForgetObserved(Cow<'a, TenantId>, Cow<'a, InstanceId>, LeaseId),
     RegisterWithStatus(Cow<'a, TenantId>, StoredRegistration<'a>, RegisteredStatus, Option<Signing>),
     SetMaintenance(Cow<'a, TenantId>, StoredMaintenance<'a>),
+    RegisterWithChecks {
+        tenant: Cow<'a, TenantId>,
+        registration: StoredRegistration<'a>,
+        by: Cow<'a, Option<Actor>>,
+        signing: Option<Signing>,
+        status: Option<RegisteredStatus>,
+        checks: Cow<'a, RegisteredChecks>,
+    },
+    Health(Cow<'a, TenantId>, Cow<'a, Subject>, Cow<'a, HealthChange>, Cow<'a, Option<Actor>>),
 }
 
 /// A write on behalf of an actor. New commands need no variant here, because their own form has the actor.
@@ -92,9 +102,8 @@ impl Command {
         let of_actor = |by: &Option<Actor>| -> u64 { if by.is_some() { 3 } else { 1 } };
         let of_signing = |signing: &Option<Signing>| -> u64 { if signing.is_some() { 4 } else { 1 } };
         FeatureLevel(match self {
-            Self::Register { status: Some(_), .. }
-            | Self::ChangeSetting { by: Some(_), .. }
-            | Self::SetMaintenance { .. } => 6,
+            Self::Register { checks: Some(_), .. } | Self::Health { .. } => 7,
+            Self::Register { status: Some(_), .. } | Self::SetMaintenance { .. } => 6,
             Self::Register { registration, by, signing, status: None, .. } => {
                 of_registration(registration).max(of_actor(by)).max(of_signing(signing))
             }
@@ -103,7 +112,9 @@ impl Command {
             Self::Expire { .. } => 1,
             Self::JoinToken(_) | Self::Define { .. } => 2,
             Self::AccessToken(_) => 3,
-            Self::ChangeSetting { change, by: None, .. } => match change {
+            Self::ChangeSetting { change, by, .. } => match change {
+                SettingChange::OperatorMaintenance { .. } => 7,
+                _ if by.is_some() => 6,
                 SettingChange::GiveOrder { .. }
                 | SettingChange::LiftOrder { .. }
                 | SettingChange::Trust { .. }
@@ -142,7 +153,20 @@ fn has_own_url(health_check: &str) -> bool {
 impl<'a> From<&'a Command> for StoredCommand<'a> {
     fn from(command: &'a Command) -> Self {
         match command {
-            Command::Register { tenant, registration, condition, by, signing, status } => {
+            Command::Register { tenant, registration, condition, by, signing, status, checks: Some(checks) } => {
+                Self::RegisterWithChecks {
+                    tenant: Borrowed(tenant),
+                    registration: (Borrowed(registration), *condition),
+                    by: Borrowed(by),
+                    signing: *signing,
+                    status: *status,
+                    checks: Borrowed(checks),
+                }
+            }
+            Command::Health { tenant, subject, change, by } => {
+                Self::Health(Borrowed(tenant), Borrowed(subject), Borrowed(change), Borrowed(by))
+            }
+            Command::Register { tenant, registration, condition, by, signing, status, checks: None } => {
                 let registration = (Borrowed(registration), *condition);
                 let write = match (status, signing) {
                     (Some(status), signing) => Write::RegisterWithStatus(registration, *status, *signing),
@@ -233,7 +257,24 @@ impl From<StoredCommand<'_>> for Command {
             }
             StoredCommand::RegisterWithStatus(tenant, (registration, condition), status, signing) => {
                 let (tenant, registration) = (tenant.into_owned(), registration.into_owned());
-                Self::Register { tenant, registration, condition, by: None, signing, status: Some(status) }
+                Self::Register {
+                    tenant,
+                    registration,
+                    condition,
+                    by: None,
+                    signing,
+                    status: Some(status),
+                    checks: None,
+                }
+            }
+            StoredCommand::RegisterWithChecks { tenant, registration, by, signing, status, checks } => {
+                let (registration, condition) = (registration.0.into_owned(), registration.1);
+                let (tenant, by, checks) = (tenant.into_owned(), by.into_owned(), Some(checks.into_owned().into()));
+                Self::Register { tenant, registration, condition, by, signing, status, checks }
+            }
+            StoredCommand::Health(tenant, subject, change, by) => {
+                let (tenant, subject) = (tenant.into_owned(), subject.into_owned());
+                Self::Health { tenant, subject, change: change.into_owned(), by: by.into_owned() }
             }
             StoredCommand::SetMaintenance(tenant, (id, maintenance)) => {
                 let (tenant, id) = (tenant.into_owned(), id.into_owned());
@@ -266,6 +307,14 @@ mod tests {
     fn read(bytes: &[u8]) -> Result<Command, String> {
         let read = bincode::serde::decode_from_slice(bytes, bincode::config::standard());
         read.map(|(command, _)| command).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn p13_named_checks_and_authors_need_level_7() {
+        let actor = Actor { principal: crate::PrincipalId::parse("jwt:p").unwrap(), scope: crate::WriteScope::Own };
+        for command in samples::health() {
+            assert_eq!([command.feature_level(), command.by(actor.clone()).feature_level()], [FeatureLevel(7); 2]);
+        }
     }
 
     #[test]
@@ -306,6 +355,16 @@ mod tests {
                 "0d00017400",
                 "0e0508",
                 "0f0174016904",
+                "120174140169090001020000016e0175000000000000000000000000010163016e000005010701017300000101016d01",
+                "130174000169000163016e000101700107010173000000",
+                "130174000169000163016e00020107010173000000",
+                "13017400016901016300",
+                "13017400016902016301016f00",
+                "1301740001690301630403016f00",
+                "130174000169040101017201016c010000",
+                "13017400016905016d00",
+                "13017401016d0400000001056a77743a7000",
+                "0901740b016900",
             ]
         );
         for (command, stored) in commands.iter().zip(&stored) {

@@ -53,12 +53,21 @@ pub enum SettingContent {
         target: AlertTarget,
         told: AlertProgress,
     },
+    /// Like [`Self::Order`], which has no author.
+    OperatorOrder {
+        id: InstanceId,
+        order: Order,
+    },
 }
 
 impl SettingContent {
+    pub(crate) fn order(id: InstanceId, order: Order, by_operator: bool) -> Self {
+        if by_operator { Self::OperatorOrder { id, order } } else { Self::Order { id, order } }
+    }
+
     pub fn key(&self) -> SettingKey {
         match self {
-            Self::Order { id, .. } => SettingKey::Order(id.clone()),
+            Self::Order { id, .. } | Self::OperatorOrder { id, .. } => SettingKey::Order(id.clone()),
             Self::Trust { owner, .. } => SettingKey::Trust(owner.clone()),
             Self::Ranking(_) => SettingKey::Ranking,
             Self::Quota(_) => SettingKey::Quota,
@@ -105,8 +114,8 @@ impl Row for TenantSetting {
         let Self { tenant, content } = self;
         fields.texts(["ruling", tenant.as_str()]);
         match content {
-            SettingContent::Order { id, order } => {
-                fields.number(1);
+            SettingContent::Order { id, order } | SettingContent::OperatorOrder { id, order } => {
+                fields.number(if matches!(content, SettingContent::Order { .. }) { 1 } else { 9 });
                 fields.text(id.as_str());
                 fields.order(Some(order));
             }
@@ -153,7 +162,11 @@ impl Row for TenantSetting {
 
     fn fault(&self, state: &State) -> Option<&'static str> {
         match &self.content {
-            SettingContent::Order { order, .. } if order.since > state.wall() => Some("its time is in the future"),
+            SettingContent::Order { order, .. } | SettingContent::OperatorOrder { order, .. }
+                if order.since > state.wall() =>
+            {
+                Some("its time is in the future")
+            }
             SettingContent::ProtectionState(current) if current.since > Some(state.wall()) => {
                 Some("its time is in the future")
             }
@@ -164,6 +177,7 @@ impl Row for TenantSetting {
                 Some("its progress is ahead of the registry")
             }
             SettingContent::Order { .. }
+            | SettingContent::OperatorOrder { .. }
             | SettingContent::Target { .. }
             | SettingContent::Trust { .. }
             | SettingContent::Ranking(_)
@@ -220,6 +234,11 @@ pub enum SettingChange {
         kind: OrderKind,
         reason: Box<str>,
     },
+    /// [`Self::GiveOrder`] for maintenance that no client can end.
+    OperatorMaintenance {
+        id: InstanceId,
+        reason: Option<Box<str>>,
+    },
 }
 
 impl SettingChange {
@@ -237,10 +256,19 @@ impl SettingChange {
         }
     }
 
+    /// The same change for a cluster whose feature level allows orders with an author.
+    #[must_use]
+    pub fn by_operator(self) -> Self {
+        match self {
+            Self::GiveOrder { id, kind: OrderKind::Maintenance, reason } => Self::OperatorMaintenance { id, reason },
+            change => change,
+        }
+    }
+
     /// Estimates the size of the change in a log entry.
     pub fn bytes(&self) -> usize {
         match self {
-            Self::GiveOrder { id, reason, .. } => {
+            Self::GiveOrder { id, reason, .. } | Self::OperatorMaintenance { id, reason } => {
                 id.as_str().len() + reason.as_ref().map_or(0, |reason| reason.len())
             }
             Self::LiftOrder { id, .. } => id.as_str().len(),

@@ -8,7 +8,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use rollcall_registry::{ClusterTime, Command, State};
+use rollcall_registry::{ClusterTime, Command, HealthChange, State, Subject};
 use tokio::time::Instant;
 
 /// How long a renewal may wait for others.
@@ -48,6 +48,15 @@ pub(crate) fn may_wait(state: &State, command: &Command) -> bool {
                 status.is_none_or(|status| status == known.reported_status)
                     && state.deadline(known.lease).is_some_and(is_far)
             })
+        }
+        Command::Health { tenant, subject, change: HealthChange::Report { id, state: reported, .. }, .. } => {
+            let Subject::Instance(instance) = subject else { return false };
+            state.check(tenant, subject, id).is_some_and(|check| check.state == *reported)
+                && state.check_deadline(tenant, subject, id).is_some_and(is_far)
+                && state
+                    .named(tenant, instance, None)
+                    .and_then(|known| state.deadline(known.lease))
+                    .is_some_and(is_far)
         }
         _ => false,
     }

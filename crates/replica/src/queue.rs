@@ -419,8 +419,7 @@ impl Request {
     /// Whether the request keeps leases correct. This includes all batches of followers, because most of their
     /// commands are renewals.
     fn has_priority(&self) -> bool {
-        let keeps = |command: &Command| matches!(command, Command::Renew { .. } | Command::Heartbeat { .. });
-        self.local_only || self.all_commands().all(keeps)
+        self.local_only || self.all_commands().all(Command::is_heartbeat)
     }
 
     /// Whether the request expires leases.

@@ -39,6 +39,11 @@ impl Replica {
         join_all(submitted).await.into_iter().flatten().collect()
     }
 
+    /// The cluster's feature level, as far as this node knows. It never goes down.
+    pub fn feature_level(&self) -> FeatureLevel {
+        cluster_feature_level(&self.core)
+    }
+
     fn check_feature_level(&self, command: &Command) -> Result<(), SubmitError> {
         let needed = command.feature_level();
         // Most commands have level 1, and skip the check.

@@ -41,8 +41,11 @@ impl Problems {
         let search = view.by.search(Filter { statuses: statuses.to_vec(), ..Filter::default() });
         let found = view.page(&search.sorted(Sort::Worst).page(None, PROBLEMS_MAX), None);
         // Only an earlier revision can be forgotten.
-        let page = found.unwrap_or_default().page;
-        self.total += page.total;
+        let mut page = found.unwrap_or_default().page;
+        // These only await their first check.
+        let harmless =
+            page.found.extract_if(.., |view| InstanceCondition::for_instance(&view.instance).is_harmless());
+        self.total += page.total - harmless.count() as u64;
         self.worst.extend(page.found.iter().filter_map(|InstanceView { instance, status_since, .. }| {
             let start = status_since.as_ref()?;
             Some(Problem {

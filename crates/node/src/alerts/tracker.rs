@@ -33,7 +33,7 @@ pub(super) enum InstanceCondition {
 
 impl InstanceCondition {
     pub(super) fn for_instance(instance: &Instance) -> Self {
-        match instance.status() {
+        match instance.known_status() {
             Status::Active | Status::Maintenance => Self::Fine,
             Status::Degraded => Self::Degraded,
             Status::Error => Self::Error,
@@ -291,6 +291,21 @@ mod tests {
         assert!([(Fine, Offline), (Fine, Expired), (Offline, Expired), (Offline, Fine)].into_iter().all(is_mass));
         let others = [(Fine, Error), (Degraded, Fine), (Offline, Error), (Offline, Offline), (Fine, Fine)];
         assert!(!others.into_iter().any(is_mass));
+    }
+
+    #[test]
+    fn check_causes_no_alert_before_its_first_result() {
+        use rollcall_registry::{CheckDefinition, CheckSource, CheckState, HealthChange, NewCheck, Subject};
+        let change =
+            |change| Command::Health { tenant: tenant(), subject: Subject::Instance(id()), change, by: None };
+        let (id, source) = ("c".into(), CheckSource::Reports { ttl_ms: 9_000 });
+        let definition = CheckDefinition { id, name: "".into(), notes: "".into(), source, remove_after_ms: None };
+        let check = NewCheck { definition, secret: None, first: CheckState::Unchecked, output: "".into() };
+        let mut world = World::new();
+        world.at(0, Some(register(600_000)));
+        assert_eq!(world.at(70_000, Some(change(HealthChange::PutCheck(check.into())))), []);
+        let fail = HealthChange::Report { id: "c".into(), state: CheckState::Critical, output: "".into() };
+        assert_eq!(world.at(71_000, Some(change(fail))), [(InstanceCondition::Fine, InstanceCondition::Error)]);
     }
 
     #[test]

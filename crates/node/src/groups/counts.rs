@@ -237,10 +237,10 @@ impl<'a> MatchingSides<'a> {
 
 /// The latest time in an instance.
 fn last_known_time(instance: &Instance) -> WallTime {
-    let orders = instance.rare.orders();
-    let ordered = [&orders.maintenance, &orders.drain].into_iter().flatten().map(|order| order.since);
+    let ordered = instance.rare.orders().all().map(|order| order.since);
+    let checked = instance.rare.health().all_checks().map(|check| check.since);
     let observed = instance.rare.observed().map(|observed| observed.since);
-    ordered.chain(observed).fold(instance.registered_at, WallTime::max)
+    ordered.chain(checked).chain(observed).fold(instance.registered_at, WallTime::max)
 }
 
 /// All services, by name. A copy shares its parts until they change.

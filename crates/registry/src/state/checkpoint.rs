@@ -243,6 +243,7 @@ impl StateLoader {
         }
         self.state.finish_settings()?;
         self.state.check_federation()?;
+        self.state.verify_check_rows()?;
         let (found, expected) = (self.state.digest(), self.expected);
         if found != expected {
             return Err(StateLoadError::Digest { found, expected });

@@ -1,4 +1,4 @@
-//! Expiry: leases that run out, offline instances that are removed, and suspects that are released.
+//! Expiry: leases and checks that run out, offline instances that are removed, and suspects that are released.
 
 use super::State;
 use super::protection::Decisions;
@@ -13,11 +13,12 @@ impl State {
     /// schedule with the renewals until then, which changes no outcome.
     pub fn next_due_by(&mut self, up_to: ClusterTime) -> Option<ClusterTime> {
         let due = self.first_due_by(up_to).map(|(due, _)| due);
-        due.into_iter().chain(self.protection_due_by(up_to)).min()
+        let check = self.first_check_due_by(up_to).map(|(due, _)| *due);
+        due.into_iter().chain(check).chain(self.protection_due_by(up_to)).min()
     }
 
-    /// Expires the leases that are due by `up_to`, ordered by deadline and lease. Then it releases suspects. `limit`
-    /// bounds the changes.
+    /// Expires the leases that are due by `up_to`, ordered by deadline and lease. Then it releases suspects, and
+    /// expires checks. `limit` bounds the changes, but the instances of one machine change together.
     ///
     /// The entry's own time bounds `up_to`, so a proposer with a wrong clock cannot expire a lease early. An entry of
     /// another term does nothing: a leader that was deposed meanwhile does not know the latest heartbeats.
@@ -47,7 +48,10 @@ impl State {
                 return (count, true);
             }
             count += 1;
-            if !self.instance(slot).is_lapsed() && self.is_protected(slot, decisions) {
+            let ttl_ms = self.entry(slot).ttl_ms;
+            if !self.instance(slot).rare.health().needs_heartbeats(ttl_ms) {
+                self.extend_lease(slot, self.now.plus_ms(ttl_ms.into()));
+            } else if !self.instance(slot).is_lapsed() && self.is_protected(slot, decisions) {
                 self.suspect(slot);
             } else {
                 self.lapse(slot, self.entry(slot).deadline);
@@ -60,6 +64,14 @@ impl State {
             count += 1;
             self.release_suspect(slot, up_to);
         }
+        while let Some((_, key)) = self.first_check_due_by(up_to) {
+            if count >= limit {
+                return (count, true);
+            }
+            let before = self.revision;
+            self.expire_check(key.clone());
+            count = count.saturating_add((self.revision.0 - before.0).max(1) as u32);
+        }
         (count, false)
     }
 
@@ -70,7 +82,8 @@ impl State {
             self.tally.expired += 1;
             self.remove_instance(slot, ChangeKind::Expired);
         } else {
-            let instance = Instance { presence: Presence::Lapsed, ..Instance::clone(instance) };
+            let rare = self.lapse_checks(slot);
+            let instance = Instance { presence: Presence::Lapsed, rare, ..Instance::clone(self.instance(slot)) };
             self.tally.lapsed += 1;
             let revision = self.next_revision();
             self.change(slot, Instance { revision, ..instance }, deadline, ChangeKind::StatusChanged);

@@ -11,7 +11,9 @@ mod access_tokens;
 mod alert_targets;
 mod by_id;
 mod changes;
+mod check_rows;
 mod checkpoint;
+mod checks;
 mod consistency;
 mod definitions;
 mod delta;
@@ -23,6 +25,7 @@ mod lease_table;
 mod loaded_instances;
 mod long_lists;
 mod lookup;
+mod machines;
 mod memory_checkpoint;
 mod peer_changes;
 mod protection;
@@ -52,6 +55,7 @@ pub use join_tokens::{
 };
 pub use loaded_instances::LoadedInstances;
 pub use lookup::Lookup;
+pub use machines::Machine;
 pub use memory_checkpoint::MemoryCheckpoint;
 pub use peer_changes::PeerChange;
 pub use sessions::Session;
@@ -222,8 +226,8 @@ impl State {
     fn apply_command(&mut self, term: Term, command: &Command) -> Outcome {
         let before = self.revision;
         let answer = match command {
-            Command::Register { tenant, registration, condition, by, signing, status } => self
-                .register(tenant, registration, *condition, by.as_ref(), *signing, *status)
+            Command::Register { tenant, registration, condition, by, signing, status, checks } => self
+                .register(tenant, registration, *condition, by.as_ref(), *signing, (*status, checks.as_deref()))
                 .map(Outcome::Registered),
             Command::Renew { tenant, leases, by } => Ok(self.renew(tenant, leases, by.as_ref())),
             Command::Heartbeat { tenant, id, lease, status, metadata, by } => {
@@ -252,6 +256,9 @@ impl State {
             Command::SetMaintenance { tenant, id, maintenance, by } => {
                 self.set_maintenance(tenant, id, maintenance.as_ref(), by.as_ref()).map(Outcome::TenantSetting)
             }
+            Command::Health { tenant, subject, change, by } => self
+                .change_health(tenant, subject, change, by.as_ref())
+                .map(|revision| Outcome::Observed { revision }),
         };
         self.note_cause(before, command);
         answer.unwrap_or_else(Outcome::Refused)
@@ -493,6 +500,7 @@ impl State {
         for lease in instance.rare.superseded().iter().chain([&instance.lease]) {
             self.leases.insert(*lease, slot);
         }
+        self.tables.machines.table_mut().add_instance(slot, &instance);
         let (scheduled, deadline_position) = (ClusterTime(0), delta::DeadlinePosition::default());
         self.entries[slot as usize] = Some(Entry { instance, deadline, scheduled, ttl_ms, deadline_position });
         self.schedule(slot);
@@ -509,6 +517,10 @@ impl State {
         let scheduled = entry.scheduled;
         if instance.status() != before.status() {
             self.begin_status(slot);
+        }
+        if instance.rare.machine() != before.rare.machine() {
+            self.leave_machine(&before);
+            self.tables.machines.table_mut().add_instance(slot, &instance);
         }
         self.unschedule(slot, &before, deadline_before, scheduled);
         self.schedule(slot);
@@ -543,6 +555,8 @@ impl State {
         let instances = self.len();
         push_for_instance(&mut self.free, slot, instances);
         self.forget_status(slot);
+        self.leave_machine(&instance);
+        self.remove_check_rows(&instance);
         self.tables.foreign.table_mut().note_own(&instance, false);
         self.unschedule(slot, &instance, entry.deadline, entry.scheduled);
         self.rows.remove(digest::hash_instance(&instance));

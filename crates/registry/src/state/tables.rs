@@ -1,5 +1,5 @@
 //! The tables beside the instances: tokens, definitions, tenant settings, signatures, peer clusters and their
-//! instances. A change of a row takes no revision and causes no event.
+//! instances, machines and checks. A change of a row takes no revision and causes no event.
 //!
 //! The macro call at the end lists all tables. A [`Row`] defines its stored form. A [`Table`] holds rows in memory,
 //! with its own indexes. [`TrackedTable`] updates the digest and the next checkpoint with each change.
@@ -12,10 +12,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::access_tokens::AccessTokens;
+use super::check_rows::CheckRows;
 use super::definitions::Definitions;
 use super::federation::Federation;
 use super::foreign::ForeignEntries;
 use super::join_tokens::{JoinToken, JoinTokenId};
+use super::machines::Machines;
 use super::signatures::Signatures;
 use super::tenant_settings::SettingsTable;
 use super::{State, StateLoadError, StateLoader};
@@ -320,4 +322,6 @@ tables! {
     signatures: Signatures,
     federation: Federation,
     foreign: ForeignEntries,
+    checks: CheckRows,
+    machines: Machines,
 }

@@ -2,7 +2,7 @@
 //!
 //! A registered instance holds its own orders, and changing them is a visible change. A maintenance order outlives
 //! its instance: it moves into the table when the instance is removed, and back when the id is registered again. So
-//! it is in one place at a time. A drain ends with its instance.
+//! it is in one place at a time. A drain ends with its instance, and so does a client's order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use super::tables::Table;
 use crate::alerting::{AlertProgress, AlertTarget};
 use crate::command::Refusal;
 use crate::digest::{self, RowSum};
-use crate::health::{Order, OrderKind, Orders, REASON_BYTES_MAX, TenantChecks};
+use crate::health::{Health, Order, OrderKind, Orders, REASON_BYTES_MAX, TenantChecks};
 use crate::history::ChangeKind;
 use crate::ids::{InstanceId, OwnerName, TargetName, TenantId};
 use crate::index::Slot;
@@ -41,8 +41,8 @@ pub struct SettingsTable {
 
 #[derive(Debug, Default)]
 struct TenantSettings {
-    /// Maintenance orders of ids that are not registered.
-    absent: BTreeMap<InstanceId, Order>,
+    /// Maintenance orders of ids that are not registered, and whether each is known to be an operator's.
+    absent: BTreeMap<InstanceId, (Order, bool)>,
     /// How many ids are under maintenance, registered or not.
     in_maintenance: usize,
     trust: BTreeMap<OwnerName, Trust>,
@@ -78,7 +78,8 @@ impl TenantSettings {
     fn get(&self, key: &SettingKey) -> Option<SettingContent> {
         match key {
             SettingKey::Order(id) => {
-                self.absent.get(id).map(|order| SettingContent::Order { id: id.clone(), order: order.clone() })
+                let (order, by_operator) = self.absent.get(id)?;
+                Some(SettingContent::order(id.clone(), order.clone(), *by_operator))
             }
             SettingKey::Trust(owner) => {
                 self.trust.get(owner).map(|trust| SettingContent::Trust { owner: owner.clone(), trust: *trust })
@@ -185,7 +186,12 @@ impl SettingsTable {
 
     /// Maintenance orders of ids that are not registered, by id.
     pub fn absent_orders(&self, tenant: &TenantId) -> impl Iterator<Item = (&InstanceId, &Order)> {
-        self.tenants.get(tenant).into_iter().flat_map(|own| own.absent.iter())
+        self.tenants.get(tenant).into_iter().flat_map(|own| own.absent.iter().map(|(id, (order, _))| (id, order)))
+    }
+
+    fn orders_of_absent(&self, tenant: &TenantId, id: &str) -> Option<Orders> {
+        let (order, by_operator) = self.tenants.get(tenant)?.absent.get(id)?;
+        Some(Orders { by_operator: *by_operator, ..Orders::for_unregistered(order.clone()) })
     }
 
     pub(crate) fn has_trusted_owners(&self, tenant: &TenantId) -> bool {
@@ -203,7 +209,7 @@ impl SettingsTable {
     }
 
     /// Counts an id whose maintenance begins or ends.
-    fn count_maintenance(&mut self, tenant: &TenantId, begins: bool) {
+    pub(super) fn count_maintenance(&mut self, tenant: &TenantId, begins: bool) {
         let own = self.tenants.entry(tenant.clone()).or_default();
         own.in_maintenance = if begins { own.in_maintenance + 1 } else { own.in_maintenance - 1 };
         self.remove_if_empty(tenant);
@@ -235,7 +241,8 @@ impl Table for SettingsTable {
             _ => {}
         }
         match row.content {
-            SettingContent::Order { id, order } => drop(own.absent.insert(id, order)),
+            SettingContent::Order { id, order } => drop(own.absent.insert(id, (order, false))),
+            SettingContent::OperatorOrder { id, order } => drop(own.absent.insert(id, (order, true))),
             SettingContent::Trust { owner, trust } => drop(own.trust.insert(owner, trust)),
             SettingContent::Ranking(weights) => own.ranking = Some(weights),
             SettingContent::Quota(quota) => {
@@ -375,10 +382,7 @@ impl State {
     pub fn orders_for(&self, tenant: &TenantId, id: &InstanceId) -> Orders {
         match self.slot(tenant, id.as_str()) {
             Some(slot) => self.instance(slot).rare.orders().clone(),
-            None => {
-                let absent = self.tables.settings.tenants.get(tenant).and_then(|own| own.absent.get(id));
-                absent.cloned().map(Orders::for_unregistered).unwrap_or_default()
-            }
+            None => self.tables.settings.orders_of_absent(tenant, id.as_str()).unwrap_or_default(),
         }
     }
 
@@ -388,7 +392,12 @@ impl State {
         change: &SettingChange,
     ) -> Result<SettingOutcome, Refusal> {
         match change {
-            SettingChange::GiveOrder { id, kind, reason } => self.give_order(tenant, id, *kind, reason.as_deref()),
+            SettingChange::GiveOrder { id, kind, reason } => {
+                self.give_order(tenant, id, *kind, reason.as_deref(), false)
+            }
+            SettingChange::OperatorMaintenance { id, reason } => {
+                self.give_order(tenant, id, OrderKind::Maintenance, reason.as_deref(), true)
+            }
             SettingChange::LiftOrder { id, kind } => self.lift_order(tenant, id, *kind),
             SettingChange::LiftOrderBecause { reason, .. } if reason.len() > REASON_BYTES_MAX => {
                 Err(Refusal::SettingOutOfBounds)
@@ -441,6 +450,7 @@ impl State {
         id: &InstanceId,
         kind: OrderKind,
         reason: Option<&str>,
+        by_operator: bool,
     ) -> Result<SettingOutcome, Refusal> {
         if reason.is_some_and(|reason| reason.len() > REASON_BYTES_MAX) {
             return Err(Refusal::SettingOutOfBounds);
@@ -450,17 +460,15 @@ impl State {
             since: standing.map_or(self.wall, |standing| standing.since),
         };
         let Some(slot) = self.slot(tenant, id.as_str()) else {
-            let key = SettingKey::Order(id.clone());
-            let standing = match self.tables.settings.get(tenant, &key) {
-                Some(SettingContent::Order { order, .. }) if kind == OrderKind::Maintenance => order,
-                _ => return Err(Refusal::NotRegistered),
-            };
-            let content = SettingContent::Order { id: id.clone(), order: order(Some(&standing)) };
+            let orders = self.orders_for(tenant, id);
+            let order = order(Some(orders.get(kind).ok_or(Refusal::NotRegistered)?));
+            let content = SettingContent::order(id.clone(), order, by_operator || orders.by_operator);
             return Ok(self.set(tenant, content));
         };
         let orders = self.instance(slot).rare.orders();
         let (standing, order) = (orders.get(kind), order(orders.get(kind)));
-        if standing == Some(&order) {
+        let by_operator = by_operator || orders.by_operator;
+        if standing == Some(&order) && by_operator == orders.by_operator {
             return Ok(SettingOutcome { changed: false, revision: self.instance(slot).revision });
         }
         if kind == OrderKind::Maintenance && standing.is_none() {
@@ -470,8 +478,9 @@ impl State {
             let tenant = self.instance(slot).tenant.clone();
             self.tables.settings.table_mut().count_maintenance(&tenant, true);
         }
-        let orders = self.instance(slot).rare.orders().clone().with(kind, Some(order));
-        Ok(self.change_orders(slot, orders))
+        let health = self.instance(slot).rare.health().clone();
+        let orders = Orders { by_operator, ..health.orders.with(kind, Some(order)) };
+        Ok(self.change_orders(slot, Health { orders, ..health }))
     }
 
     pub(super) fn lift_order(
@@ -489,45 +498,40 @@ impl State {
             self.tables.settings.table_mut().count_maintenance(tenant, false);
             return Ok(outcome);
         };
-        let orders = self.instance(slot).rare.orders().clone();
-        if orders.get(kind).is_none() {
-            return Ok(SettingOutcome { changed: false, revision: self.instance(slot).revision });
-        }
+        let mut health = self.instance(slot).rare.health().clone();
         if kind == OrderKind::Maintenance {
-            self.tables.settings.table_mut().count_maintenance(tenant, false);
+            if health.orders.maintenance.is_some() {
+                self.tables.settings.table_mut().count_maintenance(tenant, false);
+            }
+            health.orders.by_operator = false;
+            // An operator also ends the maintenance that a client ordered.
+            if health.orders.client.take().is_some() {
+                health.order_label = None;
+            }
         }
-        Ok(self.change_orders(slot, orders.with(kind, None)))
+        Ok(self.change_orders(slot, Health { orders: health.orders.with(kind, None), ..health }))
     }
 
-    /// Always one visible change, even if the displayed status stays the same.
-    fn change_orders(&mut self, slot: Slot, orders: Orders) -> SettingOutcome {
+    /// Other orders are a visible change, even if the displayed status stays the same.
+    fn change_orders(&mut self, slot: Slot, health: Health) -> SettingOutcome {
         let before = self.instance(slot);
-        let instance = Instance { rare: before.rare.with_orders(orders), ..Instance::clone(before) };
-        let kind = change_kind(before, &instance);
-        let (deadline, revision) = (self.entry(slot).deadline, self.next_revision());
-        self.change(slot, Instance { revision, ..instance }, deadline, kind);
-        SettingOutcome { changed: true, revision }
+        let changed = *before.rare.health() != health;
+        self.change_within(slot, Instance { rare: before.rare.with_health(health), ..Instance::clone(before) });
+        SettingOutcome { changed, revision: self.instance(slot).revision }
     }
 
     /// Returns the maintenance order that an id had when it was last registered, and removes it from the table.
     pub(super) fn resume_orders(&mut self, tenant: &TenantId, id: &str) -> Orders {
-        let is_known = self.tables.settings.tenants.get(tenant).is_some_and(|own| own.absent.contains_key(id));
-        // Most ids have no order, so this avoids building a key.
-        if !is_known {
-            return Orders::default();
-        }
-        let key = (tenant.clone(), SettingKey::Order(InstanceId::from_checked(id)));
-        match self.tables.settings.take(&key).map(|row| row.content) {
-            Some(SettingContent::Order { order, .. }) => Orders::for_unregistered(order),
-            _ => Orders::default(),
-        }
+        let Some(orders) = self.tables.settings.orders_of_absent(tenant, id) else { return Orders::default() };
+        self.unset(tenant, &SettingKey::Order(InstanceId::from_checked(id)));
+        orders
     }
 
     /// Saves the maintenance order of an instance that is being removed.
     pub(super) fn keep_orders(&mut self, instance: &Instance) {
         if let Some(order) = &instance.rare.orders().maintenance {
             let (tenant, id) = instance.key();
-            let content = SettingContent::Order { id, order: order.clone() };
+            let content = SettingContent::order(id, order.clone(), instance.rare.orders().by_operator);
             self.tables.settings.put(TenantSetting { tenant, content });
         }
     }

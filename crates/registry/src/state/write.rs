@@ -6,9 +6,10 @@ use std::sync::Arc;
 use super::tenant_settings::change_kind;
 use super::{Signing, State};
 use crate::access::Actor;
+use crate::checks::RegisteredChecks;
 use crate::command::{Condition, HeartbeatOutcome, LeaseSet, Outcome, Refusal, Registered, RegisteredStatus};
 use crate::digest;
-use crate::health::{Observed, OrderKind, Verdict};
+use crate::health::{Health, Observed, OrderKind, Verdict};
 use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, InstanceId, LeaseId, PrincipalId, Revision, TenantId};
 use crate::index::Slot;
@@ -63,16 +64,19 @@ impl State {
         condition: Condition,
         by: Option<&Actor>,
         signing: Option<Signing>,
-        status: Option<RegisteredStatus>,
+        (status, checks): (Option<RegisteredStatus>, Option<&RegisteredChecks>),
     ) -> Result<Registered, Refusal> {
         let slot = self.slot(tenant, registration.id());
         let view = registration.view();
         self.check_signed_registration(tenant, &view, slot, signing)?;
-        self.check(slot, condition)?;
+        self.check_condition(slot, condition)?;
         let registered_by = by.map(|actor| actor.principal.clone());
         let Some(slot) = slot else {
-            self.check_quota(tenant, None, registration_bytes(registration, None))?;
-            let registered = self.register_new(tenant, registration, registered_by, initial_status(status, None));
+            let health = self.registered_health(tenant, None, &view, checks)?;
+            self.check_quota(tenant, None, registration_bytes(registration, None) + health.quota_bytes())?;
+            self.prepare_checks((tenant, view.id), None, &health.checks, checks);
+            let registered =
+                self.register_new(tenant, registration, registered_by, initial_status(status, None), health);
             self.pin_owner_key(tenant, view.owner, signing);
             return Ok(registered);
         };
@@ -80,18 +84,19 @@ impl State {
         let before = self.instance(slot);
         let is_same = before.registration == *registration && !by.is_some_and(|actor| actor.takes_over(before));
         let reported = before.reported_status;
-        if is_same && condition != Condition::NewIncarnation {
-            match status {
-                Some(RegisteredStatus::Now(status)) if status != reported => {
-                    let rare = before.rare.clone();
-                    self.report(slot, status, rare);
-                }
-                _ => self.renew_slot(slot),
-            }
+        let is_renewal = is_same && condition != Condition::NewIncarnation;
+        let health = self.registered_health(tenant, Some(slot), &view, checks)?;
+        let metadata = before.rare.reported_metadata().filter(|_| is_renewal);
+        self.check_quota(tenant, Some(slot), registration_bytes(registration, metadata) + health.quota_bytes())?;
+        self.prepare_checks((tenant, view.id), Some(slot), &health.checks, checks);
+        if is_renewal {
+            let status = if let Some(RegisteredStatus::Now(status)) = status { status } else { reported };
+            let before = self.instance(slot);
+            let after = Instance { rare: before.rare.with_health(health), ..Instance::clone(before) };
+            self.renew_with(slot, status, self.on_its_machine(after).rare);
         } else {
-            self.check_quota(tenant, Some(slot), registration_bytes(registration, None))?;
             self.retire_registration(slot, view.signed_document());
-            self.supersede(slot, registration, registered_by, initial_status(status, Some(reported)));
+            self.supersede(slot, registration, registered_by, initial_status(status, Some(reported)), health);
         }
         self.pin_owner_key(tenant, view.owner, signing);
         Ok(self.registered(slot, false))
@@ -103,22 +108,24 @@ impl State {
         registration: &PackedRegistration,
         registered_by: Option<PrincipalId>,
         reported_status: Status,
+        health: Health,
     ) -> Registered {
         self.tally.created += 1;
         let revision = self.next_revision();
         let orders = self.resume_orders(tenant, registration.id());
         let slot = self.next_slot();
-        let instance = Arc::new(Instance {
+        let instance = Instance {
             tenant: self.intern_tenant(tenant.clone()),
             registration: self.share_text(tenant, registration.clone(), slot),
-            rare: RareFields::new(None, Vec::new(), registered_by).with_orders(orders),
+            rare: RareFields::new(None, Vec::new(), registered_by).with_health(Health { orders, ..health }),
             reported_status,
             presence: Presence::Present,
             lease: LeaseId(revision.0),
             revision,
             created_revision: revision,
             registered_at: self.wall,
-        });
+        };
+        let instance = Arc::new(self.on_its_machine(instance));
         let deadline = self.now.plus_ms(registration.ttl_ms().into());
         let slot = self.insert(instance.clone(), deadline);
         self.mark_instance_dirty(slot);
@@ -135,6 +142,7 @@ impl State {
         registration: &PackedRegistration,
         registered_by: Option<PrincipalId>,
         reported_status: Status,
+        health: Health,
     ) {
         self.tally.replaced += 1;
         let revision = self.next_revision();
@@ -144,7 +152,7 @@ impl State {
         let instance = Instance {
             tenant,
             registration: shared,
-            rare: before.rare.after(before.lease, registered_by),
+            rare: before.rare.after(before.lease, registered_by, health),
             reported_status,
             presence: Presence::Present,
             lease: LeaseId(revision.0),
@@ -153,7 +161,7 @@ impl State {
             registered_at: before.registered_at,
         };
         let deadline = self.now.plus_ms(registration.ttl_ms().into());
-        self.change(slot, instance, deadline, ChangeKind::Updated);
+        self.change(slot, self.on_its_machine(instance), deadline, ChangeKind::Updated);
     }
 
     pub(super) fn renew(&mut self, tenant: &TenantId, leases: &LeaseSet, by: Option<&Actor>) -> Outcome {
@@ -204,7 +212,8 @@ impl State {
             _ => None,
         };
         if let Some(reported) = &reported {
-            self.check_quota(tenant, Some(slot), registration_bytes(&before.registration, Some(reported)))?;
+            let bytes = registration_bytes(&before.registration, Some(reported));
+            self.check_quota(tenant, Some(slot), bytes + before.rare.health().quota_bytes())?;
         }
         if status == before.reported_status && reported.is_none() {
             self.renew_slot(slot);
@@ -214,6 +223,15 @@ impl State {
         }
         let entry = self.entry(slot);
         Ok(HeartbeatOutcome { lease: entry.instance.lease, ttl_ms: entry.ttl_ms, revision: entry.instance.revision })
+    }
+
+    /// Renews the lease. It is a visible change if the status or the fields are new.
+    pub(super) fn renew_with(&mut self, slot: Slot, reported_status: Status, rare: RareFields) {
+        let before = self.instance(slot);
+        match before.reported_status == reported_status && before.rare == rare {
+            true => self.renew_slot(slot),
+            false => self.report(slot, reported_status, rare),
+        }
     }
 
     /// Changes what the instance reports, and renews its lease, as one visible change.
@@ -260,11 +278,8 @@ impl State {
 
     fn change_observed(&mut self, slot: Slot, observed: Option<Observed>) -> Revision {
         let before = self.instance(slot);
-        let instance = Instance { rare: before.rare.with_observed(observed), ..Instance::clone(before) };
-        let kind = change_kind(before, &instance);
-        let (deadline, revision) = (self.entry(slot).deadline, self.next_revision());
-        self.change(slot, Instance { revision, ..instance }, deadline, kind);
-        revision
+        self.change_within(slot, Instance { rare: before.rare.with_observed(observed), ..Instance::clone(before) });
+        self.revision
     }
 
     pub(super) fn deregister(
@@ -277,7 +292,7 @@ impl State {
         signing: Option<Signing>,
     ) -> Result<Outcome, Refusal> {
         let slot = self.slot(tenant, id.as_str());
-        self.check(slot, condition)?;
+        self.check_condition(slot, condition)?;
         let slot = slot.ok_or(Refusal::NotRegistered)?;
         self.check_signed_removal(slot, signing)?;
         self.check_lease(slot, lease)?;
@@ -301,7 +316,7 @@ impl State {
         let slot = self.slot(tenant, id.as_str()).ok_or(Refusal::NotRegistered)?;
         self.check_actor(slot, by)?;
         match maintenance {
-            Some(reason) => self.give_order(tenant, id, OrderKind::Maintenance, reason.as_deref()),
+            Some(reason) => self.give_order(tenant, id, OrderKind::Maintenance, reason.as_deref(), false),
             None => self.lift_order(tenant, id, OrderKind::Maintenance),
         }
     }
@@ -330,10 +345,14 @@ impl State {
         self.record(kind, Some(before), Some(after));
     }
 
+    pub(super) fn renew_slot(&mut self, slot: Slot) {
+        let deadline = self.renewed_deadline(slot);
+        self.extend_lease(slot, deadline);
+    }
+
     /// Moves the deadline. If the lease had already run out, the instance also becomes present again, which is a
     /// visible change.
-    fn renew_slot(&mut self, slot: Slot) {
-        let deadline = self.renewed_deadline(slot);
+    pub(super) fn extend_lease(&mut self, slot: Slot, deadline: ClusterTime) {
         let entry = self.entry(slot);
         if entry.instance.presence != Presence::Present {
             let instance = Instance { presence: Presence::Present, ..(*entry.instance).clone() };
@@ -371,7 +390,7 @@ impl State {
         }
     }
 
-    fn check(&self, slot: Option<Slot>, condition: Condition) -> Result<(), Refusal> {
+    fn check_condition(&self, slot: Option<Slot>, condition: Condition) -> Result<(), Refusal> {
         let current = slot.map(|slot| self.instance(slot).revision);
         let holds = match condition {
             Condition::None | Condition::NewIncarnation => true,
@@ -383,7 +402,7 @@ impl State {
     }
 
     /// A request without an identity may change every instance, because the cluster then checks no tokens.
-    fn check_actor(&self, slot: Slot, by: Option<&Actor>) -> Result<(), Refusal> {
+    pub(super) fn check_actor(&self, slot: Slot, by: Option<&Actor>) -> Result<(), Refusal> {
         let allowed = by.is_none_or(|actor| actor.may_change(self.instance(slot)));
         if allowed { Ok(()) } else { Err(Refusal::RegisteredByOther) }
     }

@@ -2,13 +2,14 @@
 
 use super::*;
 use crate::{
-    AccessTokenId, DefinitionKey, DefinitionName, JoinTokenId, MetadataValue, OwnerKey, PrincipalId, Reach, Revision,
-    ServiceName, SignatureMode, WriteScope,
+    AccessTokenId, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, DefinitionKey, DefinitionName,
+    JoinTokenId, Lifetime, MetadataValue, NewCheck, OwnerKey, PrincipalId, Reach, Revision, ServiceName,
+    SignatureMode, WriteScope,
 };
 
 /// A command in each stored form.
 pub fn commands() -> Vec<Command> {
-    [writes(), others()].concat()
+    [writes(), others(), health()].concat()
 }
 
 /// All forms of writes: plain, signed and with a status, each with and without an actor.
@@ -59,5 +60,36 @@ fn others() -> Vec<Command> {
         Command::Signatures(SignatureCommand::SetMode { tenant: tenant.clone(), mode: None }),
         Command::Federation(FederationCommand::Sweep { limit: 8 }),
         Command::ForgetObserved { tenant, id, lease },
+    ]
+}
+
+/// Named checks, machines, and orders with an author.
+pub(super) fn health() -> Vec<Command> {
+    let (tenant, id) = (TenantId::parse("t").expect("a name"), InstanceId::parse("i").expect("a name"));
+    let registration = crate::Registration::new(id.clone(), ServiceName::parse("n").expect("a name"), "u", 9).pack();
+    let actor = Actor { principal: PrincipalId::parse("jwt:p").expect("a name"), scope: WriteScope::Own };
+    let check = |source| {
+        let definition =
+            CheckDefinition { id: "c".into(), name: "n".into(), notes: "".into(), source, remove_after_ms: Some(7) };
+        NewCheck { definition, secret: Some(CheckSecret::new("s")), first: CheckState::Unchecked, output: "".into() }
+    };
+    let (checks, machine) = (vec![check(CheckSource::Reports { ttl_ms: 5 })], Some("m".into()));
+    let checks = RegisteredChecks { checks, replace: true, machine, lifetime: Lifetime::LeaseOrChecks };
+    let of = |subject, change| Command::Health { tenant: tenant.clone(), subject, change, by: None };
+    let own = |change| of(Subject::Instance(id.clone()), change);
+    let order =
+        ClientOrder { maintenance: Some(Some("r".into())), label: Some("l".into()), reported: Some(Status::Active) };
+    let change = SettingChange::OperatorMaintenance { id: id.clone(), reason: None };
+    vec![
+        Command::register(tenant.clone(), registration, Condition::None).with_checks(checks),
+        own(HealthChange::PutCheck(check(CheckSource::Nodes { spec: "p".into() }).into())),
+        own(HealthChange::PutCheck(check(CheckSource::Fixed).into())),
+        own(HealthChange::RemoveCheck { id: "c".into() }),
+        own(HealthChange::Report { id: "c".into(), state: CheckState::Passing, output: "o".into() }),
+        own(HealthChange::Observe { id: "c".into(), version: 4, state: CheckState::Critical, output: "o".into() }),
+        own(HealthChange::Order(order)),
+        own(HealthChange::SetMachine("m".into())),
+        of(Subject::Machine("m".into()), HealthChange::Order(ClientOrder::default())).by(actor),
+        Command::ChangeSetting { tenant: tenant.clone(), change, by: None },
     ]
 }

@@ -116,7 +116,10 @@ impl Model {
 
     fn command(&mut self, term: Term, command: &Command) -> Result<Outcome, Refusal> {
         match command {
-            Command::Register { tenant, registration, condition, by, signing, status } => {
+            Command::Register { checks: Some(_), .. } | Command::Health { .. } => {
+                unreachable!("`health` has their model")
+            }
+            Command::Register { tenant, registration, condition, by, signing, status, checks: None } => {
                 self.register_signed(tenant, registration, *condition, by.as_ref(), *signing, *status)
             }
             Command::Renew { tenant, leases, by } => Ok(self.renew_all(tenant, leases, by.as_ref())),

@@ -131,6 +131,7 @@ impl Model {
                 own.into_iter().for_each(|own| own.1 = *told);
                 Ok(unless_same(same))
             }
+            SettingChange::OperatorMaintenance { .. } => unreachable!("`health` has its model"),
             SettingChange::GiveOrder { id, kind, reason } => {
                 let reason = reason.clone();
                 self.order(tenant, id, *kind, |before, wall| {
@@ -229,7 +230,7 @@ impl Model {
 
     /// The orders of an id that is registered again.
     pub(crate) fn resume_orders(&mut self, key: &Key) -> Orders {
-        Orders { maintenance: self.settings.absent.remove(key), drain: None }
+        Orders { maintenance: self.settings.absent.remove(key), ..Orders::default() }
     }
 
     pub(crate) fn keep_orders(&mut self, key: &Key, entry: &Entry) {

@@ -4,9 +4,11 @@
 //! heartbeat. The cache has the rest of each object that was requested more than once. So an answer with a hundred
 //! objects costs little more than copying them.
 //!
-//! The text equals what `serde_json` makes of the types in [`rollcall_api`]. The tests check that.
+//! The text equals what `serde_json` makes of the types in [`rollcall_api`]. The tests check that. Released
+//! types can gain no field, so they lack `checks` and the `by` of an order.
 
 mod registered;
+pub(crate) mod schema;
 #[cfg(test)]
 mod tests;
 
@@ -366,7 +368,7 @@ fn write_until_remaining_time(json: &mut JsonWriter<'_>, view: &InstanceView, cl
 /// Writes what the status was derived from, unless it is simply the instance's own report.
 fn write_status_parts(json: &mut JsonWriter<'_>, instance: &Instance) {
     // An obstacle to a check does not affect the status. The member `check` shows it.
-    let observed = instance.rare.observed().filter(|observed| !observed.verdict.is_obstacle());
+    let observed = instance.rare.worst_result();
     let orders = instance.rare.orders();
     if orders.is_empty() && observed.is_none() {
         return;
@@ -380,14 +382,35 @@ fn write_status_parts(json: &mut JsonWriter<'_>, instance: &Instance) {
         json.raw(r#","health":{"verdict":"#).text(observed.verdict.as_str());
         json.raw(r#","since":"#).text(&rfc3339(observed.since)).raw("}");
     }
+    if instance.rare.health().all_checks().next().is_some() {
+        write_named_checks(json, instance);
+    }
+}
+
+fn write_named_checks(json: &mut JsonWriter<'_>, instance: &Instance) {
+    let own = instance.rare.checks().iter().map(|check| (check, None));
+    let of_machine = instance.rare.machine_checks().iter().map(|check| (check, instance.rare.machine()));
+    json.raw(r#","checks":["#).items(own.chain(of_machine), |json, (check, machine)| {
+        json.raw(r#"{"id":"#).text(check.id()).raw(r#","name":"#).text(&check.definition.name);
+        json.raw(r#","state":"#).text(check.state.as_str()).raw(r#","output":"#).text(&check.output);
+        if let Some(machine) = machine {
+            json.raw(r#","machine":"#).text(machine);
+        }
+        json.raw(r#","since":"#).text(&rfc3339(check.since)).raw("}")
+    });
+    json.raw("]");
 }
 
 fn write_orders(json: &mut JsonWriter<'_>, orders: &Orders) {
-    let Orders { maintenance, drain } = orders;
-    let each = [(r#""maintenance":{"#, maintenance), (r#""drain":{"#, drain)];
-    let given = each.into_iter().filter_map(|(name, order)| Some((name, order.as_ref()?)));
-    json.raw("{").items(given, |json, (name, order)| {
+    let author = orders.maintenance.is_none().then_some(if orders.client.is_some() { "client" } else { "machine" });
+    let each =
+        [(r#""maintenance":{"#, orders.any_maintenance(), author), (r#""drain":{"#, orders.drain.as_ref(), None)];
+    let given = each.into_iter().filter_map(|(name, order, author)| Some((name, order?, author)));
+    json.raw("{").items(given, |json, (name, order, author)| {
         json.raw(name);
+        if let Some(author) = author {
+            json.raw(r#""by":"#).text(author).raw(",");
+        }
         if let Some(reason) = &order.reason {
             json.raw(r#""reason":"#).text(reason).raw(",");
         }

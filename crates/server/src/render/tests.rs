@@ -6,9 +6,10 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use rollcall_api as api;
 use rollcall_registry::{
-    ClusterTime, Coordinates, Epoch, HeartbeatOutcome, Instance, InstanceId, InstanceView, LeaseId, Metadata,
-    MetadataValue, Observed, Order, Orders, Page, Presence, RareFields, Registered, Registration, Revision, Score,
-    Status, StatusStart, TenantId, Verdict, WallClock, WallTime,
+    Check, CheckDefinition, CheckSource, CheckState, ClusterTime, Coordinates, Epoch, Health, HeartbeatOutcome,
+    Instance, InstanceId, InstanceView, LeaseId, Metadata, MetadataValue, Observed, Order, Orders, Page, Presence,
+    RareFields, Registered, Registration, Revision, Score, ServiceName, Status, StatusStart, TenantId, Verdict,
+    WallClock, WallTime,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -240,7 +241,7 @@ fn view(
         tenant: TenantId::parse("default").unwrap(),
         registration: registration.pack(),
         rare: RareFields::new((flags & 1 == 1).then(|| registration::metadata_in(reported)), Vec::new(), None)
-            .with_orders(Orders { maintenance: order(4), drain: order(8) })
+            .with_orders(Orders { maintenance: order(4), drain: order(8), ..Orders::default() })
             .with_observed((flags & 16 == 16).then_some(Observed { verdict, since: WallTime(registered_at) })),
         reported_status: status,
         presence: match flags & (2 | 128) {
@@ -480,4 +481,40 @@ fn p11_page_ends_before_it_is_too_large() {
     assert_eq!(shown(rest + one), 1);
     assert_eq!(shown(rest + 2 * one + 1), 2);
     assert_eq!(shown(usize::MAX), 4);
+}
+
+#[test]
+fn named_checks_and_the_author_of_an_order_explain_the_status() {
+    let check = |id: &str, state, output: &str| {
+        let (id, source) = (id.into(), CheckSource::Nodes { spec: "{}".into() });
+        let definition = CheckDefinition { id, name: "n".into(), notes: "".into(), source, remove_after_ms: None };
+        Check { definition: definition.into(), version: 0, state, output: output.into(), since: WallTime(0) }
+    };
+    let rare = RareFields::default().with_health(Health {
+        orders: Orders { client: Some(Order { reason: None, since: WallTime(0) }), ..Orders::default() },
+        checks: vec![check("open", CheckState::Unchecked, "")],
+        machine: Some("10.0.0.5".into()),
+        machine_checks: vec![check("disk", CheckState::Warning, "\"91%\"")],
+        ..Health::default()
+    });
+    let (id, name) = (InstanceId::parse("a").unwrap(), ServiceName::parse("web").unwrap());
+    let plain = view(&Registration::new(id, name, "http://a", 1_000), Map::new(), [0; 6], Status::Active);
+    let mut text = br#"{"id":"a""#.to_vec();
+    super::write_status_parts(
+        &mut super::JsonWriter(&mut text),
+        &Instance { rare, ..Instance::clone(&plain.instance) },
+    );
+    text.push(b'}');
+    let since = "1970-01-01T00:00:00.000Z";
+    let expected = serde_json::json!({
+        "id": "a",
+        "reported_status": "active",
+        "operator": {"maintenance": {"by": "client", "since": since}},
+        "health": {"verdict": "error", "since": since},
+        "checks": [
+            {"id": "open", "name": "n", "state": "unchecked", "output": "", "since": since},
+            {"id": "disk", "name": "n", "state": "warning", "output": "\"91%\"", "machine": "10.0.0.5", "since": since},
+        ],
+    });
+    assert_eq!(read::<Value>(&text).1, expected);
 }

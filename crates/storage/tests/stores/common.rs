@@ -7,14 +7,14 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{Membership, RaftLogReader};
 use rollcall_registry::{
-    AccessRole, AccessTokenCommand, AccessTokenId, Admission, CheckScope, ClusterKey, ClusterSeed, ClusterTime,
-    Command, Condition, DefinitionChange, DefinitionName, Digest, Direction, Epoch, EventDefinition, FeatureLevel,
-    FederationCommand, ForeignBatch, ForeignChange, ForeignMessage, Grant, InstanceId, JoinTokenCommand, JoinTokenId,
-    LeaseId, LeaseSet, Metadata, MetadataValue, NewAccessToken, Offered, Options, OrderKind, OwnerKey, OwnerName,
-    PackedRegistration, PeerName, PeerTerms, PrincipalId, Proposal, Quota, RankWeights, Reach, ReceivedInstance,
-    Registration, Revision, Scopes, SecretDigest, ServiceName, SettingChange, SignatureCommand, SignatureMode,
-    Signing, State, Status, StreamId, TenantChecks, TenantId, TenantPair, Term, Trust, Verb, Verdict, Visibility,
-    WallTime,
+    AccessRole, AccessTokenCommand, AccessTokenId, Admission, CheckDefinition, CheckScope, CheckSecret, CheckSource,
+    CheckState, ClusterKey, ClusterSeed, ClusterTime, Command, Condition, DefinitionChange, DefinitionName, Digest,
+    Direction, Epoch, EventDefinition, FeatureLevel, FederationCommand, ForeignBatch, ForeignChange, ForeignMessage,
+    Grant, HealthChange, InstanceId, JoinTokenCommand, JoinTokenId, LeaseId, LeaseSet, Metadata, MetadataValue,
+    NewAccessToken, NewCheck, Offered, Options, OrderKind, OwnerKey, OwnerName, PackedRegistration, PeerName,
+    PeerTerms, PrincipalId, Proposal, Quota, RankWeights, Reach, ReceivedInstance, Registration, Revision, Scopes,
+    SecretDigest, ServiceName, SettingChange, SignatureCommand, SignatureMode, Signing, State, Status, StreamId,
+    Subject, TenantChecks, TenantId, TenantPair, Term, Trust, Verb, Verdict, Visibility, WallTime,
 };
 use rollcall_storage::{
     ClusterId, DataDir, Identity, LogEntry, LogId, Member, Payload, Snapshot, Stores, TypeConfig,
@@ -74,6 +74,7 @@ pub(crate) fn proposal(n: u64) -> Proposal {
         });
     }
     commands.extend(signature_command(n));
+    commands.extend(check_command(n));
     commands.extend(federation_command(n).map(Command::Federation));
     Proposal { stamp: ClusterTime(n * 100), wall: WallTime(1_700_000_000_000 + n), commands, once: Vec::new() }
 }
@@ -106,6 +107,21 @@ fn ruling_commands(n: u64, earlier: u64) -> Vec<Command> {
         }
         _ => Vec::new(),
     }
+}
+
+/// Named checks of instances and machines, with deadlines and secrets.
+fn check_command(n: u64) -> Option<Command> {
+    let subject = match n % 10 {
+        2 => Subject::Instance(InstanceId::parse(&format!("i{}", n % 37)).expect("a valid id")),
+        7 => Subject::Machine(format!("m{}", n % 3).into()),
+        _ => return None,
+    };
+    let (id, source) = ("c".into(), CheckSource::Reports { ttl_ms: 2_000 });
+    let definition = CheckDefinition { id, name: "".into(), notes: "".into(), source, remove_after_ms: None };
+    let secret = Some(CheckSecret::new(&n.to_string()));
+    let check = NewCheck { definition, secret, first: CheckState::Passing, output: "".into() };
+    let tenant = TenantId::parse("t2").expect("a valid tenant");
+    Some(Command::Health { tenant, subject, change: HealthChange::PutCheck(check.into()), by: None })
 }
 
 /// Signed registrations, and operators who add and remove owners' keys.

@@ -102,8 +102,7 @@ pub(crate) fn orders_out(orders: &Orders) -> api::OperatorOrders {
         reason: order.reason.as_deref().map(str::to_owned),
         since: rfc3339(order.since),
     };
-    let Orders { maintenance, drain } = orders;
-    api::OperatorOrders { maintenance: maintenance.as_ref().map(order), drain: drain.as_ref().map(order) }
+    api::OperatorOrders { maintenance: orders.any_maintenance().map(order), drain: orders.drain.as_ref().map(order) }
 }
 
 pub(crate) fn check_scope_in(scope: api::CheckScope) -> CheckScope {

@@ -22,7 +22,7 @@ export function happened({ update_type, previous_status, service }) {
 /** What an operator has just ordered or ended. */
 function orderOf(before, after, reason) {
   const kind = ["maintenance", "drain"].find((kind) => JSON.stringify(before?.[kind]) !== JSON.stringify(after?.[kind]));
-  return after?.[kind] ? order("ordered", kind, after[kind].reason) : order("ended", kind, reason);
+  return after?.[kind] ? order("ordered", kind, after[kind].reason, after[kind].by) : order("ended", kind, reason);
 }
 
 /** Why it happened, or what changed: "version 2.4.1 → 2.5.0, weight 4 → 1". */

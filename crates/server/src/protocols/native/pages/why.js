@@ -19,15 +19,17 @@ export function decides(service) {
 export const quoted = (text) => `“${text}”`;
 
 /** "an operator ordered a drain: “new disk”". */
-export const order = (verb, kind, reason) => `an operator ${verb} ${kind === "drain" ? "a drain" : kind}${reason ? `: ${quoted(reason)}` : ""}`;
+export const order = (verb, kind, reason, by) => `${by ? "a client" : "an operator"} ${verb} ${kind === "drain" ? "a drain" : kind}${reason ? `: ${quoted(reason)}` : ""}`;
 
 /** A clause such as "checks report HTTP code 503". Empty if the instance is active. */
 export function reason(service) {
   const source = decides(service);
   const { maintenance, drain } = service.operator ?? {};
   if (source === "Lease") return `its lease expired; removal in ${duration(-ago(service.removed_at))}`;
-  if (source === "Operators") return order("ordered", maintenance ? "maintenance" : "drain", (maintenance ?? drain).reason);
+  if (source === "Operators") return order("ordered", maintenance ? "maintenance" : "drain", (maintenance ?? drain).reason, maintenance?.by);
   if (source === "Instance") return `the instance reports ${reported(service)}`;
+  const bad = service.checks?.filter(({ state }) => state !== "passing") ?? [];
+  if (source === "Checks" && bad.length) return bad.map(({ id, state }) => `check ${quoted(id)} is ${state}`).join(", ");
   if (source === "Checks") return `checks report ${issue(service) ?? service.health.verdict}`;
   return service.suspect ? "its lease expired, but protection keeps it registered" : "";
 }

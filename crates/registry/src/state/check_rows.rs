@@ -1,0 +1,271 @@
+//! The deadlines and secrets of named checks. They are kept beside the instances: a report then moves a deadline
+//! without a revision, and no reader of instances or of their history gets a secret.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::State;
+use super::checkpoint::StateLoadError;
+use super::tables::{Row, RowFormat, Table};
+use crate::checks::{self, CHECK_TEXT_BYTES_MAX, Check, CheckSecret, CheckState, NewCheck, Subject};
+use crate::digest::DigestFields;
+use crate::history::ChangeKind;
+use crate::ids::{ClusterTime, TenantId};
+use crate::index::Slot;
+use crate::instance::{Instance, RareFields};
+
+/// No check has this id. Its row says when a machine without instances is forgotten.
+pub(super) const WHOLE_MACHINE: &str = "";
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CheckKey {
+    tenant: TenantId,
+    subject: Subject,
+    id: Box<str>,
+}
+
+impl CheckKey {
+    pub(super) fn new(tenant: &TenantId, subject: &Subject, id: &str) -> Self {
+        Self { tenant: tenant.clone(), subject: subject.clone(), id: id.into() }
+    }
+
+    fn is_machine(&self) -> bool {
+        matches!(self.subject, Subject::Machine(_))
+    }
+}
+
+/// A check without a secret or a deadline has no row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckRow {
+    key: CheckKey,
+    secret: Option<CheckSecret>,
+    /// When the TTL runs out.
+    expires_at: Option<ClusterTime>,
+    /// When the subject is removed.
+    removes_at: Option<ClusterTime>,
+}
+
+impl CheckRow {
+    fn due(&self) -> Option<ClusterTime> {
+        self.expires_at.into_iter().chain(self.removes_at).min()
+    }
+}
+
+impl Row for CheckRow {
+    const FORMAT: RowFormat = RowFormat { table: "checks", kind: 57, bytes_max: 16 << 10 };
+
+    type Key = CheckKey;
+
+    fn key(&self) -> CheckKey {
+        self.key.clone()
+    }
+
+    fn key_bytes(key: &CheckKey) -> Vec<u8> {
+        let name = key.subject.name().as_bytes();
+        let (kind, length) = ([0, u8::from(key.is_machine())], (name.len() as u16).to_be_bytes());
+        [key.tenant.as_str().as_bytes(), &kind, &length, name, key.id.as_bytes()].concat()
+    }
+
+    fn digest(&self, fields: &mut DigestFields) {
+        let Self { key, secret, expires_at, removes_at } = self;
+        fields.texts(["check", key.tenant.as_str(), key.subject.name(), &key.id]);
+        fields.number(key.is_machine().into());
+        fields.optional_text(secret.as_ref().map(CheckSecret::expose));
+        [expires_at, removes_at].into_iter().for_each(|time| fields.optional(time.map(|time| time.0)));
+    }
+
+    fn fault(&self, _: &State) -> Option<&'static str> {
+        (self.secret.as_ref()?.expose().len() > CHECK_TEXT_BYTES_MAX).then_some("its secret is too long")
+    }
+
+    fn bytes(&self) -> usize {
+        let secret = self.secret.as_ref().map_or(0, |secret| secret.expose().len());
+        256 + 2 * (self.key.subject.name().len() + self.key.id.len()) + secret
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct CheckRows {
+    rows: BTreeMap<CheckKey, CheckRow>,
+    due: BTreeSet<(ClusterTime, CheckKey)>,
+}
+
+impl Table for CheckRows {
+    type Row = CheckRow;
+
+    fn row(&self, key: &CheckKey) -> Option<CheckRow> {
+        self.rows.get(key).cloned()
+    }
+
+    fn insert(&mut self, key: CheckKey, row: CheckRow) {
+        self.due.extend(row.due().map(|due| (due, key.clone())));
+        self.rows.insert(key, row);
+    }
+
+    fn remove(&mut self, key: &CheckKey) -> Option<CheckRow> {
+        let (key, row) = self.rows.remove_entry(key)?;
+        if let Some(due) = row.due() {
+            self.due.remove(&(due, key));
+        }
+        Some(row)
+    }
+
+    fn rows(&self) -> impl Iterator<Item = CheckRow> {
+        self.rows.values().cloned()
+    }
+
+    fn assert_consistent(&self, state: &State) {
+        state.verify_check_rows().expect("each row has its check");
+        let due: BTreeSet<_> = self.rows.values().filter_map(|row| Some((row.due()?, row.key()))).collect();
+        assert_eq!(self.due, due, "the deadlines of checks are not those of their rows");
+    }
+}
+
+impl State {
+    /// Only for the node that runs the check.
+    pub fn check_secret(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<&CheckSecret> {
+        self.tables.checks.rows.get(&CheckKey::new(tenant, subject, id))?.secret.as_ref()
+    }
+
+    /// When the TTL of a check runs out. None if it has none, or has expired.
+    pub fn check_deadline(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<ClusterTime> {
+        self.tables.checks.rows.get(&CheckKey::new(tenant, subject, id))?.expires_at
+    }
+
+    fn edit_check_row(&mut self, key: CheckKey, edit: impl FnOnce(&mut CheckRow)) {
+        let before = self.tables.checks.rows.get(&key);
+        let mut row = before.cloned().unwrap_or(CheckRow { key, secret: None, expires_at: None, removes_at: None });
+        edit(&mut row);
+        if row.secret.is_none() && row.due().is_none() {
+            self.tables.checks.take(&row.key);
+        } else if before != Some(&row) {
+            self.tables.checks.put(row);
+        }
+    }
+
+    /// Starts the TTL of a check again.
+    pub(super) fn renew_check(&mut self, tenant: &TenantId, subject: &Subject, check: &Check) {
+        let expires_at = self.next_expiry(check);
+        self.edit_check_row(CheckKey::new(tenant, subject, check.id()), |row| row.expires_at = expires_at);
+    }
+
+    fn next_expiry(&self, check: &Check) -> Option<ClusterTime> {
+        let ttl_ms = check.definition.ttl_ms().filter(|_| check.state != CheckState::Expired)?;
+        Some(self.now.plus_ms(ttl_ms.into()))
+    }
+
+    pub(super) fn set_removal(&mut self, key: CheckKey, at: Option<ClusterTime>) {
+        self.edit_check_row(key, |row| row.removes_at = at);
+    }
+
+    /// Makes the rows follow a change of checks. A client has just defined those in `put`.
+    pub(super) fn update_check_rows(
+        &mut self,
+        tenant: &TenantId,
+        subject: &Subject,
+        [before, after]: [&[Check]; 2],
+        put: &[NewCheck],
+    ) {
+        for gone in before.iter().filter(|check| checks::find(after, check.id()).is_none()) {
+            self.tables.checks.take(&CheckKey::new(tenant, subject, gone.id()));
+        }
+        let is_instance = matches!(subject, Subject::Instance(_));
+        let removal = |it: &Check| it.definition.remove_after_ms.filter(|_| is_instance && it.state.is_failing());
+        for check in after {
+            let known = checks::find(before, check.id());
+            let new = put.iter().rfind(|new| *new.definition.id == *check.id());
+            if new.is_none() && known == Some(check) {
+                continue;
+            }
+            let (now, expires_at) = (self.now, self.next_expiry(check));
+            self.edit_check_row(CheckKey::new(tenant, subject, check.id()), |row| {
+                row.expires_at = expires_at;
+                if known.and_then(removal) != removal(check) {
+                    row.removes_at = removal(check).map(|ms| now.plus_ms(ms.into()));
+                }
+                if let Some(new) = new {
+                    row.secret.clone_from(&new.secret);
+                }
+            });
+        }
+    }
+
+    pub(super) fn remove_check_rows(&mut self, instance: &Instance) {
+        for check in instance.rare.checks() {
+            let (tenant, id) = instance.key();
+            self.tables.checks.take(&CheckKey { tenant, subject: Subject::Instance(id), id: check.id().into() });
+        }
+    }
+
+    pub(super) fn first_check_due_by(&self, up_to: ClusterTime) -> Option<&(ClusterTime, CheckKey)> {
+        self.tables.checks.due.first().filter(|(due, _)| *due <= up_to)
+    }
+
+    /// Acts on the first deadline of a row.
+    pub(super) fn expire_check(&mut self, key: CheckKey) {
+        /// How long a deadline waits each time that protection keeps its instance.
+        const PROTECTED_MS: u64 = 10_000;
+        let row = &self.tables.checks.rows[&key];
+        let removes = row.due() == row.removes_at;
+        let slot = match &key.subject {
+            Subject::Machine(name) if removes => return self.forget_idle_machine(&key.tenant, name),
+            Subject::Machine(name) => return self.expire_machine_check(&key.tenant, name, &key.id),
+            Subject::Instance(id) => self.slot(&key.tenant, id.as_str()).expect("a check has its instance"),
+        };
+        if self.instance(slot).is_suspect() {
+            let later = Some(self.now.plus_ms(PROTECTED_MS));
+            self.edit_check_row(key, |row| if removes { row.removes_at = later } else { row.expires_at = later });
+        } else if removes {
+            self.tally.expired += 1;
+            self.remove_instance(slot, ChangeKind::Expired);
+        } else {
+            let rare = self.with_expired(slot, |_, check| *check.id() == *key.id);
+            self.change_within(slot, Instance { rare, ..Instance::clone(self.instance(slot)) });
+        }
+    }
+
+    /// The fields of an instance whose lease lapses. The checks that run out with it expire in the same change.
+    pub(super) fn lapse_checks(&mut self, slot: Slot) -> RareFields {
+        self.with_expired(slot, |state, check| {
+            let entry = state.entry(slot);
+            let (tenant, id) = entry.instance.key();
+            let deadline = state.check_deadline(&tenant, &Subject::Instance(id), check.id());
+            let was_protected = entry.instance.is_suspect() && check.definition.ttl_ms() <= Some(entry.ttl_ms);
+            deadline.is_some_and(|deadline| was_protected || deadline <= entry.deadline)
+        })
+    }
+
+    /// Updates the rows. The caller must give the instance the fields that this returns.
+    fn with_expired(&mut self, slot: Slot, is_due: impl Fn(&Self, &Check) -> bool) -> RareFields {
+        if self.instance(slot).rare.checks().is_empty() {
+            return self.instance(slot).rare.clone();
+        }
+        let before = self.instance(slot).clone();
+        let mut health = before.rare.health().clone();
+        for check in health.checks.iter_mut().filter(|check| is_due(self, check)) {
+            check.set(CheckState::Expired, "", self.wall);
+        }
+        let (tenant, id) = before.key();
+        self.update_check_rows(&tenant, &Subject::Instance(id), [before.rare.checks(), &health.checks], &[]);
+        before.rare.with_health(health)
+    }
+
+    /// Checks what an expiry takes for granted.
+    pub(super) fn verify_check_rows(&self) -> Result<(), StateLoadError> {
+        let fits = |CheckRow { key, expires_at, removes_at, .. }: &CheckRow| match &key.subject {
+            Subject::Machine(name) if &*key.id == WHOLE_MACHINE => {
+                self.machine(&key.tenant, name).is_some() && expires_at.is_none()
+            }
+            Subject::Machine(_) if removes_at.is_some() => false,
+            subject => {
+                let check = self.check(&key.tenant, subject, &key.id);
+                check.is_some_and(|check| self.next_expiry(check).is_some() == expires_at.is_some())
+            }
+        };
+        match self.tables.checks.rows.values().find(|row| !fits(row)) {
+            Some(row) => Err(StateLoadError::row::<CheckRow>(&row.key, "no check matches it")),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! Changes of named checks, and the orders that clients give.
+
+use std::slice;
+use std::sync::Arc;
+
+use super::State;
+use super::tenant_settings::change_kind;
+use crate::access::Actor;
+use crate::checks::{
+    self, CHECKS_MAX, Check, CheckSource, CheckState, ClientOrder, HealthChange, Lifetime, NewCheck,
+    RegisteredChecks, Subject,
+};
+use crate::command::Refusal;
+use crate::health::{Health, Order};
+use crate::ids::{InstanceId, Revision, TenantId};
+use crate::index::Slot;
+use crate::instance::Instance;
+use crate::quota::instance_bytes;
+use crate::registration::RegistrationView;
+
+/// The size of all definitions of one instance's checks.
+const DEFINITIONS_BYTES_MAX: usize = 64 << 10;
+
+/// The same for a machine. It is less, because each of its instances stores a copy.
+const MACHINE_DEFINITIONS_BYTES_MAX: usize = 16 << 10;
+
+/// The checks that a change defines.
+pub(super) fn defined_by(change: &HealthChange) -> &[NewCheck] {
+    if let HealthChange::PutCheck(new) = change { slice::from_ref(new) } else { &[] }
+}
+
+impl State {
+    pub fn check(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<&Check> {
+        let checks = match subject {
+            Subject::Instance(instance) => self.named(tenant, instance, None)?.rare.checks(),
+            Subject::Machine(name) => self.machine(tenant, name)?.checks(),
+        };
+        checks::find(checks, id)
+    }
+
+    /// Returns the revision of the instance. For a machine, that of the registry.
+    pub(super) fn change_health(
+        &mut self,
+        tenant: &TenantId,
+        subject: &Subject,
+        change: &HealthChange,
+        by: Option<&Actor>,
+    ) -> Result<Revision, Refusal> {
+        if !change.is_within_bounds() || !checks::is_id(subject.name()) {
+            return Err(Refusal::SettingOutOfBounds);
+        }
+        let Subject::Instance(id) = subject else {
+            return self.change_machine(tenant, subject, change, by).map(|()| self.revision);
+        };
+        let slot = self.slot(tenant, id.as_str()).ok_or(Refusal::NotRegistered)?;
+        self.check_actor(slot, by)?;
+        let before = self.instance(slot).clone();
+        match repeated_report(before.rare.checks(), change) {
+            Some(check) => {
+                self.renew_check(&before.tenant, subject, check);
+                self.renew_slot(slot);
+            }
+            None => self.change_instance_health(slot, &before, subject, change)?,
+        }
+        Ok(self.instance(slot).revision)
+    }
+
+    fn change_instance_health(
+        &mut self,
+        slot: Slot,
+        before: &Instance,
+        subject: &Subject,
+        change: &HealthChange,
+    ) -> Result<(), Refusal> {
+        let (tenant, mut reported_status) = (&before.tenant, before.reported_status);
+        let mut health = before.rare.health().clone();
+        self.change_checks(tenant, subject, &mut health.checks, change)?;
+        health.settle_lifetime();
+        let renews = match change {
+            HealthChange::Report { .. } => true,
+            // The lease must not end before a new TTL, nor stay lapsed for a check that is gone.
+            HealthChange::PutCheck(_) | HealthChange::RemoveCheck { .. } => health.lifetime == Lifetime::Checks,
+            HealthChange::Observe { .. } => false,
+            HealthChange::Order(order) => {
+                self.apply_client_order(tenant, &mut health, order);
+                reported_status = order.reported.unwrap_or(reported_status);
+                false
+            }
+            HealthChange::SetMachine(name) => {
+                self.check_room_on_machine(tenant, before.rare.machine(), Some(name))?;
+                health.machine = Some(name.clone());
+                false
+            }
+        };
+        let rare = before.rare.with_health(health);
+        let after = self.on_its_machine(Instance { rare, reported_status, ..before.clone() });
+        if matches!(change, HealthChange::PutCheck(_)) {
+            self.check_quota(tenant, Some(slot), instance_bytes(&after))?;
+        }
+        self.update_check_rows(tenant, subject, [before.rare.checks(), after.rare.checks()], defined_by(change));
+        match renews {
+            true => self.renew_with(slot, reported_status, after.rare),
+            false => self.change_within(slot, after),
+        }
+        Ok(())
+    }
+
+    fn apply_client_order(&mut self, tenant: &TenantId, health: &mut Health, order: &ClientOrder) {
+        health.order_label.clone_from(&order.label);
+        let orders = &mut health.orders;
+        orders.client = self.ordered_maintenance(orders.client.as_ref(), order);
+        // An order without an author may be the client's own.
+        if orders.client.is_none() && !orders.by_operator && orders.maintenance.take().is_some() {
+            self.tables.settings.table_mut().count_maintenance(tenant, false);
+        }
+    }
+
+    pub(super) fn ordered_maintenance(&self, standing: Option<&Order>, order: &ClientOrder) -> Option<Order> {
+        let since = standing.map_or(self.wall, |standing| standing.since);
+        order.maintenance.clone().map(|reason| Order { reason, since })
+    }
+
+    /// Applies a change to a copy of the subject's checks. A missing check is refused like a missing lease: the client
+    /// must register again.
+    pub(super) fn change_checks(
+        &self,
+        tenant: &TenantId,
+        subject: &Subject,
+        checks: &mut Vec<Check>,
+        change: &HealthChange,
+    ) -> Result<(), Refusal> {
+        let position = checks.iter().position(|check| Some(check.id()) == change.check_id());
+        let position = position.ok_or(Refusal::LeaseNotFound);
+        let (fits, state, output) = match change {
+            HealthChange::PutCheck(_) => return self.put_checks(tenant, subject, checks, defined_by(change)),
+            HealthChange::RemoveCheck { .. } => return position.map(|position| drop(checks.remove(position))),
+            HealthChange::Order(_) | HealthChange::SetMachine(_) => return Ok(()),
+            HealthChange::Report { state, output, .. } => {
+                (checks[position?].definition.ttl_ms().is_some(), *state, output)
+            }
+            HealthChange::Observe { version, state, output, .. } => {
+                let check = &checks[position?];
+                (check.definition.spec().is_some() && check.version == *version, *state, output)
+            }
+        };
+        if !fits {
+            return Err(Refusal::LeaseNotFound);
+        }
+        let check = &mut checks[position?];
+        if check.is_changed_by(state, output) {
+            check.set(state, output, self.wall);
+        }
+        Ok(())
+    }
+
+    fn put_checks(
+        &self,
+        tenant: &TenantId,
+        subject: &Subject,
+        checks: &mut Vec<Check>,
+        put: &[NewCheck],
+    ) -> Result<(), Refusal> {
+        for NewCheck { definition, secret, first, output } in put {
+            let Some(known) = checks.iter_mut().find(|check| *check.id() == *definition.id) else {
+                if checks.len() >= CHECKS_MAX {
+                    return Err(Refusal::TooManySettings { max: CHECKS_MAX as u32 });
+                }
+                let (definition, output) = (Arc::new(definition.clone()), output.clone());
+                checks.push(Check { definition, version: self.now.0, state: *first, output, since: self.wall });
+                continue;
+            };
+            if *known.definition != *definition || self.check_secret(tenant, subject, known.id()) != secret.as_ref() {
+                known.definition = Arc::new(definition.clone());
+                known.version = self.now.0.max(known.version.saturating_add(1));
+            }
+            match definition.source {
+                CheckSource::Fixed => known.set(*first, output, self.wall),
+                CheckSource::Nodes { .. } if known.state == CheckState::Expired => {
+                    known.set(CheckState::Unchecked, "", self.wall);
+                }
+                CheckSource::Nodes { .. } | CheckSource::Reports { .. } => {}
+            }
+        }
+        checks.shrink_to_fit();
+        let bytes_max = match subject {
+            Subject::Instance(_) => DEFINITIONS_BYTES_MAX,
+            Subject::Machine(_) => MACHINE_DEFINITIONS_BYTES_MAX,
+        };
+        let bytes: usize = checks.iter().map(|check| check.definition.bytes()).sum();
+        if bytes > bytes_max { Err(Refusal::SettingOutOfBounds) } else { Ok(()) }
+    }
+
+    /// The checks and orders that an id has after a registration, without those of its machine. It changes nothing.
+    pub(super) fn registered_health(
+        &self,
+        tenant: &TenantId,
+        slot: Option<Slot>,
+        registration: &RegistrationView<'_>,
+        given: Option<&RegisteredChecks>,
+    ) -> Result<Health, Refusal> {
+        let before = slot.map(|slot| self.instance(slot));
+        let mut health = before.map(|before| before.rare.health().clone()).unwrap_or_default();
+        let is_other_service =
+            !health.fits_first_format() && before.is_some_and(|it| it.registration().name != registration.name);
+        if is_other_service {
+            (health.orders.client, health.order_label) = (None, None);
+        }
+        let Some(given) = given else {
+            // The client of a plain registration would not report to checks that took the place of a lease.
+            if is_other_service || health.lifetime != Lifetime::Lease || health.machine.is_some() {
+                health.checks = Vec::new();
+            }
+            return Ok(Health { machine: None, lifetime: Lifetime::Lease, ..health });
+        };
+        if !given.is_within_bounds() {
+            return Err(Refusal::SettingOutOfBounds);
+        }
+        self.check_room_on_machine(tenant, health.machine.as_deref(), given.machine.as_deref())?;
+        if given.replace {
+            health.checks.retain(|check| given.checks.iter().any(|new| *new.definition.id == *check.id()));
+        }
+        let subject = Subject::Instance(InstanceId::from_checked(registration.id));
+        self.put_checks(tenant, &subject, &mut health.checks, &given.checks)?;
+        (health.machine, health.lifetime) = (given.machine.clone(), given.lifetime);
+        health.settle_lifetime();
+        Ok(health)
+    }
+
+    /// Updates the rows of an id's checks. It must run before the instance gets these checks.
+    pub(super) fn prepare_checks(
+        &mut self,
+        (tenant, id): (&TenantId, &str),
+        slot: Option<Slot>,
+        after: &[Check],
+        given: Option<&RegisteredChecks>,
+    ) {
+        let before = slot.map(|slot| self.instance(slot).rare.checks().to_vec()).unwrap_or_default();
+        if !before.is_empty() || !after.is_empty() {
+            let put = given.map_or(&[][..], |given| &given.checks);
+            self.update_check_rows(tenant, &Subject::Instance(InstanceId::from_checked(id)), [&before, after], put);
+        }
+    }
+
+    /// Replaces an instance within its incarnation, and renews nothing. An equal one takes no revision.
+    pub(super) fn change_within(&mut self, slot: Slot, instance: Instance) {
+        let before = self.instance(slot);
+        if **before != instance {
+            let kind = change_kind(before, &instance);
+            let (deadline, revision) = (self.entry(slot).deadline, self.next_revision());
+            self.change(slot, Instance { revision, ..instance }, deadline, kind);
+        }
+    }
+}
+
+/// The check, if the change is a report that only moves its deadline.
+pub(super) fn repeated_report<'a>(checks: &'a [Check], change: &HealthChange) -> Option<&'a Check> {
+    let HealthChange::Report { id, state, output } = change else { return None };
+    checks::find(checks, id).filter(|it| it.definition.ttl_ms().is_some() && !it.is_changed_by(*state, output))
+}
