@@ -190,3 +190,15 @@ async fn grpc_client_balances_without_a_proxy() {
     let last = text.lines().last().expect("lines");
     assert!(last.starts_with("greeter-1 has stopped") && !last.contains("'greeter-1'"), "{text}");
 }
+
+#[tokio::test]
+async fn grpc_client_has_more_than_1024_calls_open() {
+    let Some(python) = python_tool("envoy", "python") else {
+        return skip("open calls by xDS", Missing::Tool("grpcio"));
+    };
+    let cluster = Cluster::start(1).await;
+    let mut command = python_command(&python);
+    command.arg(workspace().join("tests/tests/envoy/open_calls.py")).arg(cluster.nodes[0].client_address());
+    let text = run_program(command).await;
+    assert!(text.contains("1200 calls were open at once"), "{text}");
+}

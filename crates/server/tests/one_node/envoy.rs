@@ -229,3 +229,26 @@ async fn p10_envoy_gets_endpoints_of_its_own_tenant() {
     assert_eq!(found(&answer), [("web", vec!["10.0.0.1"]), ("web?tenant=red", vec!["10.0.0.1"])]);
     assert_eq!(node.post(ROUTE, &request).await.code(), "token_missing");
 }
+
+#[tokio::test]
+async fn envoy_request_may_have_either_spelling_of_protobuf() {
+    let node = Node::start().await;
+    web(&node, "a", "http://10.0.0.1").await;
+    let request = |version: &Value| json!({"resourceNames": ["web"], "versionInfo": version, "typeUrl": ENDPOINTS});
+    let first = node.post(ROUTE, &request(&Value::Null)).await;
+    assert_eq!(found(&first), [("web", vec!["10.0.0.1"])]);
+    assert_eq!(node.post(ROUTE, &request(&first.body["version_info"])).await.status, 304);
+    assert_eq!(node.post(ROUTE, &json!({"typeUrl": "other"})).await.status, 400);
+}
+
+#[tokio::test]
+async fn unusable_address_displaces_no_degraded_endpoint() {
+    let node = Node::start().await;
+    for (id, host) in [("a", "10.0.0.1"), ("b", "0.0.0.0"), ("c", "10.0.0.3:0"), ("d", "web.example")] {
+        web(&node, id, &format!("http://{host}")).await;
+    }
+    for (status, addresses) in [("degraded", vec!["10.0.0.1"]), ("error", vec![])] {
+        assert_eq!(node.post("/api/services/a/heartbeat", &json!({"status": status})).await.status, 200);
+        assert_eq!(found(&discover(&node, &["web"], "").await), [("web", addresses)]);
+    }
+}

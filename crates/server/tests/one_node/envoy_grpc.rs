@@ -68,6 +68,23 @@ async fn stream_has_all_endpoints_after_each_change() {
 }
 
 #[tokio::test]
+async fn envoy_gets_the_endpoints_again_for_a_changed_cluster() {
+    let node = Node::start().await;
+    register(&node, "a", "web", "10.0.0.1:80").await;
+    let mut stream = Stream::open(&node, AGGREGATED).await.expect("a stream");
+    stream.request(ENDPOINTS, &["web"], "");
+    let (nonce, first) = stream.endpoints().await;
+    // Envoy confirms the response, and repeats that request when its cluster changes.
+    stream.request(ENDPOINTS, &["web"], &nonce);
+    stream.request(ENDPOINTS, &["web"], &nonce);
+    let (nonce, again) = stream.endpoints().await;
+    assert_eq!(again, first);
+    stream.request(ENDPOINTS, &["web"], &nonce);
+    assert_eq!(node.delete("/api/services/a").await.status, 200);
+    assert_eq!(stream.endpoints().await.1, [named("web", &[])]);
+}
+
+#[tokio::test]
 async fn delta_stream_has_only_changes() {
     let node = Node::start().await;
     register(&node, "a", "web", "10.0.0.1:80").await;

@@ -112,16 +112,16 @@ impl Format {
 /// The endpoints of the instances from which `pick` chooses. Their order is the same at every node. All are healthy,
 /// because Envoy would otherwise choose by rules of its own.
 async fn endpoints(found: &[InstanceView], unaddressed: &Counter) -> Vec<LocalityEndpoints> {
-    let groups = STATUSES.map(|status| {
-        let instances = found.iter().map(|view| &*view.instance);
-        instances.filter(|instance| to_api_status(instance.status()) == status).collect::<Vec<&Instance>>()
-    });
-    let chosen = selectable(groups, |instance| instance.is_suspect());
-    let mut reachable = Vec::new();
-    for instance in chosen {
-        reachable.extend(addressed(instance, unaddressed));
+    // An active instance that clients cannot reach must not displace the degraded ones.
+    let mut groups = STATUSES.map(|_| Vec::new());
+    for InstanceView { instance, .. } in found {
+        if let Some(group) = STATUSES.iter().position(|status| *status == to_api_status(instance.status())) {
+            groups[group].extend(addressed(instance, unaddressed).map(|endpoint| (endpoint, instance.is_suspect())));
+        }
         pause().await;
     }
+    let chosen = selectable(groups, |(_, is_suspect)| *is_suspect);
+    let reachable: Vec<_> = chosen.into_iter().map(|(endpoint, _)| endpoint).collect();
 
     // A weight of 0 is invalid. As for `pick`, it counts only if there is no other weight.
     let has_weights = reachable.iter().any(|(_, weight, _)| *weight > 0);
@@ -159,15 +159,14 @@ async fn endpoints(found: &[InstanceView], unaddressed: &Counter) -> Vec<Localit
 /// Address, weight and locality of an instance. `None` if no client could connect to it without DNS.
 fn addressed(instance: &Instance, unaddressed: &Counter) -> Option<((IpAddr, u16), u32, Locality)> {
     let registration = instance.registration();
-    let Address { host, port, .. } = Address::parse(registration.url)?;
+    let Address { host, port, .. } = Address::usable(registration.url)?;
     let Host::Ip(ip) = host else {
         unaddressed.inc();
         return None;
     };
-    let port = port.filter(|port| *port > 0)?;
     let text = |text: Option<&str>| text.unwrap_or_default().to_owned();
     let locality = Locality { region: text(registration.extras.region), zone: text(registration.extras.zone) };
-    Some(((ip, port), registration.weight, locality))
+    Some(((ip.to_canonical(), port?), registration.weight, locality))
 }
 
 /// Shrinks weights in proportion, because Envoy refuses an update whose weights have a sum above 32 bits.

@@ -19,6 +19,9 @@ const ROUTER: &str = "type.googleapis.com/envoy.extensions.filters.http.router.v
 const DISCOVERY_BY_EDS: i32 = 3;
 const API_V3: i32 = 2;
 
+/// Without a limit of open calls, gRPC clients take 1,024. This is the highest that Java does not read as negative.
+const OPEN_CALLS_MAX: u32 = i32::MAX.unsigned_abs();
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ResourceType {
     Listener,
@@ -63,7 +66,14 @@ pub(super) fn listener(name: &str) -> Resource {
 pub(super) fn cluster(name: &str) -> Resource {
     let source = ConfigSource { ads: Some(()), api_version: API_V3 };
     let endpoints = EdsClusterConfig { source: Some(source), service_name: name.to_owned() };
-    derived(name, &Cluster { name: name.to_owned(), discovery_type: DISCOVERY_BY_EDS, endpoints: Some(endpoints) })
+    let thresholds = vec![Thresholds { max_requests: Some(OPEN_CALLS_MAX) }];
+    let cluster = Cluster {
+        name: name.to_owned(),
+        discovery_type: DISCOVERY_BY_EDS,
+        endpoints: Some(endpoints),
+        circuit_breakers: Some(CircuitBreakers { thresholds }),
+    };
+    derived(name, &cluster)
 }
 
 fn derived(name: &str, message: &impl Message) -> Resource {
@@ -148,6 +158,21 @@ struct Cluster {
     discovery_type: i32,
     #[prost(message, optional, tag = "3")]
     endpoints: Option<EdsClusterConfig>,
+    #[prost(message, optional, tag = "10")]
+    circuit_breakers: Option<CircuitBreakers>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct CircuitBreakers {
+    #[prost(message, repeated, tag = "1")]
+    thresholds: Vec<Thresholds>,
+}
+
+/// The limits of the default priority.
+#[derive(Clone, PartialEq, Message)]
+struct Thresholds {
+    #[prost(message, optional, tag = "4")]
+    max_requests: Option<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -174,7 +199,8 @@ mod tests {
     fn cluster_gets_its_endpoints_from_the_same_stream() {
         let resource = cluster("w");
         let source = [0x0a, 4, 0x1a, 0, 0x30, 2];
-        let expected = [&[0x0a, 1, b'w', 0x10, 3, 0x1a, 9][..], &source, &[0x12, 1, b'w']].concat();
+        let limits = [0x52, 10, 0x0a, 8, 0x22, 6, 0x08, 0xff, 0xff, 0xff, 0xff, 0x07];
+        let expected = [&[0x0a, 1, b'w', 0x10, 3, 0x1a, 9][..], &source, &[0x12, 1, b'w'], &limits].concat();
         assert_eq!((resource.name.as_str(), resource.content.head), ("w", expected));
     }
 

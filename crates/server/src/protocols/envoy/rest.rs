@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use rollcall_api::Problem;
 use rollcall_node::ReadPoint;
 use rollcall_replica::Consistency;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::endpoints::Format;
@@ -19,22 +19,27 @@ use crate::http::{Failure, RequestCaller, body_missing, json_text, read_text_bod
 /// The endpoints of all names together.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// The members of a request that matter. The parser skips all others, without a copy.
+/// The members of a request that matter. The parser skips all others, without a copy. In the JSON of
+/// Protobuf, each has two spellings, and `null` is the same as absent.
 #[derive(Debug, Deserialize)]
 struct DiscoveryRequest {
     node: Option<ClientNode>,
-    #[serde(default)]
+    #[serde(default, alias = "resourceNames", deserialize_with = "or_default")]
     resource_names: BTreeSet<String>,
-    #[serde(default)]
+    #[serde(default, alias = "versionInfo", deserialize_with = "or_default")]
     version_info: String,
-    #[serde(default)]
+    #[serde(default, alias = "typeUrl", deserialize_with = "or_default")]
     type_url: String,
 }
 
 #[derive(Debug, Deserialize)]
 struct ClientNode {
-    #[serde(default)]
+    #[serde(default, deserialize_with = "or_default")]
     id: String,
+}
+
+fn or_default<'de, T: Deserialize<'de> + Default, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
+    Option::<T>::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 /// Get the endpoints of services
@@ -64,8 +69,10 @@ pub(super) async fn endpoints(
     let parsed = serde_json::from_slice::<DiscoveryRequest>(&body.text);
     drop(body);
     let DiscoveryRequest { node, resource_names, version_info, type_url } = parsed.map_err(|error| {
-        let code = if error.is_data() { "invalid_request" } else { "malformed_json" };
-        Failure::coded_fault(code, "", error.to_string())
+        if error.is_data() {
+            return Failure::coded_fault("invalid_request", "", error.to_string());
+        }
+        Failure::coded_fault("malformed_json", "", format!("{error}: the body is not JSON"))
     })?;
     if !type_url.is_empty() && type_url != ENDPOINTS {
         return Err(Failure::fault("type_url", format!("must be {ENDPOINTS}")));

@@ -177,7 +177,9 @@ impl Session {
             tracing::warn!(client, ?requested, reason, untold, "an xDS client rejected a response");
         }
         let subscription = self.subscriptions.entry(requested).or_default();
-        if !subscription.update(&request.nonce, request.names) {
+        let confirms_endpoints = requested == ResourceType::Endpoints && request.rejection.is_none();
+        let asks_again = !self.is_delta && confirms_endpoints && subscription.confirm(&request.nonce);
+        if !subscription.update(&request.nonce, request.names) && !asks_again {
             return Ok(None);
         }
         if subscription.names().len() > NAMES_MAX {

@@ -70,6 +70,8 @@ pub(super) struct Subscription {
     names: BTreeMap<String, Option<String>>,
     /// Counts the responses. The last one has this number as its nonce.
     responses: u64,
+    /// The number of the last response that the client has confirmed.
+    confirmed: u64,
     has_requested: bool,
     /// Whether the client waits for a response, even if that has no news.
     is_due: bool,
@@ -91,6 +93,17 @@ impl Subscription {
 
     pub(super) fn nonce(&self) -> String {
         self.responses.to_string()
+    }
+
+    /// Notes a confirmation in the variant "state of the world". Returns true if it repeats one. That is how Envoy asks
+    /// for the endpoints of a changed cluster, which it does not use before it has got them again.
+    pub(super) fn confirm(&mut self, nonce: &str) -> bool {
+        if nonce != self.nonce() {
+            return false;
+        }
+        let is_repeated = std::mem::replace(&mut self.confirmed, self.responses) == self.responses;
+        self.is_due |= is_repeated;
+        is_repeated
     }
 
     /// Takes the names of a request. Returns false if it only confirms or rejects a response.
