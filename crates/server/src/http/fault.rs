@@ -298,7 +298,7 @@ impl<'f> Fields<'f> {
 
 /// A whole number. `15000.0` counts too, because spreadsheets and many libraries write that. Beyond 2⁵³ a fraction is
 /// no longer exact, so it is refused.
-fn whole(value: &Value) -> Option<u64> {
+pub(crate) fn whole(value: &Value) -> Option<u64> {
     const EXACT_MAX: f64 = (1_u64 << 53) as f64;
     let written_as_fraction = || value.as_f64().filter(|n| n.fract() == 0.0 && (0.0..=EXACT_MAX).contains(n));
     value.as_u64().or_else(|| written_as_fraction().map(|n| n as u64))

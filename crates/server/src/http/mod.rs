@@ -55,7 +55,7 @@ pub(crate) use endpoint_table::EndpointTable;
 pub(crate) use event_source::is_event_source;
 #[cfg(test)]
 pub(crate) use fault::faulty_fields;
-pub(crate) use fault::{Faults, Fields, LEASE_ID_RULE, is_stepped, kind_of, object, stepped_rule};
+pub(crate) use fault::{Faults, Fields, LEASE_ID_RULE, is_stepped, kind_of, object, stepped_rule, whole};
 pub(crate) use filters::{Filters, Params, canonical_name, filters, parameter};
 #[cfg(any(test, fuzzing))]
 pub use grpc::fuzz as grpc_fuzz;

@@ -219,7 +219,7 @@ async fn faulty_eureka_registration_is_refused_in_words() {
         (with("status", json!("READY")), "instance.status must be one of DOWN, OUT_OF_SERVICE"),
         (with("port", json!({"$": 70_000})), "instance.port.$ must be a whole number from 0 to 65535"),
         (with("port", json!({"@enabled": "perhaps"})), "instance.port.@enabled must be true or false"),
-        (with("leaseInfo", json!({"durationInSecs": 0})), "durationInSecs must be a whole number from 1 to 86400"),
+        (with("leaseInfo", json!({"durationInSecs": 1.5})), "durationInSecs must be a whole number from 1 to 86400"),
         (with("leaseInfo", json!({"durationInSecs": "86401"})), "durationInSecs must be a whole number"),
         (with("metadata", json!({"": "x"})), "instance.metadata. key must not be empty"),
         (json!({}), "instance is required"),
@@ -233,8 +233,6 @@ async fn faulty_eureka_registration_is_refused_in_words() {
         let request = node.request(Method::POST, "/eureka/apps/ORDERS").header("content-type", content_type);
         answer(request.body(body)).await.status
     };
-    assert_eq!(send("application/xml", "\n<instance><app>ORDERS</app></instance>".to_owned()).await, 415);
-    assert_eq!(send("application/json", "<instance/>".to_owned()).await, 415);
     assert_eq!(send("application/xml", orders().to_string()).await, 204, "only the text counts");
     assert_eq!(send("text/plain", orders().to_string()).await, 204);
     assert_eq!(send("application/json", "{".to_owned()).await, 400);
@@ -328,30 +326,69 @@ async fn eureka_status_comes_with_the_registration() {
 }
 
 #[tokio::test]
-async fn eureka_status_override_outlives_registrations() {
+async fn eureka_lease_is_read_as_by_the_original() {
     let node = Node::start().await;
-    let path = "/apps/ORDERS/10.0.0.5:orders:8080";
-    assert_eq!(node.eureka(Method::PUT, &format!("{path}/status?value=OUT_OF_SERVICE")).await.status, 404);
-    assert_eq!(node.eureka(Method::DELETE, &format!("{path}/status")).await.status, 404);
-    node.eureka_register(&orders()).await;
-    let shown = async || {
-        let shown = node.eureka(Method::GET, path).await.body;
-        let word = |member: &str| shown["instance"][member].as_str().expect("a word").to_owned();
-        [word("status"), word("overriddenstatus")]
-    };
-    assert_eq!(shown().await, ["UP", "UNKNOWN"]);
-    let ends = [(Method::DELETE, ""), (Method::PUT, "?value=UP"), (Method::DELETE, "?lastDirtyTimestamp=1")];
-    for (value, (method, end)) in ["OUT_OF_SERVICE", "DOWN", "OUT_OF_SERVICE"].into_iter().zip(ends) {
-        assert_eq!(node.eureka(Method::PUT, &format!("{path}/status?value={value}")).await.status, 200);
-        assert_eq!(node.eureka(Method::PUT, &format!("{path}?status=UP")).await.status, 200);
-        node.eureka_register(&orders()).await;
-        assert_eq!(shown().await, ["OUT_OF_SERVICE", "OUT_OF_SERVICE"]);
-        assert_eq!(node.get("/api/orders").await.body["orders"][0]["service_id"], "10.0.0.5:orders:8080");
-        assert_eq!(node.eureka(method, &format!("{path}/status{end}")).await.status, 200);
-        assert_eq!(shown().await, ["UP", "UNKNOWN"]);
+    for (seconds, ttl_ms) in [(json!(0), 90_000), (json!(30.0), 30_000), (json!(-1), 90_000), (json!("45.0"), 45_000)]
+    {
+        let lease = json!({"durationInSecs": seconds, "renewalIntervalInSecs": seconds});
+        node.eureka_register(&instance("PAY", "pay-1", json!({"leaseInfo": lease, "port": {"$": 80.0}}))).await;
+        assert_eq!(node.get("/api/services/pay-1").await.body["ttl_ms"], ttl_ms, "{seconds}");
     }
-    for faulty in ["", "?value=", "?value=READY"] {
-        assert_eq!(node.eureka(Method::PUT, &format!("{path}/status{faulty}")).await.status, 400, "{faulty}");
+}
+
+#[tokio::test]
+async fn eureka_url_has_the_secure_port_and_a_usable_host() {
+    let node = Node::start().await;
+    for (host, is_plain, is_secure, url) in [
+        ("pay.example", true, true, "https://pay.example:8443"),
+        ("pay.example", false, false, "http://pay.example:8080"),
+        ("0.0.0.0", false, true, "https://10.0.0.9:8443"),
+        ("pay..example", true, false, "http://10.0.0.9:8080"),
+    ] {
+        let members = json!({"hostName": host, "port": {"$": 8080, "@enabled": is_plain},
+            "securePort": {"$": 8443, "@enabled": is_secure}});
+        node.eureka_register(&instance("PAY", "pay-1", members)).await;
+        assert_eq!(node.get("/api/services/pay-1").await.body["url"], url);
+    }
+}
+
+#[tokio::test]
+async fn eureka_registration_may_be_xml() {
+    let node = Node::start().await;
+    let send = async |body: &str| answer(node.request(Method::POST, "/eureka/apps/PAY").body(body.to_owned())).await;
+    let written = r#"<?xml version="1.0" encoding="UTF-8"?>
+        <instance xmlns="urn:example"> <!-- by a script -->
+          <instanceId>pay-1</instanceId> <app> PAY </app> <hostName>pay.example</hostName> <ipAddr>10.0.0.6</ipAddr>
+          <status>STARTING</status> <port>80</port> <securePort enabled="true">8443</securePort> <leaseInfo/>
+          <dataCenterInfo class="a.B"><name>MyOwn</name></dataCenterInfo> <homePageUrl/>
+          <metadata class="java.util.HashMap">
+            <rule> a &amp; &#xe4;<![CDATA[<b>]]></rule> <size>007</size> <metadata/>
+          </metadata>
+        </instance>"#;
+    let mut body = format!("\u{feff}{written}");
+    // The second body is the node's own XML.
+    for _ in 0..2 {
+        let registered = send(&body).await;
+        assert_eq!(registered.status, 204, "{registered:?}");
+        let native = node.get("/api/services/pay-1").await.body;
+        assert_eq!((&native["url"], &native["status"]), (&json!("https://pay.example:8443"), &json!("maintenance")));
+        assert_eq!(native["metadata"], json!({"rule": " a & ä<b>", "size": "007", "metadata": ""}));
+        body = node.get("/eureka/apps/PAY/pay-1").await.body.as_str().expect("XML").to_owned();
+        assert_eq!(node.eureka(Method::DELETE, "/apps/PAY/pay-1").await.status, 200);
+    }
+    for (body, wanted) in [
+        ("<instance/>", "instance.hostName is required"),
+        ("<application/>", "instance is required"),
+        ("<instance><app></instance>", "not valid XML at byte"),
+        ("<instance>", "one complete element"),
+        ("<instance/><instance/>", "one complete element"),
+        ("<instance>&nbsp;</instance>", "nbsp"),
+        ("<!DOCTYPE instance><instance/>", "DOCTYPE"),
+        (&"<a>".repeat(20_000), "more than 100 levels"),
+    ] {
+        let refused = send(body).await;
+        assert_eq!(refused.status, 400, "{wanted}");
+        assert!(refused.body.as_str().is_some_and(|text| text.contains(wanted)), "{wanted}: {refused:?}");
     }
 }
 

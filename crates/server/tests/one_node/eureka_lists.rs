@@ -313,3 +313,29 @@ async fn instances_with_one_id_for_clients_count_once() {
     node.delete("/api/services/host:web").await;
     assert_hash("UP_1_").await;
 }
+
+#[tokio::test]
+async fn eureka_delta_deletes_a_renamed_instance_from_its_old_application() {
+    let node = Node::start().await;
+    for name in ["old", "new"] {
+        node.register(json!({"id": "a", "name": name, "url": "http://10.0.0.7", "ttl_ms": 600_000})).await;
+    }
+    let delta = node.eureka_applications("/apps/delta").await;
+    assert_eq!(summaries(&delta), ["NEW/a ADDED UP", "OLD/a DELETED UP"]);
+    assert_eq!(delta["apps__hashcode"], "UP_1_");
+}
+
+#[tokio::test]
+async fn eureka_lists_lack_unusable_addresses() {
+    let node = Node::start().await;
+    for (id, url) in [("a", "http://10.0.0.7"), ("b", "http://0.0.0.0:80"), ("c", "http://a..invalid:80")] {
+        node.register(json!({"id": id, "name": "web", "url": url, "ttl_ms": 600_000})).await;
+    }
+    node.eureka_register(&instance("WEB", "web-0", json!({"port": 0}))).await;
+    assert_eq!(node.eureka(Method::PUT, "/apps/WEB/web-0").await.status, 200, "its client still renews it");
+    for path in ["/apps", "/apps/delta", "/vips/web"] {
+        let listed = node.eureka_applications(path).await;
+        assert_eq!(summaries(&listed), ["WEB/a ADDED UP"], "{path}");
+        assert_eq!(listed["apps__hashcode"], "UP_1_", "{path}");
+    }
+}

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rollcall_node::pause;
 use rollcall_registry::{Instance, InstanceView, Revision};
 
-use super::document::instance_id;
+use super::document::listed_id;
 use super::render::{ActionType, application_name, instance_tree};
 use super::status::EurekaStatus;
 use super::tree::Format;
@@ -17,7 +17,7 @@ use super::writer::Writer;
 /// has one too: otherwise their count would never be that of the node.
 type Instances<'a> = BTreeMap<Cow<'a, str>, (&'a Instance, ActionType)>;
 
-/// Instances by the name of their application. It lacks those whose URL has no host.
+/// Instances by the name of their application. It lacks those without a usable address.
 #[derive(Default)]
 pub(super) struct Applications<'a>(BTreeMap<String, Instances<'a>>);
 
@@ -33,7 +33,7 @@ impl<'a> Applications<'a> {
 
     pub(super) fn add(&mut self, instance: &'a Instance, action: ActionType) {
         let registration = instance.registration();
-        if let Some(id) = instance_id(&registration) {
+        if let Some(id) = listed_id(&registration) {
             self.0.entry(application_name(&registration)).or_default().insert(id, (instance, action));
         }
     }

@@ -12,8 +12,8 @@ use crate::http::{Failure, RequestCaller};
 
 /// Fetch all instances
 ///
-/// The response is JSON if `Accept` contains `json`, and XML otherwise. It omits `offline` instances, and those whose
-/// URL has no host.
+/// The response is JSON if `Accept` contains `json`, and XML otherwise. It omits `offline` instances, and those
+/// without a usable address.
 #[utoipa::path(
     get, path = "/eureka/apps", tag = "eureka", operation_id = "eurekaApplications",
     responses(

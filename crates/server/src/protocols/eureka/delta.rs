@@ -1,7 +1,7 @@
 //! The latest changes. Clients apply them to the list that they have, count their instances by status, and fetch
 //! everything if their count is not that of the node.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -12,7 +12,7 @@ use rollcall_registry::{Filter, Instance, Revision, WallTime};
 
 use super::answers::answer_too_large;
 use super::applications::{Applications, hash};
-use super::document::instance_id;
+use super::document::listed_id;
 use super::render::{ActionType, application_name};
 use super::status::EurekaStatus;
 use super::tree::Format;
@@ -64,32 +64,31 @@ async fn encode(node: &Node, by: Caller, since: WallTime, format: Format) -> Opt
 }
 
 /// Clients keep one instance for each application and ID.
-fn counted(instance: &Instance) -> Option<Counted> {
+fn identity(instance: &Instance) -> Option<(String, Cow<'_, str>)> {
     let registration = instance.registration();
-    let identity = (application_name(&registration), instance_id(&registration)?);
-    Some(Counted::new(EurekaStatus::from_instance(instance).as_str(), &identity))
+    Some((application_name(&registration), listed_id(&registration)?))
+}
+
+fn counted(instance: &Instance) -> Option<Counted> {
+    Some(Counted::new(EurekaStatus::from_instance(instance).as_str(), &identity(instance)?))
 }
 
 /// The last change of each instance, as clients see it.
 async fn last_changes<'a>(changes: &'a [RecentChange], filter: &Filter) -> Applications<'a> {
-    let is_shown = |instance: &&Instance| filter.matches(instance) && instance_id(&instance.registration()).is_some();
-    let mut last = BTreeMap::new();
+    let is_shown = |instance: &&Instance| filter.matches(instance) && listed_id(&instance.registration()).is_some();
+    let mut applications = Applications::default();
     for change in changes {
         pause().await;
         let before = change.before.as_deref().filter(is_shown);
         let after = change.after.as_deref().filter(is_shown);
-        let shown = match (before, after) {
-            (None, None) => continue,
-            (None, Some(after)) => (after, ActionType::Added),
-            (Some(_), Some(after)) => (after, ActionType::Modified),
-            (Some(before), None) => (before, ActionType::Deleted),
-        };
-        last.insert(shown.0.id(), shown);
-    }
-    let mut applications = Applications::default();
-    for (instance, action) in last.into_values() {
-        applications.add(instance, action);
-        pause().await;
+        // Clients know an instance by its application and ID. If these stay, the next entry replaces this one.
+        if let Some(before) = before {
+            applications.add(before, ActionType::Deleted);
+        }
+        if let Some(after) = after {
+            let is_known = before.is_some_and(|before| identity(before) == identity(after));
+            applications.add(after, if is_known { ActionType::Modified } else { ActionType::Added });
+        }
     }
     applications
 }

@@ -47,9 +47,12 @@ pub(super) struct Document {
     pub(super) instance_id: Option<String>,
     pub(super) host_name: String,
     pub(super) ip_addr: String,
-    /// See [`EurekaStatus::is_stored`].
+    /// The registered status, unless that is `UP`. Version 0.2 stored only `STARTING` and `UNKNOWN`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) status: Option<EurekaStatus>,
+    /// The override that was set at the registration, if the status [outranks it](EurekaStatus::outranks_override).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) outranked: Option<EurekaStatus>,
     pub(super) port: Port,
     pub(super) secure_port: Port,
     pub(super) country_id: u64,
@@ -93,6 +96,12 @@ pub(super) fn instance_id<'a>(registration: &RegistrationView<'a>) -> Option<Cow
     }
 }
 
+/// The ID by which lists have an instance. They lack those with an unusable address, whose clients still renew them.
+pub(super) fn listed_id<'a>(registration: &RegistrationView<'a>) -> Option<Cow<'a, str>> {
+    Address::usable(registration.url)?;
+    if is_registered_here(registration) { instance_id(registration) } else { Some(Cow::Borrowed(registration.id)) }
+}
+
 impl Document {
     /// The text that the registry stores.
     pub(super) fn to_stored(&self) -> Box<str> {
@@ -132,6 +141,7 @@ impl Document {
             host_name: host.clone(),
             ip_addr: host,
             status: None,
+            outranked: None,
             port: port_if(!is_secured, 80),
             secure_port: port_if(is_secured, 443),
             country_id: 1,

@@ -1,17 +1,19 @@
 //! What clients do with one instance: register it, renew its lease, change it, fetch it and remove it.
 
+use std::cmp::Ordering;
+
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use rollcall_node::{Caller, Error, Node, ReadPoint, Report, View};
 use rollcall_registry::{
-    Condition, Filter, Instance, InstanceId, InstanceView, Lookup, Metadata, MetadataValue, Refusal, Registered,
-    Revision,
+    Condition, Filter, Instance, InstanceId, InstanceView, Lookup, Metadata, MetadataValue, Refusal, Revision,
 };
 
 use super::answers::answer_too_large;
 use super::document::{Document, instance_id};
 use super::lookup::{CLIENT_ID, confirmed, find, free_id};
+use super::overrides::order_for;
 use super::registration::NewInstance;
 use super::render::{ActionType, CLASS, instance_tree};
 use super::status::EurekaStatus;
@@ -24,11 +26,12 @@ use crate::http::{
 use crate::limits::BODY_BYTES_MAX;
 use crate::registration::name_rule;
 
-/// How often a registration looks for a free ID. Each time, another client must have changed the instance just then.
-const ATTEMPTS_MAX: usize = 4;
+/// How often a registration looks for a free ID, before it goes without a condition. One that has a time to compare
+/// keeps its condition.
+const CONDITIONAL_ATTEMPTS_MAX: usize = 4;
 
 /// The node sends no body, because clients read none.
-fn done(status: StatusCode, revision: Revision) -> Response {
+pub(super) fn done(status: StatusCode, revision: Revision) -> Response {
     let mut response = status.into_response();
     set_revision_header(&mut response, revision);
     response
@@ -36,7 +39,8 @@ fn done(status: StatusCode, revision: Revision) -> Response {
 
 /// Register an instance
 ///
-/// The body is `{"instance": {…}}` in JSON, whatever `Content-Type` says. Another registration replaces the instance.
+/// The body is `{"instance": {…}}` in JSON or `<instance>` in XML, whatever `Content-Type` says. Another registration
+/// replaces the instance. With an earlier `lastDirtyTimestamp`, it only renews the lease.
 #[utoipa::path(
     post, path = "/eureka/apps/{app}", tag = "eureka", operation_id = "eurekaRegister",
     params(("app" = String, Path, description = "The application, in any case")),
@@ -46,7 +50,7 @@ fn done(status: StatusCode, revision: Revision) -> Response {
         (status = 400, description = "The body is faulty. The text names every fault"),
         (status = 409, description = "Instances of other services have this ID"),
         (status = 413, description = "The body is larger than 64 KiB"),
-        (status = 415, description = "The body is XML"),
+        (status = 415, description = "The body is compressed"),
         (status = 503, description = "Not applied"),
     ),
 )]
@@ -60,25 +64,63 @@ pub(super) async fn register(
         let body = read_text_body(request, BODY_BYTES_MAX, by.deadline()).await?.ok_or_else(body_missing)?;
         NewInstance::parse(&body.text, &app, eureka.limits)?
     };
-    let registered = register_new(&eureka.node, &by, &new).await?;
-    Ok(done(StatusCode::NO_CONTENT, registered.revision))
+    Ok(done(StatusCode::NO_CONTENT, register_new(&eureka.node, &by, &new).await?))
 }
 
-async fn register_new(node: &Node, by: &Caller, new: &NewInstance) -> Result<Registered, Failure> {
-    for attempt in 1..=ATTEMPTS_MAX {
-        let free = node.read(by, |view| free_id(view, &new.app, &new.id));
-        let (id, condition) = free.ok_or_else(|| {
+async fn register_new(node: &Node, by: &Caller, new: &NewInstance) -> Result<Revision, Failure> {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let free = node.read(by, |view| {
+            let (id, condition) = free_id(view, &new.app, &new.id)?;
+            Some((view.get(&id).map(|found| found.instance), id, condition))
+        });
+        let (known, id, condition) = free.ok_or_else(|| {
             let detail = format!("other services have instances with the ID `{}`", new.id.escape_debug());
             Failure::new(StatusCode::CONFLICT, "id_taken", detail)
         })?;
-        // The caller may not see the instance that has the ID. Without a condition, the registry names the reason.
-        let condition = if attempt < ATTEMPTS_MAX { condition } else { Condition::None };
-        match node.register(by, new.with_registry_id(id, condition)).await {
-            Err(Error::Refused(Refusal::ConditionFailed { .. })) if attempt < ATTEMPTS_MAX => {}
-            registered => return Ok(registered?),
+        let written = match known.as_deref().and_then(|known| Some((new.compare_time(known)?, known.lease))) {
+            // A late request leaves the newer data as it is.
+            Some((Ordering::Less, lease)) => {
+                let report = Report { lease: Some(lease), ..Report::default() };
+                node.heartbeat(by, &id, report).await.map(|renewed| renewed.revision)
+            }
+            // The caller may not see the instance that has the ID. Without a condition, the registry names the reason.
+            None if attempts >= CONDITIONAL_ATTEMPTS_MAX => {
+                write(node, by, new, id, Condition::None, known.as_deref()).await
+            }
+            _ => write(node, by, new, id, condition, known.as_deref()).await,
+        };
+        match written {
+            // Another request came first. The caller's deadline ends the attempts.
+            Err(Error::Refused(
+                Refusal::ConditionFailed { .. } | Refusal::Superseded { .. } | Refusal::LeaseNotFound,
+            )) => {
+                node.wait_for_latest(by).await?;
+            }
+            written => return Ok(written?),
         }
     }
-    unreachable!("the last attempt returns")
+}
+
+/// Writes a registration, and the override that comes with it.
+async fn write(
+    node: &Node,
+    by: &Caller,
+    new: &NewInstance,
+    id: InstanceId,
+    condition: Condition,
+    known: Option<&Instance>,
+) -> Result<Revision, Error> {
+    let set = known.and_then(EurekaStatus::client_override);
+    // During an upgrade, an order would outlive the instance. And a registration must end no order.
+    let has_orders = known.is_some_and(|known| !known.rare.orders().is_empty());
+    let given = new.overridden.filter(|_| set.is_none() && !has_orders && node.has_named_checks(by));
+    let registered = node.register(by, new.with_registry_id(id.clone(), condition, set.or(given))).await?;
+    match given {
+        Some(status) => node.set_own_order(by, &id, order_for(status)).await,
+        None => Ok(registered.revision),
+    }
 }
 
 /// Renew an instance's lease
@@ -133,7 +175,7 @@ fn last_dirty_timestamp(uri: &Uri) -> Result<Option<u64>, Failure> {
     given.map(parse).transpose()
 }
 
-fn registry_id(instance: &Instance) -> InstanceId {
+pub(super) fn registry_id(instance: &Instance) -> InstanceId {
     instance.key().1
 }
 
@@ -162,69 +204,6 @@ pub(super) async fn cancel(
 ) -> Result<Response, Failure> {
     let id = find_id(&node, &by, &app, &id).await?;
     Ok(done(StatusCode::OK, node.deregister(&by, id, None, Condition::None, None).await?))
-}
-
-/// Take an instance out of service, or back
-///
-/// `UP` ends the maintenance of the instance, and every other status starts it. No renewal and no registration ends
-/// it.
-#[utoipa::path(
-    put, path = "/eureka/apps/{app}/{id}/status", tag = "eureka", operation_id = "eurekaOverrideStatus",
-    params(
-        ("app" = String, Path, description = "The application, in any case"),
-        ("id" = String, Path, description = "The instance"),
-        ("value" = String, Query, description = "`UP`, `DOWN`, `OUT_OF_SERVICE`, `STARTING` or `UNKNOWN`"),
-    ),
-    responses(
-        (status = 200, description = "Changed"),
-        (status = 400, description = "`value` is missing or unknown"),
-        (status = 404, description = "No such instance"),
-        (status = 503, description = "Not applied, or this node cannot know whether the instance is registered"),
-    ),
-)]
-pub(super) async fn override_status(
-    State(node): State<Node>,
-    by: RequestCaller,
-    PathNames((app, id)): PathNames<(String, String)>,
-    uri: Uri,
-) -> Result<Response, Failure> {
-    let value = query(&uri)?.into_iter().find(|(name, _)| name == "value");
-    let (_, word) = value.ok_or_else(|| Failure::fault("value", "is required"))?;
-    let status = EurekaStatus::parse(&word).map_err(|message| Failure::fault("value", message))?;
-    let maintenance = (status != EurekaStatus::Up).then(|| Some(format!("{} by Eureka", status.as_str()).into()));
-    change_maintenance(&node, &by, (&app, &id), maintenance).await
-}
-
-/// End the maintenance of an instance
-#[utoipa::path(
-    delete, path = "/eureka/apps/{app}/{id}/status", tag = "eureka", operation_id = "eurekaRestoreStatus",
-    params(
-        ("app" = String, Path, description = "The application, in any case"),
-        ("id" = String, Path, description = "The instance"),
-    ),
-    responses(
-        (status = 200, description = "Changed"),
-        (status = 404, description = "No such instance"),
-        (status = 503, description = "Not applied, or this node cannot know whether the instance is registered"),
-    ),
-)]
-pub(super) async fn restore_status(
-    State(node): State<Node>,
-    by: RequestCaller,
-    PathNames((app, id)): PathNames<(String, String)>,
-) -> Result<Response, Failure> {
-    change_maintenance(&node, &by, (&app, &id), None).await
-}
-
-/// With `None`, the maintenance ends. Otherwise it starts, perhaps with a reason.
-async fn change_maintenance(
-    node: &Node,
-    by: &Caller,
-    (app, id): (&str, &str),
-    maintenance: Option<Option<Box<str>>>,
-) -> Result<Response, Failure> {
-    let id = find_id(node, by, app, id).await?;
-    Ok(done(StatusCode::OK, node.set_own_maintenance(by, &id, maintenance).await?))
 }
 
 /// Change an instance's metadata

@@ -4,9 +4,9 @@
 //! their data and ask another node. An empty list empties their tables. So a node that does not know the registry's
 //! state says 503, and never sends 404 or a part of a list.
 //!
-//! Read in this order: `status`, `document`, `registration`, `lookup` and `instances` for clients that register. Then
-//! `render`, `tree` with `json` and `xml`, `writer`, `applications`, `answers`, `apps`, `vips` and `delta` for
-//! clients that fetch.
+//! Read in this order: `status`, `document`, `registration` with `xml_body`, `lookup`, `instances` and `overrides` for
+//! clients that register. Then `render`, `tree` with `json` and `xml`, `writer`, `applications`, `answers`, `apps`,
+//! `vips` and `delta` for clients that fetch.
 
 mod answers;
 mod applications;
@@ -17,6 +17,7 @@ mod document;
 mod instances;
 mod json;
 mod lookup;
+mod overrides;
 mod registration;
 mod render;
 mod status;
@@ -24,6 +25,7 @@ mod tree;
 mod vips;
 mod writer;
 mod xml;
+mod xml_body;
 
 use axum::extract::{FromRef, FromRequestParts, Query};
 use axum::http::request::Parts;
@@ -57,8 +59,8 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
         Endpoint(Access::REGISTER, Write, with(&eureka, routes!(instances::register))),
         Endpoint(Access::HEARTBEAT, Heartbeat, routes!(instances::renew)),
         Endpoint(Access::DEREGISTER, Write, routes!(instances::cancel)),
-        Endpoint(Access::DEREGISTER, Write, routes!(instances::override_status)),
-        Endpoint(Access::DEREGISTER, Write, routes!(instances::restore_status)),
+        Endpoint(Access::DEREGISTER, Write, routes!(overrides::override_status)),
+        Endpoint(Access::DEREGISTER, Write, routes!(overrides::restore_status)),
         Endpoint(Access::HEARTBEAT, Heartbeat, routes!(instances::set_metadata)),
         Endpoint(Access::READ, Read, routes!(apps::applications)),
         Endpoint(Access::READ, Read, routes!(delta::delta)),

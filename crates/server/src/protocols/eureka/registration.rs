@@ -1,13 +1,13 @@
 //! Converts the body of a registration into a native registration and a [`Document`].
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 
-use axum::http::StatusCode;
 use rollcall_node::{Address, NewRegistration};
 use rollcall_registry::ids::check_name;
 use rollcall_registry::registration::Capability;
-use rollcall_registry::{Condition, InstanceId, RegisteredStatus, Registration, ServiceName, Visibility};
+use rollcall_registry::{Condition, Instance, InstanceId, RegisteredStatus, Registration, ServiceName, Visibility};
 use serde_json::{Map, Value, json};
 
 use super::document::{Document, Port, SECURE_VIP_ADDRESS, TEXTS, VIP_ADDRESS};
@@ -15,7 +15,8 @@ use super::lookup::is_same_name;
 use super::render::CLASS;
 use super::status::EurekaStatus;
 use super::vips::vip_tags;
-use crate::http::{Failure, Faults, Fields, LEVELS_MAX, parse_json, strip_bom};
+use super::xml_body::parse_xml;
+use crate::http::{Failure, Faults, Fields, LEVELS_MAX, parse_json, strip_bom, whole};
 use crate::registration::{RegistrationLimits, distinct, metadata, metadata_in, name_rule, protocol_of_url};
 
 /// The TTL of clients that name none.
@@ -35,6 +36,8 @@ pub(super) struct NewInstance {
     /// The client's ID.
     pub(super) id: String,
     status: EurekaStatus,
+    /// The override that comes with the registration. It counts only if the instance has none.
+    pub(super) overridden: Option<EurekaStatus>,
     registration: Registration,
     document: Document,
 }
@@ -42,11 +45,8 @@ pub(super) struct NewInstance {
 impl NewInstance {
     /// Parses a body. `app` is the application in the path.
     pub(super) fn parse(text: &[u8], app: &str, limits: RegistrationLimits) -> Result<Self, Failure> {
-        if strip_bom(text).trim_ascii_start().starts_with(b"<") {
-            let detail = "the body is XML, and this node reads only JSON: {\"instance\": {…}}";
-            return Err(Failure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", detail));
-        }
-        let body = parse_json(text, LEVELS_MAX)?;
+        let is_xml = strip_bom(text).trim_ascii_start().starts_with(b"<");
+        let body = if is_xml { parse_xml(strip_bom(text))? } else { parse_json(text, LEVELS_MAX)? };
         let mut faults = Faults::default();
         let parsed = Fields::open("", body, &mut faults).and_then(|mut body| {
             let Some(instance) = body.take("instance") else {
@@ -58,13 +58,28 @@ impl NewInstance {
         parsed.filter(|_| faults.is_empty()).ok_or_else(|| Failure::from_faults(faults))
     }
 
-    /// The registration with an ID of the registry.
-    pub(super) fn with_registry_id(&self, id: InstanceId, condition: Condition) -> NewRegistration {
+    /// Compares the times at which the client changed this data and that of a registered instance. None if it did not
+    /// name both.
+    pub(super) fn compare_time(&self, known: &Instance) -> Option<Ordering> {
+        let registered = Document::stored(&known.registration())?.last_dirty_timestamp?;
+        Some(self.document.last_dirty_timestamp?.cmp(&registered))
+    }
+
+    /// The registration with an ID of the registry, for an instance with this override.
+    pub(super) fn with_registry_id(
+        &self,
+        id: InstanceId,
+        condition: Condition,
+        overridden: Option<EurekaStatus>,
+    ) -> NewRegistration {
+        let outranked = overridden.filter(|_| self.status.outranks_override());
+        // Each other override is an order, which the registry itself puts above the reported status.
+        let status = overridden.filter(|set| *set == EurekaStatus::Up && outranked.is_none()).unwrap_or(self.status);
         let own_id = Some(&self.id).filter(|own| **own != *id.as_str()).cloned();
-        let document = Document { instance_id: own_id, ..self.document.clone() };
+        let document = Document { instance_id: own_id, outranked, ..self.document.clone() };
         let mut registration = Registration { id, ..self.registration.clone() };
         registration.extras.document = Some(document.to_stored());
-        let status = Some(RegisteredStatus::Now(self.status.to_registry()));
+        let status = Some(RegisteredStatus::Now(status.to_registry()));
         NewRegistration { registration: registration.pack(), condition, key: None, status }
     }
 }
@@ -87,6 +102,7 @@ fn instance_in(mut fields: Fields<'_>, path_app: &str, limits: RegistrationLimit
     }
     let status = text(fields, "status").map_or(Ok(EurekaStatus::Up), |word| EurekaStatus::parse(&word));
     let status = status.map_err(|message| fields.fault("status", message)).ok();
+    let overridden = overridden(fields);
     let secure_port = port(fields, "securePort", Port { number: SECURE_PORT, is_enabled: false });
     let port = port(fields, "port", Port { number: PORT, is_enabled: !secure_port.is_enabled });
     let (renewal_interval_in_secs, ttl_ms) = lease(fields, limits);
@@ -105,7 +121,8 @@ fn instance_in(mut fields: Fields<'_>, path_app: &str, limits: RegistrationLimit
         instance_id: None,
         host_name: host_name?,
         ip_addr: ip_addr?,
-        status: Some(status).filter(|status| status.is_stored()),
+        status: Some(status).filter(|status| *status != EurekaStatus::Up),
+        outranked: None,
         port,
         secure_port,
         country_id,
@@ -141,7 +158,13 @@ fn instance_in(mut fields: Fields<'_>, path_app: &str, limits: RegistrationLimit
     registration.extras.zone = label(&metadata, "zone");
     registration.capabilities = capabilities;
     registration.metadata = metadata_in(metadata);
-    Some(NewInstance { app, id, status, registration, document })
+    Some(NewInstance { app, id, status, overridden, registration, document })
+}
+
+/// Clients spell the member in two ways. As in the original, any other value than a status means `UNKNOWN`: none.
+fn overridden(fields: &mut Fields<'_>) -> Option<EurekaStatus> {
+    let word = fields.take("overriddenStatus").or_else(|| fields.take("overriddenstatus"))?;
+    EurekaStatus::parse(word.as_str()?).ok().filter(|status| *status != EurekaStatus::Unknown)
 }
 
 /// Returns the interval of renewals and the TTL.
@@ -150,20 +173,21 @@ fn lease(fields: &mut Fields<'_>, limits: RegistrationLimits) -> (Option<u64>, u
     let Some(mut lease) = fields.open_member("leaseInfo") else {
         return (None, TTL_MS.clamp(ttl_ms_min, ttl_ms_max.max(ttl_ms_min)));
     };
-    let renewal_s = number(&mut lease, "renewalIntervalInSecs", 0, INT_MAX);
-    let duration_s = number(&mut lease, "durationInSecs", 1, u64::from(ttl_ms_max / 1_000));
+    let renewal_s = seconds(&mut lease, "renewalIntervalInSecs", INT_MAX);
+    let duration_s = seconds(&mut lease, "durationInSecs", u64::from(ttl_ms_max / 1_000));
     let ttl_ms = duration_s.and_then(|seconds| u32::try_from(seconds * 1_000).ok()).unwrap_or(TTL_MS);
     (renewal_s, ttl_ms.clamp(ttl_ms_min, ttl_ms_max.max(ttl_ms_min)))
 }
 
 impl Document {
-    /// The URL of the instance. Some host names cannot be part of one, such as the purely numeric names of
-    /// containers. Then the URL has the IP address.
+    /// The URL of the instance. Like Spring's clients, it prefers the secure port. Some host names are not usable,
+    /// such as the purely numeric names of containers. Then the URL has the IP address.
     fn url(&self) -> Option<String> {
-        let (scheme, port) = if self.port.is_enabled { ("http", self.port) } else { ("https", self.secure_port) };
+        let is_secure = self.secure_port.is_enabled;
+        let (scheme, port) = if is_secure { ("https", self.secure_port) } else { ("http", self.port) };
         let hosts = [&self.host_name, &self.ip_addr].into_iter().filter_map(|host| url_host(host));
-        let mut urls = hosts.map(|host| format!("{scheme}://{host}:{}", port.number));
-        urls.find(|url| Address::parse(url).is_some())
+        let urls = hosts.map(|host| format!("{scheme}://{host}:{}", port.number));
+        urls.filter(|url| Address::parse(url).is_some()).min_by_key(|url| Address::usable(url).is_none())
     }
 }
 
@@ -204,10 +228,26 @@ fn text(fields: &mut Fields<'_>, member: &str) -> Option<String> {
 }
 
 /// Clients send numbers as such or as strings.
-fn number(fields: &mut Fields<'_>, member: &str, min: u64, max: u64) -> Option<u64> {
+fn numeric(fields: &mut Fields<'_>, member: &str) -> Option<Value> {
     let value = fields.take(member).filter(|value| value.as_str() != Some(""))?;
-    let number = value.as_str().map_or_else(|| value.as_u64(), |text| text.trim().parse().ok());
-    let number = number.filter(|number| (min..=max).contains(number));
+    let Some(text) = value.as_str().map(str::trim) else { return Some(value) };
+    let number = text.parse::<u64>().map(Value::from).or_else(|_| text.parse().map(Value::Number));
+    Some(number.unwrap_or(value))
+}
+
+/// As in the original, a time that is not positive asks for the default.
+fn seconds(fields: &mut Fields<'_>, member: &str, max: u64) -> Option<u64> {
+    let value = numeric(fields, member).filter(|value| value.as_f64().is_none_or(|seconds| seconds > 0.0))?;
+    in_range(fields, member, &value, 1, max)
+}
+
+fn number(fields: &mut Fields<'_>, member: &str, min: u64, max: u64) -> Option<u64> {
+    let value = numeric(fields, member)?;
+    in_range(fields, member, &value, min, max)
+}
+
+fn in_range(fields: &mut Fields<'_>, member: &str, value: &Value, min: u64, max: u64) -> Option<u64> {
+    let number = whole(value).filter(|number| (min..=max).contains(number));
     if number.is_none() {
         fields.fault(member, format!("must be a whole number from {min} to {max}"));
     }

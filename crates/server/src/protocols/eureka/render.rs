@@ -44,8 +44,7 @@ pub(super) fn instance_tree(instance: &Instance, action: ActionType) -> Option<T
     let registration = instance.registration();
     let mut document = Document::from_registration(&registration)?;
     let id = document.instance_id.map_or(Cow::Borrowed(registration.id), Cow::Owned);
-    let overridden =
-        if instance.rare.orders().is_empty() { EurekaStatus::Unknown } else { EurekaStatus::OutOfService };
+    let overridden = EurekaStatus::shown_override(instance);
     let ttl_ms = u64::from(registration.ttl_ms);
     let renewal_s = document.renewal_interval_in_secs.unwrap_or_else(|| (ttl_ms / 3_000).max(1));
     let lease = [("renewalIntervalInSecs", renewal_s), ("durationInSecs", (ttl_ms / 1_000).max(1))];

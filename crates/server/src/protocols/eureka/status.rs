@@ -45,22 +45,45 @@ impl EurekaStatus {
         }
     }
 
-    /// Whether the registry has no own status for this one. Then the document stores it.
-    pub(super) fn is_stored(self) -> bool {
-        matches!(self, Self::Starting | Self::Unknown)
+    /// Whether a registration with this status counts in spite of an override. Only the instance can know that it
+    /// does not work.
+    pub(super) fn outranks_override(self) -> bool {
+        matches!(self, Self::Down | Self::Starting | Self::Unknown)
     }
 
-    /// The status that clients see.
+    /// The override that a client has set.
+    pub(super) fn client_override(instance: &Instance) -> Option<Self> {
+        Self::parse(instance.rare.order_label()?).ok()
+    }
+
+    /// The override that clients see. The orders of operators and of other protocols are overrides too.
+    pub(super) fn shown_override(instance: &Instance) -> Self {
+        let (set, has_orders) = (Self::client_override(instance), !instance.rare.orders().is_empty());
+        match set {
+            None | Some(Self::Up) if has_orders => Self::OutOfService,
+            _ => set.unwrap_or(Self::Unknown),
+        }
+    }
+
+    /// The status that clients see. The registry decides whether it is `UP`.
     pub(super) fn from_instance(instance: &Instance) -> Self {
         match instance.status() {
             Status::Active | Status::Degraded => Self::Up,
             // Clients see an offline instance only as one that has left.
             Status::Error | Status::Offline => Self::Down,
-            Status::Maintenance if instance.rare.orders().is_empty() => {
-                let document = Document::stored(&instance.registration());
-                document.and_then(|document| document.status).unwrap_or(Self::OutOfService)
-            }
-            Status::Maintenance => Self::OutOfService,
+            Status::Maintenance => Self::under_maintenance(instance),
         }
+    }
+
+    /// The registry has one status for several of this protocol's words.
+    fn under_maintenance(instance: &Instance) -> Self {
+        let document = Document::stored(&instance.registration());
+        let (registered, outranked) = document.map_or((None, None), |document| (document.status, document.outranked));
+        let registered = registered.filter(|status| status.to_registry() == instance.reported_status);
+        if instance.rare.orders().is_empty() {
+            return registered.unwrap_or(Self::OutOfService);
+        }
+        let overridden = Self::shown_override(instance);
+        registered.filter(|_| outranked == Some(overridden)).unwrap_or(overridden)
     }
 }
