@@ -31,10 +31,10 @@ check_python_sdk() (
     return
   fi
   cd sdk/python
-  "$home/bin/ruff" format --check . ../../examples/python
-  "$home/bin/ruff" check . ../../examples/python
+  "$home/bin/ruff" format --check . ../../examples/python ../../tests/consul
+  "$home/bin/ruff" check . ../../examples/python ../../tests/consul
   # They run side by side, because each uses one processor. What mypy found out about the packages also holds for the next checkout.
-  "$home/bin/mypy" --cache-dir "$home/mypy" &
+  "$home/bin/mypy" --cache-dir "$home/mypy" && "$home/bin/mypy" --cache-dir "$home/mypy" ../../tests/consul &
   "$home/bin/basedpyright" --pythonpath "$home/bin/python" || { wait "$!" || true; exit 1; }
   wait "$!"
 )

@@ -7,7 +7,9 @@
 mod backends;
 mod dev;
 mod programs;
+mod recorded_consul;
 mod registry_clients;
+mod traefik;
 mod world;
 
 use std::collections::BTreeSet;
@@ -38,6 +40,7 @@ const MANY: u32 = 5_000;
 async fn resolvers_and_proxies_follow_the_registry() {
     let mut world = World::start().await;
     resolvers_find_services(&world).await;
+    resolvers_find_the_address_of_a_host_name(&world).await;
     resolvers_find_five_thousand_instances(&world).await;
     proxies_use_every_instance(&world).await;
     dead_instance_leaves_every_proxy(&mut world).await;
@@ -55,6 +58,18 @@ async fn resolvers_find_services(world: &World) {
         .await;
         let services = dig(server, &format!("_{SERVICE}._tcp.service.rollcall.internal"), "SRV").await;
         assert_eq!(services.map(|services| services.len()), Some(expected.len()), "{name}");
+    }
+}
+
+/// unbound would look the name up itself.
+async fn resolvers_find_the_address_of_a_host_name(world: &World) {
+    let body = json!({ "name": "named", "url": "http://localhost:80", "ttl_ms": 3_600_000 });
+    world.cluster.nodes[0].api.post("/api/services/register", &body).await.ok();
+    for (name, server) in world.resolvers().filter(|(name, _)| *name != "unbound") {
+        wait_until(&format!("{name} finds the address of the host"), DEADLINE, || async {
+            dig(server, "named.service.dc1.rollcall.internal", "A").await?.contains("127.0.0.1").then_some(())
+        })
+        .await;
     }
 }
 
