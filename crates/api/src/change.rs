@@ -23,6 +23,7 @@ pub struct InstanceChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_status: Option<Status>,
     /// The fields of `service` that changed, with their previous values. `null`: the field was absent.
+    #[serde(deserialize_with = "crate::json::literal")]
     pub changed: BTreeMap<String, Value>,
     /// The client that made the change: `token:ID` or `jwt:SUBJECT`. Only for operators. Absent if the cluster made
     /// the change. Also absent if the node has started since, except for registrations.

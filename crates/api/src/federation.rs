@@ -232,6 +232,7 @@ pub struct KlpMessage {
     pub target: String,
     /// The content. docs/reference/federation.md describes it.
     #[schema(value_type = Object)]
+    #[serde(deserialize_with = "crate::json::literal")]
     pub payload: Map<String, Value>,
     pub metadata: KlpMetadata,
     /// 16 to 64 visible ASCII characters, different in each message.
@@ -298,10 +299,12 @@ pub struct KlpReceived {
 pub struct KlpChanges {
     /// The changes, each as a [`KlpMessage`].
     #[schema(value_type = Vec<KlpMessage>)]
+    #[serde(deserialize_with = "crate::json::literal")]
     pub messages: Vec<Value>,
     /// A message with the nonce of the request. It says up to which revision the changes go, and the registry's
     /// present revision.
     #[schema(value_type = KlpMessage)]
+    #[serde(deserialize_with = "crate::json::literal")]
     pub closing: Value,
 }
 

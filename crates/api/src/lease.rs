@@ -44,6 +44,7 @@ pub struct HeartbeatRequest {
     pub status: Option<Status>,
     /// Merged into the metadata key by key.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "crate::json::literal")]
     pub metadata: Option<Map<String, Value>>,
 }
 
@@ -80,6 +81,7 @@ pub struct LeaseReport {
     pub status: Option<Status>,
     /// Merged into the metadata key by key.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "crate::json::literal")]
     pub metadata: Option<Map<String, Value>>,
 }
 

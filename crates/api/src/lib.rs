@@ -24,12 +24,14 @@ pub mod federation;
 pub mod group;
 pub mod header;
 pub mod join_token;
+pub mod json;
 pub mod lease;
 pub mod operator;
 pub mod problem;
 pub mod protection;
 pub mod quota;
 pub mod ranking;
+pub mod segment;
 pub mod selection;
 pub mod service;
 pub mod signature;
@@ -47,7 +49,7 @@ pub use alert::{
 pub use change::{ChangeMinute, ChangeMinutesResponse, ChangesResponse, InstanceChange};
 pub use check::{
     CheckInfo, CheckObstacle, CheckPart, CheckResult, CheckResultsResponse, CheckScope, CheckType, ChecksRequest,
-    ChecksResponse, HealthCheck,
+    ChecksResponse, HealthCheck, NamedCheckRequest,
 };
 pub use cluster::{
     AddMemberRequest, AutopilotFinding, AutopilotInfo, ClusterChangeResponse, ClusterStatusResponse, DigestResponse,

@@ -121,14 +121,18 @@ pub struct CapabilityDetail {
     pub output_types: Option<Vec<String>>,
     /// Usually a JSON schema.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "crate::json::literal")]
     pub input_schema: Option<Value>,
     /// Usually a JSON schema.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "crate::json::literal")]
     pub output_schema: Option<Value>,
     /// A number or a word.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "crate::json::literal")]
     pub complexity_level: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "crate::json::literal")]
     pub performance_metrics: Option<Map<String, Value>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub required_permissions: Option<Vec<String>>,
@@ -144,11 +148,14 @@ pub struct Endpoint {
     pub description: Option<String>,
     /// Usually a JSON schema.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "crate::json::literal")]
     pub input_schema: Option<Value>,
     /// Usually a JSON schema.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "crate::json::literal")]
     pub output_schema: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "crate::json::literal")]
     pub rate_limit: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth_required: Option<bool>,
@@ -231,6 +238,7 @@ pub struct RegisterRequest {
     pub produced_events: Option<Vec<String>>,
     /// Any JSON values. Keys have 1 to 256 bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "crate::json::literal")]
     pub metadata: Option<Map<String, Value>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub locality: Option<Locality>,
@@ -305,19 +313,23 @@ pub struct ServiceObject {
     pub url: String,
     pub protocol: Protocol,
     #[schema(value_type = Vec<Endpoint>)]
+    #[serde(deserialize_with = "crate::json::literal")]
     pub endpoints: Vec<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Auth>)]
+    #[serde(default, deserialize_with = "crate::json::literal")]
     pub auth: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
     pub visibility: Visibility,
     /// As registered: names as strings, details as objects.
     #[schema(value_type = Vec<Capability>)]
+    #[serde(deserialize_with = "crate::json::literal")]
     pub capabilities: Vec<Value>,
     pub consumed_events: Vec<String>,
     pub produced_events: Vec<String>,
     /// Includes what heartbeats have merged in.
+    #[serde(deserialize_with = "crate::json::literal")]
     pub metadata: BTreeMap<String, Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub locality: Option<Locality>,
@@ -327,6 +339,7 @@ pub struct ServiceObject {
     /// The health check that the instance asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<HealthCheck>)]
+    #[serde(default, deserialize_with = "crate::json::literal")]
     pub health_check: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signature: Option<String>,

@@ -116,10 +116,10 @@ fn parse_pair(text: &str) -> Result<(String, serde_json::Value), String> {
 
     let (key, text) = text.split_once('=').ok_or("expected KEY=VALUE or KEY:=JSON")?;
     if let Some(key) = key.strip_suffix(':') {
-        let value = serde_json::from_str(text).map_err(|error| format!("`{text}` is not JSON: {error}"))?;
+        let value = rollcall_api::json::from_str(text).map_err(|error| format!("`{text}` is not JSON: {error}"))?;
         return Ok((key.to_owned(), value));
     }
-    let value = match serde_json::from_str(text) {
+    let value = match rollcall_api::json::from_str(text) {
         // The commit `831877e8` and the release `1.10` would also parse as numbers, and lose their spelling.
         Ok(value) if keeps_numbers(text) => value,
         _ => Value::String(text.to_owned()),
@@ -140,7 +140,7 @@ fn keeps_numbers(json: &str) -> bool {
 }
 
 fn parse_object(text: &str) -> Result<serde_json::Map<String, serde_json::Value>, String> {
-    serde_json::from_str(text).map_err(|error| format!("expected a JSON object: {error}"))
+    rollcall_api::json::from_str(text).map_err(|error| format!("expected a JSON object: {error}"))
 }
 
 #[cfg(test)]

@@ -199,7 +199,7 @@ fn document(file: Option<&Path>, fields: RegistrationFields) -> Result<Value, Fa
 
 pub(super) fn read_document(path: &Path) -> Result<Map<String, Value>, Failure> {
     let text = read(path).map_err(|source| Failure::ReadRegistration { path: path.to_owned(), source })?;
-    match serde_json::from_str(&text) {
+    match rollcall_api::json::from_str(&text) {
         Ok(Value::Object(document)) => Ok(document),
         Ok(_) => Err(Failure::RegistrationForm { path: path.to_owned() }),
         Err(source) => {

@@ -1,5 +1,9 @@
 //! Renders a registration as JSON, without the status and the lease, which the registry adds.
 
+use std::sync::LazyLock;
+
+use memchr::memmem::Finder;
+use rollcall_api::json::RESERVED_NAME;
 use rollcall_registry::{Coordinates, Instance, MetadataValue};
 
 use super::JsonWriter;
@@ -10,7 +14,7 @@ const MEMBER_NAMES_BYTES: usize = 1_024;
 /// Returns the registration as one object.
 pub(crate) fn registration_json(instance: &Instance) -> Vec<u8> {
     let mut text = Vec::with_capacity(instance.registration.bytes() + MEMBER_NAMES_BYTES);
-    write_registration(&mut JsonWriter(&mut text), instance);
+    write_members(&mut JsonWriter(&mut text), instance);
     text.push(b'}');
     text
 }
@@ -21,7 +25,22 @@ enum LocalityValue<'a> {
 }
 
 /// Appends the registration without its closing brace, so that the caller can add members.
+///
+/// Most Rust programs, and the SDKs of 0.1 and 0.2, cannot read a list in which any object begins with
+/// [`RESERVED_NAME`]. So that name gets `_` for its `$`.
 pub(crate) fn write_registration(json: &mut JsonWriter<'_>, instance: &Instance) {
+    // Inside a string, the quotes would be escaped.
+    static RESERVED: LazyLock<Finder<'static>> =
+        LazyLock::new(|| Finder::new(&format!(r#"{{"{RESERVED_NAME}""#)).into_owned());
+    let mut at = json.0.len();
+    write_members(json, instance);
+    while let Some(found) = RESERVED.find(&json.0[at..]) {
+        at += found + r#"{""#.len();
+        json.0[at] = b'_';
+    }
+}
+
+fn write_members(json: &mut JsonWriter<'_>, instance: &Instance) {
     let registration = instance.registration();
     let extras = registration.extras;
     json.raw(r#"{"id":"#).text(registration.id);

@@ -49,6 +49,7 @@ struct Document {
     url: Option<String>,
     preferred_transport: Option<String>,
     protocol_version: Option<String>,
+    #[serde(default, deserialize_with = "rollcall_api::json::literal")]
     capabilities: Option<Map<String, Value>>,
     default_input_modes: Option<Vec<String>>,
     default_output_modes: Option<Vec<String>>,

@@ -66,7 +66,7 @@ impl Field {
             Self::Identifier => each(&publisher.identifier(registration.id)),
             Self::Metadata(key) => match instance.metadata_value(key) {
                 Some(MetadataValue::Json(json)) if json.starts_with('[') => {
-                    let items: Vec<Value> = serde_json::from_str(json).unwrap_or_default();
+                    let items: Vec<Value> = rollcall_api::json::from_str(json).unwrap_or_default();
                     items.iter().filter_map(scalar).for_each(|item| each(&item));
                 }
                 Some(value) => value.label().into_iter().for_each(each),

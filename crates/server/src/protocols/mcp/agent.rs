@@ -101,6 +101,7 @@ struct Detail {
     #[serde(default)]
     description: Option<String>,
     #[serde(default)]
+    #[serde(deserialize_with = "rollcall_api::json::literal")]
     input_schema: Option<Value>,
 }
 

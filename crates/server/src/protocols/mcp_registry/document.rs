@@ -113,7 +113,7 @@ impl ServerDocument {
 /// The document of an instance that was published.
 pub(super) fn published(instance: &Instance) -> Option<Map<String, Value>> {
     let document = instance.registration().extras.document?.strip_prefix(PREFIX)?;
-    serde_json::from_str(document).ok()
+    rollcall_api::json::from_str(document).ok()
 }
 
 /// Writes a JSON pointer as other errors name fields: `remotes[0].url`.

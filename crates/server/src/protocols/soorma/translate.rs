@@ -128,7 +128,8 @@ fn foreign_agent(instance: &Instance, registration: &RegistrationView<'_>) -> Ag
 }
 
 fn foreign_capability(capability: CapabilityView<'_>) -> AgentCapability {
-    let detail: Value = capability.detail.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
+    let detail: Value =
+        capability.detail.and_then(|json| rollcall_api::json::from_str(json).ok()).unwrap_or_default();
     let description = detail["description"].as_str().unwrap_or_default().to_owned();
     AgentCapability {
         task_name: capability.name.to_owned(),

@@ -41,7 +41,9 @@ pub(super) struct EventDefinition {
     pub(super) description: String,
     pub(super) payload_schema_name: Option<String>,
     pub(super) response_schema_name: Option<String>,
+    #[serde(default, deserialize_with = "rollcall_api::json::literal")]
     pub(super) payload_schema: Option<Map<String, Value>>,
+    #[serde(default, deserialize_with = "rollcall_api::json::literal")]
     pub(super) response_schema: Option<Map<String, Value>>,
 }
 
@@ -50,6 +52,7 @@ pub(super) struct EventDefinition {
 pub(super) struct PayloadSchema {
     pub(super) schema_name: String,
     pub(super) version: String,
+    #[serde(deserialize_with = "rollcall_api::json::literal")]
     pub(super) json_schema: Map<String, Value>,
     pub(super) description: Option<String>,
     pub(super) owner_agent_id: Option<String>,
@@ -62,6 +65,7 @@ pub(super) struct PayloadSchema {
 /// A payload to validate. Without `version`, the latest version of the schema counts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub(super) struct Validation {
+    #[serde(deserialize_with = "rollcall_api::json::literal")]
     pub(super) payload: Value,
     pub(super) version: Option<String>,
 }

@@ -127,7 +127,7 @@ pub(super) fn violations(validator: &Validator, payload: &Value) -> Vec<Violatio
 }
 
 fn compile(schema: &str) -> Result<Validator, SchemaError> {
-    let schema: Value = serde_json::from_str(schema).map_err(|error| unusable(error.to_string()))?;
+    let schema: Value = rollcall_api::json::from_str(schema).map_err(|error| unusable(error.to_string()))?;
     if depth(&schema) > SCHEMA_DEPTH_MAX {
         return Err(unusable(format!("it is nested deeper than {SCHEMA_DEPTH_MAX} levels")));
     }

@@ -34,8 +34,16 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Job {
-    Validate { schema: String, payload: Value },
-    Compare { old: String, new: String, mode: Compatibility },
+    Validate {
+        schema: String,
+        #[serde(deserialize_with = "rollcall_api::json::literal")]
+        payload: Value,
+    },
+    Compare {
+        old: String,
+        new: String,
+        mode: Compatibility,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -100,7 +108,7 @@ fn run(job: &str, compiled: &CompiledSchemas, report: impl Fn(Progress)) -> Resu
             Ok(Findings::Violations(violations(&validator, &payload)))
         }
         Job::Compare { old, new, mode } => {
-            let value = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
+            let value = |text: &str| rollcall_api::json::from_str::<Value>(text).unwrap_or_default();
             Ok(Findings::Incompatibilities(find_incompatibilities(&value(&old), &value(&new), mode)))
         }
     }

@@ -1,0 +1,141 @@
+//! Reads JSON that users wrote, whatever its members are called.
+//!
+//! `serde_json::Value` takes an object whose first member is [`RESERVED_NAME`] for an instruction to parse that
+//! member's text. It then fails or yields another value, so one registration would make a whole list unreadable.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::de::{Error, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::{Map, Value};
+
+/// The name that serde_json uses for its own purposes.
+pub const RESERVED_NAME: &str = "$serde_json::private::RawValue";
+
+/// Does as `serde_json::from_str`, and reserves no name.
+///
+/// # Errors
+/// If the text is not JSON of this shape.
+pub fn from_str<T: Shape>(text: &str) -> Result<T, serde_json::Error> {
+    T::from_value(serde_json::from_str::<Literal>(text)?.0)
+}
+
+/// For `deserialize_with`, at each field that holds a `Value`.
+///
+/// # Errors
+/// If the input is not JSON of this shape.
+pub fn literal<'de, D: Deserializer<'de>, T: Shape>(deserializer: D) -> Result<T, D::Error> {
+    T::from_value(Literal::deserialize(deserializer)?.0)
+}
+
+/// A `Value`, or a container of them.
+pub trait Shape: Sized {
+    /// # Errors
+    /// If the value has another shape.
+    fn from_value<E: Error>(value: Value) -> Result<Self, E>;
+}
+
+impl Shape for Value {
+    fn from_value<E: Error>(value: Value) -> Result<Self, E> {
+        Ok(value)
+    }
+}
+
+impl<T: Shape> Shape for Option<T> {
+    fn from_value<E: Error>(value: Value) -> Result<Self, E> {
+        (!value.is_null()).then(|| T::from_value(value)).transpose()
+    }
+}
+
+impl<T: Shape> Shape for Vec<T> {
+    fn from_value<E: Error>(value: Value) -> Result<Self, E> {
+        let Value::Array(items) = value else { return Err(E::custom("invalid type, expected a sequence")) };
+        items.into_iter().map(T::from_value).collect()
+    }
+}
+
+impl Shape for Map<String, Value> {
+    fn from_value<E: Error>(value: Value) -> Result<Self, E> {
+        let Value::Object(members) = value else { return Err(E::custom("invalid type, expected a map")) };
+        Ok(members)
+    }
+}
+
+impl Shape for BTreeMap<String, Value> {
+    fn from_value<E: Error>(value: Value) -> Result<Self, E> {
+        Map::from_value(value).map(Self::from_iter)
+    }
+}
+
+struct Literal(Value);
+
+impl<'de> Deserialize<'de> for Literal {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(AnyValue).map(Self)
+    }
+}
+
+struct AnyValue;
+
+impl<'de> Visitor<'de> for AnyValue {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_none<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let mut list = Vec::new();
+        while let Some(Literal(item)) = items.next_element()? {
+            list.push(item);
+        }
+        Ok(Value::Array(list))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
+        let mut object = Map::new();
+        while let Some((name, Literal(member))) = members.next_entry()? {
+            object.insert(name, member);
+        }
+        Ok(number_in(&object).unwrap_or(Value::Object(object)))
+    }
+}
+
+/// If a program turns on serde_json's feature `arbitrary_precision`, numbers arrive as objects with this one member.
+fn number_in(object: &Map<String, Value>) -> Option<Value> {
+    let is_marked = object.len() == 1 && object.keys().all(|name| name == "$serde_json::private::Number");
+    is_marked.then(|| serde_json::from_value(Value::Object(object.clone())).ok().map(Value::Number))?
+}
