@@ -95,7 +95,7 @@ pub enum Error {
         #[source]
         source: SearchError,
     },
-    /// The id cannot be part of a URL path: it is empty, `.` or `..`.
+    /// The id cannot be part of a URL path: it is empty.
     #[error("the id `{id}` cannot be part of a URL")]
     Id { id: String },
     /// A watch ended or could not be opened.

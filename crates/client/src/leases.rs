@@ -20,7 +20,7 @@ impl Client {
     /// 404 `lease_not_found`: register again. 409 `lease_superseded`: stop, because a newer registration has this id.
     pub async fn heartbeat(&self, id: &str, heartbeat: &HeartbeatRequest) -> Result<HeartbeatResponse, Error> {
         let path = ["api", "services", addressable(id)?, "heartbeat"];
-        self.send(&Request::new(Method::POST, &path, Repeat::Safe).json(heartbeat)?).await
+        self.send(&Request::heartbeat(&path).json(heartbeat)?).await
     }
 
     /// Renews up to 10,000 leases at once. The response lists those that were not renewed.
@@ -37,7 +37,7 @@ impl Client {
     /// # Errors
     /// 400 for too many leases or reports, and from nodes of older versions, which accept no reports here.
     pub async fn heartbeats_with_reports(&self, request: &HeartbeatsRequest) -> Result<HeartbeatsResponse, Error> {
-        let sent = Request::new(Method::POST, &["api", "heartbeats"], Repeat::Safe).json(request)?;
+        let sent = Request::heartbeat(&["api", "heartbeats"]).json(request)?;
         let sent = if request.reports.is_empty() { sent.without_write() } else { sent };
         self.send(&sent).await
     }

@@ -126,6 +126,7 @@ mod shared_heartbeats;
 mod signature;
 mod sleep_watch;
 mod tls;
+mod turns;
 mod watch;
 
 /// Compiles the examples of the guide.

@@ -11,7 +11,7 @@
 //! passed. If no endpoint accepted a connection in a round, the request fails at once: whether to wait for a cluster
 //! to start is up to the caller. With the endpoint `mdns:`, the client searches for other nodes first.
 //!
-//! Reads include what the client wrote before: see `own_writes`.
+//! Reads include what the client wrote before: see `own_writes`. Many requests at once wait: see `turns`.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use futures_util::future::{BoxFuture, join_all};
 use reqwest::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use rollcall_api::header::{CLUSTER, REQUEST_TIMEOUT_MS};
-use rollcall_api::{Problem, QuotaKind};
+use rollcall_api::{Problem, QuotaKind, segment};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -32,6 +32,7 @@ use crate::granting_cluster::GrantingCluster;
 use crate::own_writes::{OwnWrite, REVISION_NOT_REACHED, REVISION_WAIT};
 use crate::query::Consistency;
 use crate::tls::TlsTrouble;
+use crate::turns::Lane;
 
 /// What a response takes on its way from a busy node.
 const RESPONSE_TIME: Duration = Duration::from_millis(100);
@@ -65,6 +66,7 @@ pub(crate) struct Request {
     headers: HeaderMap,
     body: Option<Vec<u8>>,
     repeat: Repeat,
+    lane: Lane,
     /// Whether the response names the revision of a change. Heartbeats that only renew leases change nothing.
     is_write: bool,
     /// Whether the response must include what this client wrote last.
@@ -76,7 +78,13 @@ impl Request {
         let path = path.iter().map(|&segment| segment.to_owned()).collect();
         let is_write = method != Method::GET;
         let (query, headers) = (Vec::new(), HeaderMap::new());
-        Self { method, path, query, headers, body: None, repeat, is_write, after_own_writes: false }
+        let lane = if is_write { Lane::Writes } else { Lane::Reads };
+        Self { method, path, query, headers, body: None, repeat, lane, is_write, after_own_writes: false }
+    }
+
+    /// For requests that renew leases.
+    pub(crate) fn heartbeat(path: &[&str]) -> Self {
+        Self { lane: Lane::Heartbeats, ..Self::new(Method::POST, path, Repeat::Safe) }
     }
 
     /// For requests that change nothing although they are no reads.
@@ -114,7 +122,7 @@ impl Request {
         url.path_segments_mut()
             .expect("the builder accepts only http URLs, and those have a path")
             .pop_if_empty()
-            .extend(&self.path);
+            .extend(self.path.iter().map(|name| segment::escape(name)));
         if !self.query.is_empty() {
             url.query_pairs_mut().extend_pairs(&self.query);
         }
@@ -180,7 +188,7 @@ impl Client {
     /// The part of [`send`](Self::send) that is the same for all types. Boxed, because the compiler would otherwise
     /// generate its code again in each program that uses this crate.
     fn fetch<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<(usize, WholeBody), Error>> {
-        Box::pin(self.find_endpoint::<WholeBody>(request))
+        Box::pin(self.find_endpoint::<WholeBody>(request, request.lane))
     }
 
     fn unreadable(&self, endpoint: usize, status: StatusCode, source: serde_json::Error) -> Error {
@@ -189,17 +197,20 @@ impl Client {
 
     /// Opens a stream with the same retries as [`send`](Self::send), and returns the index of its endpoint.
     pub(crate) async fn open(&self, request: &Request) -> Result<(usize, Response), Error> {
-        let (at, response) = self.find_endpoint::<Response>(request).await?;
+        let (at, response) = self.find_endpoint::<Response>(request, Lane::Streams).await?;
         self.endpoints().prefer(at);
         Ok((at, response))
     }
 
     /// Returns the first response, and the index of its endpoint.
-    async fn find_endpoint<A: ResponseKind>(&self, request: &Request) -> Result<(usize, A), Error> {
+    async fn find_endpoint<A: ResponseKind>(&self, request: &Request, lane: Lane) -> Result<(usize, A), Error> {
         let deadline = Instant::now() + self.timeout();
         let left = || deadline.saturating_duration_since(Instant::now());
         let mut pause = PAUSE_MIN;
         let mut failures = FailedAttempts::default();
+        let Ok(_turn) = tokio::time::timeout_at(deadline, self.turns().take(lane)).await else {
+            return Err(failures.into_error(self));
+        };
         let mut own_write = self.own_write_for(request);
         loop {
             let can_find_others = match self.find_nodes(left()).await {

@@ -148,7 +148,7 @@ impl Directory {
     }
 
     /// Reports a failed call to an instance, for [`Strategy::LeastRecentlyFailed`]. The failure is forgotten after a
-    /// success, after 30 seconds, or when the instance registers again.
+    /// success, after 30 seconds, or when the instance registers again. It also counts for others with the same URL.
     pub fn report_failure(&self, id: &str) {
         self.view().set_failed(id, Some(self.started.elapsed()));
     }

@@ -23,8 +23,15 @@ pub enum Strategy {
     LeastRecentlyFailed,
 }
 
-/// Time of the last failed call, as 1 plus the milliseconds since the directory's start. 0 if there is none.
-type FailedAt = Arc<AtomicU64>;
+/// Times of the last failed calls, as 1 plus the milliseconds since the directory's start. 0 if there is none.
+#[derive(Debug, Default)]
+struct Failures {
+    /// Of any instance with the same URL: the workers of a server share one, and fail together.
+    url: AtomicU64,
+    own: AtomicU64,
+}
+
+type FailedAt = Arc<Failures>;
 
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
@@ -90,8 +97,16 @@ impl View {
 
     /// Sets or clears the time of an instance's last failure. Ignores unknown ids.
     pub(super) fn set_failed(&self, id: &str, failed_at: Option<Duration>) {
-        if let Some(at) = self.position(id) {
-            self.failed_at[at].store(failed_at.map_or(0, |failed_at| ms(failed_at) + 1), Ordering::Relaxed);
+        let Some(at) = self.position(id) else { return };
+        let time = failed_at.map_or(0, |failed_at| ms(failed_at) + 1);
+        self.failed_at[at].own.store(time, Ordering::Relaxed);
+        // Most calls are successes after successes, and need no search.
+        if self.failed_at[at].url.load(Ordering::Relaxed) != time {
+            for (service, failures) in self.services.iter().zip(&self.failed_at) {
+                if service.url == self.services[at].url {
+                    failures.url.store(time, Ordering::Relaxed);
+                }
+            }
         }
     }
 
@@ -128,13 +143,16 @@ impl View {
     /// Visits all candidates only if all have failed recently.
     fn least_recently_failed(&self, turn: usize, now: Duration) -> usize {
         let (count, forgotten) = (self.candidates.len(), ms(now.saturating_sub(FAILURE_FORGOTTEN_AFTER)));
-        let mut least = (u64::MAX, 0);
+        let mut least = ([u64::MAX; 2], 0);
         for index in (0..count).map(|step| (turn % count + step) % count) {
-            let failed_at = self.failed_at[self.candidates[index]].load(Ordering::Relaxed);
-            if failed_at <= forgotten {
+            let Failures { url, own } = &*self.failed_at[self.candidates[index]];
+            let failed_at = [url, own].map(|time| time.load(Ordering::Relaxed).saturating_sub(forgotten));
+            if failed_at == [0, 0] {
                 return index;
             }
-            least = least.min((failed_at, index));
+            if failed_at < least.0 {
+                least = (failed_at, index);
+            }
         }
         least.1
     }
@@ -292,6 +310,6 @@ pub(super) mod tests {
         let changed = Entry::new(service("a", 1, 5), Some(&before));
         assert!(Arc::ptr_eq(&changed.failed_at, &before.failed_at));
         let anew = Entry::new(service("a", 2, 1), Some(&before));
-        assert_eq!(anew.failed_at.load(Ordering::Relaxed), 0);
+        assert_eq!(anew.failed_at.own.load(Ordering::Relaxed), 0);
     }
 }

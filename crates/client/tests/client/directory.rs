@@ -161,3 +161,34 @@ async fn directory_closes_its_connection_when_dropped() {
     drop(directory);
     feed.closed().await;
 }
+
+#[tokio::test]
+async fn directory_reads_the_name_that_serde_json_reserves() {
+    let odd = r#"{"$serde_json::private::RawValue":"x"}"#;
+    let with_odd = |event: String| {
+        let event = event.replace(r#""metadata":{}"#, &format!(r#""metadata":{{"a":{odd}}},"auth":{odd}"#));
+        event.replace(r#""capabilities":[]"#, &format!(r#""capabilities":[{{"name":"c","input_schema":{odd}}}]"#))
+    };
+    let events = [snapshot("a", 7), reached("synced", "0-7"), change("registered", "b", "0-8")].map(with_odd);
+    let stub = Stub::start(move |_, _| Reaction::Events(Feed::new(&events))).await;
+    let directory = start(&stub);
+    until("both have come", || ids(&directory) == ["a", "b"]).await;
+    for service in directory.services().iter() {
+        assert_eq!(service.metadata["a"].to_string(), odd);
+        assert_eq!(service.capabilities[0]["input_schema"].to_string(), odd);
+    }
+}
+
+#[tokio::test]
+async fn failure_counts_for_all_workers_of_a_server() {
+    let elsewhere = snapshot("c", 7).replace("http://a", "http://c");
+    let events = [snapshot("a", 7), snapshot("b", 7), elsewhere, reached("synced", "0-7")];
+    let stub = Stub::start(move |_, _| Reaction::Events(Feed::new(&events))).await;
+    let directory = start(&stub);
+    directory.ready().await.expect("a complete state");
+    let pick = |_| directory.pick(Strategy::LeastRecentlyFailed).expect("an instance").id.clone();
+    directory.report_failure("a");
+    assert_eq!((0..3).map(pick).collect::<String>(), "ccc");
+    directory.report_success("a");
+    assert_eq!((0..3).map(pick).collect::<BTreeSet<_>>().len(), 3);
+}

@@ -10,5 +10,6 @@ mod own_writes;
 mod release_6e6da21;
 mod shared_heartbeats;
 mod stub;
+mod turns;
 mod watch;
 mod watch_federated;
