@@ -96,19 +96,19 @@ impl Counts {
         has_disappeared
     }
 
-    /// Returns whether a name or a tag appeared or disappeared.
-    fn change(&mut self, change: &Change<'_>, viewer: &Viewer) -> bool {
+    /// Returns whether a name or a tag appeared or disappeared. None if no counted instance was registered or removed.
+    fn change(&mut self, change: &Change<'_>, viewer: &Viewer) -> Option<bool> {
         // Names, tags, hosts and visibility change only by a registration, which grants a new lease.
         if let (Some(before), Some(after)) = (change.before, change.after)
             && before.lease == after.lease
         {
-            return false;
+            return None;
         }
         let is_listed = |instance: &Instance| has_host(instance) && viewer.sees(instance);
         // Adds first, so that a name that stays does not seem to disappear.
-        let has_appeared = change.after.is_some_and(|after| is_listed(after) && self.add(after));
-        let has_disappeared = change.before.is_some_and(|before| is_listed(before) && self.remove(before));
-        has_appeared || has_disappeared
+        let has_appeared = change.after.filter(|after| is_listed(after)).map(|after| self.add(after));
+        let has_disappeared = change.before.filter(|before| is_listed(before)).map(|before| self.remove(before));
+        has_appeared.max(has_disappeared)
     }
 
     fn names(&self) -> BTreeMap<Box<str>, BTreeSet<Box<str>>> {
@@ -128,6 +128,8 @@ struct List {
     counts: Counts,
     /// The last revision at which a name or a tag appeared or disappeared.
     changed: Revision,
+    /// The last revision at which an instance of the list was registered or removed.
+    instances_changed: Revision,
     /// Made from the counts after a change.
     names: Arc<ServiceNames>,
 }
@@ -136,8 +138,13 @@ impl List {
     fn read_changes(&mut self, view: &View<'_>) -> Progress {
         let View { state, by, .. } = *view;
         self.cursor.advance(state, READ_CHANGES_MAX, |change| {
-            if change.instance().tenant == by.tenant && self.counts.change(change, &by.viewer) {
-                self.changed = change.revision;
+            if change.instance().tenant == by.tenant
+                && let Some(has_other_names) = self.counts.change(change, &by.viewer)
+            {
+                self.instances_changed = change.revision;
+                if has_other_names {
+                    self.changed = change.revision;
+                }
             }
         })
     }
@@ -148,7 +155,7 @@ impl List {
 struct SharedList {
     /// None before its first use.
     list: AsyncMutex<Option<List>>,
-    /// The epoch of the list, and the last revision at which it changed.
+    /// The epoch of the list, and the last revision at which one of its instances was registered or removed.
     newest: watch::Sender<(Epoch, Revision)>,
     /// Held by the caller that updates the list for all that wait.
     updater: AsyncMutex<()>,
@@ -190,8 +197,9 @@ impl Node {
         self.update_list(by, &shared).await
     }
 
-    /// Waits until a service or a tag appears or disappears after `after`, at most until `until`. Returns whether one
-    /// did. The caller counts as a watcher while it waits.
+    /// Waits until an instance is registered or removed after `after`, at most until `until`. Returns whether one was.
+    /// The names may be the same then: gateways read all services again at this sign. The caller counts as a watcher
+    /// while it waits.
     pub async fn wait_for_names(&self, by: &Caller, after: Revision, until: Instant) -> Result<bool, Error> {
         let connection = self.open_watch_connection(by)?;
         self.wait_for_unless_draining(&by.clone().with_deadline(until), Consistency::default()).await?;
@@ -247,7 +255,7 @@ impl Node {
         if list.names.changed != list.changed {
             list.names = Arc::new(ServiceNames { changed: list.changed, services: list.counts.names() });
         }
-        let (newest, services) = ((list.cursor.epoch, list.changed), &list.names.services);
+        let (newest, services) = ((list.cursor.epoch, list.instances_changed), &list.names.services);
         if shared.newest.send_if_modified(|known| std::mem::replace(known, newest) != newest) {
             let texts = services.len() + services.values().map(BTreeSet::len).sum::<usize>();
             shared.texts.set(texts);
@@ -275,7 +283,8 @@ impl Node {
             Some(before) => before.names.clone(),
             None => Arc::new(ServiceNames { changed: revision, services }),
         };
-        List { cursor: HistoryCursor { epoch, revision }, counts, changed: names.changed, names }
+        let cursor = HistoryCursor { epoch, revision };
+        List { cursor, counts, changed: names.changed, instances_changed: revision, names }
     }
 }
 

@@ -86,8 +86,13 @@ fn list_changes_exactly_when_the_visible_names_do() {
         let (by, mut draw, mut state) =
             (Caller::for_test("default", viewer), Draw(7), State::new(Options::default()));
         let names = Arc::new(ServiceNames { changed: Revision(0), services: BTreeMap::new() });
-        let mut list =
-            List { cursor: HistoryCursor::at_end(&state), counts: Counts::default(), changed: Revision(0), names };
+        let mut list = List {
+            instances_changed: Revision(0),
+            cursor: HistoryCursor::at_end(&state),
+            counts: Counts::default(),
+            changed: Revision(0),
+            names,
+        };
         let mut changes = 0;
         for n in 1..4_000 {
             let (before, changed) = (names_of(&state, &by), list.changed);
