@@ -247,6 +247,10 @@ fn document(instance: &Instance) -> Option<Value> {
     if let Some(Value::Object(auth)) = document.get_mut("auth") {
         auth.shift_remove("token");
     }
+    // Consul's clients register long and empty tags, for which receivers would drop the whole instance.
+    if let Some(Value::Array(tags)) = document.get_mut("tags") {
+        tags.retain(|tag| tag.as_str().is_some_and(|tag| name_rule(tag).is_ok()));
+    }
     document.insert("status".to_owned(), instance.status().as_str().into());
     document.insert("revision".to_owned(), instance.revision.0.into());
     document.insert("registered_at".to_owned(), rfc3339(instance.registered_at).into());

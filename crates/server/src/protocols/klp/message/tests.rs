@@ -207,3 +207,11 @@ fn every_fault_is_named() {
         assert!(faults.contains(part), "{part} in {faults}");
     }
 }
+
+#[test]
+fn tags_that_receivers_refuse_are_left_out() {
+    let known = instance(MetadataValue::Text("m"));
+    let tags = ["".into(), "a".into(), "x".repeat(300).into()].into();
+    let registration = Registration { tags, ..known.registration().to_registration() }.pack();
+    assert_eq!(document(&Instance { registration, ..Instance::clone(&known) }).unwrap()["tags"], json!(["a"]));
+}
