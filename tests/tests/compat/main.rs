@@ -15,6 +15,7 @@ mod answers;
 mod backups;
 mod clients;
 mod command_line;
+mod consul;
 mod data;
 mod metrics;
 mod openapi;

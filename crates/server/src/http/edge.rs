@@ -110,7 +110,9 @@ impl Edge {
 
     pub(crate) async fn handle(&self, mut request: Request<Body>, connection: ConnectionStatus) -> Response {
         let begun = Instant::now();
-        trim_trailing_slashes(request.uri_mut());
+        if !self.context.table.ends_with_slash_of_parameter(request.uri().path()) {
+            trim_trailing_slashes(request.uri_mut());
+        }
         self.rewrite_balancer_check(&mut request);
         let table = &*self.context.table;
         let endpoint = table.find(request.method(), request.uri().path());

@@ -198,6 +198,16 @@ impl EndpointTable {
         }
     }
 
+    /// Whether a slash at the end of a path belongs to a parameter that may contain slashes, as in the name `api/`.
+    pub(crate) fn ends_with_slash_of_parameter(&self, path: &str) -> bool {
+        let at = |path: &str| self.templates.at(path).ok().map(|matched| matched.value.path);
+        path.ends_with('/')
+            && at(path).is_some_and(|found| {
+                self.paths[found].template.contains("{*")
+                    && at(path.trim_end_matches('/')).is_none_or(|without| without == found)
+            })
+    }
+
     /// The methods of a path. None if no endpoint matches it.
     pub(crate) fn methods(&self, route: Route) -> impl Iterator<Item = &'static str> {
         let operations = self.paths.get(route.path).map_or(&[][..], |path| &path.operations);

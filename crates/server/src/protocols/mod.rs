@@ -11,15 +11,16 @@
 //! - `fn protocol`, which returns the protocol as data: its endpoints at the common port, its own ports, and its
 //!   background tasks.
 //!
-//! No protocol uses another's code, except for `/` and `/readyz`, which two protocols share.
+//! No protocol uses another's code, except for `/` and `/readyz`, which two protocols share, and [`machine_host`].
 
 use rollcall_net::address::{is_loopback, split_address};
-use rollcall_node::Node;
+use rollcall_node::{Address, Host, Node, View};
 use rollcall_registry::{KeySource, Status};
 
 use crate::http::Protocol;
 use crate::metrics::{Exposition, Metrics};
 use crate::registration::RegistrationLimits;
+use crate::registration::agent::A2A_CARD;
 use crate::settings::{SettingGroup, settings};
 
 macro_rules! protocols {
@@ -72,9 +73,19 @@ protocols! {
 
 /// The keys by which protocols find instances, besides ids and filters. The registry indexes them from its start.
 pub(crate) static KEY_SOURCES: &[&KeySource] = {
-    use consul::keys::{CALLER, CHECK_ID, CHECK_STATUS, HOST, SERVICE_ID, TAG};
-    &[&HOST, &CALLER, &SERVICE_ID, &CHECK_ID, &CHECK_STATUS, &TAG, &eureka::CLIENT_ID, &ard::HASHED_NAME]
+    use consul::keys::{CALLER, CHECK_ID, CHECK_STATUS, HOST, NODE, SERVICE_ID, TAG};
+    &[&HOST, &NODE, &CALLER, &SERVICE_ID, &CHECK_ID, &CHECK_STATUS, &TAG, &eureka::CLIENT_ID, &ard::HASHED_NAME, &A2A_CARD]
 };
+
+/// The address of a machine in Consul's catalog, which DNS shows too. `name` is in lower case.
+fn machine_host(view: &View<'_>, name: &str) -> Option<Host> {
+    use consul::keys::{HOST, NODE, node_address};
+    let first = |source: &'static KeySource| view.with_keys(&[&source.key(name)], 1).pop();
+    match first(&NODE).and_then(|instance| node_address(&instance.registration())) {
+        Some(address) => Some(address.parse().map_or(Host::Name(address), Host::Ip)),
+        None => Some(Address::parse(first(&HOST)?.registration().url)?.host),
+    }
+}
 
 /// The fault of an address beyond loopback at which anonymous clients could use the node.
 pub(crate) const OPEN_TO_CLIENTS: &str = "is beyond loopback, where anyone can read and write: set tls_cert and \
@@ -96,6 +107,8 @@ pub(crate) struct CommonSettings {
     pub(crate) identifies_clients: bool,
     /// The domain name in identifiers of this registry's entries, in lower case.
     pub(crate) ard_publisher: String,
+    /// The datacenter in Consul's names, in lower case.
+    pub(crate) datacenter: String,
 }
 
 impl Default for CommonSettings {
@@ -108,6 +121,7 @@ impl Default for CommonSettings {
             insecure: false,
             identifies_clients: false,
             ard_publisher: "rollcall.localhost".to_owned(),
+            datacenter: "dc1".to_owned(),
         }
     }
 }
@@ -179,5 +193,5 @@ pub(crate) fn all_with_defaults() -> Vec<Protocol> {
 }
 
 /// The statuses that a search finds by a protocol that cannot express a status. Its clients would send requests to an
-/// instance under maintenance.
-pub(crate) const AVAILABLE: [Status; 3] = [Status::Active, Status::Degraded, Status::Error];
+/// instance that has failed or is under maintenance (P16).
+pub(crate) const AVAILABLE: [Status; 2] = [Status::Active, Status::Degraded];

@@ -39,9 +39,13 @@ impl Machine {
         answer(self.request(Method::PUT, path)).await
     }
 
-    /// Sends a registration as `curl --data` does.
     pub(crate) async fn try_register(&self, service: &Value) -> Answer {
-        let request = self.request(Method::PUT, "/agent/service/register").body(service.to_string());
+        self.send("/agent/service/register", service).await
+    }
+
+    /// Sends a body as `curl -X PUT --data` does.
+    pub(crate) async fn send(&self, path: &str, body: &Value) -> Answer {
+        let request = self.request(Method::PUT, path).body(body.to_string());
         answer(request.header("content-type", "application/x-www-form-urlencoded")).await
     }
 
@@ -142,8 +146,8 @@ async fn machines_can_have_the_same_id() {
     b.register(orders).await;
     assert_eq!(a.instances("orders", "/Service/Address").await, ["127.0.0.3"]);
     assert_eq!(a.instances("orders", "/Checks/0/Status").await, ["passing"]);
-    // Now it is the only one with this ID, so every machine means it.
-    assert_eq!(a.put("/agent/service/deregister/orders-8080").await.status, 200);
+    assert_eq!(a.put("/agent/service/deregister/orders-8080").await.status, 404);
+    assert_eq!(b.put("/agent/service/deregister/orders-8080").await.status, 200);
     assert_eq!(a.instances("orders", "").await, [json!(null); 0]);
 }
 
@@ -171,33 +175,6 @@ async fn registrations_at_once_replace_none() {
     let mut addresses = machines[0].instances("web", "/Service/Address").await;
     addresses.sort_by_key(Value::to_string);
     assert_eq!(addresses, (2..10).map(|number| json!(format!("127.0.0.{number}"))).collect::<Vec<_>>());
-}
-
-#[tokio::test]
-async fn ambiguous_id_changes_nothing() {
-    let node = Node::start().await;
-    let [balancer, other] = [2, 3].map(|number| Machine::new(&node, number));
-    // The machines are behind a load balancer, so all requests come from one address.
-    for address in ["10.0.0.5", "10.0.0.6"] {
-        let check = json!({"CheckID": "alive", "TTL": "10m"});
-        balancer.register(json!({"ID": "x", "Name": "web", "Address": address, "Port": 80, "Check": check})).await;
-    }
-    for path in ["/agent/check/pass/alive", "/agent/service/deregister/x", "/agent/service/maintenance/x?enable=true"]
-    {
-        for machine in [&balancer, &other] {
-            let refused = machine.put(path).await;
-            let text = refused.body.as_str().expect("a text");
-            assert!(
-                refused.status == 400 && text.contains("several machines have registered"),
-                "{path}: {refused:?}"
-            );
-        }
-    }
-    assert_eq!(other.instances("web", "/Checks/0/Status").await, ["critical"; 2]);
-    // A host name is no address of a caller. Then the caller that registered it counts.
-    other.register(json!({"ID": "x", "Name": "web", "Address": "web-3.example", "Check": {"TTL": "10m"}})).await;
-    assert_eq!(other.put("/agent/check/pass/service:x").await.status, 200);
-    assert_eq!(other.instances("web", "/Checks/0/Status").await, ["critical", "critical", "passing"]);
 }
 
 #[tokio::test]
@@ -237,6 +214,12 @@ async fn maintenance_survives_heartbeats() {
     assert_eq!(machine.put("/agent/service/maintenance/web-1?enable=false").await.status, 200);
     assert_eq!(machine.instances("web", "/Checks/1").await, [json!(null)]);
     assert_eq!(machine.put("/agent/service/maintenance/web-2?enable=true").await.status, 404);
+
+    for path in ["maintenance/web-1?enable=true", "deregister/web-1"] {
+        assert_eq!(machine.put(&format!("/agent/service/{path}")).await.status, 200);
+    }
+    machine.register(json!({"ID": "web-1", "Name": "web"})).await;
+    assert_eq!(machine.instances("web?passing", "/Service/ID").await, ["web-1"], "it ends with the instance");
 }
 
 #[tokio::test]
@@ -254,7 +237,13 @@ async fn faulty_registration_names_every_fault() {
         (json!({"Name": "a", "Meta": {"b": 1}}), vec!["Meta.b must be a string"]),
         (json!({"Name": "a", "Weights": {"Passing": 0}}), vec!["Weights.Passing must be a whole number from 1"]),
         (json!({"Name": "a", "Namespace": "other"}), vec!["Namespace must be that of the request"]),
-        (json!({"Name": "a", "Tags": vec!["t"; 65]}), vec!["Tags has 65 entries, at most 64 are allowed"]),
+        (json!({"Name": "a", "Tags": vec!["t"; 1_025]}), vec!["Tags has 1025 entries, at most 1024 are allowed"]),
+        (
+            json!({"Name": "a", "Adress": "10.0.0.5", "Chek": {"TTL": "10s"}, "prot": 80}),
+            vec!["Adress is unknown: did you mean Address?", "Chek is unknown", "prot is unknown"],
+        ),
+        (json!({"Name": "a", "Check": {"TTL": "10s", "Satus": "passing"}}), vec!["Check.Satus is unknown"]),
+        (json!({"Name": "a", "connect": {"sidecar_service": {}}}), vec!["Connect.SidecarService is not supported"]),
         (json!({"Name": "x".repeat(257)}), vec!["Name is 257 bytes long, at most 256 are allowed"]),
     ] {
         let refused = machine.try_register(&body).await;
@@ -266,4 +255,29 @@ async fn faulty_registration_names_every_fault() {
     let large = machine.try_register(&json!({"Name": "x".repeat(70_000)})).await;
     assert_eq!(large.status, 413, "{large:?}");
     assert_eq!(machine.get("/catalog/services").await.body, json!({}));
+}
+
+#[tokio::test]
+async fn odd_registrations_come_back_and_harm_no_list() {
+    let node = Node::start().await;
+    let machine = Machine::new(&node, 2);
+    let tags: Vec<_> = (0..100).map(|n| "x".repeat(4 * n)).collect();
+    let tagged = json!({"grpc": {"Address": "grpc://10.0.0.5:9000", "Port": 9000}});
+    let web = json!({"Name": "web", "Address": "0.0.0.0", "Tags": tags, "TaggedAddresses": tagged, "Tag": "beside Tags",
+        "Connect": {"Native": false, "SidecarService": null}, "Future": 1});
+    machine.register(web).await;
+    machine.register(json!({"ID": "odd", "Name": "web", "Address": "a..invalid"})).await;
+    assert_eq!(machine.instances("web", "/Service/Address").await, ["127.0.0.2"]);
+    assert_eq!(machine.instances("web/", "/Service/Tags").await, [json!(tags)]);
+    let by_port = "web?filter=Service.TaggedAddresses.grpc.Port==9000";
+    let found = &machine.instances(by_port, "/Service/TaggedAddresses").await[0];
+    assert_eq!((&found["grpc"], &found["lan_ipv4"]["Address"]), (&tagged["grpc"], &json!("127.0.0.2")));
+    for name in ["/", "api", "api/"] {
+        machine.register(json!({ "Name": name })).await;
+        assert_eq!(machine.instances(name, "/Service/Service").await, [name]);
+    }
+    for id in ["/", "api/", "odd", "web/"] {
+        assert_eq!(machine.put(&format!("/agent/service/deregister/{id}")).await.status, 200, "{id}");
+    }
+    assert_eq!(machine.get("/catalog/services").await.body, json!({"api": []}));
 }

@@ -81,6 +81,11 @@ async fn query_waits_for_its_own_subject() {
     register(&node, "b", "db", json!({"tags": ["new"]})).await;
     let changed = changes(&machine, "/catalog/services", names).await;
     assert!(index(&changed) > names && changed.body["db"] == json!(["new"]), "{changed:?}");
+    // So is another instance of a known service.
+    register(&node, "c", "db", json!({})).await;
+    let grown = index(&changes(&machine, "/catalog/services", index(&changed)).await);
+    assert!(grown > index(&changed));
+    assert_eq!(index(&changes(&machine, "/catalog/services", grown).await), grown);
 }
 
 #[tokio::test]

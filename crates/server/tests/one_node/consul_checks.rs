@@ -84,8 +84,11 @@ async fn repeated_registration_keeps_the_state() {
         assert_eq!(machine.instances("web", "/Service/Port").await, [port]);
         assert_eq!(status(&machine, "web").await, "warning");
     }
+    let plain = json!({"ID": "web-1", "Name": "web", "Port": 81});
+    machine.register(plain.clone()).await;
+    assert_eq!(status(&machine, "web").await, "warning");
     // Without a check, it always passes. With a new one, it must report first.
-    machine.register(json!({"ID": "web-1", "Name": "web", "Port": 81})).await;
+    assert_eq!(machine.send("/agent/service/register?replace-existing-checks=true", &plain).await.status, 200);
     assert_eq!(status(&machine, "web").await, "passing");
     machine.register(web(81)).await;
     assert_eq!(status(&machine, "web").await, "critical");
@@ -144,8 +147,6 @@ async fn node_checks_the_url_of_the_check() {
         node.until(&format!("{behavior} is {expected}"), async || status(&machine, "web").await == expected).await;
     }
     assert!(agent.requests().iter().all(|head| head.starts_with("GET /health?deep=1 HTTP/1.1\r\n")));
-    let native = node.get("/api/services/web-1").await.body;
-    assert_eq!((&native["ttl_ms"], &native["health_check"]["renews"]), (&json!(30_000), &json!(true)));
 
     // Both checks count, and each shows its own status.
     let mut db = at_service("db-1", "db");
@@ -154,7 +155,7 @@ async fn node_checks_the_url_of_the_check() {
     assert_eq!(machine.put("/agent/check/pass/service:db-1:1").await.status, 200);
     agent.set(Behavior::Code(500));
     node.until("the second check fails", async || {
-        machine.instances("db", "/Checks/1/Output").await == ["the last check by the nodes failed"]
+        machine.instances("db", "/Checks/1/Output").await[0].to_string().contains("500")
     })
     .await;
     assert_eq!(machine.instances("db", "/Checks/0/Status").await, ["passing"]);
@@ -166,7 +167,7 @@ async fn node_checks_the_url_of_the_check() {
 async fn impossible_check_is_refused_with_its_reason() {
     let node = Node::start().await;
     let machine = Machine::new(&node, 2);
-    let [agent, other] = [Agent::start(Behavior::Code(200)).await, Agent::start(Behavior::Code(200)).await];
+    let agent = Agent::start(Behavior::Code(200)).await;
     let (port, local) = (agent.address.port(), format!("localhost:{}", agent.address.port()));
     let http = json!({"HTTP": agent.url(), "Interval": "10s"});
     let with = |member: &str, value: Value| {
@@ -183,25 +184,16 @@ async fn impossible_check_is_refused_with_its_reason() {
         (json!({"Check": {"UDP": "x:1"}}), "Check.UDP is not supported"),
         (json!({"Check": {"OSService": "x"}}), "Check.OSService is not supported"),
         (with("Method", json!("POST")), "Check.Method must be GET"),
-        (with("Header", json!({"a": ["b"]})), "Check.Header is not supported"),
+        (with("Header", json!({"a": [1]})), "Check.Header must be an object"),
         (with("Body", json!("x")), "Check.Body is not supported"),
-        (with("TLSSkipVerify", json!(true)), "Check.TLSSkipVerify is not supported"),
         (with("Interval", json!("")), "Check.Interval is required"),
         (with("Interval", json!("soon")), "Check.Interval must be a duration"),
-        (with("Timeout", json!("11s")), "Check.Timeout is 11000 ms, at most 10000"),
         (with("TTL", json!("1m")), "Check.TTL cannot be combined"),
         (with("HTTP", json!("/health")), "Check.HTTP "),
-        (with("CheckID", json!("service:other")), "Check.CheckID must be service:web-1"),
         (json!({"Check": {"TTL": "25h"}}), "Check.TTL is 90000000 ms, at most 86400000 are allowed"),
         (json!({"Check": {"TTL": "1m", "Status": "up"}}), "Check.Status must be passing, warning or critical"),
         (json!({"Check": {"Name": "x"}}), "Check.TTL is required"),
-        (json!({"Check": {"TTL": "1m"}, "Checks": [{"TTL": "2m"}]}), "Checks[0] is a second TTL"),
-        (json!({"Checks": [http, http]}), "Checks[1] is a second check by HTTP, TCP or GRPC"),
-        (
-            json!({"Check": {"TCP": other.address.to_string(), "Interval": "1s"}}),
-            "Check.TCP must be the address of the service",
-        ),
-        (json!({"Check": {"GRPC": local, "GRPCUseTLS": true, "Interval": "1s"}}), "Check.GRPCUseTLS must agree"),
+        (json!({"Check": {"TCP": "db", "Interval": "1s"}}), "Check.TCP must be HOST:PORT"),
     ] {
         let mut service = json!({"ID": "web-1", "Name": "web", "Address": "127.0.0.1", "Port": port});
         service.as_object_mut().expect("an object").extend(checks.as_object().expect("an object").clone());
@@ -213,21 +205,80 @@ async fn impossible_check_is_refused_with_its_reason() {
         let service = json!({"Name": "web", "Address": "127.0.0.1", "Port": port, "Check": check});
         let refused = machine.try_register(&service).await;
         let text = text(&refused);
-        assert!(refused.status == 400 && text.contains("check_allow") && text.contains(&agent.url()), "{refused:?}");
+        assert!(refused.status == 400 && text.contains("check_allow") && text.contains("127.0.0.1"), "{refused:?}");
     }
-    let check = json!({"HTTP": format!("http://{local}/health"), "Interval": "10s"});
-    let refused = machine.try_register(&json!({"Name": "web", "Address": "web.example", "Check": check})).await;
-    let text = text(&refused);
-    assert!(refused.status == 400 && text.contains("check_allow") && text.contains(&local), "{refused:?}");
-    assert!(!text.contains("127.0.0.1"), "the text has the URL as the client sent it: {text}");
     assert_eq!(machine.get("/catalog/services").await.body, json!({}), "none was registered");
 }
 
 #[tokio::test]
-async fn ttl_has_a_minimum() {
+async fn ttl_and_removal_have_a_minimum() {
     let node = Node::start().await;
     let machine = Machine::new(&node, 2);
     machine.register(json!({"Name": "a", "Check": {"TTL": "10ms", "DeregisterCriticalServiceAfter": "30s"}})).await;
     let native = node.get("/api/services/a").await.body;
-    assert_eq!((&native["ttl_ms"], &native["reap_after_ms"]), (&json!(1_000), &json!(30_000)));
+    assert_eq!((&native["ttl_ms"], &native["reap_after_ms"]), (&json!(1_000), &json!(60_000)));
+}
+
+#[tokio::test]
+async fn vaults_service_is_critical_when_its_reports_stop() {
+    let node = Node::start().await;
+    let vault = Machine::new(&node, 2);
+    let id = "vault:127.0.0.2:8200";
+    let (check, pass) = (format!("{id}:vault-sealed-check"), format!("/agent/check/pass/{id}:vault-sealed-check"));
+    let service = |tag: &str| json!({"ID": id, "Name": "vault", "Tags": [tag], "Address": "127.0.0.2", "Port": 8200, "Check": null});
+    assert_eq!(vault.get("/catalog/service/vault?stale=").await.body, json!([]));
+    vault.register(service("standby")).await;
+    let sealed =
+        json!({"ID": check, "Name": "Vault Sealed Status", "ServiceID": id, "TTL": "1s", "Status": "critical"});
+    assert_eq!(vault.send("/agent/check/register", &sealed).await.status, 200);
+    assert_eq!(status(&vault, "vault").await, "critical");
+    vault.register(service("active")).await;
+    let passes = async || vault.put(&pass).await.status == 200 && status(&vault, "vault").await == "passing";
+    node.until("Vault is unsealed", passes).await;
+    node.until("its reports stop", async || status(&vault, "vault").await == "critical").await;
+    assert_eq!(node.get(&format!("/api/services/{id}")).await.body["status"], "error");
+    assert_eq!(vault.put(&format!("/agent/check/deregister/{check}")).await.status, 200);
+    assert_eq!((status(&vault, "vault").await, vault.put(&pass).await.status), (json!("passing"), 404));
+}
+
+#[tokio::test]
+async fn several_checks_reach_the_machine_of_the_service() {
+    let node = checking_node().await;
+    let machine = Machine::new(&node, 2);
+    let own = tokio::net::TcpListener::bind("127.0.0.2:0").await.expect("a port");
+    // The node's machine has this port open, and that of the service has not.
+    let nodes = Agent::start(Behavior::Code(200)).await;
+    let checks = json!([
+        {"TCP": format!("localhost:{}", own.local_addr().expect("an address").port()), "Interval": "1s", "Timeout": "30s"},
+        {"HTTP": nodes.url(), "Interval": "1s", "Status": "passing", "Method": "HEAD", "TLSSkipVerify": true},
+    ]);
+    machine.register(json!({"Name": "web", "Port": 80, "Checks": checks})).await;
+    node.until("the port is open", async || status(&machine, "web").await == "passing").await;
+    node.until("the URL fails", async || machine.instances("web", "/Checks/1/Status").await == ["critical"]).await;
+    assert!(nodes.requests().is_empty(), "{:?}", nodes.requests());
+    drop(own);
+    node.until("the port is closed", async || status(&machine, "web").await == "critical").await;
+}
+
+#[tokio::test]
+async fn check_moves_to_another_service_with_its_state() {
+    let node = Node::start().await;
+    let machine = Machine::new(&node, 2);
+    machine.register(json!({"Name": "a", "Check": {"CheckID": "alive", "TTL": "10m"}})).await;
+    assert_eq!(machine.put("/agent/check/warn/alive?note=slow").await.status, 200);
+    machine.register(json!({"Name": "b", "Check": {"CheckID": "alive", "TTL": "10m"}})).await;
+    assert_eq!([status(&machine, "a").await, status(&machine, "b").await], ["passing", "warning"]);
+    assert_eq!(machine.instances("b", "/Checks/0/Output").await, ["slow"]);
+}
+
+#[tokio::test]
+async fn first_check_replaces_the_reports_of_a_service_without_one() {
+    let node = Node::start().await;
+    let machine = Machine::new(&node, 2);
+    machine.register(json!({"Name": "web"})).await;
+    assert_eq!(machine.put("/agent/check/fail/service:web").await.status, 200);
+    assert_eq!(status(&machine, "web").await, "critical");
+    let check = json!({"Name": "alive", "ServiceID": "web", "TTL": "10m", "Status": "passing"});
+    assert_eq!(machine.send("/agent/check/register", &check).await.status, 200);
+    assert_eq!(status(&machine, "web").await, "passing");
 }

@@ -26,11 +26,6 @@ async fn unsupported_parts_are_never_an_empty_answer() {
         "/snapshot",
         "/operator/raft/configuration",
         "/internal/ui/nodes",
-        "/agent/check/register",
-        "/agent/check/deregister/x",
-        "/agent/maintenance",
-        "/catalog/register",
-        "/catalog/deregister",
         "/health/connect/web",
     ];
     for path in paths {

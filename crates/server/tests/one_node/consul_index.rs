@@ -28,7 +28,7 @@ async fn encodings(node: &Node) -> u64 {
 }
 
 /// Registers services with shared and own IDs, in each status, and an instance of another protocol.
-async fn fill(node: &Node, machine: &Machine) {
+async fn fill(node: &Node) {
     for n in 0..12 {
         let status = ["passing", "warning", "critical"][n % 3];
         let check = match n % 4 {
@@ -42,7 +42,7 @@ async fn fill(node: &Node, machine: &Machine) {
             "ID": format!("s{}", n % 5), "Name": format!("shop{}", n % 2), "Address": address, "Tags": [tag],
             "Meta": {"pod": format!("p{n}"), "zone": "a"}, "Check": check,
         });
-        machine.register(service).await;
+        Machine::new(node, [10, 11, 12][n / 4]).register(service).await;
     }
     let agent = json!({
         "id": "ocr", "name": "shop0", "url": "grpcs://HOST.example", "version": "1.2", "capabilities": ["read"],
@@ -96,12 +96,12 @@ async fn index_finds_what_a_scan_finds() {
     let check_allow = Some(vec!["127.0.0.0/8".parse().expect("a network")]);
     let node = Node::start_with(Settings { check_allow, ..Node::founder() }).await;
     let machine = Machine::new(&node, 2);
-    fill(&node, &machine).await;
+    fill(&node).await;
     // The checks of this service differ, and nothing listens at its address.
     let (closed, _socket) = reserve_address();
     let checks = json!([{"TTL": "10m", "Status": "warning"}, {"HTTP": format!("http://{closed}"), "Interval": "1s"}]);
     machine.register(json!({"ID": "both", "Name": "shop0", "Address": "127.0.0.1", "Checks": checks})).await;
-    let has_failed = async || list(&machine, "/agent/checks").await.to_string().contains("by the nodes failed");
+    let has_failed = async || !list(&machine, "/agent/checks").await.to_string().contains("not checked it yet");
     node.until("the check fails", has_failed).await;
     assert_eq!(machine.put("/agent/service/maintenance/both?enable=true").await.status, 200);
 
@@ -138,7 +138,7 @@ async fn index_finds_what_a_scan_finds() {
 async fn lists_are_shared_and_short_ones_ignore_other_instances() {
     let node = Node::start().await;
     let [a, b] = [2, 3].map(|number| Machine::new(&node, number));
-    fill(&node, &a).await;
+    fill(&node).await;
     b.register(json!({"Name": "own"})).await;
     let short = [
         filtered("/agent/services", "Meta.pod == p7"),
@@ -189,7 +189,7 @@ async fn first_pass_after_a_restart_finds_the_callers_own_check() {
             assert_eq!(machine.instances(&format!("{service}?passing"), "/Service/Address").await, [address]);
             assert_eq!(machine.put(&format!("/agent/check/fail/{check}")).await.status, 200);
         }
-        assert_eq!(stranger.put(&format!("/agent/check/pass/{check}")).await.status, 400);
+        assert_eq!(stranger.put(&format!("/agent/check/pass/{check}")).await.status, 404);
         assert_eq!(stranger.put(&format!("/agent/check/pass/{check}:2")).await.status, 404);
         for n in [2, 4, 6] {
             let checks = list(&Machine::new(&node, n), "/agent/checks").await;
@@ -205,7 +205,7 @@ async fn first_pass_after_a_restart_finds_the_callers_own_check() {
 async fn reported_load_ends_no_blocking_query() {
     let node = Node::start().await;
     let machine = Machine::new(&node, 2);
-    fill(&node, &machine).await;
+    fill(&node).await;
     let paths = ["/health/service/shop0?passing", "/health/state/any?", "/catalog/node/host.example?"];
     for (path, load) in paths.into_iter().zip([0.1, 0.2, 0.3]) {
         let (first, before) = (machine.get(path).await, encodings(&node).await);

@@ -203,6 +203,8 @@ async fn cluster_looks_like_a_consul_agent() {
     let agent = machine.get("/agent/self").await;
     assert_eq!(agent.body["Config"]["Datacenter"], "lab");
     assert_eq!(agent.body["Config"]["NodeName"], "127.0.0.2");
+    assert!(agent.body["Config"]["Version"].as_str().is_some_and(|it| it.starts_with("1.7.3+rollcall.")));
+    assert_eq!(agent.body["Stats"]["consul"]["known_servers"], "1");
     assert_eq!(agent.header("x-consul-index"), "");
     let members = machine.get("/agent/members").await.body;
     assert_eq!((&members[0]["Addr"], &members[0]["Status"]), (&json!("127.0.0.1"), &json!(1)));

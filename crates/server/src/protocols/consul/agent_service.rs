@@ -4,19 +4,20 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use rollcall_node::{Error, Node, ReadPoint};
+use rollcall_node::{Error, ReadPoint};
 use rollcall_registry::health::REASON_BYTES_MAX;
 use rollcall_registry::ids::check_name;
-use rollcall_registry::{Condition, Refusal, Revision};
+use rollcall_registry::{ClientOrder, Condition, HealthChange, Order, Refusal, Revision, Subject};
 
 use super::agent::{self, ATTEMPTS_MAX};
 use super::caller::ConsulCaller;
+use super::checks::{for_registry, refuse};
 use super::filter::fields_of;
 use super::lists::{Form, Selection, everything};
 use super::params::Parameters;
-use super::registration::NewService;
+use super::registration::{NewService, Rules};
 use super::view::ServiceView;
-use super::{Consul, body, render};
+use super::{Consul, body, render, unnamed_checks};
 use crate::http::{Failure, Path, json_text, set_revision_header, text_response, with_read_headers};
 use crate::registration::JsonWriter;
 
@@ -29,9 +30,10 @@ pub(super) fn done(revision: Revision) -> Response {
 
 /// Register a service
 ///
-/// A service with the same ID and address is replaced, and keeps the state of its TTL check.
+/// It replaces the service of the caller's machine with the same ID, and keeps its checks and their states.
 #[utoipa::path(
     put, path = "/v1/agent/service/register", tag = "consul", operation_id = "consulRegister",
+    params(("replace-existing-checks" = Option<bool>, Query, description = "Remove the checks that the request does not have, and end maintenance")),
     request_body(content = serde_json::Value, description = "`{Name, ID, Address, Port, Tags, Meta, Check, …}`, with any content type"),
     responses(
         (status = 200, description = "Registered"),
@@ -44,14 +46,27 @@ pub(super) async fn register(
     by: ConsulCaller,
     request: Request,
 ) -> Result<Response, Failure> {
-    let (address, rules) = (by.address, &consul.rules);
-    let parse = |body| NewService::parse(body, address, by.tenant(), rules);
-    let service = body::read(&by, request, rules.limits.bytes_max, parse).await?;
-    let check = service.checks.health_check.as_ref();
-    if let Some(obstacle) = check.and_then(|check| consul.node.check_obstacle(check, &service.url)) {
-        return Err(Failure::new(StatusCode::BAD_REQUEST, "check_refused", obstacle));
+    let node = &consul.node;
+    let replaces_checks = Parameters::parse(request.uri()).flag("replace-existing-checks");
+    let body = body::read(&by, request, consul.rules.limits.bytes_max, Ok).await?;
+    node.wait_for_latest(&by).await?;
+    let has_named_checks = node.has_named_checks(&by);
+    let rules = Rules { is_strict: has_named_checks, ..consul.rules };
+    let mut service = NewService::parse(body, by.address, by.tenant(), &rules).map_err(Failure::from_faults)?;
+    if has_named_checks {
+        service.checks.iter_mut().try_for_each(|check| check.aim(node, by.address, &service.host))?;
+    } else if let Some(check) = unnamed_checks::translate(&service, &rules).and_then(|unnamed| unnamed.health_check) {
+        refuse(node.check_obstacle(&check, &service.url))?;
     }
-    Ok(done(agent::register(&consul.node, &by, &service).await?.revision))
+    let mut checks = for_registry(&service.checks, rules.reap_after_ms);
+    let moved = consul.take_over(&by, &service.host, &mut checks);
+    let (id, mut revision) = consul.register(&by, &service, checks, replaces_checks).await?;
+    // To Consul, maintenance is one of the checks.
+    if replaces_checks && node.read(&by, |view| view.orders_for(&id).client.is_some()) {
+        revision = node.set_own_maintenance(&by, &id, None).await?;
+    }
+    consul.remove_moved(&by, moved, &Subject::Instance(id)).await?;
+    Ok(done(revision))
 }
 
 /// Deregister a service
@@ -66,16 +81,16 @@ pub(super) async fn register(
     ),
 )]
 pub(super) async fn deregister(
-    State(node): State<Node>,
+    State(consul): State<Consul>,
     by: ConsulCaller,
     Path(id): Path<String>,
 ) -> Result<Response, Failure> {
     let mut attempts = ATTEMPTS_MAX;
     loop {
-        let found = agent::find_service(&node, &by, &id).await?;
+        let found = consul.find_service(&by, &id).await?.ok_or_else(|| agent::unknown("service", &id))?;
         let (_, instance) = found.key();
         attempts -= 1;
-        match node.deregister(&by, instance, Some(found.lease), Condition::None, None).await {
+        match consul.node.deregister(&by, instance, Some(found.lease), Condition::None, None).await {
             // It has registered again meanwhile, or is gone.
             Err(Error::Refused(Refusal::Superseded { .. } | Refusal::NotRegistered)) if attempts > 0 => {}
             revision => return Ok(done(revision?)),
@@ -85,7 +100,8 @@ pub(super) async fn deregister(
 
 /// Start or end the maintenance of a service
 ///
-/// The service is critical until its maintenance ends, whatever it reports.
+/// The service is critical until its maintenance ends, whatever it reports. It ends with the service. An operator's
+/// order stays.
 #[utoipa::path(
     put, path = "/v1/agent/service/maintenance/{*id}", tag = "consul", operation_id = "consulMaintenance",
     params(
@@ -101,23 +117,73 @@ pub(super) async fn deregister(
     ),
 )]
 pub(super) async fn maintenance(
-    State(node): State<Node>,
+    State(consul): State<Consul>,
     by: ConsulCaller,
     Path(id): Path<String>,
     uri: Uri,
 ) -> Result<Response, Failure> {
-    let mut params = Parameters::parse(&uri);
+    set_maintenance(&consul, &by, &id, parse_maintenance(&uri)?).await
+}
+
+/// None ends it. Otherwise it may have a reason.
+type Maintenance = Option<Option<Box<str>>>;
+
+/// As in Consul, a repeated order changes nothing.
+fn with_first_reason(maintenance: Maintenance, standing: Option<&Order>) -> Maintenance {
+    maintenance.map(|reason| standing.map_or(reason, |order| order.reason.clone()))
+}
+
+fn parse_maintenance(uri: &Uri) -> Result<Maintenance, Failure> {
+    let mut params = Parameters::parse(uri);
     let (is_enabled, reason) = (params.boolean("enable"), params.text("reason"));
     if let Some(Err(error)) = reason.as_deref().map(|reason| check_name(reason, REASON_BYTES_MAX)) {
         params.fault("reason", error.to_string());
     }
     params.check()?;
-    let (_, instance) = agent::find_service(&node, &by, &id).await?.key();
-    let maintenance = is_enabled.then(|| reason.map(Into::into));
-    match node.set_own_maintenance(&by, &instance, maintenance).await {
-        Err(Error::Refused(Refusal::NotRegistered)) => Err(agent::unknown("service", &id)),
+    Ok(is_enabled.then(|| reason.map(Into::into)))
+}
+
+pub(super) async fn set_maintenance(
+    consul: &Consul,
+    by: &ConsulCaller,
+    id: &str,
+    maintenance: Maintenance,
+) -> Result<Response, Failure> {
+    let (_, instance) = consul.find_service(by, id).await?.ok_or_else(|| agent::unknown("service", id))?.key();
+    let maintenance =
+        consul.node.read(by, |view| with_first_reason(maintenance, view.orders_for(&instance).client.as_ref()));
+    match consul.node.set_own_maintenance(by, &instance, maintenance).await {
+        Err(Error::Refused(Refusal::NotRegistered)) => Err(agent::unknown("service", id)),
         revision => Ok(done(revision?)),
     }
+}
+
+/// Start or end the maintenance of the caller's machine
+///
+/// All services that this address registers are critical meanwhile, also later ones.
+#[utoipa::path(
+    put, path = "/v1/agent/maintenance", tag = "consul", operation_id = "consulMachineMaintenance",
+    params(
+        ("enable" = bool, Query, description = "Whether maintenance begins or ends"),
+        ("reason" = Option<String>, Query, description = "For people to read"),
+    ),
+    responses(
+        (status = 200, description = "Done"),
+        (status = 400, description = "`enable` is missing or invalid", content_type = "text/plain", body = String),
+        (status = 500, description = "`No cluster leader`: not applied", content_type = "text/plain", body = String),
+    ),
+)]
+pub(super) async fn machine_maintenance(
+    State(consul): State<Consul>,
+    by: ConsulCaller,
+    uri: Uri,
+) -> Result<Response, Failure> {
+    let standing = consul.node.read(&by, |view| view.machine(&by.machine())?.maintenance().cloned());
+    let order = ClientOrder {
+        maintenance: with_first_reason(parse_maintenance(&uri)?, standing.as_ref()),
+        ..ClientOrder::default()
+    };
+    Ok(done(consul.change_machine(&by, HealthChange::Order(order)).await?))
 }
 
 /// List all services by their IDs
@@ -165,11 +231,11 @@ pub(super) async fn checks(State(consul): State<Consul>, by: ConsulCaller, uri: 
     ),
 )]
 pub(super) async fn service(
-    State(node): State<Node>,
+    State(consul): State<Consul>,
     by: ConsulCaller,
     Path(id): Path<String>,
 ) -> Result<Response, Failure> {
-    let found = agent::read_service(&node, &by, &id).await?;
+    let found = consul.read_service(&by, &id).await?;
     let service = ServiceView::new(&found).ok_or_else(|| agent::unknown("service", &id))?;
     let mut text = Vec::new();
     render::write_service(&mut JsonWriter(&mut text), &service);

@@ -60,7 +60,7 @@ pub(super) struct ReadingTerms {
 pub(super) enum Subject<'f> {
     /// A change of one of these instances.
     Instances(&'f Filter),
-    /// A service or a tag appears or disappears.
+    /// An instance is registered or removed.
     Names,
 }
 
@@ -115,8 +115,7 @@ impl Reading {
         subject: Subject<'_>,
     ) -> Result<Shown, Failure> {
         if self.is_other_datacenter {
-            let detail = "No path to datacenter";
-            return Err(Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "no_such_datacenter", detail));
+            return Err(no_such_datacenter());
         }
         let mut freshness = node.wait_for(by, self.consistency).await?;
         let mut unchanged = None;
@@ -141,6 +140,10 @@ impl Reading {
         let knows_leader = self.consistency.linearizable || node.client_addresses()?.0.is_some();
         Ok(Shown { freshness, consistency_name: self.consistency_name, knows_leader, unchanged })
     }
+}
+
+pub(super) fn no_such_datacenter() -> Failure {
+    Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "no_such_datacenter", "No path to datacenter")
 }
 
 impl Shown {

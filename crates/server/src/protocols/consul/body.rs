@@ -35,6 +35,62 @@ pub(super) fn with_known_names(value: Value, known: &[&str]) -> Value {
     kept.into()
 }
 
+/// The members of an object that Consul knows.
+pub(super) struct Members {
+    pub(super) read: &'static [&'static str],
+    pub(super) ignored: &'static [&'static str],
+}
+
+impl Members {
+    /// Opens the object at `path`. Unknown members are dropped, because newer clients send some. If `is_strict`, one that
+    /// is an edit or a swap away from an absent member is a fault: without `Adress`, a service gets a wrong address.
+    pub(super) fn open<'f>(
+        &self,
+        path: String,
+        value: Value,
+        is_strict: bool,
+        faults: &'f mut Faults,
+    ) -> Option<Fields<'f>> {
+        let misspelled = value.as_object().filter(|_| is_strict).map(|members| self.misspelled(members));
+        let mut fields = Fields::open(path, with_known_names(value, self.read), faults)?;
+        for (name, meant) in misspelled.unwrap_or_default() {
+            fields.fault(&name, format!("is unknown: did you mean {meant}?"));
+        }
+        Some(fields)
+    }
+
+    fn misspelled(&self, members: &Map<String, Value>) -> Vec<(String, &'static str)> {
+        let names: Vec<_> = members.keys().map(|name| name.replace('_', "").to_ascii_lowercase()).collect();
+        let is_known =
+            |name: &str| self.read.iter().chain(self.ignored).any(|known| known.eq_ignore_ascii_case(name));
+        let is_meant = |name: &str, known: &str| {
+            name.chars().count().abs_diff(known.len()) <= 1
+                && strsim::osa_distance(name, &known.to_ascii_lowercase()) == 1
+        };
+        let absent = self.read.iter().filter(|known| !names.iter().any(|name| known.eq_ignore_ascii_case(name)));
+        let absent: Vec<_> = absent.copied().collect();
+        let unknown = members.iter().zip(&names).filter(|((_, value), name)| !is_known(name) && has_value(value));
+        unknown
+            .filter_map(|((given, _), name)| {
+                let meant = absent.iter().find(|known| is_meant(name, known))?;
+                Some((given.escape_debug().to_string(), *meant))
+            })
+            .collect()
+    }
+}
+
+/// Clients send members that they do not use, as `null`, `false`, 0 or empty.
+pub(super) fn has_value(value: &Value) -> bool {
+    match value {
+        Value::Null => false,
+        Value::Bool(value) => *value,
+        Value::Number(number) => number.as_f64() != Some(0.0),
+        Value::String(text) => !text.is_empty(),
+        Value::Array(items) => !items.is_empty(),
+        Value::Object(members) => members.values().any(has_value),
+    }
+}
+
 /// Takes a text. An empty one counts as absent, because Go's clients send all members.
 pub(super) fn text(fields: &mut Fields<'_>, member: &str) -> Option<String> {
     fields.text(member).filter(|text| !text.is_empty())

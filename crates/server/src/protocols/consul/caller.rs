@@ -50,6 +50,11 @@ impl Deref for ConsulCaller {
 }
 
 impl ConsulCaller {
+    /// The registry's name of the client's machine.
+    pub(super) fn machine(&self) -> Box<str> {
+        self.address.to_string().into()
+    }
+
     /// Starts the request's timeout again, after a wait that the client asked for.
     pub(super) fn reset_deadline(&mut self) {
         self.request.0.reset_deadline();

@@ -9,14 +9,14 @@ use super::blocking::{Reading, ReadingTerms, Subject};
 use super::caller::ConsulCaller;
 use super::encoding::write_names;
 use super::filter::fields_of;
-use super::lists::{Form, Selection, everything, service_named, too_large};
+use super::lists::{Form, Selection, everything, too_large};
 use super::params::Parameters;
 use super::{Consul, health};
 use crate::http::{ActiveRequest, Failure, Path, json};
 
 /// List all services with their tags
 ///
-/// With `index`, the node answers when a service or a tag appears or disappears.
+/// With `index`, the node answers when an instance is registered or removed.
 #[utoipa::path(
     get, path = "/v1/catalog/services", tag = "consul", operation_id = "consulServices",
     params(
@@ -83,7 +83,8 @@ pub(super) async fn service(
     uri: Uri,
 ) -> Result<Response, Failure> {
     let select = |params: &mut Parameters| Selection { tags: health::tags(params), ..Selection::new(Form::Catalog) };
-    consul.list(&work, by, &uri, service_named(&name), select).await
+    let instances = consul.service_named(&by, &name).await?;
+    consul.list(&work, by, &uri, instances, select).await
 }
 
 /// List the machines: the hosts of all instances
@@ -113,7 +114,7 @@ pub(super) async fn nodes(
 #[utoipa::path(
     get, path = "/v1/catalog/node/{*node}", tag = "consul", operation_id = "consulNode",
     params(
-        ("node" = String, Path, description = "The machine's name, which is its address"),
+        ("node" = String, Path, description = "The machine's name: its address, or the `Node` of `catalog/register`"),
         ("filter" = Option<String>, Query, description = "An expression such as `gpu in Tags`"),
         ReadingTerms,
     ),
@@ -130,7 +131,10 @@ pub(super) async fn node(
     Path(name): Path<String>,
     uri: Uri,
 ) -> Result<Response, Failure> {
-    let select = |_: &mut Parameters| Selection { node: Some(name.into()), ..Selection::new(Form::Node) };
+    let select = |_: &mut Parameters| Selection {
+        node: Some(name.trim_end_matches('/').into()),
+        ..Selection::new(Form::Node)
+    };
     consul.list(&work, by, &uri, everything(), select).await
 }
 

@@ -1,32 +1,35 @@
-//! Translates the checks of a registration into a lease, a reported status and a check by the nodes.
+//! Translates the checks that clients register into named checks of the registry.
 
-use std::time::Duration;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use rollcall_api::{CheckType, HealthCheck};
+use axum::http::StatusCode;
 use rollcall_node::checks::{
-    INTERVAL_MS_MAX, INTERVAL_MS_MIN, THRESHOLD_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN, check_plain_url, check_target,
+    INTERVAL_MS_MAX, INTERVAL_MS_MIN, Probe, ProbeHeaders, ProbeMethod, THRESHOLD_MAX, TIMEOUT_MS_MAX,
+    TIMEOUT_MS_MIN, check_server_name,
 };
-use rollcall_node::{Address, Host};
-use rollcall_registry::Status;
+use rollcall_node::{Address, Host, Node};
+use rollcall_registry::checks::{CHECK_ID_BYTES_MAX, CHECK_TEXT_BYTES_MAX, CHECKS_MAX};
+use rollcall_registry::{CheckDefinition, CheckSecret, CheckSource, CheckState, NewCheck, ids};
 use serde_json::Value;
 
 use super::agent::SERVICE_CHECK;
-use super::body::{duration, parse_duration, text, with_known_names};
-use super::document::{CheckDocument, CheckKind, CheckStatus};
+use super::body::{Members, duration, has_value, parse_duration, text};
+use super::document::{CheckKind, CheckStatus};
 use super::duration::whole_ms;
 use super::registration::{Rules, parse_host};
-use super::view::check_name;
-use crate::http::Fields;
-use crate::registration::{REAP_AFTER_MS_MAX, name_rule};
+use super::status::check_name;
+use super::view::host_text;
+use crate::http::{Failure, Faults, Fields};
+use crate::registration::REAP_AFTER_MS_MAX;
 
-/// A check of each kind at most, and some room to report all others as faults.
-const CHECKS_MAX: usize = 16;
-
-/// Without a TTL, a lease lasts at least this long, so that a few slow checks do not end it.
+/// A few slow checks must not remove a service.
 const CHECKED_LEASE_MS_MIN: u32 = 30_000;
 
+/// Consul's floor for `DeregisterCriticalServiceAfter`. Services that start slowly rely on it.
+const REMOVE_AFTER_MS_MIN: u32 = 60_000;
+
 /// Members that ask for something that nodes cannot do.
-const UNSUPPORTED: [(&str, &str); 15] = [
+const UNSUPPORTED: [(&str, &str); 11] = [
     ("Args", NO_PROGRAMS),
     ("ScriptArgs", NO_PROGRAMS),
     ("Script", NO_PROGRAMS),
@@ -37,173 +40,230 @@ const UNSUPPORTED: [(&str, &str); 15] = [
     ("AliasService", "is not supported: checks do not depend on each other"),
     ("H2PING", ONLY_KINDS),
     ("UDP", ONLY_KINDS),
-    ("Header", PLAIN_GET),
-    ("Body", PLAIN_GET),
-    ("TLSSkipVerify", "is not supported: the setting check_ca names further authorities"),
-    ("TLSServerName", "is not supported: the URL must have the name in the certificate"),
-    ("TCPUseTLS", "is not supported: a TCP check only connects"),
+    ("Body", "is not supported: nodes send GET or HEAD, without a body"),
 ];
 
 const NO_PROGRAMS: &str =
     "is not supported: no Consul agent runs on the machine of the service. Use TTL, HTTP, TCP or GRPC";
 const ONLY_KINDS: &str = "is not supported: use TTL, HTTP, TCP or GRPC";
-const PLAIN_GET: &str = "is not supported: nodes send a plain GET request";
 
-const MEMBERS: [&str; 15] = [
-    "CheckID",
-    "Name",
-    "Notes",
-    "Status",
-    "TTL",
-    "HTTP",
-    "Method",
-    "TCP",
-    "GRPC",
-    "GRPCUseTLS",
-    "Interval",
-    "Timeout",
-    "SuccessBeforePassing",
-    "FailuresBeforeCritical",
-    "DeregisterCriticalServiceAfter",
-];
-
-/// The service that the checks belong to.
-pub(super) struct CheckedService<'s> {
-    pub(super) id: &'s str,
-    pub(super) name: &'s str,
-    pub(super) url: &'s str,
-}
-
-/// What the checks of a service mean for its registration.
-#[derive(Debug)]
-pub(super) struct Checks {
-    pub(super) ttl_ms: u32,
-    pub(super) reap_after_ms: u32,
-    /// The status that the instance reports at first. None if it reports none.
-    pub(super) first_status: Option<Status>,
-    pub(super) health_check: Option<HealthCheck>,
-    pub(super) documents: Vec<CheckDocument>,
-}
+const MEMBERS: Members = Members {
+    read: &[
+        "ID",
+        "CheckID",
+        "ServiceID",
+        "Name",
+        "Notes",
+        "Status",
+        "TTL",
+        "HTTP",
+        "Method",
+        "Header",
+        "DisableRedirects",
+        "TCP",
+        "TCPUseTLS",
+        "GRPC",
+        "GRPCUseTLS",
+        "TLSSkipVerify",
+        "TLSServerName",
+        "Interval",
+        "Timeout",
+        "SuccessBeforePassing",
+        "FailuresBeforeCritical",
+        "DeregisterCriticalServiceAfter",
+        "Args",
+        "ScriptArgs",
+        "Script",
+        "Shell",
+        "DockerContainerID",
+        "OSService",
+        "AliasNode",
+        "AliasService",
+        "H2PING",
+        "UDP",
+        "Body",
+    ],
+    ignored: &["FailuresBeforeWarning", "H2PingUseTLS", "OutputMaxSize", "Token", "Namespace", "Partition"],
+};
 
 /// One check, as a client sends it.
-struct NewCheck {
-    document: CheckDocument,
-    /// None if the nodes make the check.
-    ttl_ms: Option<u32>,
-    /// None if the instance reports its own status.
-    health_check: Option<HealthCheck>,
-    reap_after_ms: Option<u32>,
+#[derive(Debug)]
+pub(super) struct GivenCheck {
+    pub(super) id: String,
+    pub(super) name: String,
+    pub(super) notes: String,
+    /// Before the first report or result.
+    pub(super) status: Option<CheckStatus>,
+    pub(super) source: Source,
+    pub(super) remove_after_ms: Option<u32>,
 }
 
-/// Takes `Check` and `Checks` of a service.
-pub(super) fn take(fields: &mut Fields<'_>, service: &CheckedService<'_>, rules: &Rules) -> Checks {
-    let single = fields.take("Check").map(|check| ("Check".to_owned(), check));
-    let listed = fields.list("Checks", CHECKS_MAX).unwrap_or_default().into_iter().enumerate();
-    let listed = listed.map(|(n, check)| (format!("Checks[{n}]"), check));
-    let given: Vec<_> = single.into_iter().chain(listed).filter(|(_, check)| has_value(check)).collect();
-    let is_only = given.len() == 1;
+#[derive(Debug)]
+pub(super) enum Source {
+    Reports { ttl_ms: u32 },
+    Nodes(Box<Probe>, ProbeHeaders),
+}
 
-    let mut checks: Vec<NewCheck> = Vec::with_capacity(given.len());
-    for (n, (path, check)) in given.into_iter().enumerate() {
-        let unnamed =
-            if is_only { format!("service:{}", service.id) } else { format!("service:{}:{}", service.id, n + 1) };
-        let path = fields.path(&path);
-        let opened = Fields::open(path.clone(), with_unsupported(check), fields.faults);
-        let Some(check) = opened.and_then(|fields| new_check(fields, unnamed, service, rules)) else { continue };
-        let is_reported = check.ttl_ms.is_some();
-        if checks.iter().any(|known| known.ttl_ms.is_some() == is_reported) {
-            let what = if is_reported { "TTL" } else { "check by HTTP, TCP or GRPC" };
-            fields.faults.push(path, format!("is a second {what}: a service can have one"));
-        } else if checks.iter().any(|known| known.document.id == check.document.id) {
-            fields.faults.push(path, "repeats the CheckID of another check");
-        } else {
-            checks.push(check);
+impl GivenCheck {
+    pub(super) fn ttl_ms(&self) -> Option<u32> {
+        match self.source {
+            Source::Reports { ttl_ms } => Some(ttl_ms),
+            Source::Nodes(..) => None,
         }
     }
 
-    let ttl_ms = checks.iter().find_map(|check| check.ttl_ms);
-    let mut health_check = checks.iter_mut().find_map(|check| check.health_check.take());
-    if let Some(check) = &mut health_check {
-        check.renews = ttl_ms.is_none().then_some(true);
+    /// Fails if the nodes may not make the check. Loopback means `host`, where a Consul agent would be.
+    pub(super) fn aim(&mut self, node: &Node, caller: IpAddr, host: &Host) -> Result<(), Failure> {
+        let Source::Nodes(probe, headers) = &mut self.source else { return Ok(()) };
+        // Programs on one machine can play several, each with its own address in 127.0.0.0/8.
+        let is_local = if caller.is_loopback() { is_localhost } else { is_loopback };
+        // The node runs on the client's machine, where the URL may be open on loopback only.
+        let is_here = is_localhost(&Host::Ip(caller))
+            && !is_loopback(host)
+            && CheckKind::of(probe) == CheckKind::Http
+            && node.probe_obstacle(probe, headers).is_none();
+        if !is_here && Address::parse(&probe.url).is_some_and(|target| is_local(&target.host)) {
+            let is_elsewhere = is_loopback(host) && !caller.is_loopback();
+            probe.on_machine(&if is_elsewhere { caller.to_string() } else { host_text(host) });
+        }
+        refuse(node.probe_obstacle(probe, headers))
     }
-    let interval_ms = health_check.as_ref().and_then(|check| check.interval_ms);
-    let checked_lease_ms =
-        interval_ms.map(|ms| ms.saturating_mul(3).max(CHECKED_LEASE_MS_MIN).max(rules.limits.ttl_ms_min));
-    let reporting = checks.iter().find(|check| check.ttl_ms.is_some());
-    Checks {
-        ttl_ms: ttl_ms.or(checked_lease_ms).unwrap_or(rules.ttl_ms),
-        reap_after_ms: checks.iter().filter_map(|check| check.reap_after_ms).min().unwrap_or(rules.reap_after_ms),
-        first_status: reporting.map(|check| to_status(check.document.first_status)),
-        health_check,
-        documents: checks.into_iter().map(|check| check.document).collect(),
-    }
-}
 
-/// The status that an instance reports by this status of its check.
-pub(super) fn to_status(status: CheckStatus) -> Status {
-    match status {
-        CheckStatus::Passing => Status::Active,
-        CheckStatus::Warning => Status::Degraded,
-        CheckStatus::Critical => Status::Error,
-    }
-}
-
-/// Clients send members that they do not use, as `null`, `false`, 0 or empty.
-fn has_value(value: &Value) -> bool {
-    match value {
-        Value::Null => false,
-        Value::Bool(value) => *value,
-        Value::Number(number) => number.as_f64() != Some(0.0),
-        Value::String(text) => !text.is_empty(),
-        Value::Array(items) => !items.is_empty(),
-        Value::Object(members) => members.values().any(has_value),
+    /// With `reap_after_ms`, the check removes a service that has ended, although the client did not ask for that.
+    pub(super) fn for_registry(&self, reap_after_ms: Option<u32>) -> NewCheck {
+        let (source, secret, lease_ms) = match &self.source {
+            Source::Reports { ttl_ms } => (CheckSource::Reports { ttl_ms: *ttl_ms }, None, *ttl_ms),
+            Source::Nodes(probe, headers) => {
+                let source = CheckSource::Nodes { spec: probe.to_json().into() };
+                (source, headers.to_text().map(CheckSecret::new), checked_lease_ms(probe))
+            }
+        };
+        let remove_after_ms = self.remove_after_ms.or(reap_after_ms.map(|ms| ms.saturating_add(lease_ms)));
+        NewCheck {
+            definition: CheckDefinition { remove_after_ms, ..definition(&self.id, &self.name, &self.notes, source) },
+            secret,
+            first: self.status.map_or(CheckState::Unchecked, CheckStatus::to_state),
+            output: Box::default(),
+        }
     }
 }
 
-fn with_unsupported(check: Value) -> Value {
-    let known: Vec<_> = MEMBERS.into_iter().chain(UNSUPPORTED.map(|(member, _)| member)).collect();
-    with_known_names(check, &known)
+pub(super) fn refuse(obstacle: Option<String>) -> Result<(), Failure> {
+    obstacle.map_or(Ok(()), |obstacle| Err(Failure::new(StatusCode::BAD_REQUEST, "check_refused", obstacle)))
 }
 
-fn new_check(
-    mut fields: Fields<'_>,
-    unnamed: String,
-    service: &CheckedService<'_>,
-    rules: &Rules,
-) -> Option<NewCheck> {
+/// Cuts the texts that only people read, because Consul has no limit for them.
+pub(super) fn definition(id: &str, name: &str, notes: &str, source: CheckSource) -> CheckDefinition {
+    let cut = |text: &str, bytes_max| text[..text.floor_char_boundary(bytes_max)].into();
+    let (name, notes) = (cut(name, CHECK_ID_BYTES_MAX), cut(notes, CHECK_TEXT_BYTES_MAX));
+    CheckDefinition { id: id.into(), name, notes, source, remove_after_ms: None }
+}
+
+/// The checks of one registration. With a TTL among them, the lease removes a service that has ended.
+pub(super) fn for_registry(checks: &[GivenCheck], reap_after_ms: u32) -> Vec<NewCheck> {
+    let reap_after_ms = checks.iter().all(|check| check.ttl_ms().is_none()).then_some(reap_after_ms);
+    checks.iter().map(|check| check.for_registry(reap_after_ms)).collect()
+}
+
+/// How long a check by the nodes must fail until its service counts as ended.
+pub(super) fn checked_lease_ms(probe: &Probe) -> u32 {
+    probe.interval_ms.saturating_mul(3).max(CHECKED_LEASE_MS_MIN)
+}
+
+fn is_localhost(host: &Host) -> bool {
+    match host {
+        Host::Ip(ip) => ip.is_unspecified() || ip.to_canonical() == Ipv4Addr::LOCALHOST || *ip == Ipv6Addr::LOCALHOST,
+        Host::Name(name) => name.trim_end_matches('.').eq_ignore_ascii_case("localhost"),
+    }
+}
+
+pub(super) fn is_loopback(host: &Host) -> bool {
+    is_localhost(host) || matches!(host, Host::Ip(ip) if ip.is_loopback())
+}
+
+/// Takes `Check` and `Checks`, each with its path.
+pub(super) fn take_all(fields: &mut Fields<'_>) -> Vec<(String, Value)> {
+    let single = fields.take("Check").map(|check| (fields.path("Check"), check));
+    let listed = fields.list("Checks", CHECKS_MAX).unwrap_or_default().into_iter().enumerate();
+    let listed = listed.map(|(n, check)| (fields.path(&format!("Checks[{n}]")), check));
+    single.into_iter().chain(listed).filter(|(_, check)| has_value(check)).collect()
+}
+
+/// Takes the checks of a service with this ID and name.
+pub(super) fn take(fields: &mut Fields<'_>, [id, name]: [&str; 2], rules: &Rules) -> Vec<GivenCheck> {
+    let given = take_all(fields);
+    let is_only = given.len() == 1;
+    let mut checks: Vec<GivenCheck> = Vec::with_capacity(given.len());
+    for ((path, check), n) in given.into_iter().zip(1..) {
+        let Some(mut fields) = MEMBERS.open(path, check, rules.is_strict, fields.faults) else { continue };
+        let unnamed = if is_only { format!("{SERVICE_CHECK}{id}") } else { format!("{SERVICE_CHECK}{id}:{n}") };
+        let id = take_id(&mut fields, "CheckID").unwrap_or(unnamed);
+        let name = text(&mut fields, "Name").unwrap_or_else(|| check_name(name));
+        // As in Consul, the last one with an ID counts.
+        checks.retain(|known| known.id != id);
+        checks.extend(given_check(&mut fields, id, name, rules));
+    }
+    checks
+}
+
+/// Parses the body of `check/register`: a check, and the ID of its service.
+pub(super) fn parse(body: Value, rules: &Rules) -> Result<(GivenCheck, Option<String>), Faults> {
+    let mut faults = Faults::default();
+    let parsed = MEMBERS.open(String::new(), body, true, &mut faults).and_then(|mut fields| {
+        let name = fields.required("Name", |name| ids::check_name(name, CHECK_ID_BYTES_MAX)).unwrap_or_default();
+        let id =
+            take_id(&mut fields, "ID").or_else(|| take_id(&mut fields, "CheckID")).unwrap_or_else(|| name.clone());
+        Some((given_check(&mut fields, id, name, rules)?, text(&mut fields, "ServiceID")))
+    });
+    parsed.filter(|_| faults.is_empty()).ok_or(faults)
+}
+
+pub(super) fn take_id(fields: &mut Fields<'_>, member: &str) -> Option<String> {
+    let id = text(fields, member)?;
+    if let Err(error) = ids::check_name(&id, CHECK_ID_BYTES_MAX) {
+        fields.fault(member, error.to_string());
+    }
+    Some(id)
+}
+
+pub(super) fn take_status(fields: &mut Fields<'_>) -> Option<CheckStatus> {
+    let status = CheckStatus::parse(&text(fields, "Status")?);
+    if status.is_none() {
+        fields.fault("Status", "must be passing, warning or critical");
+    }
+    status
+}
+
+fn given_check(fields: &mut Fields<'_>, id: String, name: String, rules: &Rules) -> Option<GivenCheck> {
     for (member, reason) in UNSUPPORTED {
         if fields.take(member).as_ref().is_some_and(has_value) {
             fields.fault(member, reason);
         }
     }
-    let first_status = match text(&mut fields, "Status") {
-        None => CheckStatus::Critical,
-        Some(text) => CheckStatus::parse(&text).unwrap_or_else(|| {
-            fields.fault("Status", "must be passing, warning or critical");
-            CheckStatus::Critical
-        }),
-    };
-    let id = check_id(&mut fields, service.id).unwrap_or(unnamed);
-    let name = text(&mut fields, "Name").unwrap_or_else(|| check_name(service.name));
-    let notes = text(&mut fields, "Notes").unwrap_or_default();
-    let reap_after_ms = duration(&mut fields, "DeregisterCriticalServiceAfter").map(whole_ms);
-    if reap_after_ms.is_some_and(|ms| ms > REAP_AFTER_MS_MAX) {
-        let days = REAP_AFTER_MS_MAX / 86_400_000;
-        fields.fault("DeregisterCriticalServiceAfter", format!("must be at most {days} days"));
-    }
-    let ttl = duration(&mut fields, "TTL");
-    let [http, tcp, grpc] = ["HTTP", "TCP", "GRPC"].map(|member| text(&mut fields, member));
-    let (kind, ttl_ms, health_check) = match (ttl, http, tcp, grpc) {
-        (Some(ttl), None, None, None) => (CheckKind::Ttl, Some(lease_ms(&mut fields, ttl, rules)), None),
-        (None, Some(url), None, None) => (CheckKind::Http, None, Some(http_check(&mut fields, url))),
-        (None, None, Some(address), None) => {
-            check_address(&mut fields, "TCP", &address, service.url);
-            (CheckKind::Tcp, None, Some(HealthCheck { check_type: Some(CheckType::Tcp), ..timing(&mut fields) }))
+    let (status, notes) = (take_status(fields), text(fields, "Notes").unwrap_or_default());
+    let remove_after_ms = duration(fields, "DeregisterCriticalServiceAfter")
+        .map(|after| whole_ms(after).clamp(REMOVE_AFTER_MS_MIN, REAP_AFTER_MS_MAX));
+    let ttl_ms = duration(fields, "TTL").map(whole_ms);
+    let source = match (ttl_ms, ["HTTP", "TCP", "GRPC"].map(|member| text(fields, member))) {
+        (Some(ttl_ms), [None, None, None]) => {
+            if ttl_ms > rules.limits.ttl_ms_max {
+                fields.fault("TTL", format!("is {ttl_ms} ms, at most {} are allowed", rules.limits.ttl_ms_max));
+            }
+            Source::Reports { ttl_ms: ttl_ms.max(rules.limits.ttl_ms_min) }
         }
-        (None, None, None, Some(target)) => {
-            (CheckKind::Grpc, None, Some(grpc_check(&mut fields, &target, service.url)))
+        (None, [Some(url), None, None]) => http_check(fields, &url)?,
+        (None, [None, Some(address), None]) => {
+            let scheme = if flag(fields, "TCPUseTLS") { "tls" } else { "tcp" };
+            Source::Nodes(probe_at(fields, "TCP", scheme, &address)?, ProbeHeaders::default())
         }
-        (None, None, None, None) => {
+        (None, [None, None, Some(target)]) => {
+            let (address, service) = target.split_once('/').unwrap_or((&target, ""));
+            let scheme = if flag(fields, "GRPCUseTLS") { "grpcs" } else { "grpc" };
+            let mut probe = probe_at(fields, "GRPC", scheme, address)?;
+            probe.service = service.to_owned();
+            Source::Nodes(probe, ProbeHeaders::default())
+        }
+        (None, [None, None, None]) => {
             // The other faults may be the reason.
             if fields.faults.is_empty() {
                 fields.fault("TTL", "is required, or HTTP, TCP or GRPC");
@@ -218,102 +278,84 @@ fn new_check(
             return None;
         }
     };
-    let document = CheckDocument { id, name, kind, first_status, notes };
-    Some(NewCheck { document, ttl_ms, health_check, reap_after_ms })
+    Some(GivenCheck { id, name, notes, status, source, remove_after_ms })
 }
 
-/// Heartbeats name a check only. So an ID that begins like those of this protocol must lead to its service.
-fn check_id(fields: &mut Fields<'_>, service: &str) -> Option<String> {
-    let id = text(fields, "CheckID")?;
-    let is_own = id
-        .strip_prefix(SERVICE_CHECK)
-        .is_none_or(|rest| rest.strip_prefix(service).is_some_and(|rest| rest.is_empty() || rest.starts_with(':')));
-    if let Err(error) = name_rule(&id) {
-        fields.fault("CheckID", error.to_string());
-    } else if !is_own {
-        fields.fault("CheckID", format!("must be service:{service}, or not begin with service:"));
+fn flag(fields: &mut Fields<'_>, member: &str) -> bool {
+    let value = fields.take(member).filter(has_value);
+    if value.as_ref().is_some_and(|value| !value.is_boolean()) {
+        fields.fault(member, "must be true or false");
     }
-    Some(id)
+    value.is_some()
 }
 
-fn lease_ms(fields: &mut Fields<'_>, ttl: Duration, rules: &Rules) -> u32 {
-    let (ttl_ms, ttl_ms_max) = (whole_ms(ttl), rules.limits.ttl_ms_max);
-    if ttl_ms > ttl_ms_max {
-        fields.fault("TTL", format!("is {ttl_ms} ms, at most {ttl_ms_max} are allowed"));
+fn http_check(fields: &mut Fields<'_>, url: &str) -> Option<Source> {
+    let mut headers = headers(fields);
+    let method = text(fields, "Method")
+        .and_then(|text| text.parse::<ProbeMethod>().map_err(|error| fields.fault("Method", error.to_string())).ok());
+    let mut probe = probe(fields, "HTTP", url, &mut headers)?;
+    if CheckKind::of(&probe) != CheckKind::Http {
+        fields.fault("HTTP", "must begin with http:// or https://");
     }
-    ttl_ms.max(rules.limits.ttl_ms_min)
+    probe.method = method.unwrap_or_default();
+    probe.follows_redirects = fields.take("DisableRedirects") != Some(Value::Bool(true));
+    Some(Source::Nodes(probe, headers))
 }
 
-fn http_check(fields: &mut Fields<'_>, url: String) -> HealthCheck {
-    if let Err(error) = check_plain_url(&url) {
-        fields.fault("HTTP", error.to_string());
-    }
-    if text(fields, "Method").is_some_and(|method| !method.eq_ignore_ascii_case("GET")) {
-        fields.fault("Method", "must be GET: nodes send no other request");
-    }
-    HealthCheck { url: Some(url), ..timing(fields) }
-}
-
-/// `target` is `HOST:PORT`, or `HOST:PORT/SERVICE`.
-fn grpc_check(fields: &mut Fields<'_>, target: &str, url: &str) -> HealthCheck {
-    let (address, service) = target.split_once('/').unwrap_or((target, ""));
-    check_address(fields, "GRPC", address, url);
-    let is_secured = Address::parse(url).is_some_and(|address| address.is_secured);
-    if let Err(error) = check_target(url, CheckType::Grpc) {
-        fields.fault("GRPC", format!("is impossible: the service's URL {url} {error}. Meta.scheme determines it"));
-    } else if fields.boolean("GRPCUseTLS").unwrap_or(false) != is_secured {
-        fields.fault("GRPCUseTLS", format!("must agree with the service's URL {url}. Meta.secure determines it"));
-    }
-    let service = Some(service.to_owned()).filter(|service| !service.is_empty());
-    HealthCheck { check_type: Some(CheckType::Grpc), service, ..timing(fields) }
-}
-
-/// Checks by TCP and gRPC connect to the service itself. `localhost` means the machine of the service, where a Consul
-/// agent would be.
-fn check_address(fields: &mut Fields<'_>, member: &str, address: &str, url: &str) {
-    let Some(own) = Address::parse(url) else { return };
-    let is_local = |host: &Host| match host {
-        Host::Ip(ip) => ip.is_loopback(),
-        Host::Name(name) => name == "localhost",
+/// The faults repeat no header, because headers hold secrets.
+fn headers(fields: &mut Fields<'_>) -> ProbeHeaders {
+    const RULE: &str = "must be an object with a list of strings for each name";
+    let mut headers = ProbeHeaders::default();
+    let added = match fields.take("Header").filter(has_value) {
+        None => Ok(()),
+        Some(Value::Object(members)) => {
+            members.iter().filter(|(_, values)| !values.is_null()).try_for_each(|(name, values)| {
+                let values = values.as_array().map_or(std::slice::from_ref(values), Vec::as_slice);
+                values.iter().try_for_each(|value| {
+                    headers.add(name, value.as_str().ok_or(RULE)?).map_err(|error| error.to_string())
+                })
+            })
+        }
+        Some(_) => Err(RULE.to_owned()),
     };
-    let is_own = address.rsplit_once(':').is_some_and(|(host, port)| {
-        let host = parse_host(host).filter(|host| *host == own.host || is_local(host));
-        host.is_some() && own.port.is_some_and(|own| port.parse::<u16>() == Ok(own))
+    if let Err(message) = added {
+        fields.fault("Header", message);
+    }
+    headers
+}
+
+/// `address` is `HOST:PORT`. As in Go, an empty host is `localhost`.
+fn probe_at(fields: &mut Fields<'_>, member: &str, scheme: &str, address: &str) -> Option<Box<Probe>> {
+    let url = address.rsplit_once(':').and_then(|(host, port)| {
+        let host = parse_host(if host.is_empty() { "localhost" } else { host })?;
+        Some(format!("{scheme}://{host}:{}", port.parse::<u16>().ok()?))
     });
-    if !is_own {
-        let port = own.port.map_or_else(|| "PORT".to_owned(), |port| port.to_string());
-        fields
-            .fault(member, format!("must be the address of the service, {}:{port}: nodes check no other", own.host));
+    if url.is_none() {
+        fields.fault(member, "must be HOST:PORT");
     }
+    probe(fields, member, &url?, &mut ProbeHeaders::default())
 }
 
-fn timing(fields: &mut Fields<'_>) -> HealthCheck {
-    let interval_ms = match fields.take("Interval").map_or(Ok(None), parse_duration) {
-        Ok(Some(interval)) => Some(whole_ms(interval)),
-        Ok(None) => {
-            fields.missing("Interval");
-            None
-        }
-        Err(error) => {
-            fields.fault("Interval", error.to_string());
-            None
-        }
-    };
-    if let Some(ms) = interval_ms.filter(|ms| *ms > INTERVAL_MS_MAX) {
-        fields.fault("Interval", format!("is {ms} ms, at most {INTERVAL_MS_MAX} are allowed"));
+/// Times and counts beyond the nodes' limits become the nearest possible ones.
+fn probe(fields: &mut Fields<'_>, member: &str, url: &str, headers: &mut ProbeHeaders) -> Option<Box<Probe>> {
+    let probe = Probe::new(url, headers).map_err(|error| fields.fault(member, error.to_string())).ok();
+    let interval = fields.take("Interval").map_or(Ok(None), parse_duration);
+    match &interval {
+        Ok(Some(_)) => {}
+        Ok(None) => fields.missing("Interval"),
+        Err(error) => fields.fault("Interval", error.to_string()),
     }
+    let mut probe = probe?;
     // Consul's default is our maximum.
-    let timeout_ms = duration(fields, "Timeout").map_or(TIMEOUT_MS_MAX, whole_ms);
-    if timeout_ms > TIMEOUT_MS_MAX {
-        fields.fault("Timeout", format!("is {timeout_ms} ms, at most {TIMEOUT_MS_MAX} are allowed"));
+    probe.timeout_ms =
+        duration(fields, "Timeout").map_or(TIMEOUT_MS_MAX, whole_ms).clamp(TIMEOUT_MS_MIN, TIMEOUT_MS_MAX);
+    [probe.passes_needed, probe.failures_needed] = ["SuccessBeforePassing", "FailuresBeforeCritical"]
+        .map(|member| fields.number(member, 0, u32::MAX).unwrap_or(1).clamp(1, THRESHOLD_MAX));
+    probe.tls_skip_verify = flag(fields, "TLSSkipVerify");
+    probe.tls_server_name = text(fields, "TLSServerName");
+    if let Some(Err(error)) = probe.tls_server_name.as_deref().map(check_server_name) {
+        fields.fault("TLSServerName", error.to_string());
     }
-    let mut needed = |member| Some(fields.number(member, 0, THRESHOLD_MAX).unwrap_or(1).max(1));
-    let (passes_needed, failures_needed) = (needed("SuccessBeforePassing"), needed("FailuresBeforeCritical"));
-    HealthCheck {
-        interval_ms: interval_ms.map(|ms| ms.max(INTERVAL_MS_MIN)),
-        timeout_ms: Some(timeout_ms.max(TIMEOUT_MS_MIN)),
-        passes_needed,
-        failures_needed,
-        ..HealthCheck::default()
-    }
+    probe.interval_ms = whole_ms(interval.ok()??).clamp(INTERVAL_MS_MIN, INTERVAL_MS_MAX);
+    Some(Box::new(probe))
 }

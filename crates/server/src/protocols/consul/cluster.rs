@@ -11,7 +11,9 @@ use super::Consul;
 use super::caller::ConsulCaller;
 use crate::http::{Failure, json as answer};
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Clients choose features by Consul's version. So this is the one whose behaviour the protocol has, with our own as
+/// build metadata, which comparisons ignore.
+const VERSION: &str = concat!("1.7.3+rollcall.", env!("CARGO_PKG_VERSION"));
 
 /// The `Status` of a member.
 const ALIVE: u8 = 1;
@@ -42,7 +44,7 @@ pub(super) async fn peers(State(node): State<Node>) -> Result<Response, Failure>
 /// Its name is the caller's address, as in the lists of machines.
 #[utoipa::path(
     get, path = "/v1/agent/self", tag = "consul", operation_id = "consulSelf",
-    responses((status = 200, description = "`{Config: {Datacenter, NodeName, Version, …}, Member: {…}}`", body = Value)),
+    responses((status = 200, description = "`{Config: {Datacenter, NodeName, Version, …}, Member: {…}, Stats: {…}}`", body = Value)),
 )]
 pub(super) async fn this_agent(State(consul): State<Consul>, by: ConsulCaller) -> Response {
     let name = by.address.to_string();
@@ -56,7 +58,14 @@ pub(super) async fn this_agent(State(consul): State<Consul>, by: ConsulCaller) -
         "Version": VERSION,
     });
     let member = member(&name, &name, 0, json!({ "role": "node", "dc": &*consul.datacenter }), ALIVE);
-    answer(StatusCode::OK, &json!({ "Config": config, "Member": member, "Meta": {} }))
+    let servers = consul.node.client_addresses().map_or(0, |(_, members)| members.len());
+    let stats = json!({
+        "build": { "version": VERSION, "revision": "", "prerelease": "" },
+        "consul": { "server": "false", "known_servers": servers.to_string() },
+    });
+    let debug = json!({ "ConnectEnabled": false, "GRPCPort": -1 });
+    let agent = json!({ "Config": config, "DebugConfig": debug, "Member": member, "Stats": stats, "Meta": {} });
+    answer(StatusCode::OK, &agent)
 }
 
 /// The nodes of the cluster

@@ -1,9 +1,12 @@
 //! What Consul's clients register and a registration has no field for. The registry keeps it beside the registration.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use rollcall_registry::RegistrationView;
+use rollcall_api::CheckType;
+use rollcall_node::checks::Probe;
+use rollcall_registry::{CheckState, RegistrationView, Status};
 use serde::{Deserialize, Serialize};
 
 /// Marks a stored document as this protocol's, because other protocols store theirs in the same field.
@@ -29,6 +32,31 @@ impl CheckStatus {
         }
     }
 
+    pub(super) fn of(state: CheckState) -> Self {
+        match state {
+            _ if state.is_failing() => Self::Critical,
+            CheckState::Warning => Self::Warning,
+            _ => Self::Passing,
+        }
+    }
+
+    pub(super) fn to_state(self) -> CheckState {
+        match self {
+            Self::Passing => CheckState::Passing,
+            Self::Warning => CheckState::Warning,
+            Self::Critical => CheckState::Critical,
+        }
+    }
+
+    /// The status that an instance without named checks reports by this.
+    pub(super) fn to_status(self) -> Status {
+        match self {
+            Self::Passing => Status::Active,
+            Self::Warning => Status::Degraded,
+            Self::Critical => Status::Error,
+        }
+    }
+
     pub(super) fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|status| status.as_str() == text)
     }
@@ -45,9 +73,19 @@ pub(super) enum CheckKind {
     Grpc,
     /// An order takes the instance out of service. No registration contains this kind.
     Maintenance,
+    /// `catalog/register` sets it.
+    Fixed,
 }
 
 impl CheckKind {
+    pub(super) fn of(probe: &Probe) -> Self {
+        match probe.check_type() {
+            CheckType::Tcp => Self::Tcp,
+            CheckType::Grpc => Self::Grpc,
+            _ => Self::Http,
+        }
+    }
+
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Ttl => "ttl",
@@ -55,6 +93,7 @@ impl CheckKind {
             Self::Tcp => "tcp",
             Self::Grpc => "grpc",
             Self::Maintenance => "maintenance",
+            Self::Fixed => "",
         }
     }
 
@@ -75,7 +114,34 @@ pub(super) struct CheckDocument {
     pub(super) notes: String,
 }
 
+/// A further address of a service. Kratos writes a URL into it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct TaggedAddress {
+    pub(super) address: String,
+    pub(super) port: u16,
+}
+
+/// The node that `catalog/register` names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ExternalNode {
+    pub(super) name: String,
+    pub(super) address: String,
+}
+
+impl ExternalNode {
+    pub(super) fn machine(&self) -> Box<str> {
+        external_machine(&self.name)
+    }
+}
+
+/// Begins the registry's name of an [`ExternalNode`]. Any client can change those, so none may be named like a caller.
+pub(super) const EXTERNAL_MACHINE: &str = "node:";
+
+pub(super) fn external_machine(node: &str) -> Box<str> {
+    format!("{EXTERNAL_MACHINE}{}", node.to_ascii_lowercase()).into()
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Document {
     /// Unique within one Consul agent. The registry's id can be longer.
     pub(super) id: String,
@@ -85,12 +151,20 @@ pub(super) struct Document {
     /// Whether the registration had no port. Otherwise the URL's scheme would determine one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_without_port: bool,
+    /// Whether the registration had an `Address`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_address: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) warning_weight: Option<u32>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) enable_tag_override: bool,
+    /// Only in the form of [`unnamed_checks`](super::unnamed_checks).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) checks: Vec<CheckDocument>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) tagged_addresses: BTreeMap<String, TaggedAddress>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) node: Option<ExternalNode>,
 }
 
 impl Document {
@@ -113,6 +187,7 @@ pub(super) struct Names<'a> {
     pub(super) caller: Option<&'a str>,
     #[serde(default, borrow)]
     pub(super) checks: Vec<CheckName<'a>>,
+    pub(super) node: Option<ExternalNode>,
 }
 
 #[derive(Deserialize)]

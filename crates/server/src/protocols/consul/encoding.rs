@@ -4,13 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use rollcall_node::{Address, Host, pause};
-use rollcall_registry::{Instance, InstanceView};
+use rollcall_node::{Host, pause};
+use rollcall_registry::{Instance, InstanceView, Machine};
 
+use super::agent::{Kinship, kinship};
+use super::document::EXTERNAL_MACHINE;
 use super::filter::{Expression, Row};
 use super::lists::{Form, Selection};
 use super::render::{self, ObjectKeys};
-use super::view::{Check, ServiceView};
+use super::status::{Check, machine_checks};
+use super::view::ServiceView;
 use crate::http::ListWriter;
 use crate::registration::JsonWriter;
 
@@ -56,8 +59,17 @@ pub(super) async fn write_names(
 
 impl ListEncoding<'_> {
     fn checks<'s>(&self, service: &'s ServiceView<'_>) -> impl Iterator<Item = &'s Check> {
+        // Clients find the checks of a service's machine by its node, which may have another name than the machine.
+        let repeats_machine = self.selection.with_machines
+            && self.selection.form == Form::Checks
+            && match service.external() {
+                Some(node) => node.name != node.name.to_ascii_lowercase(),
+                None => service.machine().is_some_and(|machine| service.host != Host::Ip(machine)),
+            };
         service.checks.iter().filter(move |check| {
-            self.selection.status.is_none_or(|status| check.status == status) && self.fits(service, Some(*check))
+            (repeats_machine || !check.is_of_machine)
+                && self.selection.status.is_none_or(|status| check.status == status)
+                && self.fits(service, Some(*check))
         })
     }
 
@@ -68,7 +80,7 @@ impl ListEncoding<'_> {
 
     /// None if the list shows nothing of the instance.
     pub(super) fn shown<'i>(&self, instance: &'i Instance) -> Option<ServiceView<'i>> {
-        let tagged = ServiceView::new(instance).filter(|service| self.selection.has_tags(service));
+        let tagged = ServiceView::new(instance).filter(|service| self.selection.has(service));
         tagged.filter(|service| match self.selection.form {
             Form::Checks | Form::ChecksById => self.checks(service).next().is_some(),
             _ => self.selection.status.is_none_or(|status| service.status() == status) && self.fits(service, None),
@@ -76,29 +88,62 @@ impl ListEncoding<'_> {
     }
 
     /// None if the list would be too large.
-    pub(super) async fn write(&self, mut found: Vec<InstanceView>) -> Option<Bytes> {
+    pub(super) async fn write(&self, mut found: Vec<InstanceView>, machines: Vec<Machine>) -> Option<Bytes> {
         let gzip = self.accepts_gzip;
         if let Some(address) = self.selection.first {
             found = with_first(found, address).await;
         }
         match self.selection.form {
-            Form::Health | Form::Catalog | Form::Checks => end(self.entries(begin("[", gzip), found).await?, "]"),
-            Form::ServicesById | Form::ChecksById => end(self.entries(begin("{", gzip), found).await?, "}"),
+            Form::Health | Form::Catalog | Form::Checks => {
+                end(self.entries(begin("[", gzip), found, machines).await?, "]")
+            }
+            Form::ServicesById | Form::ChecksById => end(self.entries(begin("{", gzip), found, machines).await?, "}"),
             Form::Node => self.node(found).await,
             Form::Nodes => self.nodes(found).await,
             Form::Names => self.names(found).await,
         }
     }
 
-    async fn entries(&self, mut list: ListWriter, found: Vec<InstanceView>) -> Option<ListWriter> {
+    async fn entries(
+        &self,
+        mut list: ListWriter,
+        found: Vec<InstanceView>,
+        machines: Vec<Machine>,
+    ) -> Option<ListWriter> {
         let mut keys = ObjectKeys::default();
+        let first = self.selection.first.map(|address| address.to_string());
+        let (own, others): (Vec<_>, Vec<_>) =
+            machines.into_iter().partition(|it| Some(&*it.name) == first.as_deref());
+        for machine in own {
+            self.write_machine(&mut JsonWriter(list.text()), &mut keys, &machine);
+        }
         for view in found {
             if let Some(service) = self.shown(&view.instance) {
                 self.write_entries(&mut JsonWriter(list.text()), &mut keys, &service);
             }
             list.end_entry().await?;
         }
+        for machine in others {
+            self.write_machine(&mut JsonWriter(list.text()), &mut keys, &machine);
+            list.end_entry().await?;
+        }
         Some(list)
+    }
+
+    /// A list of checks has those of a machine once, even if the machine has no service.
+    fn write_machine(&self, json: &mut JsonWriter<'_>, keys: &mut ObjectKeys, machine: &Machine) {
+        let node = machine.name.strip_prefix(EXTERNAL_MACHINE).unwrap_or(&machine.name);
+        let is_shown = |check: &Check| {
+            self.selection.status.is_none_or(|status| check.status == status)
+                && self.filter.is_none_or(|filter| filter.matches_machine_check(node, check))
+        };
+        for check in machine_checks(machine.checks(), machine.maintenance()).filter(is_shown) {
+            if self.selection.form == Form::ChecksById {
+                keys.write(json, &check.id, node);
+            }
+            render::write_check(json, node, None, &check);
+            json.raw(",");
+        }
     }
 
     fn write_entries(&self, json: &mut JsonWriter<'_>, keys: &mut ObjectKeys, service: &ServiceView<'_>) {
@@ -107,10 +152,13 @@ impl ListEncoding<'_> {
             Form::Catalog => render::write_catalog(json, service, self.datacenter),
             form @ (Form::Checks | Form::ChecksById) => {
                 for check in self.checks(service) {
+                    if check.is_of_machine && !keys.is_first(&[service.node(), &check.id, check.status.as_str()]) {
+                        continue;
+                    }
                     if form == Form::ChecksById {
                         keys.write(json, &check.id, &service.address);
                     }
-                    render::write_check(json, service, check);
+                    render::write_check(json, service.node(), Some(service), check);
                     json.raw(",");
                 }
                 return;
@@ -125,24 +173,25 @@ impl ListEncoding<'_> {
     }
 
     async fn node(&self, found: Vec<InstanceView>) -> Option<Bytes> {
-        let address = found.first().and_then(|view| Some(ServiceView::new(&view.instance)?.address));
+        let first =
+            found.iter().find_map(|view| ServiceView::new(&view.instance).filter(|it| self.selection.has(it)));
         // As in Consul: clients know an unknown node by this.
-        let Some(address) = address else { return Some(Bytes::from_static(b"null")) };
+        let Some((name, [id, address])) = first.map(node_of) else { return Some(Bytes::from_static(b"null")) };
         let mut list = begin(r#"{"Node":"#, self.accepts_gzip);
-        render::write_node(&mut JsonWriter(list.text()), &address, self.datacenter);
+        render::write_node(&mut JsonWriter(list.text()), [&id, &name, &address], self.datacenter);
         JsonWriter(list.text()).raw(r#","Services":{"#);
-        end(self.entries(list, found).await?, "}}")
+        end(self.entries(list, found, Vec::new()).await?, "}}")
     }
 
     async fn nodes(&self, found: Vec<InstanceView>) -> Option<Bytes> {
-        let mut addresses = BTreeSet::new();
+        let mut addresses = BTreeMap::new();
         for view in found {
-            addresses.extend(self.shown(&view.instance).map(|service| service.address));
+            addresses.extend(self.shown(&view.instance).map(node_of));
             pause().await;
         }
         let mut list = begin("[", self.accepts_gzip);
-        for address in addresses {
-            render::write_node(&mut JsonWriter(list.text()), &address, self.datacenter);
+        for (name, [id, address]) in addresses {
+            render::write_node(&mut JsonWriter(list.text()), [&id, &name, &address], self.datacenter);
             list.text().push(b',');
             list.end_entry().await?;
         }
@@ -161,13 +210,18 @@ impl ListEncoding<'_> {
     }
 }
 
-/// Puts the instances at an address before the others.
+/// The name of a service's node, with its ID and address.
+fn node_of(service: ServiceView<'_>) -> (String, [String; 2]) {
+    (service.node().to_owned(), [service.node_id(), service.node_address().to_owned()])
+}
+
+/// Puts the instances of a caller before the others.
 async fn with_first(found: Vec<InstanceView>, address: IpAddr) -> Vec<InstanceView> {
     let (mut first, mut others) = (Vec::new(), Vec::new());
     for view in found {
-        match Address::parse(view.instance.registration().url) {
-            Some(own) if own.host == Host::Ip(address) => first.push(view),
-            _ => others.push(view),
+        match kinship(&view.instance, address) {
+            Kinship::None => others.push(view),
+            _ => first.push(view),
         }
         pause().await;
     }

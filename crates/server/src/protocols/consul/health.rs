@@ -8,7 +8,7 @@ use super::Consul;
 use super::blocking::ReadingTerms;
 use super::caller::ConsulCaller;
 use super::document::CheckStatus;
-use super::lists::{Form, Selection, everything, service_named};
+use super::lists::{Form, Selection, everything};
 use super::params::Parameters;
 use crate::http::{ActiveRequest, Failure, Path};
 
@@ -54,7 +54,8 @@ pub(super) async fn service(
         tags: tags(params),
         ..Selection::new(Form::Health)
     };
-    consul.list(&work, by, &uri, service_named(&name), select).await
+    let instances = consul.service_named(&by, &name).await?;
+    consul.list(&work, by, &uri, instances, select).await
 }
 
 /// List the checks of a service
@@ -78,14 +79,17 @@ pub(super) async fn checks(
     Path(name): Path<String>,
     uri: Uri,
 ) -> Result<Response, Failure> {
-    consul.list(&work, by, &uri, service_named(&name), |_| Selection::new(Form::Checks)).await
+    let instances = consul.service_named(&by, &name).await?;
+    consul
+        .list(&work, by, &uri, instances, |_| Selection { with_machines: false, ..Selection::new(Form::Checks) })
+        .await
 }
 
 /// List the checks of a machine
 #[utoipa::path(
     get, path = "/v1/health/node/{*node}", tag = "consul", operation_id = "consulNodeChecks",
     params(
-        ("node" = String, Path, description = "The machine's name, which is its address"),
+        ("node" = String, Path, description = "The machine's name: its address, or the `Node` of `catalog/register`"),
         ("filter" = Option<String>, Query, description = "An expression such as `Status == critical`"),
         ReadingTerms,
     ),
@@ -102,7 +106,10 @@ pub(super) async fn node(
     Path(name): Path<String>,
     uri: Uri,
 ) -> Result<Response, Failure> {
-    let select = |_: &mut Parameters| Selection { node: Some(name.into()), ..Selection::new(Form::Checks) };
+    let select = |_: &mut Parameters| Selection {
+        node: Some(name.trim_end_matches('/').into()),
+        ..Selection::new(Form::Checks)
+    };
     consul.list(&work, by, &uri, everything(), select).await
 }
 

@@ -3,13 +3,14 @@
 //! What the registry finds anyway is no key: most IDs are the registry's ids, and most tags are in lower case.
 
 use rollcall_node::Address;
-use rollcall_registry::{KeySource, Lookup};
+use rollcall_registry::{KeySource, Lookup, RegistrationView};
 
 use super::agent::SERVICE_CHECK;
 use super::document::{CheckStatus, Names};
-use super::view::{MAINTENANCE_CHECK, for_each_check_status, host_text};
+use super::status::{MACHINE_MAINTENANCE_CHECK, MAINTENANCE_CHECK, for_each_check_status};
+use super::view::host_text;
 
-/// The name of the instance's Consul node, in lower case.
+/// The instance's host, in lower case. Without [`NODE`], it is the name of the Consul node.
 pub(crate) static HOST: KeySource = KeySource {
     name: "host",
     reads_only_registration: true,
@@ -21,6 +22,22 @@ pub(crate) static HOST: KeySource = KeySource {
         }
     },
 };
+
+/// The `Node` of `catalog/register`, in lower case.
+pub(crate) static NODE: KeySource = KeySource {
+    name: "consul/node",
+    reads_only_registration: true,
+    texts: |_, registration, each| {
+        if let Some(node) = Names::from_registration(registration).and_then(|names| names.node) {
+            each(&node.name.to_ascii_lowercase());
+        }
+    },
+};
+
+/// The address of the instance's [`NODE`].
+pub(crate) fn node_address(registration: &RegistrationView<'_>) -> Option<String> {
+    Some(Names::from_registration(registration)?.node?.address)
+}
 
 /// The address that registered the instance, unless it is the host.
 pub(crate) static CALLER: KeySource = KeySource {
@@ -47,14 +64,20 @@ pub(crate) static SERVICE_ID: KeySource = KeySource {
     },
 };
 
-/// The IDs of the checks, except for that of maintenance, and `service:` with the registry's id.
+/// The IDs of the checks, except for that of the service's maintenance, and `service:` with the registry's id.
 pub(crate) static CHECK_ID: KeySource = KeySource {
     name: "consul/check",
-    reads_only_registration: true,
-    texts: |_, registration, each| {
-        let Some(Names { id, checks, .. }) = Names::from_registration(registration) else { return };
-        let unnamed = checks.is_empty().then(|| format!("{SERVICE_CHECK}{id}"));
-        let ids = checks.iter().map(|check| &*check.id).chain(unnamed.as_deref());
+    reads_only_registration: false,
+    texts: |instance, registration, each| {
+        let rare = &instance.rare;
+        let names = rare.checks().is_empty().then(|| Names::from_registration(registration)).flatten();
+        let implied = names
+            .as_ref()
+            .filter(|names| names.checks.is_empty())
+            .map(|names| format!("{SERVICE_CHECK}{}", names.id));
+        let unnamed = names.iter().flat_map(|names| &names.checks).map(|check| &*check.id).chain(implied.as_deref());
+        let named = rare.checks().iter().chain(rare.machine_checks()).map(|check| check.id());
+        let ids = named.chain(unnamed).chain(rare.orders().machine.as_ref().map(|_| MACHINE_MAINTENANCE_CHECK));
         ids.filter(|id| id.strip_prefix(SERVICE_CHECK) != Some(registration.id)).for_each(each);
     },
 };
@@ -76,8 +99,9 @@ pub(crate) static TAG: KeySource = KeySource {
     },
 };
 
+/// Finds at least the services with this node or host.
 pub(super) fn on_node(name: &str) -> Lookup {
-    Lookup::Key(HOST.key(&name.to_ascii_lowercase()))
+    Lookup::Any([&HOST, &NODE].map(|source| Lookup::Key(source.key(&name.to_ascii_lowercase()))).into())
 }
 
 pub(super) fn with_status(status: CheckStatus) -> Lookup {

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use rollcall_node::{Answer, AnswerKey};
-use rollcall_registry::{Filter, FoldedText, Instance, Lookup, Status};
+use rollcall_node::{Answer, AnswerKey, View};
+use rollcall_registry::{Filter, FoldedText, Instance, Lookup, Machine, Status};
 
 use super::blocking::{Reading, Subject};
 use super::caller::ConsulCaller;
-use super::document::CheckStatus;
+use super::document::{CheckStatus, EXTERNAL_MACHINE, external_machine};
 use super::encoding::{GZIP_BYTES_MAX, ListEncoding, PLAIN_BYTES_MAX};
 use super::filter::{self, Expression};
-use super::params::Parameters;
+use super::params::{Parameters, without_last_slashes};
 use super::view::ServiceView;
 use super::{Consul, keys};
 use crate::http::{ActiveRequest, Failure};
@@ -31,11 +31,6 @@ const LOAD_AGE_MAX: Duration = Duration::from_secs(1);
 /// All instances, also those whose leases have expired: to Consul's clients, these are critical.
 pub(super) fn everything() -> Filter {
     Filter { statuses: Status::ALL.to_vec(), ..Filter::default() }
-}
-
-/// All instances of a service. The case of its name does not matter, as in Consul.
-pub(super) fn service_named(name: &str) -> Filter {
-    Filter { folded: vec![FoldedText::name_in_any_case(name)], ..everything() }
 }
 
 /// The entries of a list.
@@ -63,16 +58,25 @@ pub(super) struct Selection {
     pub(super) tags: Vec<Box<str>>,
     /// Only services on this node.
     pub(super) node: Option<Box<str>>,
-    /// The services at this address come first, so their IDs are keys although other machines have them too.
+    /// The services of this caller come first, so their IDs are keys although other machines have them too.
     pub(super) first: Option<IpAddr>,
+    /// Whether a list of checks has those of machines too.
+    pub(super) with_machines: bool,
 }
 
 impl Selection {
     pub(super) fn new(form: Form) -> Self {
-        Self { form, status: None, tags: Vec::new(), node: None, first: None }
+        Self {
+            form,
+            status: None,
+            tags: Vec::new(),
+            node: None,
+            first: None,
+            with_machines: matches!(form, Form::Checks | Form::ChecksById),
+        }
     }
 
-    /// Finds at least the instances that the list shows, and none on another node.
+    /// Finds at least the instances that the list shows.
     fn lookup(&self, filter: Option<&Expression>) -> Option<Lookup> {
         let tags = self.tags.iter().take(LOOKUP_TAGS_MAX).map(|tag| keys::with_tag_in_any_case(tag));
         let others = [
@@ -84,8 +88,31 @@ impl Selection {
         (!parts.is_empty()).then_some(Lookup::All(parts))
     }
 
-    pub(super) fn has_tags(&self, service: &ServiceView<'_>) -> bool {
-        self.tags.iter().all(|tag| { service.registration.tags }.any(|own| own.eq_ignore_ascii_case(tag)))
+    /// The lists below `agent` have nothing of `catalog/register`.
+    fn has_external(&self) -> bool {
+        !matches!(self.form, Form::ServicesById | Form::ChecksById)
+    }
+
+    fn machines(&self, view: &View<'_>) -> Vec<Machine> {
+        match &self.node {
+            _ if !self.with_machines => Vec::new(),
+            Some(node) => {
+                [node, &external_machine(node)].into_iter().filter_map(|name| view.machine(name)).cloned().collect()
+            }
+            None => view
+                .machines()
+                .filter(|it| self.has_external() || !it.name.starts_with(EXTERNAL_MACHINE))
+                .cloned()
+                .collect(),
+        }
+    }
+
+    /// Whether the list has a service, if its status fits.
+    pub(super) fn has(&self, service: &ServiceView<'_>) -> bool {
+        service.is_usable
+            && (self.has_external() || service.external().is_none())
+            && self.node.as_ref().is_none_or(|node| node.eq_ignore_ascii_case(service.node()))
+            && self.tags.iter().all(|tag| { service.registration.tags }.any(|own| own.eq_ignore_ascii_case(tag)))
     }
 }
 
@@ -98,6 +125,20 @@ pub(super) fn too_large() -> Failure {
 }
 
 impl Consul {
+    /// All instances of a service. The case of its name does not matter, as in Consul. Slashes at its end count only if
+    /// a service has them, because some clients end each path with one.
+    pub(super) async fn service_named(&self, by: &ConsulCaller, mut name: &str) -> Result<Filter, Failure> {
+        let named = |name: &str| Filter { folded: vec![FoldedText::name_in_any_case(name)], ..everything() };
+        if let Some(shorter) = without_last_slashes(name) {
+            self.node.wait_for_latest_or_local(by).await?;
+            let is_unknown = self.node.find_all(by, by.search(named(name)), 0, |_| true).await.is_some();
+            if is_unknown {
+                name = shorter;
+            }
+        }
+        Ok(named(name))
+    }
+
     /// Answers a request for a list, after a change if the client waits for one.
     pub(super) async fn list(
         &self,
@@ -138,7 +179,9 @@ impl Consul {
     ) -> Result<Answer, Failure> {
         let encoding =
             &ListEncoding { selection, filter, datacenter: &self.datacenter, accepts_gzip: by.accepts_gzip };
-        let mut key = AnswerKey::new(&("consul/list", encoding));
+        // The change of a machine without services takes no revision.
+        let machines = selection.with_machines.then(|| self.node.read(by, |view| view.machines_fingerprint()));
+        let mut key = AnswerKey::new(&("consul/list", encoding, machines));
         if filter.is_some_and(Expression::reads_load) {
             key = key.with_age_max(LOAD_AGE_MAX);
         }
@@ -147,7 +190,9 @@ impl Consul {
         let search = by.search(Filter { lookup: selection.lookup(filter), ..instances });
         // The limit counts only what passes the filter.
         let fits = |instance: &Instance| filter.is_none() || encoding.shown(instance).is_some();
-        let answer = self.node.answer(by, search, key, INSTANCES_MAX, fits, |found, _| encoding.write(found));
+        let answer = self.node.answer(by, search, key, INSTANCES_MAX, fits, |found, _| {
+            encoding.write(found, self.node.read(by, |view| selection.machines(view)))
+        });
         answer.await.ok_or_else(too_large)
     }
 }

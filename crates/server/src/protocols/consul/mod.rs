@@ -5,13 +5,14 @@
 //! - A node that does not know the registry's state answers an error. After an empty list, proxies drop all routes.
 //! - What Consul's clients register comes back unchanged, although the registry has its own form of it.
 //!
-//! Read in this order: `caller`, `duration`, `body` and `params` for input; `document` and `view` for an instance as
-//! clients see it, and `keys` for how they find it; `checks`, `registration` and `agent` for writes; `render`,
-//! `filter`, `blocking`, `lists` and `encoding` for reads. Then the handlers: `agent_service`, `agent_check`, `catalog`,
-//! `health` and `cluster`.
+//! Read in this order: `caller`, `duration`, `body` and `params` for input; `document`, `status` and `view` for an
+//! instance as clients see it, and `keys` and `agent` for how they find it; `checks`, `registration`, `store` and
+//! `unnamed_checks` for writes; `render`, `filter`, `blocking`, `lists` and `encoding` for reads. Then the handlers:
+//! `agent_service`, `agent_check`, `agent_health`, `external`, `catalog`, `health` and `cluster`.
 
 mod agent;
 mod agent_check;
+mod agent_health;
 mod agent_service;
 mod blocking;
 mod body;
@@ -22,6 +23,7 @@ mod cluster;
 mod document;
 mod duration;
 mod encoding;
+mod external;
 mod filter;
 mod health;
 pub(super) mod keys;
@@ -29,6 +31,9 @@ mod lists;
 mod params;
 mod registration;
 mod render;
+mod status;
+mod store;
+mod unnamed_checks;
 mod view;
 
 use std::sync::Arc;
@@ -63,6 +68,8 @@ settings! {
         /// How long a service stays registered as critical after its TTL, if it does not set
         /// DeregisterCriticalServiceAfter.
         consul_reap_after_ms: u32 = REAP_AFTER_MS, "MS" in 0..=REAP_AFTER_MS_MAX;
+        /// Lets Consul's clients deregister and change the services of other machines, if no second one has the ID.
+        consul_shared_ids: bool = false, "BOOL";
     }
 }
 
@@ -82,6 +89,7 @@ struct Consul {
     node: Node,
     datacenter: Arc<str>,
     rules: Rules,
+    has_shared_ids: bool,
 }
 
 impl FromRef<Consul> for Node {
@@ -93,8 +101,6 @@ impl FromRef<Consul> for Node {
 const NO_KEYS: &str = "Rollcall has no key-value store: keep the data in Consul, or in another store";
 const NO_LOCKS: &str = "Rollcall has no sessions and no locks";
 const NO_MESH: &str = "Rollcall has no service mesh";
-const NO_AGENT: &str = "Rollcall has no agents on other machines, so a service registers itself with its checks: PUT \
-                        /v1/agent/service/register";
 
 /// Clients would take a 404 for an answer: the key does not exist. Applications would then start without their
 /// configuration.
@@ -116,11 +122,6 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("/v1/snapshot", "Rollcall has its own backups: GET /api/cluster/backup"),
     ("/v1/operator", "Rollcall has its own API for operators: /api/cluster"),
     ("/v1/internal", "this part of Consul's API is for Consul only"),
-    ("/v1/agent/check/register", NO_AGENT),
-    ("/v1/agent/check/deregister", NO_AGENT),
-    ("/v1/agent/maintenance", NO_AGENT),
-    ("/v1/catalog/register", NO_AGENT),
-    ("/v1/catalog/deregister", NO_AGENT),
 ];
 
 pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Protocol {
@@ -132,7 +133,9 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
             limits: context.common.registrations,
             ttl_ms: config.consul_ttl_ms,
             reap_after_ms: config.consul_reap_after_ms,
+            is_strict: true,
         },
+        has_shared_ids: config.consul_shared_ids,
     };
     let listen = config.consul_listen.iter();
     Protocol {
@@ -141,11 +144,18 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         in_namespaces: true,
         endpoints: vec![
             Endpoint(Access::REGISTER, Write, with(&consul, routes!(agent_service::register))),
-            Endpoint(Access::DEREGISTER, Write, routes!(agent_service::deregister)),
-            Endpoint(Access::DEREGISTER, Write, routes!(agent_service::maintenance)),
+            Endpoint(Access::DEREGISTER, Write, with(&consul, routes!(agent_service::deregister))),
+            Endpoint(Access::DEREGISTER, Write, with(&consul, routes!(agent_service::maintenance))),
             Endpoint(Access::READ, Read, with(&consul, routes!(agent_service::services))),
             Endpoint(Access::READ, Read, with(&consul, routes!(agent_service::checks))),
-            Endpoint(Access::READ, Read, routes!(agent_service::service)),
+            Endpoint(Access::READ, Read, with(&consul, routes!(agent_service::service))),
+            Endpoint(Access::DEREGISTER, Write, with(&consul, routes!(agent_service::machine_maintenance))),
+            Endpoint(Access::READ, Read, with(&consul, routes!(agent_health::by_id))),
+            Endpoint(Access::READ, Read, with(&consul, routes!(agent_health::by_name))),
+            Endpoint(Access::REGISTER, Write, with(&consul, routes!(external::register))),
+            Endpoint(Access::DEREGISTER, Write, with(&consul, routes!(external::deregister))),
+            Endpoint(Access::REGISTER, Write, with(&consul, routes!(agent_check::register))),
+            Endpoint(Access::DEREGISTER, Write, with(&consul, routes!(agent_check::deregister))),
             Endpoint(Access::HEARTBEAT, Heartbeat, with(&consul, routes!(agent_check::pass))),
             Endpoint(Access::HEARTBEAT, Heartbeat, with(&consul, routes!(agent_check::warn))),
             Endpoint(Access::HEARTBEAT, Heartbeat, with(&consul, routes!(agent_check::fail))),

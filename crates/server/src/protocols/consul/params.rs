@@ -19,6 +19,11 @@ fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
+/// None if the name in a path has no slash at its end, or only slashes.
+pub(super) fn without_last_slashes(name: &str) -> Option<&str> {
+    Some(name.trim_end_matches('/')).filter(|shorter| !shorter.is_empty() && *shorter != name)
+}
+
 impl<'a> Parameters<'a> {
     pub(super) fn parse(uri: &'a Uri) -> Self {
         Self(Params::parse(uri))

@@ -1,5 +1,6 @@
 //! Translates a registration of Consul's clients into one of the registry.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use rollcall_node::{Address, Host};
@@ -8,16 +9,54 @@ use rollcall_registry::registration::{Capability, Extras};
 use rollcall_registry::{InstanceId, Metadata, MetadataValue, Registration, ServiceName, TenantId, Visibility};
 use serde_json::{Map, Value};
 
-use super::body::{text, with_known_names};
-use super::checks::{self, CheckedService, Checks};
-use super::document::Document;
+use super::body::{Members, text};
+use super::checks::{self, GivenCheck};
+use super::document::{Document, ExternalNode, TaggedAddress};
 use crate::http::{Faults, Fields};
 use crate::registration::{
-    RegistrationLimits, WEIGHT_MAX, check_url, distinct, json_text, metadata_in, name_rule, protocol_of_url,
+    RegistrationLimits, TAGS_MAX, TAGS_SETTING_MAX, WEIGHT_MAX, check_url, distinct, metadata_in, name_rule,
+    protocol_of_url,
 };
 
-const MEMBERS: [&str; 11] =
-    ["ID", "Name", "Namespace", "Address", "Port", "Tags", "Meta", "Weights", "EnableTagOverride", "Check", "Checks"];
+const IGNORED: &[&str] = &["Kind", "Proxy", "Token", "SocketPath", "Locality", "Partition"];
+
+const MEMBERS: Members = Members {
+    read: &[
+        "ID",
+        "Name",
+        "Namespace",
+        "Address",
+        "TaggedAddresses",
+        "Port",
+        "Tags",
+        "Meta",
+        "Weights",
+        "EnableTagOverride",
+        "Connect",
+        "Check",
+        "Checks",
+    ],
+    ignored: IGNORED,
+};
+
+const EXTERNAL_MEMBERS: Members = Members {
+    read: &[
+        "ID",
+        "Service",
+        "Namespace",
+        "Address",
+        "TaggedAddresses",
+        "Port",
+        "Tags",
+        "Meta",
+        "Weights",
+        "EnableTagOverride",
+        "Connect",
+    ],
+    ignored: IGNORED,
+};
+
+pub(super) const ADDRESS_RULE: &str = "must be an IP address or a host name, without a port";
 
 /// What the operator configured for registrations.
 #[derive(Clone, Copy, Debug)]
@@ -26,23 +65,21 @@ pub(super) struct Rules {
     /// For services without a check.
     pub(super) ttl_ms: u32,
     pub(super) reap_after_ms: u32,
+    /// Whether sidecars and misspelled members are refused. They are not until an upgrade from 0.2 is finished.
+    pub(super) is_strict: bool,
 }
 
 /// A service that a client registers. Which id it gets in the registry depends on the instances there.
 #[derive(Debug)]
 pub(super) struct NewService {
-    /// The ID within the Consul agent.
-    pub(super) id: String,
-    /// The address of the Consul agent, which is the service's own.
     pub(super) host: Host,
     pub(super) url: String,
-    pub(super) checks: Checks,
+    pub(super) checks: Vec<GivenCheck>,
     name: ServiceName,
     tags: Vec<String>,
     metadata: Metadata,
     weight: u32,
-    /// Without the checks.
-    document: Document,
+    pub(super) document: Document,
 }
 
 /// Parses an address without a port: an IP address or a host name.
@@ -59,24 +96,49 @@ impl NewService {
     /// `caller` is the address of the client. Its Consul agent would be there.
     pub(super) fn parse(body: Value, caller: IpAddr, tenant: &TenantId, rules: &Rules) -> Result<Self, Faults> {
         let mut faults = Faults::default();
-        let fields = Fields::open("", with_known_names(body, &MEMBERS), &mut faults);
-        let service = fields.and_then(|fields| service(fields, caller, tenant, rules));
-        service.filter(|_| faults.is_empty()).ok_or(faults)
+        let fields = MEMBERS.open(String::new(), body, rules.is_strict, &mut faults);
+        let service = fields.and_then(|fields| service(fields, "Name", Host::Ip(caller), tenant, rules));
+        let mut service = service.filter(|_| faults.is_empty()).ok_or(faults)?;
+        service.document.caller = Some(caller).filter(|caller| service.host != Host::Ip(*caller));
+        Ok(service)
     }
 
-    pub(super) fn registration(&self, id: InstanceId) -> Registration {
+    /// Parses `Service` of `catalog/register`, for a node at a host.
+    pub(super) fn parse_external(
+        body: Value,
+        (node, host): (ExternalNode, Host),
+        tenant: &TenantId,
+        rules: &Rules,
+        faults: &mut Faults,
+    ) -> Option<Self> {
+        let fields = EXTERNAL_MEMBERS.open("Service".to_owned(), body, rules.is_strict, faults)?;
+        let mut service = service(fields, "Service", host, tenant, rules)?;
+        service.document.node = Some(node);
+        Some(service)
+    }
+
+    /// The ID within the Consul agent.
+    pub(super) fn id(&self) -> &str {
+        &self.document.id
+    }
+
+    pub(super) fn registration(&self, id: InstanceId, rules: &Rules) -> Registration {
         let Self { url, checks, name, tags, metadata, weight, document, .. } = self;
         let meta = |key: &str| match metadata.pairs().get(key) {
             Some(MetadataValue::Text(text)) if name_rule(text).is_ok() => Some(text),
             _ => None,
         };
-        let document = Document { checks: checks.documents.clone(), ..document.clone() };
+        let ttl_ms = checks.iter().filter_map(GivenCheck::ttl_ms).max().unwrap_or(rules.ttl_ms);
         Registration {
             protocol: protocol_of_url(url),
             // As in Consul, every client of the tenant can find it.
             visibility: Visibility::Internal,
             weight: *weight,
-            reap_after_ms: checks.reap_after_ms,
+            reap_after_ms: checks
+                .iter()
+                .filter_map(|check| check.remove_after_ms)
+                .min()
+                .unwrap_or(rules.reap_after_ms),
             version: meta("version").map(Into::into),
             tags: tags.iter().map(|tag| tag.as_str().into()).collect(),
             capabilities: capabilities(metadata).map(|name| Capability { name: name.into(), detail: None }).collect(),
@@ -85,10 +147,9 @@ impl NewService {
                 region: meta("region").map(Into::into),
                 zone: meta("zone").map(Into::into),
                 document: Some(document.stored()),
-                health_check: checks.health_check.as_ref().map(json_text),
                 ..Extras::default()
             },
-            ..Registration::new(id, name.clone(), url, checks.ttl_ms)
+            ..Registration::new(id, name.clone(), url, ttl_ms)
         }
     }
 }
@@ -103,10 +164,17 @@ fn capabilities(metadata: &Metadata) -> impl Iterator<Item = String> {
     distinct(names.map(str::to_owned).collect()).into_iter()
 }
 
-fn service(mut fields: Fields<'_>, caller: IpAddr, tenant: &TenantId, rules: &Rules) -> Option<NewService> {
+/// The service is at `machine` unless it has its own address.
+fn service(
+    mut fields: Fields<'_>,
+    name_member: &str,
+    machine: Host,
+    tenant: &TenantId,
+    rules: &Rules,
+) -> Option<NewService> {
     let limits = rules.limits;
     let is_short = |text: &str| check_name(text, limits.name_bytes_max);
-    let name = fields.required("Name", |text| ServiceName::parse(text).and_then(|_| is_short(text)));
+    let name = fields.required(name_member, |text| ServiceName::parse(text).and_then(|_| is_short(text)));
     let id = text(&mut fields, "ID").or_else(|| name.clone());
     if let Some(Err(error)) = id.as_deref().map(is_short) {
         fields.fault("ID", error.to_string());
@@ -115,35 +183,70 @@ fn service(mut fields: Fields<'_>, caller: IpAddr, tenant: &TenantId, rules: &Ru
     if namespace.is_some_and(|namespace| namespace != tenant.as_str()) {
         fields.fault("Namespace", format!("must be that of the request, which is {tenant}"));
     }
-    let tags = fields.texts("Tags", limits.tags_max, name_rule).map(distinct).unwrap_or_default();
+    if rules.is_strict {
+        refuse_sidecar(&mut fields);
+    }
+    // Each line of Traefik's configuration is a tag. So the limit counts only if an operator has lowered it.
+    let tags_max = if limits.tags_max < TAGS_MAX { limits.tags_max } else { TAGS_SETTING_MAX };
+    let tag_rule = |tag: &str| if tag.is_empty() { Ok(()) } else { check_name(tag, limits.bytes_max) };
+    let tags = fields.texts("Tags", tags_max, tag_rule).map(distinct).unwrap_or_default();
     let metadata = meta(&mut fields);
     if capabilities(&metadata).count() > limits.capabilities_max {
         fields.fault("Meta.capabilities", format!("has more than {} names", limits.capabilities_max));
     }
-    let (weight, warning_weight) = weights(&mut fields);
+    let (weight, warning_weight) = weights(&mut fields, rules);
     let enable_tag_override = fields.boolean("EnableTagOverride").unwrap_or(false);
 
     let address = text(&mut fields, "Address");
-    let host = address.as_deref().map_or(Some(Host::Ip(caller)), parse_host);
+    let host = match address.as_deref().map(parse_host) {
+        // Some programs register the address at which they listen.
+        Some(Some(Host::Ip(ip))) if ip.is_unspecified() => Some(machine),
+        given => given.unwrap_or(Some(machine)),
+    };
     let port = fields.number("Port", 0, u16::MAX.into()).filter(|port| *port > 0);
     let url = host.as_ref().map(|host| url(&metadata, host, port));
     let Some(url) = url.filter(|url| is_address(url)) else {
-        fields.fault("Address", "must be an IP address or a host name, without a port");
+        fields.fault("Address", ADDRESS_RULE);
         return None;
     };
     let (id, name) = (id?, name?);
-    let checks = checks::take(&mut fields, &CheckedService { id: &id, name: &name, url: &url }, rules);
+    let checks = checks::take(&mut fields, [&id, &name], rules);
     let host = host?;
     let document = Document {
-        id: id.clone(),
-        caller: Some(caller).filter(|caller| host != Host::Ip(*caller)),
+        id,
         is_without_port: port.is_none(),
+        has_address: address.is_some(),
         warning_weight,
         enable_tag_override,
-        checks: Vec::new(),
+        tagged_addresses: tagged_addresses(&mut fields, rules),
+        ..Document::default()
     };
     let name = ServiceName::parse(&name).ok()?;
-    Some(NewService { id, host, url, checks, name, tags, metadata, weight, document })
+    Some(NewService { host, url, checks, name, tags, metadata, weight, document })
+}
+
+/// Without its sidecar, clients would reach the service past the mesh that should protect it, or not at all.
+fn refuse_sidecar(fields: &mut Fields<'_>) {
+    let Some(connect) = fields.take("Connect").filter(Value::is_object) else { return };
+    let members = Members { read: &["SidecarService"], ignored: &["Native"] };
+    if let Some(mut connect) = members.open(fields.path("Connect"), connect, true, fields.faults)
+        && connect.take("SidecarService").is_some()
+    {
+        connect.fault("SidecarService", "is not supported: Rollcall has no service mesh, and runs no sidecar");
+    }
+}
+
+/// Leaves out entries of another form, because version 0.2 accepted any.
+fn tagged_addresses(fields: &mut Fields<'_>, rules: &Rules) -> BTreeMap<String, TaggedAddress> {
+    let Some(Value::Object(given)) = fields.take("TaggedAddresses") else { return BTreeMap::new() };
+    let members = Members { read: &["Address", "Port"], ignored: &[] };
+    let parse = |(tag, entry): (String, Value)| {
+        let path = fields.path(&format!("TaggedAddresses.{}", tag.escape_debug()));
+        let mut entry = members.open(path, entry, rules.is_strict, fields.faults)?;
+        let port = entry.take("Port").map_or(Some(0), |port| u16::try_from(port.as_u64()?).ok())?;
+        Some((tag, TaggedAddress { address: entry.take("Address")?.as_str()?.to_owned(), port }))
+    };
+    given.into_iter().filter(|(_, entry)| entry.is_object()).filter_map(parse).collect()
 }
 
 /// `Meta` has texts only.
@@ -164,10 +267,10 @@ fn meta(fields: &mut Fields<'_>) -> Metadata {
 }
 
 /// The weight of a passing instance, and that of a warning one if it is given.
-fn weights(fields: &mut Fields<'_>) -> (u32, Option<u32>) {
+fn weights(fields: &mut Fields<'_>, rules: &Rules) -> (u32, Option<u32>) {
     let Some(weights) = fields.take("Weights") else { return (1, None) };
-    let (path, weights) = (fields.path("Weights"), with_known_names(weights, &["Passing", "Warning"]));
-    let Some(mut weights) = Fields::open(path, weights, fields.faults) else { return (1, None) };
+    let (path, members) = (fields.path("Weights"), Members { read: &["Passing", "Warning"], ignored: &[] });
+    let Some(mut weights) = members.open(path, weights, rules.is_strict, fields.faults) else { return (1, None) };
     let warning = weights.number("Warning", 0, WEIGHT_MAX).filter(|warning| *warning != 1);
     (weights.number("Passing", 1, WEIGHT_MAX).unwrap_or(1), warning)
 }

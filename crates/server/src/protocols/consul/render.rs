@@ -2,17 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use super::view::{Check, ServiceView};
+use super::status::Check;
+use super::view::ServiceView;
 use crate::registration::JsonWriter;
 
 /// An entry of `health/service`.
 pub(super) fn write_health(json: &mut JsonWriter<'_>, service: &ServiceView<'_>, datacenter: &str) {
     json.raw(r#"{"Node":"#);
-    write_node(json, &service.address, datacenter);
+    write_node(json, [&service.node_id(), service.node(), service.node_address()], datacenter);
+    write_service_and_checks(json, service);
+}
+
+/// Ends an object.
+pub(super) fn write_service_and_checks(json: &mut JsonWriter<'_>, service: &ServiceView<'_>) {
     json.raw(r#","Service":"#);
     write_service(json, service);
     json.raw(r#","Checks":["#).items(&service.checks, |json, check| {
-        write_check(json, service, check);
+        write_check(json, service.node(), Some(service), check);
         json
     });
     json.raw("]}");
@@ -20,15 +26,17 @@ pub(super) fn write_health(json: &mut JsonWriter<'_>, service: &ServiceView<'_>,
 
 /// An entry of `catalog/service`: the same data without levels.
 pub(super) fn write_catalog(json: &mut JsonWriter<'_>, service: &ServiceView<'_>, datacenter: &str) {
-    json.raw(r#"{"ID":"","Node":"#).text(&service.address);
-    json.raw(r#","Address":"#).text(&service.address);
+    json.raw(r#"{"ID":"#).text(&service.node_id()).raw(r#","Node":"#).text(service.node());
+    json.raw(r#","Address":"#).text(service.node_address());
     json.raw(r#","Datacenter":"#).text(datacenter);
     json.raw(r#","TaggedAddresses":{},"NodeMeta":{},"ServiceID":"#).text(service.id());
     json.raw(r#","ServiceName":"#).text(service.registration.name);
     json.raw(r#","ServiceTags":"#).texts(service.registration.tags);
     json.raw(r#","ServiceAddress":"#).text(&service.address);
     json.raw(r#","ServicePort":"#).number(service.port.into());
-    json.raw(r#","ServiceTaggedAddresses":{},"ServiceMeta":"#);
+    json.raw(r#","ServiceTaggedAddresses":"#);
+    write_tagged_addresses(json, service);
+    json.raw(r#","ServiceMeta":"#);
     write_meta(json, service);
     json.raw(r#","ServiceWeights":"#);
     write_weights(json, service);
@@ -37,8 +45,8 @@ pub(super) fn write_catalog(json: &mut JsonWriter<'_>, service: &ServiceView<'_>
 }
 
 /// A machine: the host of instances.
-pub(super) fn write_node(json: &mut JsonWriter<'_>, address: &str, datacenter: &str) {
-    json.raw(r#"{"ID":"","Node":"#).text(address);
+pub(super) fn write_node(json: &mut JsonWriter<'_>, [id, name, address]: [&str; 3], datacenter: &str) {
+    json.raw(r#"{"ID":"#).text(id).raw(r#","Node":"#).text(name);
     json.raw(r#","Address":"#).text(address);
     json.raw(r#","Datacenter":"#).text(datacenter);
     json.raw(r#","TaggedAddresses":{},"Meta":{},"CreateIndex":1,"ModifyIndex":1}"#);
@@ -51,7 +59,9 @@ pub(super) fn write_service(json: &mut JsonWriter<'_>, service: &ServiceView<'_>
     json.raw(r#","Tags":"#).texts(service.registration.tags);
     json.raw(r#","Address":"#).text(&service.address);
     json.raw(r#","Port":"#).number(service.port.into());
-    json.raw(r#","TaggedAddresses":{},"EnableTagOverride":"#).raw(boolean(service.enable_tag_override()));
+    json.raw(r#","TaggedAddresses":"#);
+    write_tagged_addresses(json, service);
+    json.raw(r#","EnableTagOverride":"#).raw(boolean(service.enable_tag_override()));
     json.raw(r#","Meta":"#);
     write_meta(json, service);
     json.raw(r#","Weights":"#);
@@ -59,18 +69,31 @@ pub(super) fn write_service(json: &mut JsonWriter<'_>, service: &ServiceView<'_>
     write_indexes(json, service);
 }
 
-pub(super) fn write_check(json: &mut JsonWriter<'_>, service: &ServiceView<'_>, check: &Check) {
-    json.raw(r#"{"Node":"#).text(&service.address);
+pub(super) fn write_check(json: &mut JsonWriter<'_>, node: &str, service: Option<&ServiceView<'_>>, check: &Check) {
+    json.raw(r#"{"Node":"#).text(node);
     json.raw(r#","CheckID":"#).text(&check.id);
     json.raw(r#","Name":"#).text(&check.name);
     json.raw(r#","Status":"#).text(check.status.as_str());
     json.raw(r#","Notes":"#).text(&check.notes);
     json.raw(r#","Output":"#).text(&check.output);
+    let Some(service) = service.filter(|_| !check.is_of_machine) else {
+        json.raw(r#","ServiceID":"","ServiceName":"","ServiceTags":[],"Type":"#).text(check.kind.as_str());
+        json.raw(r#","CreateIndex":1,"ModifyIndex":1}"#);
+        return;
+    };
     json.raw(r#","ServiceID":"#).text(service.id());
     json.raw(r#","ServiceName":"#).text(service.registration.name);
     json.raw(r#","ServiceTags":"#).texts(service.registration.tags);
     json.raw(r#","Type":"#).text(check.kind.as_str());
     write_indexes(json, service);
+}
+
+fn write_tagged_addresses(json: &mut JsonWriter<'_>, service: &ServiceView<'_>) {
+    json.raw("{").items(service.tagged_addresses(), |json, (tag, address, port)| {
+        json.text(tag).raw(r#":{"Address":"#).text(address);
+        json.raw(r#","Port":"#).number(port.into()).raw("}")
+    });
+    json.raw("}");
 }
 
 fn write_meta(json: &mut JsonWriter<'_>, service: &ServiceView<'_>) {
@@ -98,6 +121,11 @@ fn boolean(value: bool) -> &'static str {
 pub(super) struct ObjectKeys(BTreeSet<String>);
 
 impl ObjectKeys {
+    /// For a list without keys: whether no earlier entry had these names.
+    pub(super) fn is_first(&mut self, names: &[&str]) -> bool {
+        self.0.insert(names.join("\n"))
+    }
+
     /// Begins an entry. The caller must write its value.
     pub(super) fn write(&mut self, json: &mut JsonWriter<'_>, id: &str, address: &str) {
         let mut key = id.to_owned();

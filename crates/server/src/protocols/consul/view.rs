@@ -4,12 +4,12 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 
 use rollcall_node::{Address, Host};
-use rollcall_registry::{Instance, MetadataValue, Observed, RegistrationView, Status, Verdict};
+use rollcall_registry::{Instance, InstanceId, MetadataValue, RegistrationView};
+use xxhash_rust::xxh3::xxh3_128;
 
-use super::document::{CheckDocument, CheckKind, CheckStatus, Document};
-
-/// The beginning of the ID of the check that shows maintenance.
-pub(super) const MAINTENANCE_CHECK: &str = "_service_maintenance:";
+use super::checks::is_loopback;
+use super::document::{CheckStatus, Document, ExternalNode};
+use super::status::{Check, checks};
 
 pub(super) struct ServiceView<'a> {
     instance: &'a Instance,
@@ -17,22 +17,15 @@ pub(super) struct ServiceView<'a> {
     /// None if another protocol registered the instance.
     document: Option<Document>,
     pub(super) host: Host,
-    /// The host without brackets. It is also the name of the Consul node.
+    /// The host without brackets.
     pub(super) address: String,
     /// 0 if there is none.
     pub(super) port: u16,
     is_secured: bool,
+    /// Whether lists have it. A proxy drops a whole service for one address that it cannot use.
+    pub(super) is_usable: bool,
     /// At least one.
     pub(super) checks: Vec<Check>,
-}
-
-pub(super) struct Check {
-    pub(super) id: String,
-    pub(super) name: String,
-    pub(super) kind: CheckKind,
-    pub(super) status: CheckStatus,
-    pub(super) notes: String,
-    pub(super) output: String,
 }
 
 /// A host as Consul writes it: an IPv6 address has no brackets.
@@ -43,16 +36,13 @@ pub(super) fn host_text(host: &Host) -> String {
     }
 }
 
-/// The name of the only check of a service.
-pub(super) fn check_name(service: &str) -> String {
-    format!("Service '{service}' check")
-}
-
 impl<'a> ServiceView<'a> {
     /// None if the instance's URL has no host. Clients would use the address of the node instead.
     pub(super) fn new(instance: &'a Instance) -> Option<Self> {
         let registration = instance.registration();
-        let Address { host, port, is_secured } = Address::parse(registration.url)?;
+        let address = Address::parse(registration.url)?;
+        let is_usable = address.is_usable();
+        let Address { host, port, is_secured } = address;
         let document = Document::from_registration(&registration);
         let is_without_port = document.as_ref().is_some_and(|document| document.is_without_port);
         let checks = checks(instance, &registration, document.as_ref());
@@ -64,6 +54,7 @@ impl<'a> ServiceView<'a> {
             host,
             port: port.filter(|_| !is_without_port).unwrap_or(0),
             is_secured,
+            is_usable,
             checks,
         })
     }
@@ -73,20 +64,64 @@ impl<'a> ServiceView<'a> {
         self.document.as_ref().map_or(self.registration.id, |document| &document.id)
     }
 
-    /// Whether the instance is at this address.
-    pub(super) fn is_at(&self, address: IpAddr) -> bool {
-        self.host == Host::Ip(address)
+    /// None unless `catalog/register` made the instance.
+    pub(super) fn external(&self) -> Option<&ExternalNode> {
+        self.document.as_ref()?.node.as_ref()
     }
 
-    /// Whether a client at this address registered the instance.
-    pub(super) fn is_from(&self, address: IpAddr) -> bool {
-        self.document.as_ref().is_some_and(|document| document.caller == Some(address))
+    /// The name of the Consul node.
+    pub(super) fn node(&self) -> &str {
+        self.external().map_or(&self.address, |node| &node.name)
     }
 
-    /// Whether the instance reports its own status.
-    pub(super) fn reports(&self) -> bool {
-        let checks = self.document.iter().flat_map(|document| &document.checks);
-        { checks }.any(|check| check.kind == CheckKind::Ttl)
+    /// Traefik tells the replicas of an ID apart by this. Empty for instances that name no machine, as in version 0.2.
+    pub(super) fn node_id(&self) -> String {
+        let id = |_| uuid::Uuid::from_u128(xxh3_128(self.node().to_ascii_lowercase().as_bytes())).to_string();
+        self.instance.rare.machine().map(id).unwrap_or_default()
+    }
+
+    pub(super) fn node_address(&self) -> &str {
+        self.external().map_or(&self.address, |node| &node.address)
+    }
+
+    /// The address that sent `agent/service/register`. None if the instance came another way.
+    pub(super) fn machine(&self) -> Option<IpAddr> {
+        let document = self.document.as_ref().filter(|document| document.node.is_none())?;
+        match self.host {
+            Host::Ip(host) => document.caller.or(Some(host)),
+            Host::Name(_) => document.caller,
+        }
+    }
+
+    /// Whether the address shows that a machine registered the instance for itself.
+    pub(super) fn is_for_itself(&self) -> bool {
+        self.machine().is_some_and(|machine| {
+            self.host == Host::Ip(machine) || is_loopback(&self.host) && !machine.is_loopback()
+        })
+    }
+
+    /// Whether another instance had the ID when this one came.
+    pub(super) fn has_repeated_id(&self) -> bool {
+        self.id() != self.registration.id && InstanceId::parse(self.id()).is_ok()
+    }
+
+    pub(super) fn own_check(&self, id: &str) -> Option<&Check> {
+        self.checks.iter().find(|check| check.id == id && !check.is_of_machine)
+    }
+
+    /// Each tag with its address and port. As in Consul, an `Address` that is an IP address implies two.
+    pub(super) fn tagged_addresses(&self) -> impl Iterator<Item = (&str, &str, u16)> {
+        self.document.iter().flat_map(|Document { tagged_addresses: given, has_address, node, .. }| {
+            let implied: &[&str] = match self.host {
+                _ if !has_address || node.is_some() => &[],
+                Host::Ip(IpAddr::V4(_)) => &["lan_ipv4", "wan_ipv4"],
+                Host::Ip(IpAddr::V6(_)) => &["lan_ipv6", "wan_ipv6"],
+                Host::Name(_) => &[],
+            };
+            let implied =
+                implied.iter().filter(|tag| !given.contains_key(**tag)).map(|tag| (*tag, &*self.address, self.port));
+            given.iter().map(|(tag, it)| (&**tag, &*it.address, it.port)).chain(implied)
+        })
     }
 
     /// That of the worst check.
@@ -138,123 +173,15 @@ fn scalar(value: MetadataValue<'_>) -> Option<&str> {
     value.label().filter(|_| value != MetadataValue::Json("null"))
 }
 
-/// The status of a check, and its explanation.
-type Finding = (CheckStatus, &'static str);
-
-const GOOD: Finding = (CheckStatus::Passing, "");
-
-pub(super) fn for_each_check_status(
-    instance: &Instance,
-    registration: &RegistrationView<'_>,
-    mut each: impl FnMut(CheckStatus),
-) {
-    let is_checked = registration.extras.health_check.is_some() || instance.rare.observed().is_some();
-    // Most instances only report. This runs at each of their changes, so it reads no document.
-    if !is_checked && instance.rare.orders().is_empty() {
-        return each(reported(instance, false).0);
-    }
-    let document = Document::from_registration(registration);
-    checks(instance, registration, document.as_ref()).iter().for_each(|check| each(check.status));
-}
-
-fn checks(instance: &Instance, registration: &RegistrationView<'_>, document: Option<&Document>) -> Vec<Check> {
-    let id = document.map_or(registration.id, |document| &document.id);
-    let unnamed;
-    let known = match document {
-        Some(document) if !document.checks.is_empty() => &document.checks[..],
-        _ => {
-            unnamed = [CheckDocument {
-                id: format!("service:{id}"),
-                name: check_name(registration.name),
-                kind: CheckKind::Ttl,
-                first_status: CheckStatus::Passing,
-                notes: String::new(),
-            }];
-            &unnamed[..]
-        }
-    };
-    // The only check shows everything that is known. Of several, each shows its own part.
-    let is_only = known.len() == 1;
-    let finding = |check: &CheckDocument| {
-        let by_nodes = check.kind.is_made_by_nodes();
-        let reported = if is_only || !by_nodes { reported(instance, by_nodes) } else { GOOD };
-        let found = if is_only || by_nodes { found(instance, check) } else { GOOD };
-        // A result of the nodes explains more than the end of the lease that it did not renew.
-        if reported.0 > found.0 { reported } else { found }
-    };
-    let mut checks: Vec<_> = known
-        .iter()
-        .map(|check| {
-            let (status, output) = finding(check);
-            let CheckDocument { id, name, kind, notes, .. } = check.clone();
-            Check { id, name, kind, status, notes, output: output.to_owned() }
-        })
-        .collect();
-    let orders = instance.rare.orders();
-    if let Some(order) = orders.maintenance.as_ref().or(orders.drain.as_ref()) {
-        let reason = order.reason.as_deref().unwrap_or_default();
-        checks.push(Check {
-            id: format!("{MAINTENANCE_CHECK}{id}"),
-            // Spring recognizes the check by this name.
-            name: "Service Maintenance Mode".to_owned(),
-            kind: CheckKind::Maintenance,
-            status: CheckStatus::Critical,
-            notes: reason.to_owned(),
-            output: reason.to_owned(),
-        });
-    }
-    checks
-}
-
-/// What the instance reports by its heartbeats. If it sends none, checks by the nodes renew its lease.
-fn reported(instance: &Instance, by_nodes: bool) -> Finding {
-    match instance.reported_status {
-        _ if by_nodes && (instance.is_lapsed() || lacks_first_check(instance)) => {
-            (CheckStatus::Critical, "the nodes could not make this check: see check_allow and check_ca")
-        }
-        _ if instance.is_lapsed() => (CheckStatus::Critical, "the TTL expired without a heartbeat"),
-        Status::Active => GOOD,
-        Status::Degraded => (CheckStatus::Warning, ""),
-        Status::Maintenance | Status::Error | Status::Offline => (CheckStatus::Critical, ""),
-    }
-}
-
-/// Whether an instance is new. A lease has the number of the revision that granted it.
-fn has_first_lease(instance: &Instance) -> bool {
-    instance.lease.0 == instance.created_revision.0
-}
-
-/// Whether the nodes could not check a new instance during its first lease. An obstacle that comes later proves
-/// nothing.
-fn lacks_first_check(instance: &Instance) -> bool {
-    let first_lease_end_ms = instance.registered_at.0 + u64::from(instance.registration().ttl_ms);
-    let began_early = |observed: Observed| observed.verdict.is_obstacle() && observed.since.0 < first_lease_end_ms;
-    has_first_lease(instance) && instance.rare.observed().is_some_and(began_early)
-}
-
-/// What the checks of the nodes found.
-fn found(instance: &Instance, check: &CheckDocument) -> Finding {
-    match instance.rare.observed().map(|observed| observed.verdict) {
-        // As in Consul, a new instance gets no traffic before its first check. If it registers again, it keeps its
-        // traffic.
-        None if check.kind.is_made_by_nodes() && has_first_lease(instance) => {
-            (check.first_status, "the nodes have not checked it yet")
-        }
-        None | Some(Verdict::Healthy) => GOOD,
-        Some(Verdict::Degraded) => (CheckStatus::Warning, "the last check by the nodes found a problem"),
-        // A check that cannot run proves nothing.
-        Some(verdict) if verdict.is_obstacle() => GOOD,
-        Some(_) => (CheckStatus::Critical, "the last check by the nodes failed"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use rollcall_registry::registration::Extras;
     use rollcall_registry::{
-        InstanceId, LeaseId, Metadata, Presence, RareFields, Registration, Revision, ServiceName, TenantId, WallTime,
+        LeaseId, Metadata, Observed, Presence, RareFields, Registration, Revision, ServiceName, Status, TenantId,
+        Verdict, WallTime,
     };
 
+    use super::super::document::{CheckDocument, CheckKind};
     use super::*;
 
     fn instance(document: Option<Document>) -> Instance {
@@ -291,14 +218,7 @@ mod tests {
     }
 
     fn document(checks: Vec<CheckDocument>) -> Document {
-        Document {
-            id: "web-1".to_owned(),
-            caller: None,
-            is_without_port: true,
-            warning_weight: None,
-            enable_tag_override: false,
-            checks,
-        }
+        Document { id: "web-1".to_owned(), is_without_port: true, checks, ..Document::default() }
     }
 
     fn statuses(instance: &Instance) -> Vec<(String, &'static str)> {

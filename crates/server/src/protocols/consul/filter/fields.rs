@@ -8,8 +8,11 @@ pub(in crate::protocols::consul) enum Field {
     /// No instance has a value here.
     EmptyText,
     EmptyMap,
-    /// The machine of the instance. Its name is its address.
+    Node,
+    NodeId,
+    NodeAddress,
     Address,
+    TaggedAddresses,
     Datacenter,
     Id,
     Name,
@@ -26,11 +29,13 @@ pub(in crate::protocols::consul) enum Field {
     CheckNotes,
     CheckOutput,
     CheckType,
+    CheckServiceId,
+    CheckServiceName,
 }
 
 impl Field {
     pub(super) fn is_map(self) -> bool {
-        matches!(self, Self::Meta | Self::EmptyMap)
+        matches!(self, Self::Meta | Self::TaggedAddresses | Self::EmptyMap)
     }
 
     pub(super) fn is_list(self) -> bool {
@@ -52,9 +57,9 @@ pub(in crate::protocols::consul) fn fields_of(form: Form) -> Fields {
 }
 
 const HEALTH: Fields = &[
-    ("Node.ID", Field::EmptyText),
-    ("Node.Node", Field::Address),
-    ("Node.Address", Field::Address),
+    ("Node.ID", Field::NodeId),
+    ("Node.Node", Field::Node),
+    ("Node.Address", Field::NodeAddress),
     ("Node.Datacenter", Field::Datacenter),
     ("Node.TaggedAddresses", Field::EmptyMap),
     ("Node.Meta", Field::EmptyMap),
@@ -64,28 +69,28 @@ const HEALTH: Fields = &[
     ("Service.Tags", Field::Tags),
     ("Service.Address", Field::Address),
     ("Service.Port", Field::Port),
-    ("Service.TaggedAddresses", Field::EmptyMap),
+    ("Service.TaggedAddresses", Field::TaggedAddresses),
     ("Service.EnableTagOverride", Field::EnableTagOverride),
     ("Service.Meta", Field::Meta),
     ("Service.Weights.Passing", Field::Weight),
     ("Service.Weights.Warning", Field::WarningWeight),
     ("Checks", Field::Checks),
-    ("Checks.Node", Field::Address),
+    ("Checks.Node", Field::Node),
     ("Checks.CheckID", Field::CheckId),
     ("Checks.Name", Field::CheckName),
     ("Checks.Status", Field::CheckStatus),
     ("Checks.Notes", Field::CheckNotes),
     ("Checks.Output", Field::CheckOutput),
-    ("Checks.ServiceID", Field::Id),
-    ("Checks.ServiceName", Field::Name),
+    ("Checks.ServiceID", Field::CheckServiceId),
+    ("Checks.ServiceName", Field::CheckServiceName),
     ("Checks.ServiceTags", Field::Tags),
     ("Checks.Type", Field::CheckType),
 ];
 
 const CATALOG: Fields = &[
-    ("ID", Field::EmptyText),
-    ("Node", Field::Address),
-    ("Address", Field::Address),
+    ("ID", Field::NodeId),
+    ("Node", Field::Node),
+    ("Address", Field::NodeAddress),
     ("Datacenter", Field::Datacenter),
     ("TaggedAddresses", Field::EmptyMap),
     ("NodeMeta", Field::EmptyMap),
@@ -95,7 +100,7 @@ const CATALOG: Fields = &[
     ("ServiceTags", Field::Tags),
     ("ServiceAddress", Field::Address),
     ("ServicePort", Field::Port),
-    ("ServiceTaggedAddresses", Field::EmptyMap),
+    ("ServiceTaggedAddresses", Field::TaggedAddresses),
     ("ServiceMeta", Field::Meta),
     ("ServiceWeights.Passing", Field::Weight),
     ("ServiceWeights.Warning", Field::WarningWeight),
@@ -103,22 +108,22 @@ const CATALOG: Fields = &[
 ];
 
 const CHECKS: Fields = &[
-    ("Node", Field::Address),
+    ("Node", Field::Node),
     ("CheckID", Field::CheckId),
     ("Name", Field::CheckName),
     ("Status", Field::CheckStatus),
     ("Notes", Field::CheckNotes),
     ("Output", Field::CheckOutput),
-    ("ServiceID", Field::Id),
-    ("ServiceName", Field::Name),
+    ("ServiceID", Field::CheckServiceId),
+    ("ServiceName", Field::CheckServiceName),
     ("ServiceTags", Field::Tags),
     ("Type", Field::CheckType),
 ];
 
 const NODES: Fields = &[
-    ("ID", Field::EmptyText),
-    ("Node", Field::Address),
-    ("Address", Field::Address),
+    ("ID", Field::NodeId),
+    ("Node", Field::Node),
+    ("Address", Field::NodeAddress),
     ("Datacenter", Field::Datacenter),
     ("TaggedAddresses", Field::EmptyMap),
     ("Meta", Field::EmptyMap),
@@ -132,7 +137,7 @@ const AGENT_SERVICES: Fields = &[
     ("Tags", Field::Tags),
     ("Address", Field::Address),
     ("Port", Field::Port),
-    ("TaggedAddresses", Field::EmptyMap),
+    ("TaggedAddresses", Field::TaggedAddresses),
     ("EnableTagOverride", Field::EnableTagOverride),
     ("Meta", Field::Meta),
     ("Weights.Passing", Field::Weight),

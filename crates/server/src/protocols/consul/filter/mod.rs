@@ -16,7 +16,8 @@ use std::hash::{Hash, Hasher};
 use regex::Regex;
 use rollcall_registry::Lookup;
 
-use super::view::{Check, ServiceView};
+use super::status::Check;
+use super::view::ServiceView;
 
 use fields::Field;
 pub(super) use fields::{Fields, fields_of};
@@ -86,7 +87,19 @@ impl Expression {
     }
 
     pub(super) fn matches(&self, row: Row<'_>) -> bool {
-        self.term.matches(row)
+        self.term.matches(&|comparison| comparison.matches(row))
+    }
+
+    /// For an entry in a list of checks that names no service.
+    pub(super) fn matches_machine_check(&self, node: &str, check: &Check) -> bool {
+        self.term.matches(&|Comparison { field, operator, is_negated, .. }| {
+            let value = match field {
+                Field::Node => FieldValue::Text(node),
+                Field::Tags => FieldValue::Items(&[]),
+                field => FieldValue::Text(check_text(*field, check)),
+            };
+            operator.holds(value) != *is_negated
+        })
     }
 
     /// Finds at least the instances that match. None if no index helps.
@@ -112,12 +125,12 @@ impl Term {
         }
     }
 
-    fn matches(&self, row: Row<'_>) -> bool {
+    fn matches(&self, holds: &dyn Fn(&Comparison) -> bool) -> bool {
         match self {
-            Self::All(terms) => terms.iter().all(|term| term.matches(row)),
-            Self::Any(terms) => terms.iter().any(|term| term.matches(row)),
-            Self::Not(term) => !term.matches(row),
-            Self::Comparison(comparison) => comparison.matches(row),
+            Self::All(terms) => terms.iter().all(|term| term.matches(holds)),
+            Self::Any(terms) => terms.iter().any(|term| term.matches(holds)),
+            Self::Not(term) => !term.matches(holds),
+            Self::Comparison(comparison) => holds(comparison),
         }
     }
 }
@@ -127,14 +140,25 @@ impl Comparison {
         let Row { service, check, datacenter } = row;
         let test = |value: FieldValue<'_>| self.operator.holds(value) != self.is_negated;
         let text = |text: &str| test(FieldValue::Text(text));
-        let any_check = |part: fn(&Check) -> &str| {
-            let checks = check.map_or(&service.checks[..], std::slice::from_ref);
-            checks.iter().any(|check| text(part(check)))
-        };
+        let mut checks = check.map_or(&service.checks[..], std::slice::from_ref).iter();
         match self.field {
             Field::EmptyText => text(""),
             Field::EmptyMap if self.key.is_some() => test(FieldValue::Missing),
             Field::EmptyMap => test(FieldValue::Items(&[])),
+            Field::Node => text(service.node()),
+            Field::NodeId => text(&service.node_id()),
+            Field::NodeAddress => text(service.node_address()),
+            Field::TaggedAddresses => match &self.key {
+                Some(key) => {
+                    let (tag, part) = key.rsplit_once('.').unwrap_or((key, "Address"));
+                    match (service.tagged_addresses().find(|(known, ..)| *known == tag), part) {
+                        (Some((_, address, _)), "Address") => text(address),
+                        (Some((.., port)), "Port") => text(&port.to_string()),
+                        _ => test(FieldValue::Missing),
+                    }
+                }
+                None => test(FieldValue::Items(&service.tagged_addresses().map(|(tag, ..)| tag).collect::<Vec<_>>())),
+            },
             Field::Address => text(&service.address),
             Field::Datacenter => text(datacenter),
             Field::Id => text(service.id()),
@@ -158,13 +182,30 @@ impl Comparison {
                 let ids: Vec<_> = service.checks.iter().map(|check| &*check.id).collect();
                 test(FieldValue::Items(&ids))
             }
-            Field::CheckId => any_check(|check| &check.id),
-            Field::CheckName => any_check(|check| &check.name),
-            Field::CheckStatus => any_check(|check| check.status.as_str()),
-            Field::CheckNotes => any_check(|check| &check.notes),
-            Field::CheckOutput => any_check(|check| &check.output),
-            Field::CheckType => any_check(|check| check.kind.as_str()),
+            Field::CheckServiceId => checks.any(|check| text(if check.is_of_machine { "" } else { service.id() })),
+            Field::CheckServiceName => {
+                checks.any(|check| text(if check.is_of_machine { "" } else { service.registration.name }))
+            }
+            Field::CheckId
+            | Field::CheckName
+            | Field::CheckStatus
+            | Field::CheckNotes
+            | Field::CheckOutput
+            | Field::CheckType => checks.any(|check| text(check_text(self.field, check))),
         }
+    }
+}
+
+/// Empty for the fields of a service.
+fn check_text(field: Field, check: &Check) -> &str {
+    match field {
+        Field::CheckId => &check.id,
+        Field::CheckName => &check.name,
+        Field::CheckStatus => check.status.as_str(),
+        Field::CheckNotes => &check.notes,
+        Field::CheckOutput => &check.output,
+        Field::CheckType => check.kind.as_str(),
+        _ => "",
     }
 }
 

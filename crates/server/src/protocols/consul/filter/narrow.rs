@@ -47,9 +47,13 @@ fn compared(Comparison { field, key, operator, .. }: &Comparison, holds: bool) -
         }
         (Field::Meta, Some(key), Operator::IsEmpty) => with_meta(key, None).filter(|_| !holds),
         _ if !holds => None,
-        (Field::Address, _, Operator::Equals(address)) => Some(keys::on_node(address)),
-        (Field::Id, _, Operator::Equals(id)) => Some(keys::with_service_id(id)),
-        (Field::Name, _, Operator::Equals(name)) => Some(Lookup::Name(name.as_str().into())),
+        (Field::Node | Field::Address, _, Operator::Equals(address)) => Some(keys::on_node(address)),
+        // The checks of a machine name no service.
+        (Field::CheckServiceId | Field::CheckServiceName, _, Operator::Equals(text)) if text.is_empty() => None,
+        (Field::Id | Field::CheckServiceId, _, Operator::Equals(id)) => Some(keys::with_service_id(id)),
+        (Field::Name | Field::CheckServiceName, _, Operator::Equals(name)) => {
+            Some(Lookup::Name(name.as_str().into()))
+        }
         (Field::Tags, _, Operator::Contains(tag)) => Some(Lookup::Tag(tag.as_str().into())),
         (Field::CheckId, _, Operator::Equals(id)) | (Field::Checks, _, Operator::Contains(id)) => {
             Some(keys::with_check_id(id))
