@@ -144,9 +144,14 @@ pub struct BlockedAddress(pub &'static str);
 pub fn check_address(address: IpAddr, allowed: &[Network]) -> Result<IpAddr, BlockedAddress> {
     let address = address.to_canonical();
     let Err(blocked) = classify(address) else { return Ok(address) };
+    if is_named(address, allowed) { Ok(address) } else { Err(blocked) }
+}
+
+/// Whether the operator's networks contain an address. It is not enough that the address is public.
+pub fn is_named(address: IpAddr, allowed: &[Network]) -> bool {
+    let address = address.to_canonical();
     let is_metadata = METADATA.contains(&address);
-    let allows = |network: &Network| network.contains(address) && (!is_metadata || network.is_single());
-    if allowed.iter().any(allows) { Ok(address) } else { Err(blocked) }
+    allowed.iter().any(|network| network.contains(address) && (!is_metadata || network.is_single()))
 }
 
 /// An HTTP client for one service whose URL the operator configured. It ignores the environment's proxy if the

@@ -24,7 +24,7 @@ enum Question {
     /// The answer is [`MemberHealth`].
     Health,
     /// The answer is a list of [`CheckResult`], newest first.
-    CheckResults { tenant: TenantId, id: InstanceId, lease: LeaseId },
+    CheckResults { tenant: TenantId, id: InstanceId, lease: LeaseId, name: Option<String> },
     /// The answer is a [`Delivery`] for each target.
     Deliveries { tenant: TenantId },
 }
@@ -62,7 +62,9 @@ impl Node {
                 let warnings = self.warnings().into_iter().map(warning).collect();
                 encode(&MemberHealth { started_at: running.started_at, warnings })
             }
-            Question::CheckResults { tenant, id, lease } => encode(&running.checker.results(&(tenant, id), lease)),
+            Question::CheckResults { tenant, id, lease, name } => {
+                encode(&running.checker.results((tenant, id), lease, name.as_deref()))
+            }
             Question::Deliveries { tenant } => encode(&running.deliveries.of_tenant(&tenant)),
         }
     }
@@ -80,9 +82,10 @@ impl Node {
         by: &Caller,
         instance: &Instance,
         check: &CheckInfo,
+        name: Option<String>,
     ) -> Option<Vec<CheckResult>> {
         let ((tenant, id), lease) = (instance.key(), instance.lease);
-        let question = Question::CheckResults { tenant, id, lease }.encode();
+        let question = Question::CheckResults { tenant, id, lease, name }.encode();
         decode(self.running(by).replica.ask(check.prober, &question).await)
     }
 

@@ -134,7 +134,18 @@ impl Node {
     /// Which node checks an instance, and the last result if this node does. `tenant` is the tenant's setting for
     /// checks.
     pub fn check_info(&self, by: &Caller, instance: &Instance, tenant: Option<TenantChecks>) -> Option<CheckInfo> {
-        self.running(by).checker.info(instance, tenant)
+        self.running(by).checker.info(instance, tenant, None)
+    }
+
+    /// As [`Self::check_info`], for one named check.
+    pub fn named_check_info(
+        &self,
+        by: &Caller,
+        instance: &Instance,
+        tenant: Option<TenantChecks>,
+        name: &str,
+    ) -> Option<CheckInfo> {
+        self.running(by).checker.info(instance, tenant, Some(name))
     }
 
     /// Whether this node checks instances.

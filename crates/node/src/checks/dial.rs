@@ -16,11 +16,14 @@ use rollcall_net::tls;
 use rollcall_registry::TenantId;
 use rustix::io::Errno;
 use rustls::client::ResolvesClientCert;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
-use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore, SignatureScheme};
+use rustls::{
+    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
 use smallvec::SmallVec;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
@@ -29,7 +32,7 @@ use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
 use super::finding::{Failure, Fault, Obstacle};
-use super::plan::Target;
+use super::plan::{Options, Target};
 
 /// Each name look-up occupies a thread until a name server answers. This is a quarter of the threads for blocking
 /// work.
@@ -96,23 +99,33 @@ impl Dialer {
         &self,
         tenant: &TenantId,
         target: &'p Target,
+        options: &'p Options,
         timeout_ms: u32,
     ) -> Result<ResolvedTarget<'p>, Obstacle> {
-        let addresses = self.resolve(tenant, target, timeout_ms).await?;
-        let roots = if target.tls { Some(self.roots().await?) } else { None };
-        Ok(ResolvedTarget { target, addresses, roots, client_auth: Arc::default() })
+        let allowed = self.resolve(tenant, &target.host, timeout_ms).await?.into_iter();
+        let allowed = allowed.filter(|address| options.may_go_to(*address, &self.allowed)).take(ADDRESSES_MAX);
+        let addresses: Addresses = allowed.map(|address| SocketAddr::new(address, target.port)).collect();
+        if addresses.is_empty() {
+            return Err(Obstacle::NotNamed);
+        }
+        let roots = if target.tls && !options.tls_skip_verify { Some(self.roots().await?) } else { None };
+        Ok(ResolvedTarget { target, options, addresses, roots, client_auth: Arc::default() })
     }
 
-    /// The allowed addresses of a target. Never empty.
-    async fn resolve(&self, tenant: &TenantId, target: &Target, timeout_ms: u32) -> Result<Addresses, Obstacle> {
+    /// The allowed addresses of a host. Never empty.
+    pub(super) async fn resolve(
+        &self,
+        tenant: &TenantId,
+        host: &str,
+        timeout_ms: u32,
+    ) -> Result<Vec<IpAddr>, Obstacle> {
         let judge = |address: IpAddr| outbound::check_address(address, &self.allowed);
-        if let Ok(address) = target.host.parse::<IpAddr>() {
-            let address = judge(address).map_err(Obstacle::Refused)?;
-            return Ok(Addresses::from_elem(SocketAddr::new(address, target.port), 1));
+        if let Ok(address) = host.parse::<IpAddr>() {
+            return Ok(vec![judge(address).map_err(Obstacle::Refused)?]);
         }
         // The wait for a permit must not count as the target's delay.
         let permits = self.lookups.acquire(tenant).await;
-        let name = (target.host.to_string(), target.port);
+        let name = (host.to_owned(), 0);
         // The look-up continues after a timeout, so it must keep its permits.
         let lookup = tokio::spawn(async move {
             let found = lookup_host(name).await.map(|found| found.collect::<Vec<_>>());
@@ -123,13 +136,10 @@ impl Dialer {
         let Ok(Ok(found)) = looked_up else { return Err(Obstacle::Unresolved) };
         let found =
             found.map_err(|error| if is_exhausted(&error) { Obstacle::Exhausted } else { Obstacle::Unresolved })?;
-        let (mut addresses, mut refused) = (Addresses::new(), None::<BlockedAddress>);
+        let (mut addresses, mut refused) = (Vec::new(), None::<BlockedAddress>);
         for found in found {
             match judge(found.ip()) {
-                Ok(address) if addresses.len() < ADDRESSES_MAX => {
-                    addresses.push(SocketAddr::new(address, target.port));
-                }
-                Ok(_) => {}
+                Ok(address) => addresses.push(address),
                 Err(reason) => refused = Some(reason),
             }
         }
@@ -168,8 +178,9 @@ impl Dialer {
 /// Where to connect for a check, and whom to trust.
 pub(super) struct ResolvedTarget<'p> {
     target: &'p Target,
+    options: &'p Options,
     addresses: Addresses,
-    /// Set for targets with TLS.
+    /// None if no certificate must be verified.
     roots: Option<Arc<RootCertStore>>,
     client_auth: Arc<NoClientCertificate>,
 }
@@ -180,10 +191,7 @@ impl ResolvedTarget<'_> {
         let stream = self.connect_tcp().await?;
         // Requests are small and must not wait for more data.
         let _ = stream.set_nodelay(true);
-        match &self.roots {
-            Some(roots) => self.connect_tls(roots.clone(), protocol, stream).await,
-            None => Ok(Either::Left(stream)),
-        }
+        if self.target.tls { self.connect_tls(protocol, stream).await } else { Ok(Either::Left(stream)) }
     }
 
     /// Whether the server asked for a client certificate. A node never has one.
@@ -200,21 +208,21 @@ impl ResolvedTarget<'_> {
         reached.await.ok_or(failure)
     }
 
-    /// The certificate must be valid for the host.
-    async fn connect_tls(
-        &self,
-        roots: Arc<RootCertStore>,
-        protocol: &[u8],
-        stream: TcpStream,
-    ) -> Result<Connection, Failure> {
+    /// `protocol` is empty if the check speaks none.
+    async fn connect_tls(&self, protocol: &[u8], stream: TcpStream) -> Result<Connection, Failure> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let config = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13, &TLS12]);
-        let config = config.map_err(|_| Fault::Tls)?.with_root_certificates(roots);
+        let config = config.map_err(|_| Fault::Tls)?;
+        let config = match &self.roots {
+            Some(roots) => config.with_root_certificates(roots.clone()),
+            None => config.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate)),
+        };
         let mut config = config.with_client_cert_resolver(self.client_auth.clone());
-        config.alpn_protocols = vec![protocol.to_vec()];
+        config.alpn_protocols.extend((!protocol.is_empty()).then(|| protocol.to_vec()));
         // A resumed session would not show the certificate.
         config.resumption = rustls::client::Resumption::disabled();
-        let name = ServerName::try_from(self.target.host.to_string()).map_err(|_| Fault::Tls)?;
+        let name = self.options.tls_server_name.as_ref().unwrap_or(&self.target.host);
+        let name = ServerName::try_from(name.to_string()).map_err(|_| Fault::Tls)?;
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         Ok(Either::Right(Box::new(stream.map_err(|error| classify_tls_error(&error))?)))
     }
@@ -269,6 +277,46 @@ fn classify_tls_error(error: &io::Error) -> Failure {
     }
 }
 
+/// For checks with `tls_skip_verify`. A signature by an unknown key proves nothing, and verifying it would refuse the
+/// certificates of version 1 that `openssl x509 -req` makes.
+#[derive(Debug)]
+struct AnyCertificate;
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        aws_lc_rs::default_provider().signature_verification_algorithms.supported_schemes()
+    }
+}
+
 /// Sends no certificate, and records whether the server asked for one.
 #[derive(Debug, Default)]
 struct NoClientCertificate {
@@ -291,6 +339,21 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
+
+    /// Only judges the address, and opens no connection.
+    #[tokio::test]
+    async fn headers_go_only_to_named_addresses() {
+        let (tenant, public) = (TenantId::parse("a").unwrap(), "2001:db9::1");
+        let target = Target { host: public.into(), port: 80, tls: false, authority: "a".into(), path: "/".into() };
+        let obstacle = async |allowed: &str, options: &Options| {
+            Dialer::new(&[allowed.parse().unwrap()], None).prepare(&tenant, &target, options, 100).await.err()
+        };
+        let mut options = Options::default();
+        assert_eq!(obstacle("::1", &options).await, None);
+        options.headers.add("x-key", "1").unwrap();
+        assert_eq!(obstacle("::1", &options).await, Some(Obstacle::NotNamed));
+        assert_eq!(obstacle(public, &options).await, None);
+    }
 
     #[test]
     fn p10_names_that_hang_hold_up_no_other_tenant() {

@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::dial::ResolvedTarget;
 use super::finding::{Failure, Fault};
-use super::plan::{Target, TargetError, plain_target};
+use super::plan::{Options, Target, TargetError, plain_target};
 use crate::caller::Caller;
 use crate::node::Node;
 
@@ -47,7 +47,8 @@ impl Node {
         }
         let fetch = async {
             let _permit = checker.fetches.acquire().await.expect("the semaphore is never closed");
-            let resolved = checker.dialer.prepare(&by.tenant, &target, TIMEOUT_MS).await?;
+            let options = Options::default();
+            let resolved = checker.dialer.prepare(&by.tenant, &target, &options, TIMEOUT_MS).await?;
             get(&resolved, &target, bytes_max).await
         };
         let fetched = tokio::time::timeout(Duration::from_millis(TIMEOUT_MS.into()), fetch).await;

@@ -20,6 +20,8 @@ pub(super) enum Obstacle {
     /// The name has no address, or no name server answered.
     Unresolved,
     Refused(BlockedAddress),
+    /// The check has headers of a client, and `check_allow` does not name the address.
+    NotNamed,
     /// This node's network or system has no route to the address.
     NoRoute,
     /// This node has no file descriptor or memory for a connection.
@@ -37,7 +39,7 @@ impl Obstacle {
     pub(super) fn verdict(self) -> Verdict {
         match self {
             // The client that registered a name must not learn its internal address.
-            Self::Unresolved | Self::Refused(_) => Verdict::NoAddress,
+            Self::Unresolved | Self::Refused(_) | Self::NotNamed => Verdict::NoAddress,
             Self::NoRoute | Self::Exhausted => Verdict::NoRoute,
             Self::UnreadableCa | Self::Untrusted => Verdict::NoAuthority,
             Self::NeedsCertificate => Verdict::NoCertificate,
@@ -49,6 +51,7 @@ impl Obstacle {
         match self {
             Self::Unresolved => "the name does not resolve",
             Self::Refused(BlockedAddress(kind)) => kind,
+            Self::NotNamed => "headers go only to addresses that check_allow names",
             Self::NoRoute => "no route",
             Self::Exhausted => "the node is out of file descriptors or memory",
             Self::UnreadableCa => "cannot read check_ca",
@@ -98,6 +101,8 @@ pub(super) enum Fault {
     TooLarge,
     GrpcStatus(u32),
     NotServing,
+    /// A strict check met this obstacle.
+    Blocked(Verdict),
 }
 
 impl fmt::Display for Fault {
@@ -113,6 +118,7 @@ impl fmt::Display for Fault {
             Self::TooLarge => f.write_str("the document is too large"),
             Self::GrpcStatus(status) => write!(f, "gRPC status {status}"),
             Self::NotServing => f.write_str("not serving"),
+            Self::Blocked(verdict) => f.write_str(explain(*verdict).unwrap_or_default()),
         }
     }
 }
@@ -198,7 +204,7 @@ impl Finding {
         self.tried.iter().flatten().copied()
     }
 
-    fn faults(&self) -> impl Iterator<Item = (PartKind, Fault)> {
+    pub(super) fn faults(&self) -> impl Iterator<Item = (PartKind, Fault)> {
         self.tried().filter_map(|(part, outcome)| Some((part, outcome.err()?)))
     }
 

@@ -17,11 +17,11 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
+use super::attempt::with_timeout;
 use super::dial::ResolvedTarget;
 use super::finding::{Failure, Fault, Finding, Obstacle, PartKind, separate_obstacle};
 use super::http::{AGENT, is_up, ms};
 use super::plan::{Plan, Target};
-use super::with_timeout;
 
 /// An answer has two bytes. Later versions of the protocol may add fields.
 const ANSWER_BYTES_MAX: usize = 1 << 10;
@@ -55,8 +55,8 @@ pub(super) async fn check(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<
         Err(_) => None,
     };
     let parts = [(PartKind::Connectivity, connectivity), (PartKind::Serving, serving)];
-    // Many servers have no health service. That counts as a fault only if the registration names a service.
-    let has_health_answer = !plan.service.is_empty() || !serving.is_err_and(has_no_health_answer);
+    // Many servers have no health service. That counts as a fault only if the check is strict or names a service.
+    let has_health_answer = plan.is_strict || !plan.service.is_empty() || !serving.is_err_and(has_no_health_answer);
     Ok(Finding::new(if has_health_answer { &parts } else { &parts[..1] }, answered))
 }
 

@@ -1,11 +1,10 @@
 //! Checks by HTTP. The node sends `GET` for the health endpoint, like Kubernetes' `httpGet` probes. Without an
 //! endpoint, it sends `HEAD` for the URL.
 //!
-//! A plain check has its own URL and sends `GET` for it. Its answers mean what they mean in Consul.
+//! A plain check has its own URL and sends `GET` or `HEAD` for it. Its answers mean what they mean in Consul.
 //!
 //! The answer of a health endpoint decides. After `HEAD`, any answer shows that the server runs, because many
-//! frameworks answer 404, 405 or 501. The node sends only the registered host, path and query, and reads only the
-//! head of the answer.
+//! frameworks answer 404, 405 or 501. The node sends no body, and reads only the head of the answer.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -18,12 +17,12 @@ use hyper::header::{ACCEPT, HOST, LOCATION, USER_AGENT};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use reqwest::Url;
-use rollcall_registry::Verdict;
 
+use super::attempt::with_timeout;
 use super::dial::ResolvedTarget;
 use super::finding::{Failure, Fault, Finding, Obstacle, PartKind, separate_obstacle};
 use super::plan::{Plan, Target, path_of};
-use super::with_timeout;
+use super::probe::ProbeMethod;
 
 /// For the status line and the headers.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -36,7 +35,7 @@ pub(super) const AGENT: &str = concat!("rollcall-check/", env!("CARGO_PKG_VERSIO
 pub(super) async fn check(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<Finding, Obstacle> {
     let started_at = Instant::now();
     let Some(endpoint) = &plan.endpoint else {
-        let response = with_timeout(plan, send(resolved, &plan.target, Method::HEAD, &plan.target.path)).await;
+        let response = with_timeout(plan, send(resolved, plan, Method::HEAD, &plan.target.path)).await;
         let connectivity = match separate_obstacle(response)? {
             Ok(head) if is_up(head.status.as_u16()) => Ok(()),
             Ok(head) => Err(Fault::HttpCode(head.status.as_u16())),
@@ -47,27 +46,13 @@ pub(super) async fn check(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<
         let response_ms = has_answer(connectivity).then(|| ms(started_at.elapsed()));
         return Ok(Finding::new(&[(PartKind::Connectivity, connectivity)], response_ms));
     };
-    let status = separate_obstacle(with_timeout(plan, get_status(resolved, &plan.target, endpoint)).await)?;
+    let status = separate_obstacle(with_timeout(plan, get_status(resolved, plan, endpoint)).await)?;
     let passing = if plan.is_plain { 200..300 } else { 200..400 };
     let health_answer =
         status.and_then(|status| if passing.contains(&status) { Ok(()) } else { Err(Fault::HttpCode(status)) });
     let response_ms = status.is_ok().then(|| ms(started_at.elapsed()));
     let parts = [(PartKind::Connectivity, status.map(drop)), (PartKind::Endpoint, health_answer)];
-    let mut finding = Finding::new(&parts, response_ms);
-    if plan.is_plain {
-        finding.result = plain_result(health_answer);
-    }
-    Ok(finding)
-}
-
-/// The result of a plain check.
-fn plain_result(health_answer: Result<(), Fault>) -> Verdict {
-    match health_answer {
-        Ok(()) => Verdict::Healthy,
-        // The server runs, but has too much to do.
-        Err(Fault::HttpCode(429)) => Verdict::Degraded,
-        Err(_) => Verdict::Error,
-    }
+    Ok(Finding::new(&parts, response_ms))
 }
 
 /// Whether this answer to `HEAD` shows a running server.
@@ -80,12 +65,16 @@ fn has_answer(outcome: Result<(), Fault>) -> bool {
 }
 
 /// Returns the status for a path. Follows redirects only on the same server. A redirect to another server is the
-/// answer itself.
-async fn get_status(resolved: &ResolvedTarget<'_>, target: &Target, endpoint: &str) -> Result<u16, Failure> {
+/// answer itself, so a client's headers reach only the addresses that were judged.
+async fn get_status(resolved: &ResolvedTarget<'_>, plan: &Plan, endpoint: &str) -> Result<u16, Failure> {
+    let method = match plan.options.method {
+        ProbeMethod::Get => Method::GET,
+        ProbeMethod::Head => Method::HEAD,
+    };
     let mut path = endpoint.to_owned();
     for _ in 0..=REDIRECTS_MAX {
-        let head = send(resolved, target, Method::GET, &path).await?;
-        match redirect_path(target, &path, &head) {
+        let head = send(resolved, plan, method.clone(), &path).await?;
+        match redirect_path(&plan.target, &path, &head).filter(|_| !plan.options.ignores_redirects) {
             Some(next) => path = next,
             None => return Ok(head.status.as_u16()),
         }
@@ -113,21 +102,23 @@ fn redirect_path(target: &Target, path: &str, head: &response::Parts) -> Option<
 /// Sends one request on a new connection, and reads the head of the answer.
 async fn send(
     resolved: &ResolvedTarget<'_>,
-    target: &Target,
+    plan: &Plan,
     method: Method,
     path: &str,
 ) -> Result<response::Parts, Failure> {
     let stream = resolved.connect(b"http/1.1").await?;
     let handshake = http1::Builder::new().max_buf_size(HEAD_BYTES_MAX).handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|_| Fault::NoAnswer)?;
-    let request = Request::builder()
+    let mut request = Request::builder()
         .method(method)
         .uri(path)
-        .header(HOST, &*target.authority)
+        .header(HOST, &*plan.target.authority)
         .header(USER_AGENT, AGENT)
         .header(ACCEPT, "*/*")
         .body(Empty::<Bytes>::new())
         .map_err(|_| Fault::NoAnswer)?;
+    // These replace the headers of the same name.
+    request.headers_mut().extend(plan.options.headers.to_map());
     let mut response = pin!(sender.send_request(request));
     let answer = tokio::select! {
         biased;
@@ -155,15 +146,6 @@ mod tests {
     use http::Response;
 
     use super::*;
-
-    #[test]
-    fn plain_check_finds_errors() {
-        assert_eq!(plain_result(Ok(())), Verdict::Healthy);
-        assert_eq!(plain_result(Err(Fault::HttpCode(429))), Verdict::Degraded);
-        for fault in [Fault::HttpCode(302), Fault::HttpCode(404), Fault::HttpCode(503), Fault::NotListening] {
-            assert_eq!(plain_result(Err(fault)), Verdict::Error, "{fault}");
-        }
-    }
 
     #[test]
     fn redirects_stay_on_the_same_server() {

@@ -13,37 +13,45 @@
 //! - A failed check renews no lease. A healthy one does if the registration says so. The leader checks such an
 //!   instance itself before its lease expires ([`guard`]).
 //! - Only a plain check, which has its own URL, can find an error. The others find an instance degraded.
+//! - A named check ([`probe`]) is plain and strict: it also fails if it cannot run. Only it sends a client's
+//!   [`headers`].
 //!
-//! Read in this order: [`plan`], [`dial`], [`finding`], [`http`], [`tcp`], [`grpc`], [`verdict`], [`share`],
-//! [`schedule`], [`overdue`], [`guard`]. The protocols of agents use the same rules to read documents
-//! ([`fetch`]).
+//! One check needs no node: [`plan`], [`probe`], [`attempt`], [`dial`], [`finding`], [`http`], [`tcp`], [`grpc`],
+//! [`verdict`]. Then read [`share`], [`schedule`], [`follow`], [`named`], [`overdue`], [`guard`]. Protocols use the
+//! same rules to read documents ([`fetch`]) and to resolve names ([`hosts`]).
 
+mod attempt;
 mod dial;
 mod fetch;
 mod finding;
+mod follow;
 mod grpc;
 mod guard;
+mod headers;
+mod hosts;
 mod http;
+mod named;
 mod overdue;
 mod plan;
+mod probe;
 mod schedule;
 mod share;
 mod tcp;
 mod verdict;
 
-use std::collections::VecDeque;
-use std::future::Future;
+use std::collections::{HashSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use rollcall_api::{CheckInfo, CheckObstacle, CheckResult, CheckType, HealthCheck};
+use rollcall_api::{CheckInfo, CheckObstacle, CheckResult, HealthCheck};
 use rollcall_net::log_limit::LogLimiter;
 use rollcall_net::outbound::Network;
 use rollcall_registry::{
-    ClusterTime, Command, Instance, InstanceId, LeaseId, LeaseSet, Outcome, TenantChecks, TenantId, Verdict,
+    CheckScope, ClusterTime, Command, Instance, InstanceId, LeaseId, LeaseSet, Outcome, Subject, TenantChecks,
+    TenantId, Verdict,
 };
 use rollcall_replica::{Replica, SubmitError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -52,20 +60,23 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::history::{self, HistoryCursor};
+use crate::history::HistoryCursor;
 use crate::metrics::{CheckLabels, CheckMetrics};
 use crate::node::Node;
 use crate::time::{rfc3339, wall};
 use dial::Dialer;
 pub use fetch::FetchError;
-use finding::{Failure, Fault, Finding, Obstacle};
+use finding::{Finding, Obstacle};
 use guard::Guard;
+pub use headers::{HeaderError, ProbeHeaders};
+use hosts::Hosts;
 use plan::Plan;
 pub use plan::{
     INTERVAL_MS_MAX, INTERVAL_MS_MIN, THRESHOLD_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN, TargetError, check_plain_url,
     check_target, default_type, interval_ms,
 };
-use schedule::{Insertion, Job, Schedule, TICK_MS};
+pub use probe::{Probe, ProbeMethod, check_server_name};
+use schedule::{Job, Origin, Schedule, TICK_MS};
 use share::{ProberTracker, Probers};
 
 /// Each check has one or two connections. If all of them hang until the default timeout, 100 checks still end every
@@ -112,6 +123,11 @@ impl Node {
     pub fn check_obstacle(&self, health_check: &HealthCheck, url: &str) -> Option<String> {
         plan::obstacle(&self.config().checks, health_check, url)
     }
+
+    /// As [`Self::check_obstacle`], for a named check. The text repeats only the host.
+    pub fn probe_obstacle(&self, probe: &Probe, headers: &ProbeHeaders) -> Option<String> {
+        plan::probe_obstacle(&self.config().checks, probe, headers)
+    }
 }
 
 /// Checks this node's share of the instances. Cheap to clone.
@@ -122,6 +138,7 @@ struct Shared {
     replica: Replica,
     enabled: bool,
     dialer: Dialer,
+    hosts: Hosts,
     /// The nodes that share the checks.
     probers: RwLock<Probers>,
     /// Whether this node follows the log. Otherwise it must not check.
@@ -147,10 +164,24 @@ struct Progress {
     /// The tenants' settings for checks.
     tenants: Vec<(TenantId, TenantChecks)>,
     settings_read_at: Instant,
-    /// Instances whose verdict must be removed, because nothing asks for their checks any more.
-    removals: VecDeque<(TenantId, InstanceId, LeaseId)>,
+    /// The machines as last read.
+    machines: HashSet<(TenantId, Box<str>)>,
+    machines_fingerprint: Option<u128>,
+    /// These remove the verdicts of checks that no longer run.
+    removals: VecDeque<Command>,
     retry_at: Option<Instant>,
     is_full: bool,
+}
+
+impl Progress {
+    fn setting(&self, tenant: &TenantId) -> Option<TenantChecks> {
+        self.tenants.binary_search_by(|(known, _)| known.cmp(tenant)).ok().map(|index| self.tenants[index].1)
+    }
+}
+
+fn key_of(instance: &Instance) -> (TenantId, Subject) {
+    let (tenant, id) = instance.key();
+    (tenant, Subject::Instance(id))
 }
 
 impl Checker {
@@ -164,6 +195,7 @@ impl Checker {
             replica,
             enabled,
             dialer: Dialer::new(&allowed, ca),
+            hosts: Hosts::new(),
             probers: RwLock::new(Arc::new([])),
             is_ready: AtomicBool::new(false),
             schedule: Mutex::default(),
@@ -178,21 +210,30 @@ impl Checker {
     }
 
     /// Which node checks an instance, and why checks cannot run. If this node checks it, also the last result. None
-    /// if no known node checks it.
-    pub(crate) fn info(&self, instance: &Instance, tenant: Option<TenantChecks>) -> Option<CheckInfo> {
-        let plan = self.0.plan(instance, tenant).filter(|_| self.0.is_ready.load(Ordering::Relaxed))?;
+    /// if no known node checks it. Without a name, this is about the check of the registration, or else the first one.
+    pub(crate) fn info(
+        &self,
+        instance: &Instance,
+        tenant: Option<TenantChecks>,
+        name: Option<&str>,
+    ) -> Option<CheckInfo> {
+        let plan = self.0.plan(instance, tenant).filter(|_| name.is_none()).or_else(|| {
+            let mut checks = instance.rare.checks().iter().filter(|check| name.is_none_or(|name| name == check.id()));
+            checks.find_map(|check| named::plan(check, ProbeHeaders::default()))
+        });
+        let plan = plan.filter(|_| self.0.may_check(tenant) && self.0.is_ready.load(Ordering::Relaxed))?;
         let probers = self.0.probers.read().clone();
         let prober = share::prober(&probers, &instance.tenant, instance.id())?;
         let current = instance.rare.observed().map(|observed| (observed.verdict, rfc3339(observed.since)));
         let (mut blocked, mut latest) = (current.filter(|(verdict, _)| verdict.is_obstacle()), None);
         if prober.node_id == self.0.replica.node_id() {
-            let (schedule, key) = (self.0.schedule.lock(), instance.key());
+            let (schedule, key) = (self.0.schedule.lock(), key_of(instance));
             // This node may know of an obstacle that is not in the log yet.
             let own = || schedule.obstacle(&key, instance.lease).map(|(since, verdict)| (verdict, rfc3339(since)));
             blocked = blocked.or_else(own);
-            latest = schedule.latest(&key, instance.lease);
+            latest = schedule.latest(&key, instance.lease, name);
         }
-        let obstacle = blocked.and_then(|(verdict, since)| {
+        let obstacle = blocked.filter(|_| !plan.is_strict).and_then(|(verdict, since)| {
             let (code, detail) = (verdict.as_str().to_owned(), finding::explain(verdict)?.to_owned());
             Some(CheckObstacle { code, detail, since })
         });
@@ -207,8 +248,13 @@ impl Checker {
     }
 
     /// The results of this node's last checks of an instance, newest first.
-    pub(crate) fn results(&self, key: &(TenantId, InstanceId), lease: LeaseId) -> Vec<CheckResult> {
-        self.0.schedule.lock().results(key, lease)
+    pub(crate) fn results(
+        &self,
+        (tenant, id): (TenantId, InstanceId),
+        lease: LeaseId,
+        name: Option<&str>,
+    ) -> Vec<CheckResult> {
+        self.0.schedule.lock().results(&(tenant, Subject::Instance(id)), lease, name)
     }
 
     /// Guards the leases that checks renew until `stop`. Without this, the node expires no lease.
@@ -239,6 +285,10 @@ impl Shared {
         self.first_tick + u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX) / TICK_MS
     }
 
+    fn may_check(&self, tenant: Option<TenantChecks>) -> bool {
+        self.enabled && tenant.is_none_or(|tenant| tenant.scope != CheckScope::Nobody)
+    }
+
     fn plan(&self, instance: &Instance, tenant: Option<TenantChecks>) -> Option<Plan> {
         if self.enabled { Plan::for_instance(instance, tenant) } else { None }
     }
@@ -250,6 +300,8 @@ impl Shared {
             probers: Arc::new([]),
             tenants: Vec::new(),
             settings_read_at: Instant::now(),
+            machines: HashSet::new(),
+            machines_fingerprint: None,
             removals: VecDeque::new(),
             retry_at: None,
             is_full: false,
@@ -270,8 +322,8 @@ impl Shared {
                 continue;
             }
             self.sync(&mut progress).await;
-            for (tenant, id, lease) in progress.removals.drain(..progress.removals.len().min(REMOVALS_PER_TICK_MAX)) {
-                jobs.spawn(self.clone().remove_verdict(tenant, id, lease));
+            for command in progress.removals.drain(..progress.removals.len().min(REMOVALS_PER_TICK_MAX)) {
+                jobs.spawn(self.clone().remove_verdict(command));
             }
             let now = self.now();
             for _ in 0..STARTS_PER_TICK_MAX {
@@ -299,140 +351,8 @@ impl Shared {
         }
     }
 
-    /// Updates the schedule from the registry.
-    async fn sync(&self, progress: &mut Progress) {
-        let now = Instant::now();
-        let probers = self.probers.read().clone();
-        if !Arc::ptr_eq(&probers, &progress.probers) {
-            (progress.probers, progress.position) = (probers, None);
-        }
-        let must_retry_removals = self.must_retry_removals.swap(false, Ordering::Relaxed);
-        if must_retry_removals || (progress.retry_at.is_none() && self.schedule.lock().has_room_again()) {
-            progress.retry_at = Some(now + RETRY_AFTER);
-        }
-        if progress.retry_at.is_some_and(|at| at <= now) {
-            (progress.retry_at, progress.position) = (None, None);
-        }
-        if progress.position.is_none() || now.saturating_duration_since(progress.settings_read_at) >= REFRESH_INTERVAL
-        {
-            progress.settings_read_at = now;
-            let tenants: Vec<_> = self.replica.registry().read(|state| {
-                state.tenant_settings().all_checks().map(|(tenant, checks)| (tenant.clone(), checks)).collect()
-            });
-            if tenants != progress.tenants {
-                (progress.tenants, progress.position) = (tenants, None);
-            }
-        }
-        let is_synced = match progress.position {
-            Some(position) => self.apply_changes(progress, position).await,
-            None => false,
-        };
-        if !is_synced {
-            self.scan(progress).await;
-        }
-        self.metrics.targets.set(i64::try_from(self.schedule.lock().len()).unwrap_or(i64::MAX));
-    }
-
-    /// Applies the latest changes. Returns false if the history no longer has them.
-    async fn apply_changes(&self, progress: &mut Progress, mut cursor: HistoryCursor) -> bool {
-        loop {
-            let has_targets = self.schedule.lock().len() > 0;
-            let (mut changes, revision) = (Vec::new(), cursor.revision);
-            let reached = self.replica.registry().read(|state| {
-                cursor.advance(state, READ_BATCH, |change| {
-                    let (instance, is_gone) = (change.instance(), change.after.is_none());
-                    // Usually there are no checks, and a mass expiry removes very many instances. Then a removal only
-                    // matters if one of these changes may have added the instance to the schedule.
-                    if !change.is_load_only() && (has_targets || !is_gone || instance.revision > revision) {
-                        changes.push((instance.clone(), is_gone));
-                    }
-                })
-            });
-            for (instance, is_gone) in changes {
-                if is_gone {
-                    self.remove_target(&instance);
-                } else {
-                    self.update_target(progress, &instance);
-                }
-            }
-            progress.position = Some(cursor);
-            match reached {
-                history::Progress::CaughtUp => return true,
-                history::Progress::More => tokio::task::yield_now().await,
-                history::Progress::Lost => return false,
-            }
-        }
-    }
-
-    /// Updates the schedule from the whole registry.
-    async fn scan(&self, progress: &mut Progress) {
-        progress.is_full = false;
-        progress.removals.clear();
-        self.schedule.lock().begin_scan();
-        progress.position = Some(self.visit_instances(|instance| self.update_target(progress, instance)).await);
-        self.schedule.lock().end_scan();
-    }
-
-    /// Reads the whole registry in parts. The caller must then apply the changes after the returned cursor.
-    async fn visit_instances(&self, mut visit: impl FnMut(&Arc<Instance>)) -> HistoryCursor {
-        let registry = self.replica.registry();
-        let (cursor, mut after) = (registry.read(HistoryCursor::at_end), None);
-        loop {
-            let piece: Vec<_> =
-                registry.read(|state| state.instances_after(after.as_ref()).take(READ_BATCH).cloned().collect());
-            let Some(last) = piece.last() else { return cursor };
-            after = Some(last.key());
-            piece.iter().for_each(&mut visit);
-            tokio::task::yield_now().await;
-        }
-    }
-
-    /// Adds an instance to the schedule, or removes it.
-    fn update_target(&self, progress: &mut Progress, instance: &Instance) {
-        let prober = share::prober(&progress.probers, &instance.tenant, instance.id());
-        let is_own = prober.is_some_and(|prober| prober.node_id == self.replica.node_id());
-        let tenant = || {
-            let known = progress.tenants.binary_search_by(|(tenant, _)| tenant.cmp(&instance.tenant));
-            known.ok().map(|index| progress.tenants[index].1)
-        };
-        let plan = if is_own { self.plan(instance, tenant()) } else { None };
-        match plan {
-            Some(plan) => {
-                if self.schedule.lock().insert(instance.key(), instance.lease, plan, self.now()) == Insertion::Full {
-                    self.metrics.refused.inc();
-                    if !std::mem::replace(&mut progress.is_full, true) {
-                        tracing::warn!(
-                            max = schedule::TARGETS_MAX,
-                            "this node checks its maximum of instances, and ignores the others"
-                        );
-                    }
-                }
-            }
-            None => {
-                self.remove_target(instance);
-                if is_own && instance.rare.observed().is_some() {
-                    if progress.removals.len() < REMOVALS_MAX {
-                        let (tenant, id) = instance.key();
-                        progress.removals.push_back((tenant, id, instance.lease));
-                    } else {
-                        self.must_retry_removals.store(true, Ordering::Relaxed);
-                    }
-                }
-            }
-        }
-    }
-
-    fn remove_target(&self, instance: &Instance) {
-        let mut schedule = self.schedule.lock();
-        // Every node comes here for every registration that it does not check, and a key is a copy of the id.
-        if schedule.len() > 0 {
-            schedule.remove(instance.key());
-        }
-    }
-
     /// Removes a verdict that no check will update.
-    async fn remove_verdict(self: Arc<Self>, tenant: TenantId, id: InstanceId, lease: LeaseId) {
-        let command = Command::ForgetObserved { tenant, id, lease };
+    async fn remove_verdict(self: Arc<Self>, command: Command) {
         // The registry refuses this if the instance has left or registered again. Then no verdict is left either.
         if self.submit(command).await.is_err() {
             self.must_retry_removals.store(true, Ordering::Relaxed);
@@ -451,7 +371,7 @@ impl Shared {
 
     /// Runs one check and counts it.
     async fn perform(&self, tenant: &TenantId, plan: &Plan) -> Result<Finding, Obstacle> {
-        let found = probe(&self.dialer, tenant, plan).await;
+        let found = attempt::run(&self.dialer, tenant, plan).await;
         let result = found.as_ref().map_or(Verdict::Error, |finding| finding.result);
         // In metrics, `error` has always meant that a check could not run.
         let label = if found.is_ok() && result == Verdict::Error { "failed" } else { result.as_str() };
@@ -471,29 +391,32 @@ impl Shared {
         drop(permit);
         let result = found.as_ref().map_or(Verdict::Error, |finding| finding.result);
         let obstacle = found.as_ref().err().copied();
-        let streak = self.schedule.lock().record(&job, found, wall());
-        if let Some(streak) = streak {
+        let found = found.or_else(|obstacle| attempt::judge_obstacle(&job.plan, obstacle));
+        let recorded = self.schedule.lock().record(&job, found, wall());
+        if let (Some(recorded), &Origin::Registration(lease)) = (recorded, &job.origin) {
             if job.plan.renews_after(result) {
-                let leases = LeaseSet::new(vec![job.lease]);
+                let leases = LeaseSet::new(vec![lease]);
                 let _ = self.submit(Command::Renew { tenant: job.key.0.clone(), leases, by: None }).await;
             }
-            self.propose_verdict(&job, &streak, obstacle).await;
+            self.propose_verdict(&job, lease, &recorded.streak, obstacle).await;
+        } else if let (Some(recorded), Ok(finding)) = (recorded, found) {
+            self.propose_state(&job, &finding, recorded, obstacle).await;
         }
         self.schedule.lock().end(&job, self.now());
     }
 
     /// Proposes another verdict if the results contradict the current one.
-    async fn propose_verdict(&self, job: &Job, streak: &verdict::Streak, obstacle: Option<Obstacle>) {
-        let (tenant, id) = &*job.key;
+    async fn propose_verdict(&self, job: &Job, lease: LeaseId, streak: &verdict::Streak, obstacle: Option<Obstacle>) {
+        let (tenant, Subject::Instance(id)) = &*job.key else { return };
         let current = self.replica.registry().read(|state| state.get(tenant, id)).map(|view| view.instance);
-        let Some(instance) = current.filter(|instance| instance.lease == job.lease) else { return };
+        let Some(instance) = current.filter(|instance| instance.lease == lease) else { return };
         let current = instance.rare.observed().map(|observed| observed.verdict);
         let Some(verdict) = streak.verdict(current, job.plan.needed) else { return };
-        let (tenant, id, lease) = (tenant.clone(), id.clone(), job.lease);
-        let submitted = match self.submit(Command::Observe { tenant, id, lease, verdict }).await {
+        let observe = Command::Observe { tenant: tenant.clone(), id: id.clone(), lease, verdict };
+        let submitted = match self.submit(observe).await {
             // Older nodes cannot read obstacles. But the previous verdict no longer applies, so it is removed.
             Err(SubmitError::FeatureLevel { .. }) if current.is_some() => {
-                let (tenant, id) = (*job.key).clone();
+                let (tenant, id) = instance.key();
                 self.submit(Command::ForgetObserved { tenant, id, lease }).await
             }
             submitted => submitted,
@@ -502,30 +425,7 @@ impl Shared {
             return;
         }
         self.metrics.verdicts.inc();
-        let (tenant, id) = &*job.key;
         let (before, obstacle) = (current.map(Verdict::as_str), obstacle.map(Obstacle::reason));
         tracing::info!(%tenant, %id, %verdict, before, obstacle, "checks changed a verdict");
     }
-}
-
-async fn probe(dialer: &Dialer, tenant: &TenantId, plan: &Plan) -> Result<Finding, Obstacle> {
-    let resolved = dialer.prepare(tenant, &plan.target, plan.timeout_ms).await?;
-    let finding = match plan.check_type {
-        CheckType::Http => http::check(plan, &resolved).await,
-        CheckType::Tcp => tcp::check(plan, &resolved).await,
-        CheckType::Grpc => grpc::check(plan, &resolved).await,
-    }?;
-    // A server may close a connection if the client has no certificate.
-    if resolved.asks_for_certificate() && finding.is_cut_off() {
-        Err(Obstacle::NeedsCertificate)
-    } else {
-        Ok(finding)
-    }
-}
-
-/// Limits a request by the plan's timeout.
-async fn with_timeout<T>(plan: &Plan, request: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let timeout_ms = plan.timeout_ms;
-    let answered = tokio::time::timeout(Duration::from_millis(timeout_ms.into()), request).await;
-    answered.unwrap_or(Err(Fault::TimedOut { timeout_ms }.into()))
 }

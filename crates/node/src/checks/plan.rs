@@ -4,10 +4,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use reqwest::Url;
 use rollcall_api::{CheckType, HealthCheck};
-use rollcall_net::outbound;
+use rollcall_net::outbound::{self, Network};
 use rollcall_registry::{CheckScope, Instance, MetadataValue, RegistrationView, TenantChecks, Verdict};
 
 use super::CheckConfig;
+use super::headers::{HeaderError, ProbeHeaders};
+use super::probe::{Probe, ProbeMethod, URL_BYTES_MAX};
 use super::verdict::Thresholds;
 
 /// The key of the health endpoint in a registration's metadata, as in the kAI registry.
@@ -22,7 +24,7 @@ const INTERVAL_MS_DEFAULT_MAX: u32 = 60_000;
 
 pub const TIMEOUT_MS_MIN: u32 = 100;
 pub const TIMEOUT_MS_MAX: u32 = 10_000;
-const TIMEOUT_MS_DEFAULT: u32 = 5_000;
+pub(super) const TIMEOUT_MS_DEFAULT: u32 = 5_000;
 
 pub const THRESHOLD_MAX: u32 = 10;
 /// A single healthy result may be luck.
@@ -39,12 +41,34 @@ pub(super) struct Plan {
     pub(super) endpoint: Option<Box<str>>,
     /// Whether the check has its own URL. Then `target` and `endpoint` are of that URL.
     pub(super) is_plain: bool,
+    /// Whether the instance must prove its health. Then the check also fails if it cannot run.
+    pub(super) is_strict: bool,
+    pub(super) options: Options,
     /// For `grpc`.
     pub(super) service: Box<str>,
     pub(super) interval_ms: u32,
     pub(super) timeout_ms: u32,
     pub(super) needed: Thresholds,
     pub(super) renews: bool,
+}
+
+/// How to connect, and what to send.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Options {
+    pub(super) method: ProbeMethod,
+    pub(super) headers: ProbeHeaders,
+    pub(super) ignores_redirects: bool,
+    pub(super) tls_skip_verify: bool,
+    /// The name in the certificate, if it is not the host of the target.
+    pub(super) tls_server_name: Option<Box<str>>,
+}
+
+impl Options {
+    /// A client's headers go only to the operator's networks. Otherwise a client could send requests of its own making
+    /// to any public server that trusts the nodes' addresses.
+    pub(super) fn may_go_to(&self, address: IpAddr, allowed: &[Network]) -> bool {
+        self.headers.is_empty() || outbound::is_named(address, allowed)
+    }
 }
 
 /// Where to connect, from the URL of the instance or of a plain check.
@@ -73,10 +97,19 @@ pub enum TargetError {
     NotGrpc,
     #[error("must have no user name and no password, because the nodes send none")]
     Credentials,
+    #[error("must begin with http://, https://, grpc://, grpcs://, tcp:// or tls://")]
+    OtherScheme,
+    #[error("is longer than {URL_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("must be a host name or an IP address")]
+    NotServerName,
+    /// A password becomes a header.
+    #[error(transparent)]
+    Header(#[from] HeaderError),
 }
 
 impl Target {
-    fn parse(url: &Url, check_type: CheckType) -> Result<Self, TargetError> {
+    pub(super) fn parse(url: &Url, check_type: CheckType) -> Result<Self, TargetError> {
         let host = url.host_str().filter(|host| !host.is_empty()).ok_or(TargetError::NoHost)?;
         let tls = match (check_type, url.scheme()) {
             (CheckType::Http, "http") | (CheckType::Grpc, "grpc" | "http") | (CheckType::Tcp, _) => false,
@@ -115,7 +148,7 @@ fn append_path(url: &Url, endpoint: &str) -> String {
     path_of(&url)
 }
 
-fn parse(url: &str) -> Result<Url, TargetError> {
+pub(super) fn parse(url: &str) -> Result<Url, TargetError> {
     Url::parse(url).map_err(|_| TargetError::NoHost)
 }
 
@@ -158,24 +191,48 @@ fn checked_url<'a>(health_check: &'a HealthCheck, url: &'a str) -> (&'a str, Che
 /// What `localhost` means on every machine.
 const LOCALHOST: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 
+const CHECKS_ARE_OFF: &str = "the nodes check no instances: their setting checks is off";
+
 /// Why the nodes may not make a check. None if they may, or if only a DNS query could tell.
 pub(super) fn obstacle(config: &CheckConfig, health_check: &HealthCheck, url: &str) -> Option<String> {
     if !config.enabled {
-        return Some("the nodes check no instances: their setting checks is off".to_owned());
+        return Some(CHECKS_ARE_OFF.to_owned());
     }
     let (url, check_type) = checked_url(health_check, url);
     let target = match parse(url).and_then(|url| Target::parse(&url, check_type)) {
         Ok(target) => target,
         Err(error) => return Some(format!("the nodes cannot check {url} by {check_type}: it {error}")),
     };
-    let addresses = match target.host.parse::<IpAddr>() {
+    address_obstacle(config, &target, &Options::default(), url)
+}
+
+/// As [`obstacle`], for a named check.
+pub(super) fn probe_obstacle(config: &CheckConfig, probe: &Probe, headers: &ProbeHeaders) -> Option<String> {
+    if !config.enabled {
+        return Some(CHECKS_ARE_OFF.to_owned());
+    }
+    match probe.plan(headers.clone()) {
+        Ok(plan) => address_obstacle(config, &plan.target, &plan.options, &plan.target.host),
+        Err(error) => Some(format!("the URL of the check {error}")),
+    }
+}
+
+/// The text calls the target `shown`.
+fn address_obstacle(config: &CheckConfig, target: &Target, options: &Options, shown: &str) -> Option<String> {
+    let mut addresses = match target.host.parse::<IpAddr>() {
         Ok(address) => vec![address],
         Err(_) if target.host.eq_ignore_ascii_case("localhost") => LOCALHOST.to_vec(),
         // A client must not learn which other names lead into private networks.
         Err(_) => return None,
     };
-    let is_refused = addresses.into_iter().all(|address| outbound::check_address(address, &config.allowed).is_err());
-    is_refused.then(|| format!("the nodes may not connect to {url}: their setting check_allow does not allow it"))
+    addresses.retain(|address| outbound::check_address(*address, &config.allowed).is_ok());
+    if addresses.is_empty() {
+        return Some(format!("the nodes may not connect to {shown}: their setting check_allow does not allow it"));
+    }
+    let is_refused = !addresses.into_iter().any(|address| options.may_go_to(address, &config.allowed));
+    is_refused.then(|| {
+        format!("the nodes send no headers and no password to {shown}: their setting check_allow does not name it")
+    })
 }
 
 /// The time between two checks. `registration_ms` comes from the registration, and `tenant_ms` from the tenant's
@@ -234,6 +291,8 @@ impl Plan {
             target,
             endpoint,
             is_plain,
+            is_strict: false,
+            options: Options::default(),
             service: service.unwrap_or_default().into(),
             interval_ms: interval_ms(registration_ms, tenant_ms, registration.ttl_ms, renews),
             timeout_ms: timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT),

@@ -1,13 +1,13 @@
 //! The schedule of a node's checks: when each is due, and its last result. Plain state; time arrives as a number of
 //! ticks.
 
-use std::collections::hash_map::Entry as MapEntry;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use rollcall_api::CheckResult;
-use rollcall_registry::{InstanceId, LeaseId, TenantId, Verdict, WallTime};
+use rollcall_registry::{LeaseId, Subject, TenantId, Verdict, WallTime};
 use slab::Slab;
+use smallvec::SmallVec;
 
 use super::finding::{Finding, Obstacle, round_score};
 use super::plan::Plan;
@@ -32,13 +32,41 @@ const ALL_RESULTS_MAX: usize = 1_000_000;
 /// If all targets of one tenant hang, the node still checks those of others in time.
 pub(super) const TENANT_CHECKS_MAX: usize = CONCURRENT_CHECKS_MAX / 2;
 
-pub(super) type Key = Arc<(TenantId, InstanceId)>;
+pub(super) type Key = Arc<(TenantId, Subject)>;
 
 type Slot = usize;
 
+/// What asks for a check. Results count only as long as this stays the same.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// A registration's `health_check`, its metadata, or its tenant's setting.
+    Registration(LeaseId),
+    Named {
+        id: Box<str>,
+        version: u64,
+    },
+}
+
+/// A check that the schedule should have.
+pub(super) struct Wanted {
+    pub(super) origin: Origin,
+    pub(super) plan: Plan,
+    /// Whether an instance gets no traffic until the first result.
+    pub(super) is_urgent: bool,
+}
+
+/// What the results of a check say after the last one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Recorded {
+    pub(super) streak: Streak,
+    /// Whether the last two results have the same fault.
+    pub(super) repeats_fault: bool,
+}
+
 #[derive(Debug)]
 pub(super) struct Schedule {
-    by_key: HashMap<Key, Slot>,
+    /// No list is empty.
+    by_key: HashMap<Key, SmallVec<[Slot; 2]>>,
     targets: Slab<Target>,
     /// The targets that wait for their time, by due tick. Excludes those in progress, and those that wait for others
     /// of their tenant.
@@ -65,7 +93,7 @@ struct TenantJobs {
 struct Target {
     key: Key,
     generation: u64,
-    lease: LeaseId,
+    origin: Origin,
     plan: Arc<Plan>,
     streak: Streak,
     /// The results of the last checks that could run, newest first.
@@ -74,6 +102,8 @@ struct Target {
     obstacle: Option<(WallTime, Verdict)>,
     /// The tick at which the next check is due, or at which the current one was.
     due: u64,
+    /// The tick within each interval at which checks are due.
+    phase: u64,
     last_scan: u64,
 }
 
@@ -106,7 +136,7 @@ pub(super) struct Job {
     slot: Slot,
     generation: u64,
     pub(super) key: Key,
-    pub(super) lease: LeaseId,
+    pub(super) origin: Origin,
     pub(super) plan: Arc<Plan>,
     /// In ticks.
     pub(super) late: u64,
@@ -148,48 +178,62 @@ impl Schedule {
         self.has_refused && self.targets.len() < self.targets_max
     }
 
-    /// Schedules checks of an instance. Changes nothing if the lease and the plan are still the same.
-    pub(super) fn insert(&mut self, key: (TenantId, InstanceId), lease: LeaseId, plan: Plan, now: u64) -> Insertion {
-        let known = self.by_key.get(&key).copied();
-        if let Some(target) = known.map(|slot| &mut self.targets[slot])
-            && target.lease == lease
-            && *target.plan == plan
-        {
-            target.last_scan = self.scan;
-            return Insertion::Accepted;
+    /// Sets all checks of an instance or machine. One whose origin and plan are still the same keeps its results.
+    pub(super) fn set(&mut self, key: (TenantId, Subject), wanted: Vec<Wanted>, now: u64) -> Insertion {
+        let (key, mut known) = self.by_key.remove_entry(&key).unwrap_or_else(|| (Key::new(key), SmallVec::new()));
+        let keep = |wanted: &Wanted| {
+            let is_same = |target: &Target| target.origin == wanted.origin && *target.plan == wanted.plan;
+            let index = known.iter().position(|slot| is_same(&self.targets[*slot]))?;
+            Some(known.remove(index))
+        };
+        let kept: Vec<_> = wanted.iter().map(keep).collect();
+        known.into_iter().for_each(|slot| self.remove_slot(slot));
+        let (mut slots, mut insertion) = (SmallVec::new(), Insertion::Accepted);
+        for (wanted, kept) in wanted.into_iter().zip(kept) {
+            match kept {
+                Some(slot) => {
+                    self.targets[slot].last_scan = self.scan;
+                    slots.push(slot);
+                }
+                None if self.targets.len() < self.targets_max => slots.push(self.add(&key, wanted, now)),
+                None => (self.has_refused, insertion) = (true, Insertion::Full),
+            }
         }
-        if let Some(slot) = known {
-            self.remove_slot(slot);
+        if !slots.is_empty() {
+            self.by_key.insert(key, slots);
         }
-        if self.targets.len() >= self.targets_max {
-            self.has_refused = true;
-            return Insertion::Full;
-        }
+        insertion
+    }
+
+    fn add(&mut self, key: &Key, Wanted { origin, plan, is_urgent }: Wanted, now: u64) -> Slot {
+        let name = match &key.1 {
+            Subject::Instance(id) => id.as_str(),
+            Subject::Machine(name) => name,
+        };
         // Spreads the checks over their interval. All nodes choose the same times, so a handover postpones no check.
+        // But the passes that admit an instance must be whole intervals apart.
         let interval = ticks(plan.interval_ms);
-        let phase = share::hash(1, &key.0, key.1.as_str()) % interval;
-        let due = now + (phase + interval - now % interval) % interval;
-        let key = Key::new(key);
+        let phase = if is_urgent && plan.needed.passes > 1 { now } else { share::hash(1, &key.0, name) } % interval;
+        let due = if is_urgent { now } else { first_in_phase(now, phase, interval) };
         self.last_generation += 1;
         let slot = self.targets.insert(Target {
             key: key.clone(),
             generation: self.last_generation,
-            lease,
+            origin,
             plan: Arc::new(plan),
             streak: Streak::default(),
             results: VecDeque::new(),
             obstacle: None,
             due,
+            phase,
             last_scan: self.scan,
         });
         self.due.insert((due, slot));
-        self.by_key.insert(key, slot);
-        Insertion::Accepted
+        slot
     }
 
-    pub(super) fn remove(&mut self, key: (TenantId, InstanceId)) {
-        if let MapEntry::Occupied(entry) = self.by_key.entry(Key::new(key)) {
-            let slot = *entry.get();
+    pub(super) fn remove(&mut self, key: &(TenantId, Subject)) {
+        for slot in self.by_key.remove(key).into_iter().flatten() {
             self.remove_slot(slot);
         }
     }
@@ -203,7 +247,6 @@ impl Schedule {
             tenant_jobs.waiting.remove(&entry);
         }
         self.release_next(tenant);
-        self.by_key.remove(&target.key);
     }
 
     /// Lets the tenant's next waiting check start, because another has ended or was removed.
@@ -215,16 +258,16 @@ impl Schedule {
         }
     }
 
-    /// Begins a scan of the registry. Targets that are not inserted again before its end are removed.
+    /// Begins a scan of the registry. Targets that are not set again before its end are removed.
     pub(super) fn begin_scan(&mut self) {
         self.scan += 1;
         self.has_refused = false;
     }
 
     pub(super) fn end_scan(&mut self) {
-        let stale = self.targets.iter().filter(|(_, target)| target.last_scan != self.scan).map(|(slot, _)| slot);
-        for slot in stale.collect::<Vec<_>>() {
-            self.remove_slot(slot);
+        let stale = self.targets.iter().filter(|(_, target)| target.last_scan != self.scan);
+        for key in stale.map(|(_, target)| target.key.clone()).collect::<Vec<_>>() {
+            self.remove(&key);
         }
     }
 
@@ -241,7 +284,7 @@ impl Schedule {
                     slot,
                     generation: target.generation,
                     key,
-                    lease: target.lease,
+                    origin: target.origin.clone(),
                     plan,
                     late: now - due,
                 });
@@ -252,9 +295,12 @@ impl Schedule {
     }
 
     /// Records the result of a check, or why it could not run. Returns None if the target has changed or left.
-    pub(super) fn record(&mut self, job: &Job, result: Result<Finding, Obstacle>, at: WallTime) -> Option<Streak> {
+    pub(super) fn record(&mut self, job: &Job, result: Result<Finding, Obstacle>, at: WallTime) -> Option<Recorded> {
         let kept = (ALL_RESULTS_MAX / self.targets.len().max(1)).clamp(1, RESULTS_MAX);
         let target = self.find_target(job)?;
+        let fault = result.ok().and_then(|finding| finding.faults().next());
+        let repeats_fault =
+            fault.is_some() && fault == target.results.front().and_then(|last| last.finding.faults().next());
         match result {
             Ok(finding) => {
                 target.streak.add(finding.result);
@@ -270,10 +316,10 @@ impl Schedule {
                 target.obstacle = target.obstacle.filter(|(_, known)| *known == verdict).or(Some((at, verdict)));
             }
         }
-        Some(target.streak)
+        Some(Recorded { streak: target.streak, repeats_fault })
     }
 
-    /// Ends a check and schedules the next one, an interval after this one was due.
+    /// Ends a check and schedules the next one.
     pub(super) fn end(&mut self, job: &Job, now: u64) {
         let tenant = &job.key.0;
         self.tenant_jobs.get_mut(tenant).expect("the check has begun").running -= 1;
@@ -281,8 +327,7 @@ impl Schedule {
         let Some(target) = self.find_target(job) else { return };
         let interval = ticks(target.plan.interval_ms);
         // Missed checks are not repeated.
-        let missed = now.saturating_sub(target.due) / interval;
-        target.due += interval * (missed + 1);
+        target.due = first_in_phase(now.max(target.due) + 1, target.phase, interval);
         let due = (target.due, job.slot);
         self.due.insert(due);
     }
@@ -291,26 +336,38 @@ impl Schedule {
         self.targets.get_mut(job.slot).filter(|target| target.generation == job.generation)
     }
 
-    fn find_incarnation(&self, key: &(TenantId, InstanceId), lease: LeaseId) -> Option<&Target> {
-        let slot = self.by_key.get(key)?;
-        self.targets.get(*slot).filter(|target| target.lease == lease)
+    /// Without a name, the first check of the instance.
+    fn find_check(&self, key: &(TenantId, Subject), lease: LeaseId, name: Option<&str>) -> Option<&Target> {
+        self.by_key.get(key)?.iter().map(|slot| &self.targets[*slot]).find(|target| match &target.origin {
+            Origin::Registration(own) => *own == lease && name.is_none(),
+            Origin::Named { id, .. } => name.is_none_or(|name| name == &**id),
+        })
     }
 
     /// Why this node cannot check an instance, and since when.
-    pub(super) fn obstacle(&self, key: &(TenantId, InstanceId), lease: LeaseId) -> Option<(WallTime, Verdict)> {
-        self.find_incarnation(key, lease)?.obstacle
+    pub(super) fn obstacle(&self, key: &(TenantId, Subject), lease: LeaseId) -> Option<(WallTime, Verdict)> {
+        self.find_check(key, lease, None)?.obstacle
     }
 
     /// The result of this node's last check of an instance.
-    pub(super) fn latest(&self, key: &(TenantId, InstanceId), lease: LeaseId) -> Option<CheckResult> {
-        self.find_incarnation(key, lease)?.results.front().map(|result| result.to_api())
+    pub(super) fn latest(
+        &self,
+        key: &(TenantId, Subject),
+        lease: LeaseId,
+        name: Option<&str>,
+    ) -> Option<CheckResult> {
+        self.find_check(key, lease, name)?.results.front().map(|result| result.to_api())
     }
 
     /// The results of this node's last checks of an instance, newest first.
-    pub(super) fn results(&self, key: &(TenantId, InstanceId), lease: LeaseId) -> Vec<CheckResult> {
-        let target = self.find_incarnation(key, lease);
+    pub(super) fn results(&self, key: &(TenantId, Subject), lease: LeaseId, name: Option<&str>) -> Vec<CheckResult> {
+        let target = self.find_check(key, lease, name);
         target.into_iter().flat_map(|target| &target.results).map(|result| result.to_api()).collect()
     }
+}
+
+fn first_in_phase(from: u64, phase: u64, interval: u64) -> u64 {
+    from + (phase + interval - from % interval) % interval
 }
 
 fn ticks(interval_ms: u32) -> u64 {
@@ -322,6 +379,7 @@ mod tests {
     use std::collections::HashSet;
 
     use rollcall_api::CheckType;
+    use rollcall_registry::InstanceId;
 
     use super::super::finding::{Fault, PartKind};
     use super::super::plan;
@@ -333,24 +391,48 @@ mod tests {
     /// At this tick, each target that was inserted at 0 is due for the first time.
     const DUE: u64 = INTERVAL_MS as u64 / TICK_MS;
 
-    fn key(tenant: &str, n: usize) -> (TenantId, InstanceId) {
-        (TenantId::parse(tenant).unwrap(), InstanceId::parse(&n.to_string()).unwrap())
+    fn key(tenant: &str, n: usize) -> (TenantId, Subject) {
+        (TenantId::parse(tenant).unwrap(), Subject::Instance(InstanceId::parse(&n.to_string()).unwrap()))
     }
 
     fn insert(schedule: &mut Schedule, tenant: &str, n: usize) -> Insertion {
+        schedule.set(key(tenant, n), vec![wanted()], 0)
+    }
+
+    fn wanted() -> Wanted {
         let (host, authority, path) = ("a".into(), "a:1".into(), "/".into());
         let plan = Plan {
             check_type: CheckType::Tcp,
             target: plan::Target { host, port: 1, tls: false, authority, path },
             endpoint: None,
             is_plain: false,
+            is_strict: false,
+            options: plan::Options::default(),
             service: "".into(),
             interval_ms: INTERVAL_MS,
             timeout_ms: 100,
             needed: Thresholds { passes: 1, failures: 1, obstacles: 1, finds_errors: false },
             renews: false,
         };
-        schedule.insert(key(tenant, n), LeaseId(1), plan, 0)
+        Wanted { origin: Origin::Registration(LeaseId(1)), plan, is_urgent: false }
+    }
+
+    #[test]
+    fn named_checks_come_and_go_one_by_one() {
+        let named = |id: &str, version| Wanted {
+            origin: Origin::Named { id: id.into(), version },
+            is_urgent: true,
+            ..wanted()
+        };
+        let mut schedule = Schedule::default();
+        schedule.set(key("a", 1), vec![named("kept", 1), named("changed", 1), named("removed", 1)], 3);
+        let jobs: Vec<_> = std::iter::from_fn(|| schedule.begin(3)).collect();
+        schedule.set(key("a", 1), vec![named("kept", 1), named("changed", 2)], 3);
+        let counts = |job| schedule.record(job, Err(Obstacle::NoRoute), WallTime(0)).is_some();
+        assert_eq!(jobs.iter().map(counts).collect::<Vec<_>>(), [true, false, false]);
+        schedule.begin_scan();
+        schedule.end_scan();
+        assert_eq!((schedule.len(), schedule.by_key.len(), schedule.due.len()), (0, 0, 0));
     }
 
     #[test]
@@ -379,7 +461,7 @@ mod tests {
     fn last_results_are_kept_and_newest_first() {
         let mut schedule = Schedule::default();
         insert(&mut schedule, "a", 1);
-        assert!(schedule.results(&key("a", 1), LeaseId(1)).is_empty());
+        assert!(schedule.results(&key("a", 1), LeaseId(1), None).is_empty());
         let job = schedule.begin(DUE).expect("it is due");
         let count = RESULTS_MAX as u64 + 7;
         for n in 1..=count {
@@ -387,13 +469,13 @@ mod tests {
             let finding = Finding::new(&[(PartKind::Connectivity, outcome)], outcome.is_ok().then_some(9));
             schedule.record(&job, Ok(finding), WallTime(n)).expect("the target is still there");
         }
-        let results = schedule.results(&key("a", 1), LeaseId(1));
+        let results = schedule.results(&key("a", 1), LeaseId(1), None);
         assert_eq!((results.len(), &results[0].checked_at), (RESULTS_MAX, &rfc3339(WallTime(count))));
         let in_a_row: Vec<_> = results[..9].iter().map(|result| result.in_a_row).collect();
         assert_eq!(in_a_row, [7, 6, 5, 4, 3, 2, 1, 1, 9]);
         assert_eq!(results[7].issues, ["connectivity: connection refused"]);
-        assert_eq!(schedule.latest(&key("a", 1), LeaseId(1)), results.into_iter().next());
-        assert!(schedule.results(&key("a", 1), LeaseId(2)).is_empty(), "another incarnation");
+        assert_eq!(schedule.latest(&key("a", 1), LeaseId(1), None), results.into_iter().next());
+        assert!(schedule.results(&key("a", 1), LeaseId(2), None).is_empty(), "another incarnation");
     }
 
     #[test]
@@ -404,7 +486,7 @@ mod tests {
         let due = DUE - job.late;
         for now in due + 1..=due + DUE {
             let mut next = Schedule::default();
-            next.insert(key("a", 1), job.lease, Plan::clone(&job.plan), now);
+            next.set(key("a", 1), vec![wanted()], now);
             assert_eq!(next.begin(due + DUE).map(|job| job.late), Some(0), "taken over at {now}");
         }
     }
@@ -422,7 +504,7 @@ mod tests {
             (Insertion::Accepted, Insertion::Full)
         );
         assert!(!schedule.has_room_again());
-        schedule.remove(key("a", 1));
+        schedule.remove(&key("a", 1));
         assert!(schedule.has_room_again());
         schedule.begin_scan();
         assert!(!schedule.has_room_again());

@@ -1,12 +1,12 @@
-//! Checks by TCP. The node connects and sends nothing.
+//! Checks by TCP. The node connects, and sends nothing but a TLS handshake if the check asks for one.
 
 use std::time::Instant;
 
+use super::attempt::with_timeout;
 use super::dial::ResolvedTarget;
 use super::finding::{Finding, Obstacle, PartKind, separate_obstacle};
 use super::http::ms;
 use super::plan::Plan;
-use super::with_timeout;
 
 pub(super) async fn check(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<Finding, Obstacle> {
     let started_at = Instant::now();

@@ -1,0 +1,86 @@
+//! Runs one check. Neither this nor what it calls needs a node or a registry's state.
+
+use std::time::Duration;
+
+use rollcall_api::CheckType;
+use rollcall_registry::{TenantId, Verdict};
+
+use super::dial::Dialer;
+use super::finding::{Failure, Fault, Finding, Obstacle, PartKind};
+use super::plan::Plan;
+use super::{grpc, http, tcp};
+
+pub(super) async fn run(dialer: &Dialer, tenant: &TenantId, plan: &Plan) -> Result<Finding, Obstacle> {
+    let resolved = dialer.prepare(tenant, &plan.target, &plan.options, plan.timeout_ms).await?;
+    let mut finding = match plan.check_type {
+        CheckType::Http => http::check(plan, &resolved).await,
+        CheckType::Tcp => tcp::check(plan, &resolved).await,
+        CheckType::Grpc => grpc::check(plan, &resolved).await,
+    }?;
+    // A server may close a connection if the client has no certificate.
+    if resolved.asks_for_certificate() && finding.is_cut_off() {
+        return Err(Obstacle::NeedsCertificate);
+    }
+    if plan.is_plain {
+        finding.result = plain_result(&finding);
+    }
+    Ok(finding)
+}
+
+/// The time of the answer plays no part.
+fn plain_result(finding: &Finding) -> Verdict {
+    match finding.faults().next() {
+        None => Verdict::Healthy,
+        // The server runs, but has too much to do.
+        Some((PartKind::Endpoint, Fault::HttpCode(429))) => Verdict::Degraded,
+        Some(_) => Verdict::Error,
+    }
+}
+
+/// A strict check that cannot run has failed: a container's name ends with the container. But a node that lacks file
+/// descriptors must not take its whole share out of service.
+pub(super) fn judge_obstacle(plan: &Plan, obstacle: Obstacle) -> Result<Finding, Obstacle> {
+    if !plan.is_strict || obstacle == Obstacle::Exhausted {
+        return Err(obstacle);
+    }
+    let mut finding = Finding::new(&[(PartKind::Connectivity, Err(Fault::Blocked(obstacle.verdict())))], None);
+    finding.result = Verdict::Error;
+    Ok(finding)
+}
+
+/// Limits a request by the plan's timeout.
+pub(super) async fn with_timeout<T>(
+    plan: &Plan,
+    request: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let timeout_ms = plan.timeout_ms;
+    let answered = tokio::time::timeout(Duration::from_millis(timeout_ms.into()), request).await;
+    answered.unwrap_or(Err(Fault::TimedOut { timeout_ms }.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Probe, ProbeHeaders};
+    use super::*;
+
+    #[test]
+    fn plain_check_finds_errors() {
+        let result = |part, outcome| plain_result(&Finding::new(&[(part, outcome)], Some(9_000)));
+        assert_eq!(result(PartKind::Connectivity, Ok(())), Verdict::Healthy);
+        assert_eq!(result(PartKind::Endpoint, Err(Fault::HttpCode(429))), Verdict::Degraded);
+        assert_eq!(result(PartKind::Serving, Err(Fault::HttpCode(429))), Verdict::Error);
+        for fault in [Fault::HttpCode(302), Fault::HttpCode(404), Fault::HttpCode(503), Fault::NotListening] {
+            assert_eq!(result(PartKind::Endpoint, Err(fault)), Verdict::Error, "{fault}");
+        }
+    }
+
+    #[test]
+    fn p16_strict_check_fails_if_its_name_is_gone() {
+        let mut headers = ProbeHeaders::default();
+        let strict = Probe::new("tcp://a:1", &mut headers).unwrap().plan(headers).unwrap();
+        let result = |plan: &Plan, obstacle| judge_obstacle(plan, obstacle).map(|finding| finding.result);
+        assert_eq!(result(&strict, Obstacle::Unresolved), Ok(Verdict::Error));
+        assert_eq!(result(&strict, Obstacle::Exhausted), Err(Obstacle::Exhausted));
+        assert_eq!(result(&Plan { is_strict: false, ..strict }, Obstacle::Unresolved), Err(Obstacle::Unresolved));
+    }
+}

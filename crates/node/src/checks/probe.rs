@@ -1,0 +1,220 @@
+//! What the nodes do for one named check. Its results mean what they mean in Consul.
+
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use http::header::AUTHORIZATION;
+use percent_encoding::percent_decode_str;
+use reqwest::Url;
+use rollcall_api::CheckType;
+use rustls::pki_types::ServerName;
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use super::headers::ProbeHeaders;
+use super::plan::{Options, Plan, TIMEOUT_MS_DEFAULT, Target, TargetError, default_type, parse};
+use super::verdict::Thresholds;
+
+const INTERVAL_MS_DEFAULT: u32 = 10_000;
+
+/// As for the URL of an instance.
+pub(super) const URL_BYTES_MAX: usize = 2_048;
+
+/// A check must change nothing, so there are no other methods.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum ProbeMethod {
+    #[default]
+    Get,
+    Head,
+}
+
+impl FromStr for ProbeMethod {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.to_ascii_uppercase().as_str() {
+            "GET" => Ok(Self::Get),
+            "HEAD" => Ok(Self::Head),
+            _ => Err("must be GET or HEAD: nodes send no other request"),
+        }
+    }
+}
+
+/// A check without its secrets, which are [`ProbeHeaders`]. The registry stores its JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Probe {
+    /// Its scheme is `http`, `https`, `grpc`, `grpcs`, `tcp` or `tls`.
+    pub url: String,
+    /// The host to connect to, instead of that of the URL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub machine: Option<String>,
+    pub method: ProbeMethod,
+    /// For gRPC. Empty for the whole server.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub service: String,
+    pub follows_redirects: bool,
+    pub tls_skip_verify: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls_server_name: Option<String>,
+    pub interval_ms: u32,
+    pub timeout_ms: u32,
+    pub passes_needed: u32,
+    pub failures_needed: u32,
+}
+
+/// Checks whether a certificate can have this name.
+pub fn check_server_name(name: &str) -> Result<(), TargetError> {
+    ServerName::try_from(name).map(drop).map_err(|_| TargetError::NotServerName)
+}
+
+impl Probe {
+    /// Moves a user name and password from the URL into `headers`, unless these have their own `Authorization`.
+    pub fn new(url: &str, headers: &mut ProbeHeaders) -> Result<Self, TargetError> {
+        let mut url = parse(url)?;
+        if url.as_str().len() > URL_BYTES_MAX {
+            return Err(TargetError::TooLong);
+        }
+        target(&url)?;
+        take_credentials(&mut url, headers)?;
+        Ok(Self {
+            url: url.into(),
+            machine: None,
+            method: ProbeMethod::Get,
+            service: String::new(),
+            follows_redirects: true,
+            tls_skip_verify: false,
+            tls_server_name: None,
+            interval_ms: INTERVAL_MS_DEFAULT,
+            timeout_ms: TIMEOUT_MS_DEFAULT,
+            passes_needed: 1,
+            failures_needed: 1,
+        })
+    }
+
+    /// Lets a loopback host in the URL mean the machine `host`. The server still sees the host of the URL.
+    pub fn on_machine(&mut self, host: &str) {
+        let is_local = |target: Target| match target.host.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
+            Ok(ip) => ip.is_loopback() || ip.is_unspecified(),
+            Err(_) => target.host.trim_end_matches('.').eq_ignore_ascii_case("localhost"),
+        };
+        if self.target().is_ok_and(is_local) {
+            self.machine = Some(host.trim_matches(['[', ']']).to_owned());
+        }
+    }
+
+    pub fn check_type(&self) -> CheckType {
+        default_type(&self.url)
+    }
+
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("a probe has no failing serializer")
+    }
+
+    pub fn from_json(text: &str) -> Option<Self> {
+        serde_json::from_str(text).ok()
+    }
+
+    fn target(&self) -> Result<Target, TargetError> {
+        target(&parse(&self.url)?)
+    }
+
+    pub(super) fn plan(&self, headers: ProbeHeaders) -> Result<Plan, TargetError> {
+        let (check_type, mut target) = (self.check_type(), self.target()?);
+        let url_host = self.machine.as_deref().map(|machine| std::mem::replace(&mut target.host, machine.into()));
+        let is_http = check_type == CheckType::Http;
+        Ok(Plan {
+            check_type,
+            endpoint: is_http.then(|| target.path.clone()),
+            target,
+            is_plain: true,
+            is_strict: true,
+            options: Options {
+                method: self.method,
+                headers: if is_http { headers } else { ProbeHeaders::default() },
+                ignores_redirects: !self.follows_redirects,
+                tls_skip_verify: self.tls_skip_verify,
+                tls_server_name: self.tls_server_name.as_deref().map(Box::from).or(url_host),
+            },
+            service: self.service.as_str().into(),
+            interval_ms: self.interval_ms,
+            timeout_ms: self.timeout_ms,
+            needed: Thresholds {
+                passes: self.passes_needed,
+                failures: self.failures_needed,
+                // The only obstacle left is the node's own lack of means.
+                obstacles: u32::MAX,
+                finds_errors: true,
+            },
+            renews: false,
+        })
+    }
+}
+
+fn target(url: &Url) -> Result<Target, TargetError> {
+    if !matches!(url.scheme(), "http" | "https" | "grpc" | "grpcs" | "tcp" | "tls") {
+        return Err(TargetError::OtherScheme);
+    }
+    let mut target = Target::parse(url, default_type(url.scheme()))?;
+    target.tls |= url.scheme() == "tls";
+    Ok(target)
+}
+
+fn take_credentials(url: &mut Url, headers: &mut ProbeHeaders) -> Result<(), TargetError> {
+    if url.username().is_empty() && url.password().is_none() {
+        return Ok(());
+    }
+    if default_type(url.scheme()) != CheckType::Http {
+        return Err(TargetError::Credentials);
+    }
+    if !headers.contains(&AUTHORIZATION) {
+        let parts = [url.username(), ":", url.password().unwrap_or_default()];
+        let pair = Zeroizing::new(parts.into_iter().flat_map(percent_decode_str).collect::<Vec<u8>>());
+        let mut value = Zeroizing::new("Basic ".to_owned());
+        BASE64_STANDARD.encode_string(&*pair, &mut value);
+        headers.add(AUTHORIZATION.as_str(), &value)?;
+    }
+    url.set_password(None).and_then(|()| url.set_username("")).map_err(|()| TargetError::NoHost)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn probe(url: &str) -> Result<Probe, TargetError> {
+        Probe::new(url, &mut ProbeHeaders::default())
+    }
+
+    #[test]
+    fn password_moves_from_the_url_into_the_headers() {
+        let mut headers = ProbeHeaders::default();
+        assert_eq!(Probe::new("http://me:p%40ss@a/h", &mut headers).unwrap().url, "http://a/h");
+        assert_eq!(Probe::new("http://other@a/h", &mut headers).unwrap().url, "http://a/h");
+        assert_eq!(headers.to_text(), Some("authorization:Basic bWU6cEBzcw==\n"));
+        assert_eq!(probe("tcp://me:pass@a:1"), Err(TargetError::Credentials));
+    }
+
+    #[test]
+    fn loopback_means_the_machine_in_every_type_of_check() {
+        for (url, host, server_name) in [
+            ("https://localhost:1/h", "fd00::2", Some("localhost")),
+            ("tcp://0.0.0.0:1", "fd00::2", Some("0.0.0.0")),
+            ("grpcs://[::1]:1", "fd00::2", Some("::1")),
+            ("tls://db:1", "db", None),
+        ] {
+            let mut probe = probe(url).unwrap();
+            probe.on_machine("[fd00::2]");
+            let plan = probe.plan(ProbeHeaders::default()).unwrap();
+            assert_eq!((&*plan.target.host, plan.options.tls_server_name.as_deref()), (host, server_name), "{url}");
+        }
+    }
+
+    #[test]
+    fn stored_probe_stays_readable() {
+        let stored = r#"{"url":"tcp://a:1","method":"GET","follows_redirects":true,"tls_skip_verify":false,
+            "interval_ms":10000,"timeout_ms":5000,"passes_needed":1,"failures_needed":1}"#;
+        assert_eq!(Probe::from_json(stored), Some(probe("tcp://a:1").unwrap()));
+    }
+}
