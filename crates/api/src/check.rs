@@ -1,5 +1,6 @@
 //! Health checks: their settings and results.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -53,6 +54,54 @@ pub struct HealthCheck {
     /// Whether a healthy result renews the lease. With `url`, a degraded one does too. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub renews: Option<bool>,
+}
+
+/// `PUT /api/services/{id}/checks/{check}`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NamedCheckRequest {
+    /// What to check. The scheme is `http`, `https`, `grpc`, `grpcs`, `tcp` or `tls`. For HTTP, a user name and password
+    /// become the header `Authorization`.
+    pub url: String,
+    /// For HTTP: `GET` (default) or `HEAD`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub method: Option<String>,
+    /// For HTTP: at most 32, with 8 KiB in all. They go only to addresses that the setting `check_allow` names, and no
+    /// response shows them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub headers: Option<BTreeMap<String, String>>,
+    /// For HTTP: whether to follow redirects on the same server. Default: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub follows_redirects: Option<bool>,
+    /// For gRPC: the service to check. Default: the whole server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
+    /// Whether to accept any certificate. Default: false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls_skip_verify: Option<bool>,
+    /// The name that the certificate must have. Default: the host of the URL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls_server_name: Option<String>,
+    /// 1,000 to 3,600,000. Default: 10,000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interval_ms: Option<u32>,
+    /// 100 to 10,000. Default: 5,000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u32>,
+    /// Healthy results in a row until the check is passing, 1 to 10. Default: 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub passes_needed: Option<u32>,
+    /// Other results in a row until it no longer is, 1 to 10. Default: 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failures_needed: Option<u32>,
+}
+
+/// The URL and the headers may have secrets.
+impl fmt::Debug for NamedCheckRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NamedCheckRequest").finish_non_exhaustive()
+    }
 }
 
 /// Which node checks an instance, and why checks cannot run, if so. That node also reports its latest result.

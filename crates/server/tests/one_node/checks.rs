@@ -18,7 +18,7 @@ use crate::events::Events;
 use crate::node::{Node, answer, reserve_address};
 
 /// Returns a node that may check agents on this machine.
-async fn node() -> Node {
+pub(crate) async fn node() -> Node {
     Node::start_with(Settings {
         check_allow: Some(vec!["127.0.0.0/8".parse().expect("a network")]),
         ..Node::founder()
@@ -40,7 +40,7 @@ async fn register(node: &Node, id: &str, url: &str, check: Value) {
     assert_eq!(answer.status, 201, "{answer:?}");
 }
 
-async fn get_service(node: &Node, id: &str) -> Value {
+pub(crate) async fn get_service(node: &Node, id: &str) -> Value {
     node.get(&format!("/api/services/{id}")).await.body
 }
 
@@ -483,7 +483,7 @@ async fn tcp_and_grpc_checks_find_failures() {
 
 /// Returns a TLS acceptor with a certificate for these names, and the certificate. `asks` requires client
 /// certificates.
-fn tls_acceptor(names: &[&str], asks: bool) -> (TlsAcceptor, String) {
+pub(crate) fn tls_acceptor(names: &[&str], asks: bool) -> (TlsAcceptor, String) {
     let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
     let made = rcgen::generate_simple_self_signed(names).expect("a certificate");
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).expect("a key");

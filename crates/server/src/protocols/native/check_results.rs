@@ -7,12 +7,13 @@ use rollcall_api::{CheckResultsResponse, Problem};
 use rollcall_node::{Node, ReadPoint};
 use rollcall_registry::InstanceId;
 
-use super::{params, services};
-use crate::http::{Failure, PathParam, ReadRefusals, RequestCaller, json, with_read_headers};
+use super::{named_checks, params, services};
+use crate::http::{Failure, Path, PathParam, ReadRefusals, RequestCaller, json, with_read_headers};
 
 /// List the last checks of one instance
 ///
-/// Every node answers. It asks the node that checks the instance.
+/// Every node answers. It asks the node that checks the instance. Without a check in the registration, the results are
+/// those of the first named check.
 #[utoipa::path(
     get, path = "/api/services/{id}/checks", tag = "services", operation_id = "listCheckResults",
     params(("id" = String, Path, description = "The instance's id"), params::Freshness),
@@ -29,14 +30,51 @@ pub(super) async fn list(
     PathParam(id): PathParam<InstanceId>,
     uri: Uri,
 ) -> Result<Response, Failure> {
+    answer(node, by, id, None, uri).await
+}
+
+/// List the last results of a named check
+#[utoipa::path(
+    get, path = "/api/services/{id}/checks/{check}", tag = "services", operation_id = "listNamedCheckResults",
+    params(("id" = String, Path, description = "The instance's id"), ("check" = String, Path, description = "The check's id"), params::Freshness),
+    responses(
+        ReadRefusals,
+        (status = 200, description = "The last 50 results, newest first", body = CheckResultsResponse),
+        (status = 404, description = "`not_found`", body = Problem),
+        (status = 503, description = "`checks_unavailable`: the node that checks the instance does not answer; `not_ready`, `no_leader`, `too_stale`", body = Problem),
+    ),
+)]
+pub(super) async fn list_named(
+    State(node): State<Node>,
+    by: RequestCaller,
+    PathParam(id): PathParam<InstanceId>,
+    Path((_, check)): Path<(String, String)>,
+    uri: Uri,
+) -> Result<Response, Failure> {
+    answer(node, by, id, Some(named_checks::check_id(&check)?), uri).await
+}
+
+async fn answer(
+    node: Node,
+    by: RequestCaller,
+    id: InstanceId,
+    name: Option<&str>,
+    uri: Uri,
+) -> Result<Response, Failure> {
     let freshness = node.wait_for(&by, params::consistency(&uri)?).await?;
     let (found, checks, revision) = node.read(&by, |view| (view.get(&id), view.checks(), view.revision()));
     let shown = ReadPoint { revision, freshness };
     let instance = found.ok_or_else(|| services::not_found(&id).with_read_headers(shown))?.instance;
-    let mut check = node.check_info(&by, &instance, checks);
+    let mut check = match name {
+        None => node.check_info(&by, &instance, checks),
+        Some(name) if instance.rare.checks().iter().any(|check| check.id() == name) => {
+            node.named_check_info(&by, &instance, checks, name)
+        }
+        Some(name) => return Err(named_checks::not_found(name).with_read_headers(shown)),
+    };
     let results = match &mut check {
         Some(check) => {
-            let results = node.check_results(&by, &instance, check).await;
+            let results = node.check_results(&by, &instance, check, name.map(str::to_owned)).await;
             let results = results.ok_or_else(|| unavailable(check.prober).with_read_headers(shown))?;
             check.latest = results.first().cloned();
             results

@@ -22,6 +22,7 @@ pub(super) mod health;
 mod heartbeats;
 mod join_tokens;
 mod members;
+mod named_checks;
 mod openapi;
 mod orders;
 mod pages;
@@ -142,6 +143,9 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         Endpoint(Access::OPERATE_ANY, Always, quota::QUOTA.writes(&native.node)),
         Endpoint(Access::READ_CLUSTER, Read, routes!(tenants::list)),
         Endpoint(Access::READ, Read, routes!(check_results::list)),
+        Endpoint(Access::READ, Read, routes!(check_results::list_named)),
+        Endpoint(Access::REGISTER, Write, routes!(named_checks::put)),
+        Endpoint(Access::REGISTER, Write, routes!(named_checks::remove)),
         Endpoint(Access::READ, Read, checks::CHECKS.reads(&native.node)),
         Endpoint(Access::OPERATE, Write, checks::CHECKS.writes(&native.node)),
         Endpoint(Access::OPERATE, Read, routes!(alerts::list)),
