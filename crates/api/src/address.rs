@@ -1,4 +1,7 @@
 //! The address of an instance, for protocols that need host and port instead of a URL.
+//!
+//! Nodes accept URLs that no client can connect to, and a proxy rejects a whole list for one of them. So each list of
+//! addresses has only those that [`Address::is_usable`] accepts.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -6,6 +9,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use url::Url;
 
 use crate::service::ServiceObject;
+
+/// The limits of DNS (RFC 1035), for a name without its last dot.
+const NAME_BYTES_MAX: usize = 253;
+const LABEL_BYTES_MAX: usize = 63;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
@@ -32,7 +39,50 @@ impl fmt::Display for Host {
     }
 }
 
+impl Host {
+    /// Whether this is the address of one machine, or a name that a resolver can look up.
+    pub fn is_usable(&self) -> bool {
+        match self {
+            Self::Ip(ip) => {
+                let ip = ip.to_canonical();
+                !ip.is_unspecified() && !ip.is_multicast() && ip != Ipv4Addr::BROADCAST
+            }
+            Self::Name(name) => {
+                let name = name.strip_suffix('.').unwrap_or(name);
+                let last = name.rsplit_once('.').map_or(name, |(_, last)| last);
+                name.len() <= NAME_BYTES_MAX && name.split('.').all(is_label) && !is_number(last)
+            }
+        }
+    }
+}
+
+/// Names of containers have underscores, and resolvers accept them.
+fn is_label(text: &str) -> bool {
+    (1..=LABEL_BYTES_MAX).contains(&text.len())
+        && !text.starts_with('-')
+        && !text.ends_with('-')
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
+}
+
+/// Programs take a name that ends with a number for an IPv4 address.
+fn is_number(label: &str) -> bool {
+    match label.as_bytes() {
+        [b'0', b'x' | b'X', digits @ ..] => digits.iter().all(u8::is_ascii_hexdigit),
+        digits => digits.iter().all(u8::is_ascii_digit),
+    }
+}
+
 impl Address {
+    /// The address in a URL, if it [is usable](Self::is_usable).
+    pub fn usable(url: &str) -> Option<Self> {
+        Self::parse(url).filter(Self::is_usable)
+    }
+
+    /// Whether a client could connect to it. The port can be missing, because some clients know it themselves.
+    pub fn is_usable(&self) -> bool {
+        self.port != Some(0) && self.host.is_usable()
+    }
+
     /// None if the URL has no host, such as `urn:x`.
     pub fn parse(url: &str) -> Option<Self> {
         Self::parse_plain(url).or_else(|| Self::from_url(&Url::parse(url).ok()?))
@@ -99,6 +149,22 @@ mod tests {
         assert_eq!(parse("grpc://10.0.0.7"), Some((ip("10.0.0.7"), None, false)));
         for url in ["soorma:x", "urn:x:y", "not a url"] {
             assert_eq!(parse(url), None, "{url}");
+        }
+    }
+
+    #[test]
+    fn usable_addresses_are_those_that_a_client_can_connect_to() {
+        let (long_label, long_name) = ("a".repeat(64), ["abc"; 64].join("."));
+        let odd_names = ["a..invalid", ".a", ".", "-a", "${HOST}", "a;b", "*.example", &long_label, &long_name];
+        let odd_numbers = ["127.0.0.3:0", "127.0.0.300:1", "1.2.3.4.5", "a.0x1f", "0", "0.0.0.0", "224.0.0.1"];
+        let odd_ips = ["255.255.255.255", "[::]", "[::ffff:0.0.0.0]", "[ff02::1]"];
+        for scheme in ["http", "grpc"] {
+            for address in ["10.0.0.7", "127.0.0.1:1", "[fd00::7]:80", "shop_web_1", "3f2a", "Box.example.:80"] {
+                assert!(Address::usable(&format!("{scheme}://{address}")).is_some(), "{scheme} {address}");
+            }
+            for address in odd_names.iter().chain(&odd_numbers).chain(&odd_ips) {
+                assert_eq!(Address::usable(&format!("{scheme}://{address}")), None, "{scheme} {address}");
+            }
         }
     }
 

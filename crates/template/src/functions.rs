@@ -123,3 +123,40 @@ pub(crate) fn env(name: &str, default: Option<String>) -> Result<String, minijin
 pub(crate) fn word(text: String) -> String {
     text.chars().map(|char| if char.is_ascii_alphanumeric() || ".-_".contains(char) { char } else { '_' }).collect()
 }
+
+/// `unique_word`: a word that no other text has, even for a program that ignores case, as nginx does.
+///
+/// Two underscores always begin the digits of a byte, so the text could be read back from the word.
+pub(crate) fn unique_word(text: String) -> String {
+    let is_plain = |byte: &u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-');
+    let (mut word, mut bytes) = (String::new(), text.bytes().peekable());
+    while let Some(byte) = bytes.next() {
+        if is_plain(&byte) || byte == b'_' && bytes.peek().is_some_and(is_plain) {
+            word.push(byte.into());
+        } else {
+            word += &format!("__{byte:02x}");
+        }
+    }
+    if word.is_empty() { "_".to_owned() } else { word }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn unique_words_differ_if_their_texts_do() {
+        let words = ["my_app-1.x", "my app", "Web", "ü", ""].map(|text| unique_word(text.to_owned()));
+        assert_eq!(words, ["my_app-1.x", "my__20app", "__57eb", "__c3__bc", "_"]);
+        let (mut texts, mut words) = (vec![String::new()], BTreeSet::new());
+        for _ in 0..5 {
+            texts =
+                texts.iter().flat_map(|text| "_ 205fF".chars().map(move |char| format!("{text}{char}"))).collect();
+            for text in &texts {
+                assert!(words.insert(word(unique_word(text.clone())).to_lowercase()), "{text:?}");
+            }
+        }
+    }
+}

@@ -3,18 +3,14 @@
 use minijinja::value::{Serde, Value};
 use rollcall_client::api::{Address, Locality, ServiceObject};
 
-/// Makes the value of an instance. None if it has no host and port, or a host that could end a directive of a
-/// configuration file.
+/// Makes the value of an instance. None if it has no usable address with a port.
 ///
 /// Members that an instance can lack are `none` and not undefined. Otherwise, one client that registers without a
 /// version would stop the updates of every template that shows versions.
 pub(crate) fn to_value(service: &ServiceObject) -> Option<Value> {
-    let Address { host, port, .. } = service.address()?;
+    let Address { host, port, .. } = Address::usable(&service.url)?;
     let (in_url, port) = (host.to_string(), port?);
     let host = in_url.trim_start_matches('[').trim_end_matches(']');
-    if !host.chars().all(|char| char.is_ascii_alphanumeric() || ".-_:".contains(char)) {
-        return None;
-    }
 
     macro_rules! members {
         ($($member:ident),* $(,)?) => {{

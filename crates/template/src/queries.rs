@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::{pending, select_all};
 use minijinja::Value;
 use rollcall_client::api::selection::{STATUSES, selectable};
-use rollcall_client::api::{ServiceObject, Status};
+use rollcall_client::api::{Address, ServiceObject, Status};
 use rollcall_client::{Client, Directory, Error, Filters, Updates};
 
 use crate::instance;
@@ -147,7 +147,9 @@ impl Query {
 
     /// Without a status in the query, returns the instances from which `pick` chooses.
     fn select<'s>(&self, services: &'s Services) -> Vec<&'s ServiceObject> {
-        let all = services.iter().map(|service| &**service);
+        // An active instance at an unusable address must not hide the degraded ones.
+        let counts = |service: &&ServiceObject| Address::parse(&service.url).is_none_or(|it| it.is_usable());
+        let all = services.iter().map(|service| &**service).filter(counts);
         if !self.filters.statuses.is_empty() {
             return all.collect();
         }

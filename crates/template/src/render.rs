@@ -62,11 +62,16 @@ impl Templates {
         environment.set_debug(true);
         environment.add_function("env", functions::env);
         environment.add_filter("word", functions::word);
+        environment.add_filter("unique_word", functions::unique_word);
         let mut names = Vec::new();
         for TemplateFile { source: path, .. } in files {
             let text = rollcall_text_file::read(path)
                 .map_err(|source| Error::ReadTemplate { path: path.clone(), source })?;
             let name = path.display().to_string();
+            // A failed copy leaves such a file, and a proxy would lose its whole configuration.
+            if text.trim().is_empty() {
+                return Err(Error::Template { fault: format!("{name}: the template is empty"), is_permanent: true });
+            }
             environment
                 .add_template_owned(name.clone(), text)
                 .map_err(|error| Error::Template { fault: describe(&error), is_permanent: true })?;

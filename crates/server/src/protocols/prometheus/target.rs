@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::HashSet;
 
-use rollcall_node::{Address, Host};
+use rollcall_node::Address;
 use rollcall_registry::{Instance, MetadataValue};
 use serde::Serialize;
 use serde::ser::{SerializeMap, Serializer};
@@ -23,22 +23,18 @@ fn as_object<S: Serializer>(labels: &[(Cow<'static, str>, String)], serializer: 
 }
 
 impl Target {
-    /// Returns `None` if the instance has no address.
+    /// Returns `None` if the instance has no usable address.
     pub(super) fn from_instance(instance: &Instance) -> Option<Self> {
         let registration = instance.registration();
-        let Address { host, port, is_secured } = Address::parse(registration.url)?;
-        let host = match host {
-            Host::Ip(ip @ std::net::IpAddr::V6(_)) => format!("[{ip}]"),
-            Host::Ip(ip) => ip.to_string(),
-            Host::Name(name) => name,
-        };
+        let address = Address::parse(registration.url)?;
         let metadata: Vec<_> = instance.metadata().filter_map(|(key, value)| Some((key, scalar(value)?))).collect();
         let named = |name: &str| metadata.iter().find(|(key, _)| *key == name).map(|(_, value)| *value);
         let port: Option<u16> = match named("metrics_port") {
             Some(port) => port.parse().ok(),
-            None => port,
+            None => address.port,
         };
-        let port = port.filter(|port| *port > 0)?;
+        let Address { host, port, is_secured } = Some(Address { port, ..address }).filter(Address::is_usable)?;
+        let port = port?;
 
         let mut labels: Vec<(Cow<'static, str>, String)> = Vec::new();
         let mut label = |name: &'static str, value: Option<&str>| {
