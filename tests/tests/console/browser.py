@@ -175,6 +175,10 @@ def markup_stays_text(page: Page) -> None:
         expect(page.get_by_text(MARKUP).first).to_be_visible()
         assert page.locator("main img, main script, a[href^='javascript']").count() == 0, query
     call("DELETE", f"/api/services/{encoded}")
+    register("..", "dots", url="http://dots.example")
+    show(page, "?view=instance&id=..")
+    expect(page.get_by_text("http://dots.example").first).to_be_visible()
+    call("DELETE", "/api/services/%1F..")
 
 
 @scenario

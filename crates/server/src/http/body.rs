@@ -97,7 +97,12 @@ pub(crate) async fn read_json_within(
 pub(crate) fn parse(text: &[u8], levels_max: usize) -> Result<Value, Failure> {
     json::parse(text, levels_max).map_err(|error| {
         // The parser names only a position. Windows PowerShell, for example, saves files in UTF-16.
-        let cause = if str::from_utf8(text).is_ok() { "" } else { ": the body is not UTF-8" };
+        let cause = match str::from_utf8(text) {
+            Err(_) => ": the body is not UTF-8",
+            // JSON that breaks a rule of the node, which the error names.
+            Ok(_) if error.is_data() => "",
+            Ok(_) => ": the body is not JSON",
+        };
         Failure::coded_fault("malformed_json", "", format!("{error}{cause}"))
     })
 }

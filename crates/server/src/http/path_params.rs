@@ -64,7 +64,7 @@ impl<T: FromPathParam, S: Send + Sync> FromRequestParts<S> for PathParam<T> {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
         let fault = |message: String| Failure::fault(T::PARAMETER, message);
         let text = path_param(parts, 0).map_err(fault)?.expect("the endpoint's path has this parameter");
-        T::parse(&text).map(Self).map_err(|error| fault(error.to_string()))
+        T::parse(rollcall_api::segment::unescape(&text)).map(Self).map_err(|error| fault(error.to_string()))
     }
 }
 

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Url;
 use rollcall_registry::registration::Capability;
-use rollcall_registry::{Instance, InstanceId, MetadataValue, PackedRegistration, Registration};
+use rollcall_registry::{Instance, InstanceId, KeySource, Lookup, MetadataValue, PackedRegistration, Registration};
 use sha2::{Digest, Sha256};
 
 use crate::http::Failure;
@@ -36,6 +36,23 @@ pub(crate) const MCP_TRANSPORTS: [&str; 2] = ["streamable-http", "sse"];
 
 /// Marks a stored document as an A2A card, because other protocols store theirs in the same field.
 const A2A_CARD_PREFIX: &str = "a2a:";
+
+/// Each instance with an A2A card has the empty key. Its label does not tell, because a card can name any binding.
+pub(crate) static A2A_CARD: KeySource = KeySource {
+    name: "a2a/card",
+    reads_only_registration: true,
+    texts: |_, registration, each| {
+        if registration.extras.document.is_some_and(|document| document.starts_with(A2A_CARD_PREFIX)) {
+            each("");
+        }
+    },
+};
+
+/// Finds the instances whose protocol is [`AgentProtocol::A2a`].
+pub(crate) fn speaking_a2a() -> Lookup {
+    let labels = A2A_BINDINGS.map(|binding| Lookup::Label(key::A2A_BINDING.into(), binding.into()));
+    Lookup::Any(labels.into_iter().chain([Lookup::Key(A2A_CARD.key(""))]).collect())
+}
 
 /// The protocol by which clients use an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,7 +111,7 @@ const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 
 /// A name as one segment of a URL's path.
 pub(crate) fn path_segment(name: &str) -> impl fmt::Display {
-    utf8_percent_encode(name, SEGMENT)
+    utf8_percent_encode(&rollcall_api::segment::escape(name), SEGMENT).to_string()
 }
 
 /// The URL on this node that clients of A2A accept instead of the agent's own. `base` is the node's URL for the

@@ -296,3 +296,17 @@ async fn private_card_is_hidden_from_other_clients() {
     let request = node.request(Method::POST, "/a2a/agents").bearer_auth(&other).body(HANS);
     assert_eq!(answer(request).await.status, 403, "a reader registers nothing");
 }
+
+/// The HTTP client of this test removes dots from a path, as browsers do.
+#[tokio::test]
+async fn ids_of_dots_are_reached_behind_a_mark() {
+    let node = Node::start().await;
+    for id in [".", ".."] {
+        assert_eq!(node.register_a2a_card(&format!("?id={id}"), HANS).await.status, 201);
+        assert_eq!(node.card_text(&format!("%1F{id}")).await, HANS);
+        let path = format!("/api/services/%1F{id}");
+        assert_eq!(node.post(&format!("{path}/heartbeat"), &json!({})).await.status, 200);
+        assert_eq!(node.delete(&path).await.body["service_id"], id);
+    }
+    assert_eq!(node.get("/api/services/%1Fa").await.status, 400);
+}

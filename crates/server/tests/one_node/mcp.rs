@@ -167,6 +167,23 @@ async fn untrusted_texts_are_short_and_visible() {
 }
 
 #[tokio::test]
+async fn model_finds_a_card_with_any_binding() {
+    let node = Node::start().await;
+    register(&node, "other", "other", json!(["weigh"]), json!({"metadata": {"a2a.binding": "none"}})).await;
+    for binding in ["jsonrpc", "urn:example:websocket"] {
+        let card = json!({"name": "Scale", "description": "Weighs", "version": "1", "skills": [{"id": "weigh"}],
+            "supportedInterfaces": [{"url": "http://127.0.0.7/", "protocolBinding": binding}]});
+        let registered = node.post("/a2a/agents?id=scale", &card).await;
+        assert!(registered.status < 300, "{registered:?}");
+        let picked = call(&node, "pick_agent", json!({"skills": ["weigh"], "speaks": "a2a"})).await;
+        assert_eq!(picked["id"], "scale", "{binding}");
+        for arguments in [json!({"speaks": "a2a"}), json!({"speaks": "a2a", "task": "weigh"})] {
+            assert_eq!(call(&node, "find_agents", arguments).await, json!({"agents": [picked]}), "{binding}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn model_inspects_an_agent() {
     let node = Node::start().await;
     let schema = json!({"type": "object", "properties": {"text": {"type": "string"}}});

@@ -50,6 +50,8 @@ async fn malformed_json_is_refused() {
         assert!(refused.body["detail"].as_str().unwrap().contains("line 1 column"), "{broken}");
         assert_eq!(refused.faults(), [""], "{broken}");
     }
+    let refused = post(register, "application/json", "// web\n{}".into()).await;
+    assert!(refused.body["detail"].as_str().unwrap().ends_with("the body is not JSON"), "{refused:?}");
     // Files from Windows PowerShell and from old editors.
     let utf_16 = "\u{feff}{}".encode_utf16().flat_map(u16::to_le_bytes).collect();
     for other_encoding in [utf_16, b"{\"name\": \"\xfcbersetzer\"}".to_vec()] {

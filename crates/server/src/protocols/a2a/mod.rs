@@ -195,7 +195,7 @@ impl A2a {
     responses(
         (status = 200, description = "The card; `ETag` is the instance's revision in quotes", body = Value),
         (status = 304, description = "The instance has not changed since"),
-        (status = 404, description = "`not_found`: the agent is not registered any more, or is under maintenance; `no_card`: the instance does not speak A2A", body = Problem),
+        (status = 404, description = "`not_found`: the agent is not registered any more, has failed, or is under maintenance; `no_card`: the instance does not speak A2A", body = Problem),
         (status = 503, description = "`not_ready`: this node has not caught up yet", body = Problem),
     ),
 )]

@@ -29,7 +29,7 @@ use super::agent::{Agent, AgentDetails, clean, is_shown, speaks};
 use super::definitions::{self, FIND, GET, INSTRUCTIONS, LIMIT_DEFAULT, LIMIT_MAX, PICK, SPEAKS};
 use crate::http::{Failure, Fields, object};
 use crate::protocols::AVAILABLE;
-use crate::registration::agent::{A2A_BINDINGS, MCP_TRANSPORTS, key, text};
+use crate::registration::agent::{A2A_BINDINGS, MCP_TRANSPORTS, key, speaking_a2a, text};
 use crate::registration::name_rule;
 
 /// A task in a few words.
@@ -233,19 +233,19 @@ fn speaks_argument(fields: &mut Fields<'_>) -> Option<&'static str> {
 
 /// The available instances that use a protocol. Agents that speak both count as `a2a`, as in [`speaks`].
 fn filter(protocol: Option<&str>) -> Filter {
-    let is_one_of = |key: &str, words: &[&str]| Requirement::In {
-        key: key.into(),
-        values: words.iter().copied().map(Into::into).collect(),
-    };
-    let requirements = match protocol {
-        Some("a2a") => vec![is_one_of(key::A2A_BINDING, &A2A_BINDINGS)],
+    let available = Filter { statuses: AVAILABLE.to_vec(), ..Filter::default() };
+    match protocol {
+        Some("a2a") => Filter { lookup: Some(speaking_a2a()), ..available },
         Some("mcp") => {
-            let no_a2a = Requirement::Missing { key: key::A2A_BINDING.into() };
-            vec![is_one_of(key::MCP_TRANSPORT, &MCP_TRANSPORTS), no_a2a]
+            let values = |words: &[&str]| words.iter().copied().map(Into::into).collect();
+            let requirements = vec![
+                Requirement::In { key: key::MCP_TRANSPORT.into(), values: values(&MCP_TRANSPORTS) },
+                Requirement::NotIn { key: key::A2A_BINDING.into(), values: values(&A2A_BINDINGS) },
+            ];
+            Filter { selector: Selector(requirements.into()), ..available }
         }
-        _ => Vec::new(),
-    };
-    Filter { statuses: AVAILABLE.to_vec(), selector: Selector(requirements.into()), ..Filter::default() }
+        _ => available,
+    }
 }
 
 /// Groups instances that do the same. Returns the first of each group, and how many it has.

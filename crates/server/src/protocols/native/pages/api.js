@@ -123,5 +123,8 @@ export async function write(method, path, body) {
   }
 }
 
+/** A text as a segment of a path. Browsers remove `.` and `..`, so nodes accept these behind a mark. */
+export const segment = (text) => encodeURIComponent(text).replace(/^\.\.?$/, "%1F$&");
+
 /** A path with texts of the registry. */
-export const path = (parts, ...texts) => String.raw({ raw: parts }, ...texts.map((text) => encodeURIComponent(text)));
+export const path = (parts, ...texts) => String.raw({ raw: parts }, ...texts.map(segment));

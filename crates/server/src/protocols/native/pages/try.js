@@ -1,6 +1,6 @@
 // A request of the API that the user fills in and sends.
 
-import { BASE, NoAnswer, Problem, copier, currentToken, h, send, table } from "./common.js";
+import { BASE, NoAnswer, Problem, copier, currentToken, h, segment, send, table } from "./common.js";
 import { example, typeOf } from "./schema.js";
 
 const ANSWER_CHARS_MAX = 100_000;
@@ -16,7 +16,7 @@ export function attempt(method, path, { parameters = [], requestBody }, schemas)
 function request({ path, parameters, values }) {
   const given = (place) => parameters.filter((each) => each.in === place && values[each.name]).map(({ name }) => [name, values[name]]);
   const search = String(new URLSearchParams(given("query")));
-  return { path: path.slice(1).replace(/\{(\w+)\}/g, (_, name) => encodeURIComponent(values[name] ?? "")) + (search && `?${search}`), headers: Object.fromEntries(given("header")) };
+  return { path: path.slice(1).replace(/\{(\w+)\}/g, (_, name) => segment(values[name] ?? "")) + (search && `?${search}`), headers: Object.fromEntries(given("header")) };
 }
 
 const quote = (text) => `'${text.replaceAll("'", "'\\''")}'`;
