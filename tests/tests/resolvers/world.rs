@@ -38,6 +38,8 @@ impl World {
             let address = at(2, &node.client_address());
             node.add_argument("--dns-listen");
             node.add_argument(&address.to_string());
+            node.add_argument("--dns-resolve-hosts=true");
+            node.add_argument("--check-allow=127.0.0.0/8");
             nodes.push(node);
             addresses.push(address);
         }

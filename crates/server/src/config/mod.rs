@@ -185,6 +185,7 @@ impl Config {
             insecure: self.insecure,
             identifies_clients: self.identifies_clients(),
             ard_publisher: self.ard_publisher.to_ascii_lowercase(),
+            datacenter: self.protocols.consul.consul_datacenter.to_ascii_lowercase(),
         }
     }
 

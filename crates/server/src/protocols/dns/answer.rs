@@ -1,6 +1,7 @@
 //! Answers one query.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Instant;
 
 use domain::base::iana::{Class, Opcode, OptRcode, Rtype};
@@ -9,10 +10,10 @@ use rollcall_node::Node;
 use rollcall_registry::Protocol;
 
 use super::Zone;
-use super::lookup::{KnownAnswer, Lookup, LookupError, Matches, NOT_READY, place_for, reason_of};
+use super::lookup::{Asked, KnownAnswer, Lookup, LookupError, NOT_READY, place_for, reason_of};
 use super::message::{Data, Edns, QUESTION, QUESTION_BYTES_MAX, Reason, Response, Section, WireName};
 use super::name::{QueriedName, Subject};
-use super::records::Records;
+use super::records::is_of_type;
 
 /// The largest UDP answer to a client without EDNS. Larger ones are worth the while of attackers who forge addresses.
 const UDP_BYTES_MAX_WITHOUT_EDNS: usize = 512;
@@ -40,8 +41,27 @@ enum Negative {
     NoData,
 }
 
+/// The records that a response still needs, if any.
+type Found = Result<Option<Arc<KnownAnswer>>, Negative>;
+
+/// A response that may still lack the addresses of host names.
+pub(super) struct Draft {
+    response: Response,
+    from: IpAddr,
+    transport: QueryTransport,
+    /// The records with such names, and the place at which they begin.
+    unresolved: Option<(Arc<KnownAnswer>, u64)>,
+}
+
+impl Draft {
+    /// Whether [`Zone::finish`] may wait for name servers.
+    pub(super) fn may_wait(&self) -> bool {
+        self.unresolved.is_some()
+    }
+}
+
 impl Zone {
-    /// Returns `None` if the message is not a query. Never waits. The answer reuses the memory of `octets`.
+    /// Returns `None` if the message is not a query. The answer reuses the memory of `octets`.
     pub(super) async fn answer(
         &self,
         node: &Node,
@@ -50,6 +70,19 @@ impl Zone {
         transport: QueryTransport,
         octets: Vec<u8>,
     ) -> Option<Vec<u8>> {
+        let draft = self.draft(node, query, from, transport, octets).await?;
+        Some(self.finish(node, draft).await)
+    }
+
+    /// The part of [`Self::answer`] that never waits.
+    pub(super) async fn draft(
+        &self,
+        node: &Node,
+        query: &[u8],
+        from: IpAddr,
+        transport: QueryTransport,
+        octets: Vec<u8>,
+    ) -> Option<Draft> {
         let message = Message::from_slice(query).ok().filter(|message| !message.header().qr())?;
         let question = message.sole_question().ok();
         let edns = message.opt().map(|opt| Edns {
@@ -66,8 +99,21 @@ impl Zone {
         };
         let mut response = Response::new(octets, message.header_section(), question.as_ref(), edns, bytes_max);
         let opcode = message.header().opcode();
-        if let Err(Refusal(code, reason)) = self.resolve(node, opcode, question, edns, from, &mut response).await {
+        let resolved = self.resolve(node, opcode, question, edns, from, &mut response).await;
+        let unresolved = resolved.unwrap_or_else(|Refusal(code, reason)| {
             response.set_code(code, reason);
+            None
+        });
+        Some(Draft { response, from, transport, unresolved })
+    }
+
+    pub(super) async fn finish(&self, node: &Node, draft: Draft) -> Vec<u8> {
+        let Draft { mut response, from, transport, unresolved } = draft;
+        if let Some((known, place)) = unresolved
+            && let Some(hosts) = &known.hosts
+        {
+            hosts.write(node, &known.records, &mut response, place).await;
+            close(&mut response, known.labels);
         }
         match transport {
             QueryTransport::Udp => {
@@ -80,9 +126,10 @@ impl Zone {
             QueryTransport::Tcp => response.set_truncated(false),
         }
         self.metrics.count(transport, &response);
-        Some(response.finish())
+        response.finish()
     }
 
+    /// Writes the records. Returns them instead if they need the addresses of host names.
     async fn resolve(
         &self,
         node: &Node,
@@ -91,7 +138,7 @@ impl Zone {
         edns: Option<Edns>,
         from: IpAddr,
         response: &mut Response,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<(Arc<KnownAnswer>, u64)>, Refusal> {
         if edns.is_some_and(|edns| edns.version > 0) {
             return Err(Refusal(OptRcode::BADVERS, None));
         }
@@ -106,40 +153,30 @@ impl Zone {
         }
         let mut buffer = [0; QUESTION_BYTES_MAX];
         let (key, place) = (response.lowercase_question(&mut buffer), place_for(from, record_type));
-        let (labels, answered) = match node.prepared::<KnownAnswer>(key) {
-            Ok(Some(known)) => {
-                known.records.write(response, place);
-                (known.labels, check_data(response))
-            }
+        let (labels, found) = match node.prepared::<KnownAnswer>(key) {
+            Ok(Some(known)) => (known.labels, Ok(Some(known))),
             Ok(None) => {
-                let name = QueriedName::parse(question.qname(), &self.domains).ok_or(refused(NOT_AUTHORITATIVE))?;
+                let name = QueriedName::parse(question.qname(), &self.domains, &self.datacenter);
+                let asked = Asked { name: name.ok_or(refused(NOT_AUTHORITATIVE))?, record_type, key };
                 // A name that this node does not know may exist.
                 node.check_caught_up().await.map_err(|_| refused(NOT_READY))?;
-                let answered = self.write(node, &name, record_type, key, place, response);
-                (name.labels, answered.map_err(refused)?)
+                (asked.name.labels, self.write(node, &asked, place, response).map_err(refused)?)
             }
             Err(error) => return Err(refused(reason_of(&error))),
         };
-        response.set_authoritative();
-        if let Err(negative) = answered {
-            if negative == Negative::NoName {
-                response.set_code(OptRcode::NXDOMAIN, None);
-            }
-            response.push_authority(Section::Authority, response.name_after(labels));
+        match found {
+            Ok(Some(known)) if known.hosts.is_some() => return Ok(Some((known, place))),
+            Ok(Some(known)) => known.records.write(response, place),
+            Err(Negative::NoName) => response.set_code(OptRcode::NXDOMAIN, None),
+            Ok(None) | Err(Negative::NoData) => {}
         }
-        Ok(())
+        close(response, labels);
+        Ok(None)
     }
 
     /// Answers a question that the node has not answered lately. Fails if it refuses the client.
-    fn write(
-        &self,
-        node: &Node,
-        name: &QueriedName<'_>,
-        record_type: Rtype,
-        key: &[u8],
-        place: u64,
-        response: &mut Response,
-    ) -> Result<Result<(), Negative>, Reason> {
+    fn write(&self, node: &Node, asked: &Asked<'_>, place: u64, response: &mut Response) -> Result<Found, Reason> {
+        let name = &asked.name;
         let needs_tenant = !matches!(
             name.subject,
             Subject::Domain
@@ -149,10 +186,10 @@ impl Zone {
                 | Subject::Unknown
         );
         if !needs_tenant && name.tenant.is_none() {
-            return Ok(self.write_fixed(name, record_type, response));
+            return Ok(self.write_fixed(name, asked.record_type, response).map(|()| None));
         }
         match Lookup::new(self, node, name.tenant.as_deref(), place) {
-            Ok(lookup) => Ok(self.write_instances(&lookup, name, record_type, key, response)),
+            Ok(lookup) => Ok(self.write_instances(&lookup, asked, response)),
             Err(LookupError::NoTenant) => Ok(Err(Negative::NoName)),
             Err(LookupError::Refused(reason)) => Err(reason),
         }
@@ -183,8 +220,7 @@ impl Zone {
                     Subject::Address(address) => Some(address),
                     _ => self.address,
                 };
-                let own_type = |address: &IpAddr| if address.is_ipv4() { Rtype::A } else { Rtype::AAAA };
-                let address = address.filter(|address| is_wanted(own_type(address))).ok_or(Negative::NoData)?;
+                let address = address.filter(|address| is_of_type(*address, record_type)).ok_or(Negative::NoData)?;
                 response.push(Section::Answer, QUESTION, self.ttl_s, Data::Address(address));
             }
             Subject::Unknown => return Err(Negative::NoName),
@@ -194,31 +230,15 @@ impl Zone {
     }
 
     /// Answers names of instances.
-    fn write_instances(
-        &self,
-        lookup: &Lookup<'_>,
-        name: &QueriedName<'_>,
-        record_type: Rtype,
-        key: &[u8],
-        response: &mut Response,
-    ) -> Result<(), Negative> {
+    fn write_instances(&self, lookup: &Lookup<'_>, asked: &Asked<'_>, response: &mut Response) -> Found {
+        let (name, record_type) = (&asked.name, asked.record_type);
+        let found = |known: Option<KnownAnswer>| known.map(|known| Some(Arc::new(known))).ok_or(Negative::NoName);
         let is_wanted = |own: Rtype| record_type == own || record_type == Rtype::ANY;
         let room = response.room(data_bytes_min(record_type));
         let base = response.name_after(name.labels_before_base());
         match &name.subject {
-            Subject::Instances(texts) => {
-                let (matches, basis) = lookup.instances(texts.clone(), record_type, room);
-                let records = match matches {
-                    Matches::None => return Err(Negative::NoName),
-                    Matches::OtherTypes => Records::None,
-                    Matches::Ipv4(window) => window.addresses(true, room),
-                    Matches::Ipv6(window) => window.addresses(false, room),
-                    Matches::Alias(window) => window.aliases(),
-                    Matches::Services(window) => window.services(&name.domain.name),
-                };
-                records.write(response, lookup.place);
-                lookup.keep(key, basis, KnownAnswer { labels: name.labels, records });
-            }
+            Subject::Instances(texts) => return found(lookup.instances(asked, texts, room)),
+            Subject::Machine(machine) => return found(lookup.machine(asked, machine)),
             Subject::BrowsingDomain => {
                 if is_wanted(Rtype::PTR) {
                     response.push(Section::Answer, QUESTION, self.ttl_s, Data::Pointer(WireName(&[], base)));
@@ -243,7 +263,10 @@ impl Zone {
             Subject::Instance(protocol, lease) => {
                 let window = lookup.instance(*protocol, *lease).ok_or(Negative::NoName)?;
                 match record_type {
-                    Rtype::SRV | Rtype::ANY => window.services(&name.domain.name).write(response, lookup.place),
+                    Rtype::SRV | Rtype::ANY => {
+                        let records = window.services(&name.domain.name);
+                        return found(Some(lookup.answer(asked, records, Some(window.names()))));
+                    }
                     Rtype::TXT => window.write_texts(response),
                     _ => {}
                 }
@@ -251,12 +274,16 @@ impl Zone {
             Subject::EmptyNonTerminal => {}
             _ => return Err(Negative::NoName),
         }
-        check_data(response)
+        Ok(None)
     }
 }
 
-fn check_data(response: &Response) -> Result<(), Negative> {
-    if response.has_answers() || response.is_truncated() { Ok(()) } else { Err(Negative::NoData) }
+/// Ends an answer. Without records, it names the domain, which follows so many labels of the question.
+fn close(response: &mut Response, labels: usize) {
+    response.set_authoritative();
+    if !response.has_answers() && !response.is_truncated() {
+        response.push_authority(Section::Authority, response.name_after(labels));
+    }
 }
 
 /// The size of the data in short records of a type. It limits how many instances an answer needs.

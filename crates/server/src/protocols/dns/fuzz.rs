@@ -33,6 +33,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         ("wEb.service.", Rtype::A),
         ("blue.web.service.default.ns.", Rtype::AAAA),
         ("_web._tcp.service.", Rtype::SRV),
+        ("blue.web.service.dc1.", Rtype::A),
+        ("127.0.0.1.node.", Rtype::A),
         ("mail_agent.service.", Rtype::A),
         ("pay.capability.", Rtype::SRV),
         ("7f000001-8080.addr.", Rtype::A),

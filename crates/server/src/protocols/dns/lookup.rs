@@ -1,24 +1,38 @@
 //! Selects the instances for an answer.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use domain::base::iana::Rtype;
-use rollcall_node::{Caller, Error, Load, Node, Prepared, RequestContext, RequestTrace, RequiredReach, Search, View};
-use rollcall_registry::{Epoch, Filter, FoldedText, HostKind, LeaseId, Protocol, Revision, Selection, TenantId};
+use rollcall_node::{
+    Address, Caller, Error, Load, Node, Prepared, RequestContext, RequestTrace, RequiredReach, Search, View,
+};
+use rollcall_registry::{
+    Epoch, Filter, FoldedText, HostKind, InstanceView, LeaseId, Protocol, Revision, Selection, Status, TenantId,
+};
 
-use super::Zone;
+use super::hosts::Hosts;
 use super::message::Reason;
-use super::records::{Records, TtlRule, Window, start_of};
+use super::name::QueriedName;
+use super::records::{List, Machines, Records, TtlRule, Window, start_of};
+use super::{DomainName, Zone};
+use crate::protocols::machine_host;
 
 /// The fewest instances in a window, so that some that share an address leave no gap in the answer.
 const WINDOW_MIN: usize = 256;
+
+/// How many instances a query reads to find one with a usable address. The largest answer has about as many.
+const UNUSABLE_MAX: usize = 4_096;
+
+/// As in Consul, this service has the nodes themselves, unless instances have its name.
+const OWN_SERVICE: &str = "consul";
 
 const WITH_HOST: [HostKind; 3] = [HostKind::Ipv4, HostKind::Ipv6, HostKind::Name];
 
 /// The records that an answer has.
 #[derive(Debug)]
-pub(super) enum Matches {
+enum Matches {
     /// No instance matches.
     None,
     /// Instances match, but have no record of the queried type.
@@ -31,14 +45,24 @@ pub(super) enum Matches {
 }
 
 /// What an answer depends on: a search, and when it ran.
-pub(super) type Basis = (Search, (Epoch, Revision));
+type Basis = (Search, (Epoch, Revision));
 
 /// The answer to all queries with the same question.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct KnownAnswer {
     /// The number of labels before the domain.
     pub(super) labels: usize,
-    pub(super) records: Records,
+    pub(super) records: Arc<Records>,
+    /// The names whose addresses each answer must look up.
+    pub(super) hosts: Option<Arc<Hosts>>,
+}
+
+/// A question, parsed.
+pub(super) struct Asked<'a> {
+    pub(super) name: QueriedName<'a>,
+    pub(super) record_type: Rtype,
+    /// The same for all queries with this question.
+    pub(super) key: &'a [u8],
 }
 
 /// A caller of a node, for one query.
@@ -47,7 +71,7 @@ pub(super) struct Lookup<'a> {
     node: &'a Node,
     by: Caller,
     /// Where the answer begins: see [`place_for`].
-    pub(super) place: u64,
+    place: u64,
 }
 
 /// Why a lookup fails.
@@ -101,33 +125,91 @@ impl<'a> Lookup<'a> {
         Ok(Self { zone, node, by: node.accept_anonymous(context, &zone.tenants)?, place })
     }
 
-    /// The instances for an answer of this type. `room` is how many records fit.
-    pub(super) fn instances(&self, texts: Vec<FoldedText>, record_type: Rtype, room: usize) -> (Matches, Basis) {
-        let search = self.by.search(Filter { folded: texts, ..Filter::default() });
-        let (matches, read_at) = self.node.read(&self.by, |view| {
-            let selection = view.selectable(&search);
-            let matches = Matches::new(&selection, record_type, room, |found, room| self.window(view, found, room));
-            (matches, (view.epoch(), view.revision()))
+    /// The answer with the instances that match all texts. None if there are none. `room` is how many records fit.
+    pub(super) fn instances(&self, asked: &Asked<'_>, texts: &[FoldedText], room: usize) -> Option<KnownAnswer> {
+        let filter = Filter { folded: texts.to_vec(), ..Filter::default() };
+        let (matches, named, read_at) = self.node.read(&self.by, |view| {
+            let selection = self.select(view, &filter);
+            let window = |found: &Selection<'_>, room| self.window(view, found, room);
+            let named = self.resolves(asked).then(|| window(&selection.with_host(&[HostKind::Name]), 1));
+            (Matches::new(&selection, asked.record_type, room, window), named, (view.epoch(), view.revision()))
         });
-        (matches, (search, read_at))
+        let records = match matches {
+            Matches::None if matches!(texts, [FoldedText::Name(name)] if **name == *OWN_SERVICE) => {
+                return self.nodes(asked);
+            }
+            Matches::None => return None,
+            Matches::OtherTypes => Records::None,
+            Matches::Ipv4(window) => window.addresses(true, room),
+            Matches::Ipv6(window) => window.addresses(false, room),
+            Matches::Alias(window) => Records::Aliases(window.names()),
+            Matches::Services(window) => window.services(&asked.name.domain.name),
+        };
+        let answer = self.answer(asked, records, named.map(|window| window.names()));
+        self.keep(asked.key, (self.by.search(filter), read_at), answer.clone());
+        Some(answer)
+    }
+
+    /// The answer for a machine, if it has an instance. As in Consul, the health of that does not count.
+    pub(super) fn machine(&self, asked: &Asked<'_>, name: &str) -> Option<KnownAnswer> {
+        let host = self.node.read(&self.by, |view| machine_host(view, name))?;
+        self.machines(asked, vec![Address { host, port: None, is_secured: false }])
+    }
+
+    fn nodes(&self, asked: &Asked<'_>) -> Option<KnownAnswer> {
+        let (_, members) = self.node.client_addresses().ok()?;
+        self.machines(asked, members.iter().filter_map(|at| Address::parse(&format!("http://{at}"))).collect())
+    }
+
+    fn machines(&self, asked: &Asked<'_>, mut addresses: Vec<Address>) -> Option<KnownAnswer> {
+        addresses.retain(Address::is_usable);
+        let machines = (!addresses.is_empty()).then_some(Machines { addresses, ttl_s: self.zone.ttl_s })?;
+        let records = machines.records(asked.record_type, &asked.name.domain.name);
+        Some(self.answer(asked, records, Some(machines.names())))
+    }
+
+    fn resolves(&self, asked: &Asked<'_>) -> bool {
+        self.zone.resolves_hosts && matches!(asked.record_type, Rtype::A | Rtype::AAAA | Rtype::SRV | Rtype::ANY)
+    }
+
+    /// `names` are the host names among the matches.
+    pub(super) fn answer(&self, asked: &Asked<'_>, records: Records, names: Option<List<DomainName>>) -> KnownAnswer {
+        let names = names.filter(|names| self.resolves(asked) && !names.all.is_empty());
+        let hosts = names.map(|names| Hosts { by: self.by.clone(), record_type: asked.record_type, names });
+        KnownAnswer { labels: asked.name.labels, records: Arc::new(records), hosts: hosts.map(Arc::new) }
     }
 
     /// Lets the node answer a question again without a search, as long as the answer is right.
-    pub(super) fn keep(&self, question: &[u8], (search, read_at): Basis, answer: KnownAnswer) {
-        if let Some(until) = answer.records.right_until() {
-            let bytes = answer.records.bytes();
+    fn keep(&self, question: &[u8], (search, read_at): Basis, answer: KnownAnswer) {
+        let (mut until, mut bytes) = (answer.records.right_until(), answer.records.bytes());
+        if let Some(hosts) = &answer.hosts {
+            until = until.min(hosts.names.right_until());
+            bytes += size_of::<Hosts>() + hosts.names.bytes();
+        }
+        if let Some(until) = until {
             self.node.keep_prepared(&self.by, question, search, Prepared { answer, bytes, read_at, until });
         }
+    }
+
+    /// The instances that `pick` chooses from. But active ones at unusable addresses hide no degraded ones.
+    fn select<'v>(&self, view: &'v View<'_>, filter: &Filter) -> Selection<'v> {
+        let best = view.selectable(&self.by.search(filter.clone()));
+        let with_host = best.with_host(&WITH_HOST);
+        if with_host.is_empty() || has_usable(&with_host) {
+            return best;
+        }
+        view.selectable(&self.by.search(Filter { statuses: vec![Status::Degraded], ..filter.clone() }))
     }
 
     /// The instances that speak a protocol. None if there are none.
     pub(super) fn speakers(&self, protocol: Protocol, name: Option<FoldedText>, room: usize) -> Option<Window> {
         let folded = name.into_iter().collect();
-        let search = self.by.search(Filter { protocols: vec![protocol], folded, ..Filter::default() });
+        let filter = Filter { protocols: vec![protocol], folded, ..Filter::default() };
         self.node.read(&self.by, |view| {
-            let found = view.selectable(&search).with_host(&WITH_HOST);
-            (!found.is_empty()).then(|| {
+            let found = self.select(view, &filter).with_host(&WITH_HOST);
+            has_usable(&found).then(|| {
                 let mut window = self.window(view, &found, room);
+                window.instances.retain(is_usable);
                 if window.is_whole {
                     let start = start_of(self.place, window.instances.len());
                     window.instances.rotate_left(start);
@@ -140,10 +222,8 @@ impl<'a> Lookup<'a> {
     /// The instance with this lease, if it speaks the protocol.
     pub(super) fn instance(&self, protocol: Protocol, lease: LeaseId) -> Option<Window> {
         self.node.read(&self.by, |view| {
-            let found = view.selectable_holder(lease).filter(|found| {
-                let registration = found.instance.registration();
-                registration.protocol == protocol && HostKind::from_url(registration.url).is_some()
-            });
+            let fits = |found: &InstanceView| found.instance.registration().protocol == protocol && is_usable(found);
+            let found = view.selectable_holder(lease).filter(fits);
             Some(Window { instances: vec![found?], is_whole: true, rule: self.ttl_rule(view) })
         })
     }
@@ -153,12 +233,25 @@ impl<'a> Lookup<'a> {
         let is_whole = found.len() <= limit as u64;
         // A window with all instances has the same order for all clients, because the node keeps its records for them.
         let start = if is_whole { 0 } else { start_of(self.place, found.len() as usize) as u64 };
-        Window { instances: found.window(start, limit), is_whole, rule: self.ttl_rule(view) }
+        let instances = found.window(start, limit);
+        if !is_whole && limit < UNUSABLE_MAX && !instances.iter().any(is_usable) {
+            return self.window(view, found, UNUSABLE_MAX);
+        }
+        Window { instances, is_whole, rule: self.ttl_rule(view) }
     }
 
     fn ttl_rule(&self, view: &View<'_>) -> TtlRule {
         TtlRule { ttl_s: self.zone.ttl_s, now: view.now() }
     }
+}
+
+fn is_usable(view: &InstanceView) -> bool {
+    Address::usable(view.instance.registration().url).is_some()
+}
+
+/// The index knows only the kind of a host. Nearly always, the first instance tells.
+fn has_usable(found: &Selection<'_>) -> bool {
+    !found.is_empty() && [1, UNUSABLE_MAX].into_iter().any(|limit| found.window(0, limit).iter().any(is_usable))
 }
 
 impl Matches {
@@ -170,12 +263,12 @@ impl Matches {
         window: impl Fn(&Selection<'_>, usize) -> Window,
     ) -> Self {
         // `pick` chooses from the whole selection. So the kinds of hosts must not influence it.
-        let with = |kind| Some(selection.with_host(&[kind])).filter(|found| !found.is_empty()).map(|it| (kind, it));
+        let with = |kind| Some(selection.with_host(&[kind])).filter(has_usable).map(|it| (kind, it));
         let [ipv4, ipv6, name] = WITH_HOST;
         let first = match record_type {
             Rtype::SRV => {
                 let found = selection.with_host(&WITH_HOST);
-                return if found.is_empty() { Self::None } else { Self::Services(window(&found, room)) };
+                return if has_usable(&found) { Self::Services(window(&found, room)) } else { Self::None };
             }
             Rtype::AAAA => with(ipv6).or_else(|| with(ipv4)),
             _ => with(ipv4).or_else(|| with(ipv6)),

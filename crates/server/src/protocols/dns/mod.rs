@@ -8,11 +8,13 @@
 //! - The cost of an answer depends on the instances in it, and not on all that match. If a question comes again, the node
 //!   needs no search: it keeps the records until a match changes or the TTL must fall.
 //!
-//! Read in this order: `name`, `lookup`, `records`, `message`, `answer`, `serve`. `limits` protects the node and others.
+//! Read in this order: `name`, `lookup`, `records`, `message`, `hosts`, `answer`, `serve`. `limits` protects the node
+//! and others.
 
 mod answer;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+mod hosts;
 mod limits;
 mod lookup;
 mod message;
@@ -51,6 +53,8 @@ settings! {
         dns_udp_bytes_max: u16 = 8_192, "BYTES" in 512..=65_000;
         /// With auth: tenants whose public and internal instances every client may find, because DNS has no tokens.
         dns_tenants: Vec<TenantId> = "", "TENANT,…" ("none");
+        /// Adds the addresses of instances' host names to answers, if checks may reach them: see check_allow.
+        dns_resolve_hosts: bool = false, "BOOL";
     }
 }
 
@@ -76,6 +80,9 @@ impl Value for DomainName {
 /// What answers depend on, besides the registry.
 struct Zone {
     domains: Vec<Domain>,
+    /// In lower case. Each name also exists with it before the domain.
+    datacenter: String,
+    resolves_hosts: bool,
     ttl_s: u32,
     udp_bytes_max: u16,
     /// With `auth`: the tenants that clients can query.
@@ -104,7 +111,7 @@ impl SettingRules for Config {
         // A query does not have the capitals of a name, so DNS takes them from this list.
         let has_capitals = |tenant: &TenantId| tenant.as_str().bytes().any(|byte| byte.is_ascii_uppercase());
         match &self.dns_listen {
-            None => ["dns_domains", "dns_ttl_s", "dns_udp_bytes_max", "dns_tenants"]
+            None => ["dns_domains", "dns_ttl_s", "dns_udp_bytes_max", "dns_tenants", "dns_resolve_hosts"]
                 .map(|key| (key, "dns_listen"))
                 .to_vec(),
             Some(_) if !common.auth && !self.dns_tenants.iter().any(has_capitals) => vec![("dns_tenants", "auth")],
@@ -120,6 +127,8 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
     metrics.register(context.metrics.rollcall());
     let zone = Zone {
         domains: config.dns_domains.iter().cloned().map(Domain::new).collect(),
+        datacenter: context.common.datacenter.clone(),
+        resolves_hosts: config.dns_resolve_hosts,
         ttl_s: config.dns_ttl_s,
         udp_bytes_max: config.dns_udp_bytes_max,
         tenants: config.dns_tenants.clone(),
@@ -152,6 +161,8 @@ fn server_address(bound: IpAddr, node_url: &str) -> Option<IpAddr> {
 fn zone_for_tests() -> Zone {
     Zone {
         domains: vec![Domain::new(Name::vec_from_str("rollcall.internal").expect("a name"))],
+        datacenter: "dc1".to_owned(),
+        resolves_hosts: false,
         ttl_s: 5,
         udp_bytes_max: 1_232,
         tenants: Vec::new(),

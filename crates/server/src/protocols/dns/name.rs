@@ -19,6 +19,8 @@ pub(super) struct QueriedName<'d> {
     pub(super) domain: &'d Domain,
     /// The number of labels before the domain.
     pub(super) labels: usize,
+    /// How many of them name the datacenter.
+    datacenter_labels: usize,
     /// From `TENANT.ns.DOMAIN`. The tenant has the same names below it as the domain.
     pub(super) tenant: Option<String>,
     pub(super) subject: Subject,
@@ -37,6 +39,8 @@ pub(super) enum Subject {
     EmptyNonTerminal,
     /// The instances that match all of these.
     Instances(Vec<FoldedText>),
+    /// A machine of Consul's catalog.
+    Machine(String),
     /// DNS-SD: where to browse.
     BrowsingDomain,
     /// DNS-SD: the protocols that instances speak.
@@ -56,27 +60,41 @@ impl Domain {
 
 impl<'d> QueriedName<'d> {
     /// None if the name is in none of the domains.
-    pub(super) fn parse(name: &impl ToLabelIter, domains: &'d [Domain]) -> Option<Self> {
+    pub(super) fn parse(name: &impl ToLabelIter, domains: &'d [Domain], datacenter: &str) -> Option<Self> {
         let labels = lowercase_labels(name);
         // If one domain is inside another, the longer one counts.
         let within = domains.iter().filter_map(|domain| Some((domain, labels.strip_suffix(&domain.labels[..])?)));
         let (domain, labels) = within.min_by_key(|(_, labels)| labels.len())?;
         let texts: Vec<&str> = labels.iter().map(String::as_str).collect();
-        let (tenant, subject) = match &texts[..] {
-            [] => (None, Subject::Domain),
-            ["ns"] => (None, Subject::NameServer),
-            [label, "addr"] => (None, parse_address(label).map_or(Subject::Unknown, Subject::Address)),
-            ["addr"] => (None, Subject::EmptyNonTerminal),
-            [tenant, "ns"] => (Some((*tenant).to_owned()), Subject::EmptyNonTerminal),
-            [labels @ .., tenant, "ns"] => (Some((*tenant).to_owned()), parse_labels(labels)),
-            labels => (None, parse_labels(labels)),
+        let datacenter_labels = match texts[..] {
+            [.., name, "dc"] if name == datacenter => 2,
+            // A datacenter that is called `service` takes no name away.
+            [.., name] if name == datacenter && parse_below_domain(&texts).1 == Subject::Unknown => 1,
+            _ => 0,
         };
-        Some(Self { domain, labels: labels.len(), tenant, subject })
+        let (tenant, subject) = match &texts[..texts.len() - datacenter_labels] {
+            [] if datacenter_labels > 0 => (None, Subject::EmptyNonTerminal),
+            texts => parse_below_domain(texts),
+        };
+        Some(Self { domain, labels: labels.len(), datacenter_labels, tenant, subject })
     }
 
-    /// The number of labels before the domain or tenant below which the name is.
+    /// The number of labels before the domain, datacenter or tenant below which the name is.
     pub(super) fn labels_before_base(&self) -> usize {
-        self.labels - if self.tenant.is_some() { 2 } else { 0 }
+        self.labels - self.datacenter_labels - if self.tenant.is_some() { 2 } else { 0 }
+    }
+}
+
+/// Returns the tenant and the subject.
+fn parse_below_domain(labels: &[&str]) -> (Option<String>, Subject) {
+    match labels {
+        [] => (None, Subject::Domain),
+        ["ns"] => (None, Subject::NameServer),
+        [label, "addr"] => (None, parse_address(label).map_or(Subject::Unknown, Subject::Address)),
+        ["addr" | "dc"] => (None, Subject::EmptyNonTerminal),
+        [tenant, "ns"] => (Some((*tenant).to_owned()), Subject::EmptyNonTerminal),
+        [labels @ .., tenant, "ns"] => (Some((*tenant).to_owned()), parse_labels(labels)),
+        labels => (None, parse_labels(labels)),
     }
 }
 
@@ -92,20 +110,21 @@ fn parse_labels(labels: &[&str]) -> Subject {
         texts.iter().cloned().collect::<Option<_>>().map_or(Subject::Unknown, Subject::Instances)
     };
     match labels {
-        ["service" | "capability" | "_tcp" | "_udp"]
+        ["service" | "capability" | "node" | "_tcp" | "_udp"]
         | ["_tcp", "service" | "capability"]
         | ["_dns-sd", "_udp"]
         | ["_sub", _, "_tcp"] => Subject::EmptyNonTerminal,
 
         [service, "service"] => instances(&[folded(service, FoldedText::Name)]),
-        [service, word, "service"] => match (service.strip_prefix('_'), word.strip_prefix('_')) {
-            (Some(service), Some("tcp")) => instances(&[folded(service, FoldedText::Name)]),
-            (Some(service), Some(tag)) => {
-                instances(&[folded(service, FoldedText::Name), folded(tag, FoldedText::Tag)])
-            }
-            // `TAG.SERVICE.service`.
-            _ => instances(&[folded(word, FoldedText::Name), folded(service, FoldedText::Tag)]),
-        },
+        // Folding removes the underscores.
+        [service, "_tcp", "service"] if service.starts_with('_') => instances(&[folded(service, FoldedText::Name)]),
+        [service, tag, "service"] if service.starts_with('_') && tag.starts_with('_') => {
+            instances(&[folded(service, FoldedText::Name), folded(tag, FoldedText::Tag)])
+        }
+        [tag @ .., service, "service"] => {
+            instances(&[folded(service, FoldedText::Name), folded(&tag.join("."), FoldedText::Tag)])
+        }
+        [machine @ .., "node"] => Subject::Machine(machine.join(".")),
         [capability, "capability"] => instances(&[folded(capability, FoldedText::Capability)]),
         [capability, "_tcp", "capability"] => {
             let capability = capability.strip_prefix('_');
@@ -186,7 +205,7 @@ mod tests {
     /// The tenant and the subject.
     fn parse(name: &str) -> Option<(Option<String>, Subject)> {
         let domains = DOMAINS.map(|name| Domain::new(Name::vec_from_str(name).unwrap()));
-        let parsed = QueriedName::parse(&Name::<Vec<u8>>::vec_from_str(name).unwrap(), &domains);
+        let parsed = QueriedName::parse(&Name::<Vec<u8>>::vec_from_str(name).unwrap(), &domains, "lab");
         parsed.map(|parsed| (parsed.tenant, parsed.subject))
     }
 
@@ -247,7 +266,7 @@ mod tests {
         }
         assert_eq!(parse("rollcall.internal"), Some((None, Subject::Domain)));
         assert_eq!(parse("ns.rollcall.internal"), Some((None, Subject::NameServer)));
-        for name in ["nowhere", "-.service", "a.b.c.service", "_a.b._tcp.capability", "x.addr"] {
+        for name in ["nowhere", "-.service", "web.service.dc2", "_a.b._tcp.capability", "x.addr"] {
             assert_eq!(parse(&format!("{name}.rollcall.internal")), Some((None, Subject::Unknown)), "{name}");
         }
         assert_eq!(parse("example.org"), None);
@@ -282,7 +301,7 @@ mod tests {
             octets.extend(b"\x08rollcall\x08internal\0");
             let name = Name::from_octets(octets).unwrap();
             let domains = [Domain::new(Name::vec_from_str("rollcall.internal").unwrap())];
-            prop_assert!(QueriedName::parse(&name, &domains).is_some());
+            prop_assert!(QueriedName::parse(&name, &domains, "lab").is_some());
         }
     }
 }

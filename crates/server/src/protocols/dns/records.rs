@@ -1,13 +1,15 @@
 //! Converts instances into DNS records, and writes as many as fit into a response.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
 use domain::base::Name;
+use domain::base::iana::Rtype;
 use rollcall_node::{Address, Host};
 use rollcall_registry::{ClusterTime, InstanceView};
 
+use super::DomainName;
 use super::message::{Data, QUESTION, Response, Section, WireName};
 use super::name::{address_label, instance_label};
 
@@ -29,7 +31,7 @@ pub(super) struct TtlRule {
 
 impl TtlRule {
     /// The TTL of an answer with instances whose leases end then. No cache may return one after its lease has expired.
-    fn before(self, deadlines: impl Iterator<Item = ClusterTime>) -> u32 {
+    pub(super) fn before(self, deadlines: impl Iterator<Item = ClusterTime>) -> u32 {
         let first = deadlines.min().unwrap_or(self.now);
         self.ttl_s.min(u32::try_from(self.now.ms_until(first) / 1_000).unwrap_or(u32::MAX))
     }
@@ -51,6 +53,11 @@ pub(super) fn start_of(place: u64, len: usize) -> usize {
     ((u128::from(place) * len as u128) >> 64) as usize
 }
 
+/// Whether a query of this type asks for the address.
+pub(super) fn is_of_type(address: IpAddr, record_type: Rtype) -> bool {
+    [Rtype::ANY, if address.is_ipv4() { Rtype::A } else { Rtype::AAAA }].contains(&record_type)
+}
+
 /// The instances that an answer is made from.
 #[derive(Debug)]
 pub(super) struct Window {
@@ -61,9 +68,9 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// The instances with an address.
+    /// The instances with a usable address.
     fn addressed(&self) -> impl Iterator<Item = (Address, &InstanceView)> {
-        self.instances.iter().filter_map(|view| Some((Address::parse(view.instance.registration().url)?, view)))
+        self.instances.iter().filter_map(|view| Some((Address::usable(view.instance.registration().url)?, view)))
     }
 
     fn list<R>(&self, all: Vec<(R, ClusterTime)>) -> List<R> {
@@ -94,9 +101,9 @@ impl Window {
     }
 
     /// The host names of the instances.
-    pub(super) fn aliases(&self) -> Records {
+    pub(super) fn names(&self) -> List<Name<Vec<u8>>> {
         let names = self.addressed().filter_map(|(address, view)| Some((host_name(&address.host)?, view.deadline)));
-        Records::Aliases(self.list(names.collect()))
+        self.list(names.collect())
     }
 
     /// One SRV record for each pair of address and port. It has the weight of the first instance in the order of ids.
@@ -167,10 +174,41 @@ pub(super) enum Records {
 #[derive(Debug)]
 pub(super) struct List<R> {
     /// Each with the end of the first lease of its instances.
-    all: Vec<(R, ClusterTime)>,
+    pub(super) all: Vec<(R, ClusterTime)>,
     /// Whether all instances are in it.
-    is_whole: bool,
-    rule: TtlRule,
+    pub(super) is_whole: bool,
+    pub(super) rule: TtlRule,
+}
+
+/// Addresses that belong to no instance: those of machines and nodes.
+pub(super) struct Machines {
+    pub(super) addresses: Vec<Address>,
+    pub(super) ttl_s: u32,
+}
+
+impl Machines {
+    fn list<R>(&self, records: impl Iterator<Item = R>) -> List<R> {
+        let all = records.map(|record| (record, ClusterTime(u64::MAX))).collect();
+        List { all, is_whole: true, rule: TtlRule { ttl_s: self.ttl_s, now: ClusterTime(0) } }
+    }
+
+    pub(super) fn names(&self) -> List<Name<Vec<u8>>> {
+        self.list(self.addresses.iter().filter_map(|address| host_name(&address.host)))
+    }
+
+    pub(super) fn records(&self, record_type: Rtype, domain: &Name<Vec<u8>>) -> Records {
+        let ip = |address: &Address| if let Host::Ip(ip) = address.host { Some(ip) } else { None };
+        let ips: BTreeSet<_> = self.addresses.iter().filter_map(ip).collect();
+        let service = |address: &Address| {
+            let port = address.port?;
+            Some(Service { weight: 1, port, target: Target::new(&address.host, port, domain)? })
+        };
+        match record_type {
+            Rtype::SRV => Records::Services(self.list(self.addresses.iter().filter_map(service))),
+            Rtype::A | Rtype::AAAA | Rtype::CNAME | Rtype::ANY if ips.is_empty() => Records::Aliases(self.names()),
+            _ => Records::Addresses(self.list(ips.into_iter().filter(|ip| is_of_type(*ip, record_type)))),
+        }
+    }
 }
 
 impl Records {
@@ -180,7 +218,7 @@ impl Records {
             Self::None => {}
             Self::Addresses(list) => list.write(response, place),
             Self::Aliases(list) => list.write(response, place),
-            Self::Services(list) => list.write(response, place),
+            Self::Services(list) => list.write(response, place, Vec::new()),
         }
     }
 
@@ -199,9 +237,7 @@ impl Records {
         let own = match self {
             Self::None => 0,
             Self::Addresses(list) => size_of_val(&*list.all),
-            Self::Aliases(list) => {
-                size_of_val(&*list.all) + list.all.iter().map(|(name, _)| name.as_slice().len()).sum::<usize>()
-            }
+            Self::Aliases(list) => list.bytes(),
             Self::Services(list) => {
                 size_of_val(&*list.all) + list.all.iter().map(|(service, _)| service.target.bytes()).sum::<usize>()
             }
@@ -211,14 +247,14 @@ impl Records {
 }
 
 impl<R> List<R> {
-    fn beginning_at(&self, place: u64) -> impl Iterator<Item = &(R, ClusterTime)> + Clone {
+    pub(super) fn beginning_at(&self, place: u64) -> impl Iterator<Item = &(R, ClusterTime)> + Clone {
         // A window that lacks instances begins at the place already.
         let start = if self.is_whole { start_of(place, self.all.len()) } else { 0 };
         let (before, after) = self.all.split_at(start);
         after.iter().chain(before)
     }
 
-    fn right_until(&self) -> Option<ClusterTime> {
+    pub(super) fn right_until(&self) -> Option<ClusterTime> {
         self.rule.same_until(self.all.iter().map(|(_, deadline)| *deadline)).filter(|_| self.is_whole)
     }
 }
@@ -239,6 +275,10 @@ impl List<IpAddr> {
 }
 
 impl List<Name<Vec<u8>>> {
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(&*self.all) + self.all.iter().map(|(name, _)| name.as_slice().len()).sum::<usize>()
+    }
+
     /// Adds one alias. More than one would be wrong.
     fn write(&self, response: &mut Response, place: u64) {
         if let Some((name, deadline)) = self.beginning_at(place).next() {
@@ -249,8 +289,8 @@ impl List<Name<Vec<u8>>> {
 }
 
 impl List<Service> {
-    /// Also adds the addresses of the targets.
-    fn write(&self, response: &mut Response, place: u64) {
+    /// Also adds the addresses of the targets. `hosts` has those of host names.
+    pub(super) fn write(&self, response: &mut Response, place: u64, mut hosts: Vec<(&DomainName, &[IpAddr])>) {
         const FIXED_BYTES: usize = 6;
         let all = self.beginning_at(place);
         let fitting = response.room_for(all.clone().map(|(service, _)| FIXED_BYTES + service.target.octets.len()));
@@ -260,12 +300,17 @@ impl List<Service> {
         let services = all.take(fitting);
         let ttl_s = self.rule.before(services.clone().map(|(_, deadline)| *deadline));
         let weight_max = services.clone().map(|(service, _)| service.weight).max().unwrap_or(0);
-        let mut addresses = Vec::with_capacity(fitting);
+        let (mut addresses, mut of_hosts) = (Vec::with_capacity(fitting), Vec::new());
         for (Service { weight, port, target }, _) in services {
             let data =
                 Data::Service { weight: scale_weight(*weight, weight_max), port: *port, target: &target.octets };
             let at = response.push(Section::Answer, QUESTION, ttl_s, data);
             addresses.extend(at.zip(target.address.as_ref()).map(|(at, address)| (at + FIXED_BYTES, address)));
+            if let Some(host) = hosts.iter().position(|(name, _)| name.as_slice() == target.octets)
+                && let Some(at) = at.map(|at| at + FIXED_BYTES).filter(|at| WireName::can_point_to(*at))
+            {
+                of_hosts.extend(hosts.swap_remove(host).1.iter().map(|address| (at, *address)));
+            }
         }
         // The first target ends with a name that all others end with.
         let suffix = addresses.first().map_or(0, |(at, (label, _))| at + 1 + label.len());
@@ -280,6 +325,9 @@ impl List<Service> {
             if response.push(Section::Additional, name, ttl_s, Data::Address(*address)).is_none() {
                 break;
             }
+        }
+        for (at, address) in of_hosts {
+            response.push(Section::Additional, WireName(&[], at), ttl_s, Data::Address(address));
         }
     }
 }
@@ -337,7 +385,6 @@ fn scale_weight(weight: u32, max: u32) -> u16 {
 mod tests {
     use std::collections::BTreeMap;
 
-    use domain::base::iana::Rtype;
     use domain::base::{Message, MessageBuilder, ParsedName};
     use domain::rdata::{A, Srv};
     use rollcall_registry::query::Query;

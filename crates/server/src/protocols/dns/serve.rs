@@ -2,15 +2,17 @@
 
 use std::io;
 use std::io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, StreamExt, stream};
 use rollcall_net::port::BoundPort;
 use rollcall_node::{Node, Share, WorkKind, pause};
 use rustix::net::SendFlags;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::tcp::OwnedReadHalf;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -31,6 +33,12 @@ const ERROR_PAUSE: Duration = Duration::from_millis(50);
 /// How long the thread for UDP may take to notice that it must end.
 const STOP_INTERVAL: Duration = Duration::from_millis(50);
 
+/// How many answers by UDP may wait for the addresses of host names. Each takes some kilobytes, for 2 s at most.
+const UDP_WAITING_MAX: usize = 1_024;
+
+/// The same for each connection. Further queries stay unread meanwhile.
+const TCP_WAITING_MAX: usize = 16;
+
 static CONNECTIONS: WorkKind = WorkKind::new();
 
 pub(super) async fn serve(
@@ -45,8 +53,11 @@ pub(super) async fn serve(
     let _ended = ending.clone().drop_guard();
     let queries = async {
         let Some(socket) = udp else { return };
-        let (node, zone) = (node.clone(), zone.clone());
-        let served = tokio::task::spawn_blocking(move || serve_udp(socket, &node, &zone, &ending)).await;
+        let waiting = TaskTracker::new();
+        let (node, zone, tasks) = (node.clone(), zone.clone(), waiting.clone());
+        let served = tokio::task::spawn_blocking(move || serve_udp(socket, &node, &zone, &tasks, &ending)).await;
+        waiting.close();
+        waiting.wait().await;
         if let Err(panicked) = served {
             std::panic::resume_unwind(panicked.into_panic());
         }
@@ -64,11 +75,12 @@ pub(super) async fn serve(
     tasks.wait().await;
 }
 
-/// Answers one query after the other, so no query waits in the node. While there are too many, the kernel drops some.
+/// Answers one query after the other. While there are too many, the kernel drops some. An answer that must wait for
+/// name servers becomes one of `tasks`.
 ///
 /// Runs on a thread of its own. A thread waits for a query and receives it in one system call, and a task needs three.
-fn serve_udp(socket: UdpSocket, node: &Node, zone: &Zone, stop: &CancellationToken) {
-    let socket = socket.into_std().expect("the runtime releases an open socket");
+fn serve_udp(socket: UdpSocket, node: &Node, zone: &Arc<Zone>, tasks: &TaskTracker, stop: &CancellationToken) {
+    let socket = Arc::new(socket.into_std().expect("the runtime releases an open socket"));
     let waiting = socket.set_nonblocking(false).and_then(|()| socket.set_read_timeout(Some(STOP_INTERVAL)));
     waiting.expect("an open socket accepts these options");
     let (mut query, mut octets) = ([0; QUERY_BYTES_MAX], Vec::new());
@@ -81,13 +93,33 @@ fn serve_udp(socket: UdpSocket, node: &Node, zone: &Zone, stop: &CancellationTok
                 continue;
             }
         };
-        let answer = zone.answer(node, &query[..bytes], from.ip(), QueryTransport::Udp, std::mem::take(&mut octets));
-        let Some(answer) = answer.now_or_never().flatten() else { continue };
-        // If there is no room for the answer, the client asks again.
-        if rustix::net::sendto(&socket, &answer, SendFlags::DONTWAIT, &from).is_err() {
+        let draft = zone.draft(node, &query[..bytes], from.ip(), QueryTransport::Udp, std::mem::take(&mut octets));
+        let Some(draft) = draft.now_or_never().flatten() else { continue };
+        if !draft.may_wait() {
+            octets = zone.finish(node, draft).now_or_never().expect("the draft has all its records");
+            send(&socket, &octets, from, zone);
+            continue;
+        }
+        let mut sending = Box::pin({
+            let (node, zone, socket) = (node.clone(), zone.clone(), socket.clone());
+            async move { send(&socket, &zone.finish(&node, draft).await, from, &zone) }
+        });
+        // Names that the node remembers need no task, so slow ones cannot take their place.
+        if sending.as_mut().now_or_never().is_some() {
+            continue;
+        }
+        if tasks.len() < UDP_WAITING_MAX {
+            tasks.spawn(sending);
+        } else {
             zone.metrics.dropped.count.inc();
         }
-        octets = answer;
+    }
+}
+
+/// If there is no room for the answer, the client asks again.
+fn send(socket: &std::net::UdpSocket, answer: &[u8], to: SocketAddr, zone: &Zone) {
+    if rustix::net::sendto(socket, answer, SendFlags::DONTWAIT, &to).is_err() {
+        zone.metrics.dropped.count.inc();
     }
 }
 
@@ -124,24 +156,37 @@ async fn serve_tcp(
     }
 }
 
+/// An answer that waits for name servers lets later ones pass.
 async fn serve_connection(stream: TcpStream, from: IpAddr, node: &Node, zone: &Zone) -> io::Result<()> {
-    let (mut stream, mut query) = (BufReader::new(stream), Vec::new());
-    loop {
-        let read = async {
-            let bytes = usize::from(stream.read_u16().await?);
-            if bytes > QUERY_BYTES_MAX {
-                return Err(io::Error::other("the query is too large"));
-            }
-            query.resize(bytes, 0);
-            stream.read_exact(&mut query).await
-        };
-        tokio::time::timeout(IDLE_TIMEOUT, read).await??;
-        let Some(answer) = zone.answer(node, &query, from, QueryTransport::Tcp, Vec::new()).await else {
-            return Ok(());
-        };
+    // Clients send A and AAAA together. The second answer would wait until they acknowledge the first.
+    stream.set_nodelay(true)?;
+    let (reader, mut writer) = stream.into_split();
+    let answer =
+        |query: Vec<u8>| async move { zone.answer(node, &query, from, QueryTransport::Tcp, Vec::new()).await };
+    let queries = stream::unfold(BufReader::new(reader), |mut reader| async move {
+        let query = read_query(&mut reader).await;
+        let query = query.inspect_err(|error| tracing::debug!(%error, "a DNS connection has no more queries"));
+        Some((query.ok()?, reader))
+    });
+    let mut answers = pin!(queries.map(answer).buffer_unordered(TCP_WAITING_MAX));
+    while let Some(answer) = answers.next().await.flatten() {
         let length = u16::try_from(answer.len()).map_err(io::Error::other)?;
         let framed = [&length.to_be_bytes()[..], &answer].concat();
-        tokio::time::timeout(IDLE_TIMEOUT, stream.write_all(&framed)).await??;
+        tokio::time::timeout(IDLE_TIMEOUT, writer.write_all(&framed)).await??;
         pause().await;
     }
+    Ok(())
+}
+
+async fn read_query(reader: &mut BufReader<OwnedReadHalf>) -> io::Result<Vec<u8>> {
+    let read = async {
+        let bytes = usize::from(reader.read_u16().await?);
+        if bytes > QUERY_BYTES_MAX {
+            return Err(io::Error::other("the query is too large"));
+        }
+        let mut query = vec![0; bytes];
+        reader.read_exact(&mut query).await?;
+        Ok(query)
+    };
+    tokio::time::timeout(IDLE_TIMEOUT, read).await?
 }
