@@ -65,7 +65,11 @@ pub(super) fn parse_xml(body: &[u8]) -> Result<Value, Failure> {
     let text = str::from_utf8(body).map_err(|error| fault(error.valid_up_to() as u64, "it is not UTF-8".into()))?;
     let mut reader = Reader::from_str(text);
     reader.config_mut().expand_empty_elements = true;
-    read(&mut reader).map_err(|error| fault(reader.buffer_position(), error.to_string()))
+    read(&mut reader).map_err(|error| {
+        // The parser's own message names only the kind of fault.
+        let reason = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
+        fault(reader.buffer_position(), reason)
+    })
 }
 
 fn read(reader: &mut Reader<&[u8]>) -> Result<Value, XmlError> {
