@@ -6,6 +6,7 @@
 mod access;
 mod criteria;
 mod fleet;
+mod health;
 mod model;
 mod protection;
 mod random;

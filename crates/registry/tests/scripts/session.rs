@@ -4,6 +4,7 @@ mod access;
 mod arguments;
 mod changes;
 mod definitions;
+mod health;
 mod refusals;
 mod signatures;
 mod tenant_settings;
@@ -48,7 +49,7 @@ use rollcall_registry::{
 /// - `order ID kind= [reason=]`, `lift ID kind=`, `trust OWNER [hundredths=]`, `ranking [weights=]`, `quota
 ///   [registrations= bytes= watchers= requests=]`, `protect [share= window_ms= rate= min=]`, `release`, `target NAME
 ///   [url= form= secret= interval_ms=]` and `told NAME up_to=rN [begun= in_force=]` are an operator's settings.
-/// - `observe ID lease= verdict=` is the result of a health check.
+/// - `observe ID lease= verdict=` is the result of a health check. [`health`] has the commands for named checks.
 /// - `signatures MODE|default`, `put-key OWNER key=`, `remove-key OWNER`. `register … [mode= key= document=
 ///   signature=]` and `deregister … [mode= key=]` are signed with that key.
 /// - `expire [term= up_to= limit=]` applies one command. `tick MS` advances the clock and expires leases until none
@@ -141,6 +142,7 @@ impl Session {
             "checkpoint" => self.checkpoint(),
             "restore" => self.restore()?,
             "get" => vec![self.get(&mut arguments)?],
+            "health" => vec![health::show(&self.state, &mut arguments)?],
             "query" => self.query(&mut arguments)?,
             "next" => self.next()?,
             "pick" => self.pick(&mut arguments)?,
@@ -221,7 +223,8 @@ impl Session {
                 let (condition, signing) = (condition(arguments)?, signatures::signing(arguments)?);
                 let status = registered_status(arguments)?;
                 let registration = registration(arguments)?.pack();
-                Command::Register { tenant, registration, condition, by: None, signing, status }
+                let checks = health::registered(arguments)?;
+                Command::Register { tenant, registration, condition, by: None, signing, status, checks }
             }
             "deregister" => {
                 let (id, lease) = (arguments.id()?, arguments.number("lease")?.map(LeaseId));
@@ -250,7 +253,7 @@ impl Session {
                 up_to: ClusterTime(arguments.number("up_to")?.unwrap_or(self.clock.0)),
                 limit: arguments.number("limit")?.unwrap_or(u32::MAX),
             },
-            _ => return Err("no such command".to_owned()),
+            _ => health::command(verb, tenant, arguments)?,
         };
         Ok(match actor {
             Some(actor) => command.by(actor),

@@ -187,7 +187,7 @@ pub(super) fn row_line(ruling: &TenantSetting) -> String {
 
 fn line(content: &SettingContent) -> String {
     match content {
-        SettingContent::Order { id, order } => {
+        SettingContent::Order { id, order } | SettingContent::OperatorOrder { id, order } => {
             format!("absent {id} since {} {:?}", order.since, order.reason.as_deref().unwrap_or_default())
         }
         SettingContent::Trust { owner, trust } => format!("trust {owner} {}", trust.hundredths()),
