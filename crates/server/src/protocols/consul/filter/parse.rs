@@ -190,6 +190,9 @@ impl<'t> Parser<'t> {
             match &path[path.len().min(parts)..] {
                 [] if is_named => return Ok((*field, None)),
                 [key] if is_named && field.is_map() => return Ok((*field, Some(key.clone()))),
+                [tag, part] if is_named && *field == Field::TaggedAddresses => {
+                    return Ok((*field, Some(format!("{tag}.{part}"))));
+                }
                 _ => {}
             }
         }
