@@ -27,6 +27,9 @@ pub fn consul_binary() -> Option<PathBuf> {
 #[derive(Debug)]
 pub struct ConsulNode {
     process: Process,
+    binary: PathBuf,
+    /// Its configuration.
+    file: PathBuf,
     http: Port,
     dns: Port,
     raft: Port,
@@ -50,7 +53,19 @@ impl ConsulNode {
         self.process.pid()
     }
 
-    fn start(&mut self, parent: &Path, name: &str, members: &[String], binary: &Path) {
+    /// Kills the agent, and starts it with its data.
+    pub fn restart(&mut self) {
+        self.process.kill9();
+        self.run();
+    }
+
+    fn run(&mut self) {
+        let mut command = Command::new(&self.binary);
+        command.args(["agent", "-config-file"]).arg(&self.file);
+        self.process.start(command, &self.file.with_extension("log"));
+    }
+
+    fn start(&mut self, parent: &Path, name: &str, members: &[String]) {
         // A server that has reached itself would not try the others again.
         let others: Vec<_> = members.iter().filter(|member| **member != address(&self.gossip)).collect();
         let settings = json!({
@@ -65,11 +80,9 @@ impl ConsulNode {
             // It would log each registration, which Rollcall does not.
             "log_level": "warn",
         });
-        let file = parent.join(format!("{name}.json"));
-        fs::write(&file, settings.to_string()).expect("a configuration file");
-        let mut command = Command::new(binary);
-        command.args(["agent", "-config-file"]).arg(&file);
-        self.process.start(command, &file.with_extension("log"));
+        self.file = parent.join(format!("{name}.json"));
+        fs::write(&self.file, settings.to_string()).expect("a configuration file");
+        self.run();
     }
 }
 
@@ -85,12 +98,20 @@ impl ConsulCluster {
         let directory = tempfile::Builder::new().prefix("consul-").tempdir_in(parent).expect("a temporary directory");
         let node = |_| {
             let [http, dns, raft, gossip] = std::array::from_fn(|_| Port::reserve());
-            ConsulNode { process: Process::default(), http, dns, raft, gossip }
+            ConsulNode {
+                process: Process::default(),
+                binary: binary.to_owned(),
+                file: PathBuf::new(),
+                http,
+                dns,
+                raft,
+                gossip,
+            }
         };
         let mut nodes: Vec<_> = (0..count).map(node).collect();
         let members: Vec<_> = nodes.iter().map(|node| address(&node.gossip)).collect();
         for (node, id) in nodes.iter_mut().zip(1..) {
-            node.start(directory.path(), &format!("node-{id}"), &members, binary);
+            node.start(directory.path(), &format!("node-{id}"), &members);
         }
         for api in nodes.iter().map(|node| Api::new(&node.client_address())) {
             wait_until("all servers of Consul are healthy", START_DEADLINE, || async {

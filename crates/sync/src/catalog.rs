@@ -16,6 +16,7 @@ use crate::consul::{After, Answer, Consul};
 use crate::copying::{Host, OUTAGE_MIN, Source};
 use crate::error::Error;
 use crate::plan::{Entries, Entry, Listing, Position};
+use crate::rollcall::TEXT_BYTES_MAX;
 
 /// An agent accepts 200 connections of one client by default, and some operators allow only 80.
 const QUERIES_MAX: usize = 50;
@@ -88,7 +89,11 @@ impl<'c> Catalog<'c> {
             queries: FuturesUnordered::new(),
             names: BTreeSet::new(),
             // Services that are not selected have no originals.
-            listing: Listing { knows_others: !services.is_empty(), ..Listing::default() },
+            listing: Listing {
+                knows_others: !services.is_empty(),
+                id_bytes_max: Some(TEXT_BYTES_MAX),
+                ..Listing::default()
+            },
             position: 0,
             failing_since: None,
         };

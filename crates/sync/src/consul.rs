@@ -1,6 +1,6 @@
 //! Requests to a Consul agent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use reqwest::header::{HeaderMap, HeaderValue};
@@ -59,6 +59,14 @@ pub(crate) struct After {
     pub(crate) wait: Duration,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct AgentIdentity {
+    pub(crate) datacenter: String,
+    #[serde(default)]
+    pub(crate) node_name: String,
+}
+
 pub(crate) struct Consul {
     http: reqwest::Client,
     url: Url,
@@ -101,20 +109,43 @@ impl Consul {
         Ok(Self { http, url, namespace: namespace.clone() })
     }
 
-    /// The name of the agent's datacenter. Also shows whether the agent answers.
-    pub(crate) async fn datacenter(&self) -> Result<String, Error> {
+    /// Also shows whether the agent answers.
+    pub(crate) async fn identity(&self) -> Result<AgentIdentity, Error> {
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
         struct Agent {
-            config: Config,
-        }
-        #[derive(Deserialize)]
-        #[serde(rename_all = "PascalCase")]
-        struct Config {
-            datacenter: String,
+            config: AgentIdentity,
         }
         let agent: Agent = self.get(&["agent", "self"]).await?;
-        Ok(agent.config.datacenter)
+        Ok(agent.config)
+    }
+
+    /// The ids of the instances with a check that the catalog has for an agent.
+    pub(crate) async fn ids_at(&self, agent: &str) -> Result<BTreeSet<String>, Error> {
+        let checks: Vec<Check> = self.get(&["health", "node", agent]).await?;
+        Ok(checks.into_iter().map(|check| check.service_id).collect())
+    }
+
+    /// The agents that have an instance with a check, and with this beginning of its id.
+    pub(crate) async fn agents_with(&self, prefix: &str) -> Result<BTreeSet<String>, Error> {
+        let (path, filter) = (["health", "state", "any"], format!("ServiceID contains `{prefix}`"));
+        let request = self.request(Method::GET, &path).query(&[("filter", filter)]);
+        let checks: Vec<Check> = match self.send(request, &path).await {
+            // The filter only shortens the answer, and not every version knows it.
+            Err(Error::Refused { .. }) => self.get(&path).await?,
+            response => self.read(response?, &path).await?,
+        };
+        Ok(checks.into_iter().filter(|check| check.service_id.starts_with(prefix)).map(|check| check.node).collect())
+    }
+
+    /// The checks at this agent, by the id of their instance.
+    pub(crate) async fn checks_here(&self) -> Result<BTreeMap<String, Vec<Check>>, Error> {
+        let checks: BTreeMap<String, Check> = self.get(&["agent", "checks"]).await?;
+        let mut grouped = BTreeMap::<_, Vec<_>>::new();
+        for check in checks.into_values() {
+            grouped.entry(check.service_id.clone()).or_default().push(check);
+        }
+        Ok(grouped)
     }
 
     pub(crate) async fn service_names(&self, after: After) -> Result<Answer<Vec<String>>, Error> {
@@ -143,9 +174,9 @@ impl Consul {
     /// The instances that are registered at this agent, by id.
     pub(crate) async fn registered_here(&self) -> Result<Entries, Error> {
         let services: BTreeMap<String, Service> = self.get(&["agent", "services"]).await?;
-        let checks: BTreeMap<String, Check> = self.get(&["agent", "checks"]).await?;
+        let checks = self.checks_here().await?;
         let entry = |(id, service): (String, Service)| {
-            let status = status(checks.values().filter(|check| check.service_id == id));
+            let status = status(checks.get(&id).into_iter().flatten());
             Some((id, service.entry("", status)?))
         };
         Ok(services.into_iter().filter_map(entry).collect())
@@ -163,8 +194,8 @@ impl Consul {
     }
 
     /// Reports the status of a check, which renews its lease.
-    pub(crate) async fn update_check(&self, check_id: &str, status: &str) -> Result<(), Error> {
-        let body = json!({ "Status": status, "Output": format!("{status} in Rollcall") });
+    pub(crate) async fn update_check(&self, check_id: &str, status: &str, output: &str) -> Result<(), Error> {
+        let body = json!({ "Status": status, "Output": output });
         self.put(&["agent", "check", "update", check_id], &[], Some(&body)).await
     }
 

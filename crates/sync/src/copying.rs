@@ -26,8 +26,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Between two rounds, so that many changes in a row need few.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
-/// How often the copies are read again. Others can change or remove them too.
-const READ_INTERVAL: Duration = Duration::from_secs(60);
+/// Until a refused change is tried again.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
 
 /// How many copies are changed at once.
 pub(crate) const REQUESTS_MAX: usize = 16;
@@ -129,6 +129,8 @@ pub(crate) trait Source {
 /// The registry that gets the copies.
 pub(crate) trait Target {
     const REGISTRY: Registry;
+    /// How often the copies are read again. Others can change or remove them too.
+    const READ_INTERVAL: Duration;
 
     /// Returns all copies, and perhaps other instances.
     async fn entries(&self) -> Result<Entries, Error>;
@@ -139,7 +141,7 @@ pub(crate) trait Target {
     async fn renew(&self, copies: &[(&str, Status)]) -> Result<(), Error>;
 }
 
-/// What a registry refused. It is tried again after the copies were read again.
+/// What a registry refused. It is tried again after a pause.
 struct Refusal {
     after: Option<Instance>,
     reason: String,
@@ -222,8 +224,8 @@ impl<'r, T: Target> Copying<'r, T> {
         let now = Instant::now();
         if self.read_at <= now {
             self.there = self.target.entries().await?;
-            self.read_at = now + READ_INTERVAL;
-            self.refusals.retain(|_, refusal| now < refusal.until + READ_INTERVAL);
+            self.read_at = now + T::READ_INTERVAL;
+            self.refusals.retain(|_, refusal| now < refusal.until + REFUSAL_PAUSE);
         }
         let Plan { mut steps, present } = plan(source.listing(), &self.there, self.origin);
         if self.must_delay_removals(&steps, source.position(), now) {
@@ -295,7 +297,7 @@ impl<'r, T: Target> Copying<'r, T> {
                             self.host.tell(&format!("the copy {id} cannot be changed in {}: {reason}", T::REGISTRY));
                         }
                     }
-                    self.refusals.insert(id, Refusal { after, reason, until: now + READ_INTERVAL });
+                    self.refusals.insert(id, Refusal { after, reason, until: now + REFUSAL_PAUSE });
                 }
             }
         }

@@ -5,6 +5,7 @@ use std::fmt::{self, Write};
 
 use rollcall_client::api::Host;
 use serde::Serialize;
+use xxhash_rust::xxh3::xxh3_128;
 
 /// The key that each copy has in its metadata. The value names the registry of the original.
 pub const COPIED_FROM: &str = "rollcall-copied-from";
@@ -87,6 +88,18 @@ pub(crate) fn copy_id(origin: &str, id: &str) -> String {
         }
     }
     copy
+}
+
+/// Before the hash in a shortened id. [`copy_id`] never writes it.
+pub(crate) const SHORTENED: &str = "==";
+
+/// Replaces the end of a longer id by a hash of all of it.
+pub(crate) fn shorten(id: String, bytes_max: usize) -> String {
+    if id.len() <= bytes_max {
+        return id;
+    }
+    let end = format!("{SHORTENED}{:032x}", xxh3_128(id.as_bytes()));
+    format!("{}{end}", &id[..id.floor_char_boundary(bytes_max - end.len())])
 }
 
 #[cfg(test)]

@@ -6,11 +6,11 @@
 //!   but not for ever, whatever happens to this program.
 //! - A copy is removed only after its registry has said that the original is gone. If that registry may have lost its
 //!   data, the removal waits.
-//! - Several processes can run. The one that has the lock of a direction copies.
+//! - Several processes can run. The one that has the lock of a direction copies. The others clear their agents.
 //! - This crate installs no signal handler and prints nothing. A [`Host`] gets the messages.
 //!
 //! Read in this order: `instance`, `plan`, `copying` with `lock`, `wire` with `consul`, `catalog` and `agent`,
-//! `rollcall`, `sync`, [`Error`].
+//! `rollcall` with `trim`, `leftovers`, `sync`, [`Error`].
 
 mod agent;
 mod catalog;
@@ -18,10 +18,12 @@ mod consul;
 mod copying;
 mod error;
 mod instance;
+mod leftovers;
 mod lock;
 mod plan;
 mod rollcall;
 mod sync;
+mod trim;
 mod wire;
 
 use rollcall_client::Client;

@@ -10,7 +10,8 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use rollcall_client::api::{HeartbeatRequest, RegisterRequest};
-use rollcall_client::{Client, Condition};
+use rollcall_client::{Client, Condition, Consistency};
+use serde::Deserialize;
 use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep};
 
@@ -29,11 +30,22 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The service name of all locks.
 const SERVICE: &str = "rollcall-sync";
 
+/// What the process with the lock tells the others, in the metadata of its heartbeats.
+#[derive(Debug, PartialEq, Eq, Deserialize)]
+pub(crate) struct Holder {
+    /// The name of its Consul agent.
+    pub(crate) agent: String,
+    /// The cluster that has the lock. A client learns that only by a write.
+    pub(crate) cluster: Option<String>,
+}
+
 pub(crate) struct Lock {
     /// For the cluster that has the lock.
     client: RefCell<Client>,
     id: String,
     registration: RegisterRequest,
+    /// The name of the Consul agent of this process.
+    agent: RefCell<String>,
     lease: Cell<Option<u64>>,
     /// No other process can have the lock before this time.
     held_until: Cell<Option<Instant>>,
@@ -62,6 +74,7 @@ impl Lock {
             client: RefCell::new(client.with_timeout(REQUEST_TIMEOUT)),
             id,
             registration,
+            agent: RefCell::default(),
             lease: Cell::new(None),
             held_until: Cell::new(None),
             revision: Cell::new(0),
@@ -69,7 +82,8 @@ impl Lock {
     }
 
     /// Fails if another process has the lock.
-    pub(crate) async fn acquire(&self) -> Result<(), Error> {
+    pub(crate) async fn acquire(&self, agent: &str) -> Result<(), Error> {
+        self.agent.replace(agent.to_owned());
         // No lease ends while the cluster is down. So this process can still have the lock.
         if self.lease.get().is_some() {
             match self.renew().await {
@@ -84,7 +98,8 @@ impl Lock {
                 self.lease.set(Some(answer.lease.id));
                 self.held_until.set(Some(sent_at + TTL));
                 self.revision.set(answer.revision);
-                Ok(())
+                // The first heartbeat names the holder.
+                self.renew().await
             }
             Err(error) if error.status() == Some(412) => Err(self.locked()),
             Err(error) => Err(Error::rollcall("register the lock")(error)),
@@ -101,8 +116,14 @@ impl Lock {
 
     pub(crate) async fn renew(&self) -> Result<(), Error> {
         let Some(lease) = self.lease.get() else { return Err(self.locked()) };
-        let (sent_at, heartbeat) =
-            (Instant::now(), HeartbeatRequest { lease_id: Some(lease), ..HeartbeatRequest::default() });
+        let holder = [("agent", Some(self.agent.borrow().clone())), ("cluster", self.position().cluster)];
+        let metadata = holder.into_iter().filter_map(|(key, value)| Some((key.to_owned(), Value::from(value?))));
+        let heartbeat = HeartbeatRequest {
+            lease_id: Some(lease),
+            metadata: Some(metadata.collect()),
+            ..HeartbeatRequest::default()
+        };
+        let sent_at = Instant::now();
         match self.client().heartbeat(&self.id, &heartbeat).await {
             Ok(_) => {
                 self.held_until.set(Some(sent_at + TTL));
@@ -116,6 +137,16 @@ impl Lock {
                 }
                 Err(if is_taken { self.locked() } else { Error::rollcall("renew the lock")(error) })
             }
+        }
+    }
+
+    /// None if the lock is free, or if its process has not named its agent. Those of 0.2 never do.
+    pub(crate) async fn holder(&self) -> Result<Option<Holder>, Error> {
+        let latest = Consistency { linearizable: true, ..Consistency::default() };
+        match self.client().for_one_cluster().get(&self.id, latest).await {
+            Ok(lock) => Ok(serde_json::from_value(Value::from_iter(lock.metadata)).ok()),
+            Err(error) if error.code() == Some("not_found") => Ok(None),
+            Err(error) => Err(Error::rollcall("read the lock")(error)),
         }
     }
 

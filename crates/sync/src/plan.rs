@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::instance::{Instance, copy_id};
+use crate::instance::{Instance, copy_id, shorten};
 
 /// How long a registry that has lost its data may need until its instances are back. A Consul agent registers its
 /// services again within a minute, and in the largest clusters within ten.
@@ -35,6 +35,8 @@ pub(crate) struct Listing {
     pub(crate) known: BTreeMap<String, bool>,
     /// The same for each service that is not in `known`.
     pub(crate) knows_others: bool,
+    /// The longest id that a copy may have, if there is a limit.
+    pub(crate) id_bytes_max: Option<usize>,
 }
 
 impl Listing {
@@ -71,7 +73,8 @@ pub(crate) fn plan(originals: &Listing, there: &Entries, origin: &str) -> Plan {
     let (mut plan, mut wanted) = (Plan::default(), BTreeSet::new());
     let is_original = |entry: &Entry| entry.copied_from.is_none() && originals.knows(&entry.instance.service);
     for (id, entry) in originals.entries.iter().filter(|(_, entry)| is_original(entry)) {
-        let (id, original) = (copy_id(origin, id), &entry.instance);
+        let id = shorten(copy_id(origin, id), originals.id_bytes_max.unwrap_or(usize::MAX));
+        let original = &entry.instance;
         let copy = there.get(&id);
         if copy.is_some_and(|copy| !is_copy(copy, origin)) {
             continue;
@@ -171,7 +174,7 @@ mod tests {
 
     fn listing(entries: impl IntoIterator<Item = (&'static str, Entry)>) -> Listing {
         let entries = entries.into_iter().map(|(id, entry)| (id.to_owned(), entry)).collect();
-        Listing { entries, known: BTreeMap::new(), knows_others: true }
+        Listing { entries, knows_others: true, ..Listing::default() }
     }
 
     /// Two registries with copies in both directions.

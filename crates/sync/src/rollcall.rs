@@ -1,5 +1,6 @@
 //! Rollcall as the place of originals, and of copies. The SDK keeps both lists up to date.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -7,10 +8,11 @@ use rollcall_client::api::{Capability, Kind, Locality, RegisterRequest, ServiceO
 use rollcall_client::{Client, Directory, Filters, Updates};
 use serde_json::{Map, Value};
 
-use crate::copying::{Registry, Source, Target};
+use crate::copying::{Host, Registry, Source, Target};
 use crate::error::Error;
-use crate::instance::{COPIED_FROM, Instance, Status};
+use crate::instance::{COPIED_FROM, Instance, SHORTENED, Status};
 use crate::plan::{Entries, Entry, Listing, Position, Step};
+use crate::trim::trim;
 use crate::wire::fit;
 
 /// A node accepts 256 names in a filter. With more services, it sends all instances.
@@ -19,8 +21,11 @@ const FILTER_NAMES_MAX: usize = 256;
 /// A node accepts 10,000.
 const HEARTBEATS_MAX: usize = 5_000;
 
-/// Names, versions and places have at most this length.
-const TEXT_BYTES_MAX: usize = 256;
+/// Ids, names, versions and places have at most this length.
+pub(crate) const TEXT_BYTES_MAX: usize = 256;
+
+/// How many parts that a copy lacks are named. The others are only counted.
+const PARTS_TOLD_MAX: usize = 20;
 
 /// The instances that are no copies.
 pub(crate) struct Originals<'o> {
@@ -50,6 +55,7 @@ impl<'o> Originals<'o> {
     fn read(&mut self) {
         let is_selected = |service: &ServiceObject| self.services.is_empty() || self.services.contains(&service.name);
         let entry = |service: &ServiceObject| {
+            service.address().filter(|address| address.is_usable())?;
             let Entry { instance, copied_from } = entry(service, service.status)?;
             Some((service.id.clone(), Entry { instance: fit(instance), copied_from }))
         };
@@ -84,39 +90,82 @@ impl Source for Originals<'_> {
     }
 }
 
+/// A copy that lacks parts of its original.
+struct Trimmed {
+    kept_tags: BTreeSet<String>,
+    all_tags: BTreeSet<String>,
+    lacks: Vec<String>,
+}
+
 /// The copies of a registry's instances.
 pub(crate) struct Copies<'c> {
     client: Client,
     directory: Directory,
     origin: &'c str,
     ttl_ms: u32,
+    host: &'c dyn Host,
+    /// By id.
+    trimmed: RefCell<BTreeMap<String, Trimmed>>,
 }
 
 impl<'c> Copies<'c> {
-    pub(crate) fn new(client: Client, origin: &'c str, keep: Duration) -> Self {
+    pub(crate) fn new(client: Client, origin: &'c str, keep: Duration, host: &'c dyn Host) -> Self {
         let selectors = vec![format!("{COPIED_FROM}={}", Filters::escape(origin))];
         let directory = Directory::start(&client, Filters { selectors, ..Filters::default() });
-        Self { client, directory, origin, ttl_ms: u32::try_from(keep.as_millis()).unwrap_or(u32::MAX) }
+        let ttl_ms = u32::try_from(keep.as_millis()).unwrap_or(u32::MAX);
+        Self { client, directory, origin, ttl_ms, host, trimmed: RefCell::default() }
+    }
+
+    /// Registers as much of an instance as the node accepts, and says once what is missing.
+    async fn register(&self, id: &str, instance: &Instance) -> Result<(), Error> {
+        let mut registration = registration(id, instance, self.origin, self.ttl_ms);
+        let mut lacks = Vec::from_iter(id.contains(SHORTENED).then(|| "the end of its id (too long)".to_owned()));
+        while let Err(error) = self.client.register(&registration).await {
+            let parts = trim(&mut registration, &error);
+            if parts.is_empty() {
+                return Err(Error::rollcall("register a copy")(error));
+            }
+            lacks.extend(parts);
+        }
+        let before = self.trimmed.borrow_mut().remove(id);
+        if lacks.is_empty() {
+            return Ok(());
+        }
+        if lacks.len() > PARTS_TOLD_MAX {
+            let more = lacks.split_off(PARTS_TOLD_MAX).len();
+            lacks.push(format!("and {more} more"));
+        }
+        if before.is_none_or(|before| before.lacks != lacks) {
+            self.host.tell(&format!("left out of the copy {id} in rollcall: {}", lacks.join(", ")));
+        }
+        let (kept_tags, all_tags) = (registration.tags.into_iter().flatten().collect(), instance.tags.clone());
+        self.trimmed.borrow_mut().insert(id.to_owned(), Trimmed { kept_tags, all_tags, lacks });
+        Ok(())
     }
 }
 
 impl Target for Copies<'_> {
     const REGISTRY: Registry = Registry::Rollcall;
+    const READ_INTERVAL: Duration = Duration::from_secs(60);
 
     async fn entries(&self) -> Result<Entries, Error> {
         ready(&self.directory).await?;
         let reported = |service: &ServiceObject| service.reported_status.unwrap_or(service.status);
         let entry = |service: &ServiceObject| Some((service.id.clone(), entry(service, reported(service))?));
-        Ok(self.directory.services().iter().filter_map(|service| entry(service)).collect())
+        let mut entries: Entries = self.directory.services().iter().filter_map(|service| entry(service)).collect();
+        // A trimmed copy counts as complete. Otherwise it would be registered again and again.
+        self.trimmed.borrow_mut().retain(|id, trimmed| {
+            let copy = entries.get_mut(id).filter(|copy| copy.instance.tags == trimmed.kept_tags);
+            let Some(copy) = copy else { return false };
+            copy.instance.tags.clone_from(&trimmed.all_tags);
+            true
+        });
+        Ok(entries)
     }
 
     async fn perform(&self, step: &Step) -> Result<(), Error> {
         match &step.after {
-            Some(instance) => {
-                let registration = registration(&step.id, instance, self.origin, self.ttl_ms);
-                let registered = self.client.register(&registration).await;
-                registered.map(drop).map_err(Error::rollcall("register a copy"))
-            }
+            Some(instance) => self.register(&step.id, instance).await,
             None => match self.client.deregister(&step.id, None).await {
                 Err(error) if error.code() == Some("not_found") => Ok(()),
                 result => result.map(drop).map_err(Error::rollcall("deregister a copy")),
@@ -190,21 +239,25 @@ fn entry(service: &ServiceObject, status: ReportedStatus) -> Option<Entry> {
 
 /// Some metadata has a meaning in Consul's clients. Rollcall has fields for it.
 fn registration(id: &str, instance: &Instance, origin: &str, ttl_ms: u32) -> RegisterRequest {
+    let is_name = |text: &&str| (1..=TEXT_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control);
     let field = |key: &str| {
         let text = instance.meta.get(key).map(|text| text.trim());
-        text.filter(|text| (1..=TEXT_BYTES_MAX).contains(&text.len())).map(str::to_owned)
+        text.filter(is_name).map(str::to_owned)
     };
     let names = instance.meta.get("capabilities").map(String::as_str).unwrap_or_default().split(',').map(str::trim);
-    let names: BTreeSet<_> = names.filter(|name| (1..=TEXT_BYTES_MAX).contains(&name.len())).collect();
+    let names: BTreeSet<_> = names.filter(is_name).collect();
     let locality = Locality { region: field("region"), zone: field("zone"), ..Locality::default() };
     let metadata = instance.meta.iter().map(|(key, value)| (key.clone(), Value::from(value.as_str())));
     let mark = (COPIED_FROM.to_owned(), Value::from(origin));
+    // If there are too many, those that a node refuses anyway must not take the place of others.
+    let mut tags = Vec::from_iter(instance.tags.iter().cloned());
+    tags.sort_by_key(|tag| !is_name(&tag.as_str()));
     RegisterRequest {
         id: Some(id.to_owned()),
         name: instance.service.clone(),
         kind: Some(Kind::Service),
         version: field("version"),
-        tags: Some(instance.tags.iter().cloned().collect()),
+        tags: Some(tags),
         url: instance.url(),
         capabilities: Some(names.into_iter().map(|name| Capability::Name(name.to_owned())).collect()),
         metadata: Some(metadata.chain([mark]).collect::<Map<_, _>>()),

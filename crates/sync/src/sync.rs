@@ -11,6 +11,7 @@ use crate::catalog::Catalog;
 use crate::consul::{Connection, Consul};
 use crate::copying::{Change, Copying, Host, Registry, Source, Target};
 use crate::error::Error;
+use crate::leftovers::{self, Leftovers};
 use crate::lock::Lock;
 use crate::plan::{Caution, Listing, Position, plan};
 use crate::rollcall::{Copies, Originals};
@@ -79,7 +80,7 @@ impl<'s> Copier<'s> {
         }
         if self.has_copies_in(Registry::Consul) {
             let mut originals = Originals::new(self.client, &self.options.services, Position::default());
-            self.report_steps(&mut originals, &self.agent(&names), &names.rollcall).await?;
+            self.report_steps(&mut originals, &self.agent(&names, None), &names.rollcall).await?;
         }
         Ok(())
     }
@@ -93,7 +94,10 @@ impl<'s> Copier<'s> {
         }
         if self.has_copies_in(Registry::Consul) {
             let lock = self.lock(&names, Registry::Consul);
-            self.remove_copies(&self.agent(&names), &names.rollcall, &lock).await?;
+            self.remove_copies(&self.agent(&names, None), &names.rollcall, &lock).await?;
+            if let Some(message) = leftovers::elsewhere(&self.consul, &names.rollcall).await? {
+                self.host.tell(&message);
+            }
         }
         Ok(())
     }
@@ -106,7 +110,7 @@ impl<'s> Copier<'s> {
     }
 
     async fn names(&self) -> Result<Names, Error> {
-        let datacenter = self.consul.datacenter().await?;
+        let datacenter = self.consul.identity().await?.datacenter;
         let consul = match &self.options.connection.namespace {
             Some(namespace) => format!("consul:{datacenter}:{namespace}"),
             None => format!("consul:{datacenter}"),
@@ -124,8 +128,8 @@ impl<'s> Copier<'s> {
         Catalog::new(&self.consul, &self.options.services, self.host)
     }
 
-    fn copies<'n>(&self, client: &Client, names: &'n Names) -> Copies<'n> {
-        Copies::new(client.clone(), &names.consul, self.options.keep)
+    fn copies<'n>(&'n self, client: &Client, names: &'n Names) -> Copies<'n> {
+        Copies::new(client.clone(), &names.consul, self.options.keep, self.host)
     }
 
     /// The client for the cluster that has the lock.
@@ -133,15 +137,15 @@ impl<'s> Copier<'s> {
         lock.client().with_timeout(self.client.timeout())
     }
 
-    fn agent<'n>(&'n self, names: &'n Names) -> Agent<'n> {
-        Agent { consul: &self.consul, origin: &names.rollcall, keep: self.options.keep }
+    fn agent<'n>(&'n self, names: &'n Names, cluster: Option<String>) -> Agent<'n> {
+        Agent { consul: &self.consul, origin: &names.rollcall, cluster, keep: self.options.keep }
     }
 
     /// Ends only with an error.
     async fn copy_in(&self, names: &Names, lock: &Lock) -> Result<(), Error> {
         let mut caution = Caution::default();
         loop {
-            self.begin(lock, &names.consul, Registry::Rollcall).await?;
+            self.begin(lock, &names.consul, Registry::Rollcall, None).await?;
             let (mut source, copies) = (self.catalog(), self.copies(&self.client_for(lock), names));
             self.copy(&mut source, copies, &names.consul, lock, &mut caution).await?;
         }
@@ -151,23 +155,42 @@ impl<'s> Copier<'s> {
     async fn copy_out(&self, names: &Names, lock: &Lock) -> Result<(), Error> {
         let mut caution = Caution::default();
         loop {
-            self.begin(lock, &names.rollcall, Registry::Consul).await?;
+            let leftovers = Leftovers::new(self.agent(names, None), self.client, &self.options.services, self.host);
+            self.begin(lock, &names.rollcall, Registry::Consul, Some(leftovers)).await?;
             let mut source = Originals::new(&self.client_for(lock), &self.options.services, lock.position());
-            self.copy(&mut source, self.agent(names), &names.rollcall, lock, &mut caution).await?;
+            let agent = self.agent(names, lock.position().cluster);
+            tokio::select! {
+                ended = self.copy(&mut source, agent, &names.rollcall, lock, &mut caution) => ended?,
+                never = leftovers::watch(&self.consul, &names.rollcall, self.host) => match never {},
+            }
         }
     }
 
     /// Waits until both registries answer and this process has the lock.
-    async fn begin(&self, lock: &Lock, origin: &str, registry: Registry) -> Result<(), Error> {
-        self.patiently(async || self.acquire(lock).await).await?;
+    async fn begin(
+        &self,
+        lock: &Lock,
+        origin: &str,
+        registry: Registry,
+        mut leftovers: Option<Leftovers<'_>>,
+    ) -> Result<(), Error> {
+        let mut told = None;
+        self.patiently(async || {
+            // A process that cannot reach Consul must leave the lock to another one.
+            let agent = self.consul.identity().await?.node_name;
+            let acquired = lock.acquire(&agent).await;
+            if let (Err(Error::Locked { .. }), Some(leftovers)) = (&acquired, &mut leftovers) {
+                let reason = leftovers.clear(lock, &agent).await.err().map(|error| with_sources(&error));
+                if let Some(reason) = reason.as_ref().filter(|_| reason != told) {
+                    self.host.tell(&format!("earlier copies at the agent {agent} cannot be removed: {reason}"));
+                }
+                told = reason;
+            }
+            acquired
+        })
+        .await?;
         self.host.tell(&format!("copying from {origin} to {registry}"));
         Ok(())
-    }
-
-    /// A process that cannot reach Consul must leave the lock to another one.
-    async fn acquire(&self, lock: &Lock) -> Result<(), Error> {
-        self.consul.datacenter().await?;
-        lock.acquire().await
     }
 
     /// Copies until an outage begins or the lock is lost. Fails if that cannot end by itself.
@@ -196,7 +219,7 @@ impl<'s> Copier<'s> {
     }
 
     /// Repeats an attempt until it succeeds, or fails with an error that a retry cannot fix.
-    async fn patiently<T>(&self, attempt: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
+    async fn patiently<T>(&self, mut attempt: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
         let mut told = String::new();
         loop {
             let error = match attempt().await {
@@ -219,7 +242,7 @@ impl<'s> Copier<'s> {
     }
 
     async fn remove_copies<T: Target>(&self, target: &T, origin: &str, lock: &Lock) -> Result<(), Error> {
-        lock.acquire().await?;
+        lock.acquire(&self.consul.identity().await?.node_name).await?;
         let removed = self.remove_each(target, origin).await;
         lock.release().await;
         removed

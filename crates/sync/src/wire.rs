@@ -61,7 +61,9 @@ pub(crate) struct Node {
 pub(crate) struct Check {
     #[serde(rename = "CheckID")]
     id: String,
+    pub(crate) node: String,
     status: String,
+    pub(crate) output: String,
     #[serde(rename = "ServiceID")]
     pub(crate) service_id: String,
 }
@@ -134,6 +136,8 @@ pub(crate) fn registration(id: &str, instance: &Instance, origin: &str, keep: Du
     // Consul removes the copy after its lease has ended, but also while its original is critical. With a short time,
     // the copy of such an original would come and go.
     let removed_after = keep.max(REMOVED_AFTER_MIN);
+    // A maintenance needs another request. Until then, the copy must not pass.
+    let status = instance.status.min(Status::Critical);
     json!({
         "ID": id,
         "Name": instance.service,
@@ -144,7 +148,7 @@ pub(crate) fn registration(id: &str, instance: &Instance, origin: &str, keep: Du
         "Weights": { "Passing": instance.weight, "Warning": 1 },
         "Check": {
             "TTL": format!("{}ms", keep.as_millis()),
-            "Status": check_status(instance.status),
+            "Status": check_status(status),
             "DeregisterCriticalServiceAfter": format!("{}ms", removed_after.as_millis()),
         },
     })
@@ -160,6 +164,7 @@ pub(crate) fn fit(mut instance: Instance) -> Instance {
     };
     let meta = instance.meta.into_iter().filter(|(key, value)| is_accepted(key, value));
     instance.meta = meta.take(META_MAX).collect();
+    instance.tags.remove("");
     instance.weight = instance.weight.clamp(1, WEIGHT_MAX);
     instance
 }
@@ -208,7 +213,7 @@ mod tests {
             let check = |(id, status): &(&str, &str)| Check {
                 id: (*id).to_owned(),
                 status: (*status).to_owned(),
-                service_id: String::new(),
+                ..Check::default()
             };
             status(&checks.iter().map(check).collect::<Vec<_>>())
         };

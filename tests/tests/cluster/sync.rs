@@ -48,7 +48,7 @@ impl Registries {
     }
 }
 
-fn command(endpoint: &str, url: &str, arguments: &[&str]) -> Command {
+pub(crate) fn command(endpoint: &str, url: &str, arguments: &[&str]) -> Command {
     let mut command = rollcall();
     command.env_remove("CONSUL_HTTP_TOKEN");
     command.args(["--endpoint", endpoint, "sync", "consul", url]).args(arguments);
@@ -61,7 +61,7 @@ fn succeeds(mut command: Command) -> String {
     String::from_utf8(stdout).expect("text")
 }
 
-async fn put(api: &Api, path: &str, body: &Value) {
+pub(crate) async fn put(api: &Api, path: &str, body: &Value) {
     let answer = api.send(api.request(Method::PUT, path).json(body)).await.expect("an answer");
     assert_eq!(answer.status, 200, "{path}");
 }
@@ -107,7 +107,7 @@ async fn has_ids(api: &Api, expected: &[&str]) {
     .await;
 }
 
-async fn says(output: &Path, text: &str) {
+pub(crate) async fn says(output: &Path, text: &str) {
     wait_until(&format!("the process says `{text}`"), DEADLINE, || async {
         std::fs::read_to_string(output).ok()?.contains(text).then_some(())
     })
