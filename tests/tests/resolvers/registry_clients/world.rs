@@ -14,7 +14,7 @@ use super::followers::{Follower, Kind};
 use super::old_consul::OldConsul;
 use crate::DEADLINE;
 use crate::backends::Backend;
-use crate::programs::{Proxy, is_installed, start};
+use crate::programs::{is_installed, start};
 
 /// The end of the ids of applications that know only the HAProxy.
 pub(super) const PROXIED: &str = "proxied";
@@ -194,26 +194,11 @@ impl World {
         };
         for (way, registries) in self.ways.clone() {
             let (address, name) = (self.reserve(), format!("traefik-{way}"));
-            let mut command = Command::new(&traefik);
-            // By default, it asks a server of its makers for new versions.
-            command.args(["--global.checknewversion=false", "--global.sendanonymoususage=false"]);
-            command.arg(format!("--entrypoints.web.address={address}"));
-            command.arg(format!("--providers.consulcatalog.endpoint.address={}", registries[0]));
-            command.arg("--providers.consulcatalog.defaultrule=PathPrefix(`/`)");
             // After an error, Traefik pauses its blocking queries for 5 s or more. Behind the HAProxy, it sees none.
-            command.arg(match way {
-                PROXIED => "--providers.consulcatalog.watch=true",
-                _ => "--providers.consulcatalog.refreshinterval=1s",
-            });
-            let process = start(command, self.cluster.directory(), &name);
-            let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(DEADLINE);
-            let proxy = Proxy {
-                name: "traefik",
-                address: address.parse().expect("an address"),
-                keeps_backends: true,
-                client: client.build().expect("a client"),
-                _process: process,
-            };
+            let updates = if way == PROXIED { "watch=true" } else { "refreshinterval=1s" };
+            let options = ["defaultrule=PathPrefix(`/`)", updates];
+            let log = self.cluster.directory().join(format!("{name}.log"));
+            let proxy = crate::traefik::start(&traefik, &address, &registries[0], &options, &log);
             self.follow(name, Kind::Proxy(proxy));
         }
     }
