@@ -99,6 +99,7 @@ async fn secret_of_a_check_survives_a_restart_and_is_shown_nowhere() {
     drop(server);
     let _server = start_server(200);
     cluster.nodes.iter_mut().for_each(|node| node.start());
+    cluster.ready().await;
     until_both_are(&api, "active").await;
 
     for (place, text) in [
