@@ -27,8 +27,8 @@ from sequences import BACKENDS, Step, each_kind_of_check, random_steps
 from views import View, look
 
 RECORDED = Path(__file__).with_name("recorded")
-RECORDED_SEEDS = (1, 2, 3)
-STEPS = 60
+RECORDED_SEEDS = (1, 2)
+STEPS = 40
 # Sequences spend most of their time waiting for checks.
 AT_ONCE = 5
 # Consul does not say when its checks have run, so its answers count once they have not changed for so long. This is

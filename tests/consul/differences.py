@@ -4,7 +4,7 @@ Each rule has the name of a row in the manual's list of differences. Rules chang
 Rollcall says is compared with an exact value.
 """
 
-import copy
+import json
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -109,7 +109,7 @@ def _repeated_tags(view: View) -> None:
 
 def _texts(view: View) -> None:
     for row in _rows(view):
-        if row.get("Type") == "maintenance" and "no reason" in row["Notes"]:
+        if row.get("Type") == "maintenance" and "no reason" in row.get("Notes", ""):
             del row["Notes"]
 
 
@@ -136,11 +136,11 @@ _OF_VIEWS: dict[str, Callable[[View], None]] = {
 
 def expected_view(consul: View, seen: set[str]) -> View:
     """Returns what Rollcall must show. Adds the names of the rules that had an effect to `seen`."""
-    view = copy.deepcopy(consul)
+    view: View = json.loads(json.dumps(consul))
     for name, rule in _OF_VIEWS.items():
-        before = None if name in seen else copy.deepcopy(view)
+        before = None if name in seen else json.dumps(view)
         rule(view)
-        if view != before:
+        if before and json.dumps(view) != before:
             seen.add(name)
     return view
 
