@@ -200,12 +200,11 @@ impl EndpointTable {
 
     /// Whether a slash at the end of a path belongs to a parameter that may contain slashes, as in the name `api/`.
     pub(crate) fn ends_with_slash_of_parameter(&self, path: &str) -> bool {
-        let at = |path: &str| self.templates.at(path).ok().map(|matched| matched.value.path);
+        let takes_slashes =
+            |path: &str| Some(self.paths[self.templates.at(path).ok()?.value.path].template.contains("{*"));
         path.ends_with('/')
-            && at(path).is_some_and(|found| {
-                self.paths[found].template.contains("{*")
-                    && at(path.trim_end_matches('/')).is_none_or(|without| without == found)
-            })
+            && takes_slashes(path) == Some(true)
+            && takes_slashes(path.trim_end_matches('/')) != Some(false)
     }
 
     /// The methods of a path. None if no endpoint matches it.
