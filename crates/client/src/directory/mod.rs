@@ -131,8 +131,8 @@ impl Directory {
 
     /// Picks one of the matching instances. Returns none if there are none.
     ///
-    /// Instances can be picked whatever their status, except while an operator's order applies to them. To get only
-    /// `active` ones, filter by status.
+    /// It picks `active` and `degraded` instances, or those of the statuses that the filters name. It never picks an
+    /// instance while an operator's order applies to it.
     pub fn pick(&self, strategy: Strategy) -> Option<Arc<ServiceObject>> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         self.view().pick(strategy, turn, self.started.elapsed())
@@ -182,7 +182,8 @@ impl Drop for Directory {
 /// Keeps the state up to date. A refusal before the first complete state is the caller's mistake, and ends the task.
 /// A later one may be temporary, such as an expired token, so the task retries.
 async fn update_state(client: Client, query: WatchQuery, sender: watch::Sender<State>) {
-    let mut builder = StateBuilder { state: sender.borrow().clone(), ..StateBuilder::default() };
+    let any_status = !query.filters.statuses.is_empty();
+    let mut builder = StateBuilder { state: sender.borrow().clone(), any_status, ..StateBuilder::default() };
     loop {
         let mut watch = Watch::unopened(client.clone(), &query);
         while let Some(event) = watch.next().await {
@@ -213,6 +214,8 @@ struct StateBuilder {
     state: State,
     /// Whether `state.view` no longer matches the entries.
     view_outdated: bool,
+    /// Whether the filters name statuses.
+    any_status: bool,
 }
 
 impl StateBuilder {
@@ -262,7 +265,7 @@ impl StateBuilder {
         if std::mem::take(&mut self.view_outdated) {
             let mut last = None;
             let first_of_id = self.entries.iter().filter(|((id, _), _)| last.replace(id) != Some(id));
-            self.state.view = Arc::new(first_of_id.map(|(_, entry)| entry.clone()).collect());
+            self.state.view = Arc::new(View::new(first_of_id.map(|(_, entry)| entry.clone()), self.any_status));
         }
         self.state.clone()
     }

@@ -53,7 +53,7 @@ impl Entry {
 pub(super) struct View {
     services: Arc<[Arc<ServiceObject>]>,
     failed_at: Vec<FailedAt>,
-    /// Indexes of the instances that can be picked: those without an operator's order. Instances whose lease has run
+    /// Indexes of the instances that can be picked: those that can take traffic. Instances whose lease has run
     /// out are included only if there are no others.
     candidates: Vec<usize>,
     /// For each candidate, the sum of the weights up to and including its own.
@@ -62,12 +62,15 @@ pub(super) struct View {
     least_loaded: Vec<usize>,
 }
 
-impl FromIterator<Entry> for View {
-    /// The entries must be sorted by id.
-    fn from_iter<T: IntoIterator<Item = Entry>>(entries: T) -> Self {
+impl View {
+    /// The entries must be sorted by id. `any_status` is for a caller that has named the statuses that it wants.
+    pub(super) fn new(entries: impl IntoIterator<Item = Entry>, any_status: bool) -> Self {
         let (services, failed_at): (Vec<_>, Vec<_>) =
             entries.into_iter().map(|entry| (entry.service, entry.failed_at)).unzip();
-        let in_service = (0..services.len()).filter(|at| services[*at].operator.is_none()).collect::<Vec<_>>();
+        let takes_traffic = |service: &ServiceObject| {
+            service.operator.is_none() && (any_status || selection::STATUSES.contains(&service.status))
+        };
+        let in_service = (0..services.len()).filter(|at| takes_traffic(&services[*at])).collect::<Vec<_>>();
         let candidates = selectable([in_service], |at| services[*at].suspect);
         let mut sum = 0;
         let weights = candidates.iter().map(|at| {
@@ -84,9 +87,7 @@ impl FromIterator<Entry> for View {
         let least_loaded = (0..loads.len()).filter(|index| Some(&loads[*index]) == lowest).collect();
         Self { services: services.into(), failed_at, candidates, weights, least_loaded }
     }
-}
 
-impl View {
     pub(super) fn services(&self) -> Arc<[Arc<ServiceObject>]> {
         Arc::clone(&self.services)
     }
@@ -189,6 +190,12 @@ pub(super) mod tests {
         .expect("a service object")
     }
 
+    impl FromIterator<Entry> for View {
+        fn from_iter<T: IntoIterator<Item = Entry>>(entries: T) -> Self {
+            Self::new(entries, false)
+        }
+    }
+
     fn view(weights: &[(&str, u32)]) -> View {
         weights.iter().map(|(id, weight)| Entry::new(service(id, 1, *weight), None)).collect()
     }
@@ -214,6 +221,15 @@ pub(super) mod tests {
             assert!(View::default().pick(strategy, 7, NOW).is_none());
         }
         assert!(View::default().pick_least_loaded(7).is_none());
+    }
+
+    #[test]
+    fn p16_pick_skips_unhealthy_instances_unless_the_filters_name_statuses() {
+        use rollcall_api::Status::{Active, Degraded, Error, Maintenance, Offline};
+        let entries = [("a", Active), ("d", Degraded), ("e", Error), ("m", Maintenance), ("o", Offline)]
+            .map(|(id, status)| Entry::new(ServiceObject { status, ..service(id, 1, 1) }, None));
+        assert_eq!(picks(&View::new(entries.clone(), false), Strategy::RoundRobin, 5, NOW).concat(), "adada");
+        assert_eq!(picks(&View::new(entries, true), Strategy::RoundRobin, 5, NOW).concat(), "ademo");
     }
 
     #[test]
