@@ -74,7 +74,7 @@ pub(crate) fn document(protocols: Vec<Protocol>) -> String {
             }
         }
     }
-    crate::render::schema::describe_later_members(components);
+    super::later_members::describe_later_members(components);
     share_errors(&mut document.paths, components);
     document.to_pretty_json().expect("an OpenAPI document has no failing serializer") + "\n"
 }

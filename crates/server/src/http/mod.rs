@@ -25,6 +25,7 @@ mod filters;
 mod grpc;
 mod header_names;
 mod json;
+mod later_members;
 mod metrics;
 mod node_url;
 mod path_params;

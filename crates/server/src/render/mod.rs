@@ -8,7 +8,6 @@
 //! types can gain no field, so they lack `checks` and the `by` of an order.
 
 mod registered;
-pub(crate) mod schema;
 #[cfg(test)]
 mod tests;
 
