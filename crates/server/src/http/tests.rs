@@ -163,11 +163,13 @@ async fn protocol_does_not_answer_beside_its_prefix() {
 #[tokio::test]
 async fn parameter_may_be_percent_encoded() {
     let edge = edge(Node::default());
-    for id in ["service:web-1", "service%3Aweb-1", "service%3aweb%2D1", "service:web-1/"] {
+    for id in ["service:web-1", "service%3Aweb-1", "service%3aweb%2D1"] {
         let (status, text) = get(&edge, &format!("/v1/probe/check/{id}")).await;
         assert_eq!((status, text.split(' ').next()), (200, Some("service:web-1")), "{id}");
         assert_eq!(get(&edge, &format!("/ns/a/v1/probe/service/{id}")).await, (200, "service:web-1".to_owned()));
     }
+    // The slash can be a part of the name, which only the protocol knows.
+    assert_eq!(get(&edge, "/v1/probe/service/api/").await, (200, "api/".to_owned()));
     for id in ["http://a/b", "http:%2F%2Fa%2Fb"] {
         assert_eq!(get(&edge, &format!("/v1/probe/service/{id}")).await, (200, "http://a/b".to_owned()), "{id}");
     }
