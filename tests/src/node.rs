@@ -223,6 +223,8 @@ pub fn rollcall() -> Command {
 /// A program without the variables of this process that would configure it.
 pub fn clean_command(program: &Path) -> Command {
     let mut command = Command::new(program);
+    // The developer's client configuration may name a real cluster.
+    command.env("XDG_CONFIG_HOME", "/nonexistent");
     let configures = |name: &str| name.starts_with("ROLLCALL_") || name.starts_with("OTEL_");
     for (name, _) in std::env::vars_os().filter(|(name, _)| configures(&name.to_string_lossy())) {
         command.env_remove(name);

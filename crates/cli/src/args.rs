@@ -2,11 +2,13 @@
 
 mod audit;
 mod cluster;
+mod cluster_init;
 mod doctor;
 mod federation;
 mod help;
 mod instance;
 mod mdns;
+mod node_directory;
 mod operator;
 mod sign;
 pub(crate) mod sync;
@@ -23,25 +25,28 @@ use clap::{Args, Parser, Subcommand};
 use rollcall_bench::args::parse_positive_duration;
 use rollcall_client::{Consistency, DiscoverQuery, Federated, Filters, Sort, WatchQuery, WatchStart};
 use rollcall_server::config::Settings;
-use rollcall_server::settings::{ArgParser, Value, from_variable};
+use rollcall_server::settings::{ArgParser, from_variable};
 
 use crate::output::Format;
 use crate::version::version;
 
 pub(crate) use audit::Audit;
 pub(crate) use cluster::{
-    Backup, ChangeFlags, Cluster, JoinToken, JoinTokenCommand, Membership, Promote, Recover, Restore, StatusFlags,
-    Wait,
+    Backup, ChangeFlags, Cluster, JoinToken, JoinTokenCommand, Keep, Membership, Promote, Recover, Restore,
+    StatusFlags, Wait,
 };
+pub(crate) use cluster_init::ClusterInit;
 pub(crate) use doctor::Doctor;
 pub(crate) use federation::{DirectionArg, Federation, FederationAdd, OfferArg};
 pub(crate) use instance::{Deregister, Heartbeat, Register, RegistrationFields};
 pub(crate) use mdns::{DeviceFlags, Mdns, MdnsImport, MdnsList};
+pub(crate) use node_directory::NodeDirectory;
 pub(crate) use operator::{
     Alerts, Checks, Drain, Maintenance, Pick, Protection, Quota, RankFlags, Ranking, Tenant, Trust,
 };
+pub(crate) use rollcall_server::settings::Value;
 pub(crate) use sign::{OwnerKey, Sign, SignCommand, SignKey, Signatures};
-pub(crate) use tls::{Tls, TlsInit};
+pub(crate) use tls::{Tls, TlsInit, TlsRenew};
 pub(crate) use token::{Token, TokenCreate, TokenReset, TokenRotate};
 pub(crate) use upgrade::Upgrade;
 pub(crate) use variables::{parse, unknown_variables};
@@ -50,6 +55,8 @@ pub(crate) use variables::{parse, unknown_variables};
 const PATH: ArgParser<PathBuf> = ArgParser::NEW;
 const TEXT: ArgParser<String> = ArgParser::NEW;
 const LIST: ArgParser<List> = ArgParser::NEW;
+
+pub(crate) const ENDPOINT_DEFAULT: &str = "127.0.0.1:7900";
 
 /// The values of one flag or variable, separated by commas.
 type List = Vec<String>;
@@ -77,12 +84,22 @@ pub(crate) struct Global {
         value_name = "URL",
         env = "ROLLCALL_ENDPOINTS",
         value_parser = LIST,
-        default_value = "127.0.0.1:7900"
+        default_value = ENDPOINT_DEFAULT
     )]
     endpoints: Vec<List>,
+    /// Whether a flag or a variable gave the endpoints.
+    #[arg(skip)]
+    pub(crate) has_endpoints: bool,
+    /// File with endpoints, authority and token, as `cluster init` writes it. Flags and variables override it [default:
+    /// ~/.config/rollcall/client.toml, else /etc/rollcall/client.toml]
+    #[arg(long, global = true, value_name = "FILE", env = "ROLLCALL_CLIENT_CONFIG", value_parser = PATH)]
+    pub(crate) client_config: Option<PathBuf>,
     /// Bearer token that identifies the caller
     #[arg(long, global = true, env = "ROLLCALL_TOKEN", hide_env_values = true, value_parser = TEXT)]
     pub(crate) token: Option<String>,
+    /// File with the token. Unlike --token, it does not show the token to other users of the machine
+    #[arg(long, global = true, value_name = "FILE", env = "ROLLCALL_TOKEN_FILE", value_parser = PATH)]
+    pub(crate) token_file: Option<PathBuf>,
     /// Tenant of the request [default: the token's tenant, or `default`]
     #[arg(long, global = true, env = "ROLLCALL_TENANT", value_parser = TEXT)]
     pub(crate) tenant: Option<String>,
@@ -108,6 +125,10 @@ pub(crate) struct Global {
 impl Global {
     pub(crate) fn endpoints(&self) -> impl Iterator<Item = &String> {
         self.endpoints.iter().flatten()
+    }
+
+    pub(crate) fn set_endpoints(&mut self, endpoints: List) {
+        self.endpoints = vec![endpoints];
     }
 }
 
@@ -182,7 +203,7 @@ pub(crate) enum Command {
     Signatures(Signatures),
     /// Read and filter a node's audit log; --tenant is a filter too
     Audit(Audit),
-    /// Create certificates for a trial
+    /// Create and renew certificates
     #[command(subcommand)]
     Tls(Tls),
     /// Check configuration files
@@ -195,6 +216,28 @@ pub(crate) enum Command {
         #[arg(value_name = "DIR", value_parser = PATH)]
         dir: PathBuf,
     },
+}
+
+impl Command {
+    /// Whether it needs no cluster, and so works whatever the client configuration and the token's file say.
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(
+            self,
+            Self::Serve(_)
+                | Self::Dev(_)
+                | Self::Cluster(
+                    Cluster::Init(_) | Cluster::Verify { .. } | Cluster::Restore(_) | Cluster::Recover(_)
+                )
+                | Self::Mdns(Mdns::List(_))
+                | Self::Token(Token::Reset(_))
+                | Self::Sign(_)
+                | Self::Audit(_)
+                | Self::Tls(_)
+                | Self::Config(_)
+                | Self::Completions { .. }
+                | Self::Man { .. }
+        )
+    }
 }
 
 #[derive(Args, Debug)]

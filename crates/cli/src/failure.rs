@@ -143,6 +143,10 @@ pub(crate) enum Failure {
     },
     #[error("the change has begun, but was not complete within {timeout_ms} ms: {missing}")]
     ChangeIncomplete { timeout_ms: u128, missing: String },
+    #[error(transparent)]
+    Node { source: rollcall_api::node_name::FindError },
+    #[error("nothing was changed, because {why}")]
+    KeepRefused { why: String },
     /// No node may be replaced now, or the upgrade cannot be finished.
     #[error("{why}")]
     UpgradeRefused { why: String },
@@ -180,8 +184,9 @@ pub(crate) enum Failure {
     },
     #[error("no node answered in {path} within {timeout_ms} ms")]
     TokenResetUnanswered { path: PathBuf, timeout_ms: u128 },
-    #[error("create certificates")]
-    TlsInit {
+    #[error("{action}")]
+    Tls {
+        action: &'static str,
         #[source]
         source: InitError,
     },
@@ -239,7 +244,8 @@ pub(crate) enum Failure {
     },
 }
 
-const NO_NODE: &str = "is a node running there? name others with --endpoint or ROLLCALL_ENDPOINTS";
+const NO_NODE: &str =
+    "is a node running there? name others with --endpoint or ROLLCALL_ENDPOINTS, or use --client-config";
 
 impl Failure {
     pub(crate) fn exit_code(&self) -> ExitCode {
@@ -251,12 +257,14 @@ impl Failure {
             | Self::BackupInProgress { .. }
             | Self::KeyExists { .. }
             | Self::UpgradeRefused { .. } => ExitCode::Conflict,
+            Self::Node { source } if !source.is_ambiguous() => ExitCode::NotFound,
+            Self::Node { .. } | Self::KeepRefused { .. } => ExitCode::Conflict,
             Self::UnknownPeer { .. } => ExitCode::NotFound,
             Self::Findings { .. } => ExitCode::Findings,
             Self::Serve { source } if source.is_removed() => ExitCode::Removed,
             Self::Template { source } => template_exit_code(source),
             Self::Sync { source } => sync_exit_code(source),
-            Self::TlsInit { source } => match source {
+            Self::Tls { source, .. } => match source {
                 InitError::Exists { .. } => ExitCode::Conflict,
                 InitError::InvalidName { .. } | InitError::Wildcard { .. } | InitError::Duplicate { .. } => {
                     ExitCode::Usage
@@ -340,8 +348,8 @@ impl Failure {
             Self::SigningKey { .. } => Some("create one by `rollcall sign keygen FILE`".to_owned()),
             Self::FileExists { .. } => Some("name another file, or replace it with --overwrite".to_owned()),
             Self::BackupInProgress { .. } => Some("wait until it is complete, or name another file".to_owned()),
-            Self::TlsInit { source: InitError::Exists { .. } } => {
-                Some("nothing is overwritten: name another directory, or remove the old files".to_owned())
+            Self::Tls { source: InitError::Exists { .. }, .. } => {
+                Some("nothing is overwritten: name only new nodes, or renew by `rollcall tls renew`".to_owned())
             }
             Self::TokenReset { .. } => {
                 Some("name the data directory of a running node, as a user who can write to it".to_owned())
@@ -459,7 +467,14 @@ fn client_next_step(error: &ClientError) -> Option<String> {
             }
             "no_leader" | "not_ready" => "see `rollcall cluster status` for the members that are missing",
             "lease_not_found" => "register the instance again",
-            "token_missing" => "use --token or ROLLCALL_TOKEN; `rollcall token create` creates a token",
+            // Without an administrator, `token create` cannot help.
+            _ if problem.status == 401 && problem.detail.contains("token reset") => {
+                "run `rollcall token reset` on the machine of a node, and use the token that it prints"
+            }
+            "token_missing" => {
+                "use --token-file, --token or ROLLCALL_TOKEN; the token of a client configuration is only for the \
+                 endpoints that it names"
+            }
             "token_invalid" | "token_expired" | "token_revoked" => {
                 "use another token; an administrator can create one by `rollcall token create`"
             }

@@ -10,6 +10,7 @@
 
 mod args;
 mod audit_file;
+mod client_config;
 mod command;
 mod failure;
 mod files;
@@ -18,6 +19,7 @@ mod orphans;
 mod output;
 mod process;
 mod supervisor;
+mod toml_file;
 mod version;
 
 use std::io::Write;

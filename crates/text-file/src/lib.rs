@@ -4,11 +4,15 @@
 //! both. It refuses other encodings and names the first invalid line. The file does not say its encoding, and a wrong
 //! guess would silently change a name or a secret.
 
+mod denial;
+
 use std::fs;
 use std::io::{self, BufRead, Cursor, Read};
 use std::path::Path;
 
 use zeroize::Zeroizing;
+
+pub use denial::explain_denial;
 
 const UTF_8_BOM: &[u8] = b"\xef\xbb\xbf";
 const UTF_16_LE_BOM: &[u8] = b"\xff\xfe";
@@ -36,7 +40,7 @@ impl From<NotText> for io::Error {
 /// # Errors
 /// If the file cannot be read or is not text ([`NotText`]).
 pub fn read(path: &Path) -> io::Result<String> {
-    Ok(decode(fs::read(path)?)?)
+    Ok(decode(fs::read(path).map_err(|error| explain_denial(path, error))?)?)
 }
 
 /// Reads text from a stream such as standard input, as [`read`] does.
@@ -54,7 +58,7 @@ pub fn read_from(mut input: impl Read) -> io::Result<String> {
 /// # Errors
 /// As [`read`].
 pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
-    Ok(to_utf8(fs::read(path)?)?)
+    Ok(to_utf8(fs::read(path).map_err(|error| explain_denial(path, error))?)?)
 }
 
 /// Opens a stream that may be long or still growing. UTF-8 is passed on as it arrives, without a check.

@@ -1,12 +1,11 @@
 //! Tests of the example deployments in `cluster/` and `docker-compose.yml`.
 
-mod bootstrap;
-mod certificate;
 mod chart;
 mod compose;
 mod debian;
+mod kubernetes;
 mod local;
+mod machines;
 mod manifests;
-mod pods;
 mod skips;
 mod systemd;

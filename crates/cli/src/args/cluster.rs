@@ -6,14 +6,19 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use rollcall_bench::args::parse_positive_duration;
 
-use super::{PATH, Upgrade};
+use super::{NodeDirectory, Upgrade};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
+    /// Write all that a secure cluster needs: for each machine a folder with its configuration and certificates, and a
+    /// client configuration with the first token
+    Init(super::ClusterInit),
     /// Show the members, the leader, and how far each node has applied the log
     Status(StatusFlags),
     #[command(flatten)]
     Membership(Membership),
+    /// Remove all members but the named ones, which then are the voters. Checks everything before it begins
+    Keep(Keep),
     /// Show whether the next node may be replaced by one with this program; finish an upgrade
     Upgrade(Upgrade),
     /// Create a token with which nodes join; list or revoke such tokens
@@ -45,7 +50,7 @@ pub(crate) enum Membership {
     Demote(MemberChange),
     /// Remove a node, which then ends
     Remove(MemberChange),
-    /// Replace a node by one that waits to be added
+    /// Replace a node by an empty one, at the same address or at another
     Replace(Replace),
     /// Change the addresses of a node. A node that starts at other addresses reports them itself
     Relocate(Relocate),
@@ -99,17 +104,24 @@ pub(crate) struct Backup {
 
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
-    /// Backup; `-` reads standard input
+    /// Backup, or a directory of scheduled backups for the newest one; `-` reads standard input
     pub(crate) file: PathBuf,
-    /// Data directory for the first node of the new cluster. It must be new or empty
-    #[arg(long, value_name = "DIR", value_parser = PATH)]
-    pub(crate) data_dir: PathBuf,
-    /// `host:port` at which clients will reach that node. A node that starts at another address reports it itself
-    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7900")]
-    pub(crate) advertise: String,
-    /// `host:port` at which other nodes will reach it, as above
-    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7901")]
-    pub(crate) peer_advertise: String,
+    #[command(flatten)]
+    pub(crate) node: NodeDirectory,
+    /// `host:port` at which clients will reach the node. A node that starts at another address reports it itself
+    /// [default: from the node's settings, or 127.0.0.1:7900]
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) advertise: Option<String>,
+    /// `host:port` at which other nodes will reach it, as above [default: from its settings, or 127.0.0.1:7901]
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) peer_advertise: Option<String>,
+    /// Succeed and change nothing if the directory belongs to a node already
+    #[arg(long)]
+    pub(crate) if_empty: bool,
+    /// As --if-empty, for a step before every start of every node: restore only at the first address of `join`, and only
+    /// once all its other addresses answer as empty. Waits for them up to --timeout [default: 60s]
+    #[arg(long)]
+    pub(crate) as_founder: bool,
     /// Epoch of the new cluster. Set a higher one if another cluster was restored from this backup before [default: the
     /// backup's + 1]
     #[arg(long)]
@@ -118,13 +130,12 @@ pub(crate) struct Restore {
 
 #[derive(Args, Debug)]
 pub(crate) struct Recover {
-    /// Data directory of the surviving node, which must not run
-    #[arg(long, value_name = "DIR", value_parser = PATH)]
-    pub(crate) data_dir: PathBuf,
-    /// `host:port` at which clients will reach the node [default: as before]
+    #[command(flatten)]
+    pub(crate) node: NodeDirectory,
+    /// `host:port` at which clients will reach the node [default: from its settings, or as before]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) advertise: Option<String>,
-    /// `host:port` at which other nodes will reach it [default: as before]
+    /// `host:port` at which other nodes will reach it [default: from its settings, or as before]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) peer_advertise: Option<String>,
     /// Do not ask for confirmation
@@ -137,7 +148,7 @@ pub(crate) struct Recover {
 
 #[derive(Args, Debug)]
 pub(crate) struct Add {
-    /// HOST:PORT of the peer port at which the node waits
+    /// HOST:PORT of the peer port at which the node waits; a HOST alone means port 7901
     #[arg(value_name = "PEER_ADDRESS")]
     pub(crate) peer_address: String,
     /// HOST:PORT of its client port [default: the address that the node reports]
@@ -161,9 +172,9 @@ pub(crate) struct Promote {
 
 #[derive(Args, Debug)]
 pub(crate) struct MemberChange {
-    /// Number of the node, as `cluster status` shows it
+    /// Name, address or number of the node, as `cluster status` shows it
     #[arg(value_name = "NODE")]
-    pub(crate) node: u64,
+    pub(crate) node: String,
     /// Begin the change even if too few of the remaining voters answer. Until they do, the cluster takes no writes
     #[arg(long)]
     pub(crate) force: bool,
@@ -174,12 +185,13 @@ pub(crate) struct MemberChange {
 
 #[derive(Args, Debug)]
 pub(crate) struct Replace {
-    /// Number of the node that leaves, as `cluster status` shows it
+    /// Name, address or number of the node that leaves, as `cluster status` shows it
     #[arg(value_name = "NODE")]
-    pub(crate) node: u64,
+    pub(crate) node: String,
     /// HOST:PORT of its successor's peer port. The successor is a node that waits to be added, or a learner
+    /// [default: the address of NODE, which has lost its disk]
     #[arg(value_name = "PEER_ADDRESS")]
-    pub(crate) peer_address: String,
+    pub(crate) peer_address: Option<String>,
     /// HOST:PORT of the successor's client port [default: the address that the successor reports]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) api_address: Option<String>,
@@ -192,9 +204,9 @@ pub(crate) struct Replace {
 
 #[derive(Args, Debug)]
 pub(crate) struct Relocate {
-    /// Number of the node, as `cluster status` shows it
+    /// Name, address or number of the node, as `cluster status` shows it
     #[arg(value_name = "NODE")]
-    pub(crate) node: u64,
+    pub(crate) node: String,
     /// HOST:PORT of its new peer port, where the node must already answer
     #[arg(value_name = "PEER_ADDRESS")]
     pub(crate) peer_address: String,
@@ -208,9 +220,9 @@ pub(crate) struct Relocate {
 
 #[derive(Args, Debug)]
 pub(crate) struct Transfer {
-    /// Number of the new leader [default: the voter with the longest log]
+    /// Name, address or number of the new leader [default: the voter with the longest log]
     #[arg(value_name = "NODE")]
-    pub(crate) node: Option<u64>,
+    pub(crate) node: Option<String>,
     /// Check everything and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -227,6 +239,22 @@ pub(crate) struct ChangeFlags {
 }
 
 #[derive(Args, Debug)]
+pub(crate) struct Keep {
+    /// Names, addresses or numbers of the nodes that stay. If a node leaves, all of them must be members and answer
+    #[arg(value_name = "NODE", required = true, value_delimiter = ',')]
+    pub(crate) nodes: Vec<String>,
+    /// Consider only members whose host is NAME.DOMAIN, and leave the others alone
+    #[arg(long, value_name = "DOMAIN")]
+    pub(crate) domain: Option<String>,
+    /// The nodes that were deployed until now. If all of them stay, a failure is only a note
+    #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
+    pub(crate) before: Vec<String>,
+    /// Check everything, show the result, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+#[derive(Args, Debug, Default)]
 #[group(required = true, multiple = true)]
 pub(crate) struct Wait {
     /// Wait until every endpoint is ready
@@ -235,4 +263,10 @@ pub(crate) struct Wait {
     /// Wait until the cluster has this many voters or more, all reachable
     #[arg(long, value_name = "N")]
     pub(crate) voters: Option<usize>,
+    /// Wait until the voters are exactly these nodes, all reachable
+    #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
+    pub(crate) exactly: Vec<String>,
+    /// For --exactly, consider only members whose host is NAME.DOMAIN
+    #[arg(long, value_name = "DOMAIN", requires = "exactly")]
+    pub(crate) domain: Option<String>,
 }

@@ -11,6 +11,8 @@ pub(crate) enum Tls {
     /// Create certificates for nodes, and two authorities: one for clients, and one between nodes. Existing files are not
     /// overwritten. If the directory has authorities, they sign the new certificates
     Init(TlsInit),
+    /// Replace the certificates and keys in a directory by new ones, with the same authorities and names
+    Renew(TlsRenew),
 }
 
 #[derive(Args, Debug)]
@@ -25,6 +27,19 @@ pub(crate) struct TlsInit {
     #[arg(long = "client", value_name = "NAME")]
     pub(crate) clients: Vec<String>,
     /// Number of days for which the certificates are valid
+    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3_650))]
+    pub(crate) days: u32,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct TlsRenew {
+    /// Directory that `cluster init` or `tls init` wrote
+    #[arg(value_name = "DIR", value_parser = PATH)]
+    pub(crate) dir: PathBuf,
+    /// Renew only for this node or client. Repeat it for several [default: all]
+    #[arg(long = "node", visible_alias = "client", value_name = "NAME")]
+    pub(crate) names: Vec<String>,
+    /// Number of days for which the new certificates are valid
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3_650))]
     pub(crate) days: u32,
 }

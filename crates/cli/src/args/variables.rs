@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::env;
 
-use clap::{Arg, Command, CommandFactory, FromArgMatches};
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use super::help::with_groups;
 use super::{Cli, from_variable};
@@ -11,8 +13,22 @@ use super::{Cli, from_variable};
 /// Parses the command line. Prints an error and exits if it is invalid.
 pub(crate) fn parse() -> Cli {
     let mut command = with_groups(without_blank_variables(Cli::command()));
-    let parsed = Cli::from_arg_matches_mut(&mut command.clone().get_matches());
+    let parsed = from_matches(command.clone().get_matches());
     parsed.unwrap_or_else(|error| error.format(&mut command).exit())
+}
+
+fn from_matches(mut matches: ArgMatches) -> Result<Cli, clap::Error> {
+    let [endpoints, token, token_file] = ["endpoints", "token", "token_file"].map(|id| matches.value_source(id));
+    let mut cli = Cli::from_arg_matches_mut(&mut matches)?;
+    cli.global.has_endpoints = endpoints != Some(ValueSource::DefaultValue);
+    // Clap's own rule for conflicts would not let a flag override the other flag's variable.
+    if token_file == Some(ValueSource::CommandLine) {
+        if token == token_file {
+            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, "give --token or --token-file, not both"));
+        }
+        cli.global.token = None;
+    }
+    Ok(cli)
 }
 
 /// Clap would use a blank variable as a value. The value could be invalid, or require another flag.

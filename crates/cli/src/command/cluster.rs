@@ -7,7 +7,7 @@ use rollcall_client::Client;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{backup, client, cluster_status, doctor, join_token, members, offline, upgrade};
+use super::{backup, client, cluster_status, doctor, join_token, keep, members, offline, upgrade};
 use crate::args::{Cluster, Global, Wait};
 use crate::failure::Failure;
 use crate::output;
@@ -22,8 +22,10 @@ pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(global: &Global, command: &Cluster) -> Result<(), Failure> {
     match command {
+        Cluster::Init(args) => super::cluster_init::run(args, global.output),
         Cluster::Status(flags) => cluster_status::run(global, flags).await,
         Cluster::Membership(change) => members::run(global, &client(global)?, change).await,
+        Cluster::Keep(args) => keep::run(global, args).await,
         Cluster::Upgrade(args) => upgrade::run(global, args).await,
         Cluster::JoinToken(args) => join_token::run(global, &client(global)?, args).await,
         Cluster::Wait(args) => {
@@ -33,7 +35,7 @@ pub(super) async fn run(global: &Global, command: &Cluster) -> Result<(), Failur
         Cluster::Doctor(args) => doctor::run(global, args).await,
         Cluster::Backup(args) => backup::run(global, args).await,
         Cluster::Verify { file } => offline::verify(global, file),
-        Cluster::Restore(args) => offline::restore(global, args),
+        Cluster::Restore(args) => offline::restore(global, args).await,
         Cluster::Recover(args) => offline::recover(global, args),
     }
 }
@@ -43,7 +45,13 @@ pub(super) async fn wait(client: &Client, wanted: &Wait, timeout: Duration) -> R
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let client = client.with_timeout(PROBE_TIMEOUT.min(left.max(POLL_PAUSE)));
-        let Some(missing) = missing(&client, wanted).await else { return Ok(()) };
+        let missing = match missing(&client, wanted).await {
+            None if !wanted.exactly.is_empty() => {
+                keep::difference(&client, &wanted.exactly, wanted.domain.as_deref()).await?
+            }
+            missing => missing,
+        };
+        let Some(missing) = missing else { return Ok(()) };
         if left.is_zero() {
             return Err(Failure::NotReady { timeout_ms: timeout.as_millis(), missing });
         }

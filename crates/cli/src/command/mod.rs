@@ -5,14 +5,17 @@ mod backup;
 mod backup_file;
 mod bench;
 mod cluster;
+mod cluster_init;
 mod cluster_status;
 mod completions;
 mod config;
+mod contacts;
 mod dev;
 mod doctor;
 mod federation;
 mod instance;
 mod join_token;
+mod keep;
 mod man;
 mod mdns;
 mod members;
@@ -20,6 +23,7 @@ mod offline;
 mod operator;
 mod owner_key;
 mod register;
+mod restore_choice;
 mod serve;
 mod sign;
 mod sync;
@@ -40,6 +44,7 @@ use rollcall_server::settings;
 use rollcall_text_file as text_file;
 
 use crate::args::{Cli, Command, Global};
+use crate::client_config;
 use crate::failure::Failure;
 use crate::logging;
 use crate::orphans;
@@ -51,7 +56,10 @@ const FEATURE_LEVEL: u64 = rollcall_server::offline::FEATURE_LEVEL.0;
 /// `register` ran.
 pub(crate) fn run(cli: Cli) -> Result<u8, Failure> {
     orphans::reap_all().map_err(|source| Failure::Runtime { source })?;
-    let Cli { global, command } = cli;
+    let Cli { mut global, command } = cli;
+    if !command.is_local() {
+        client_config::complete(&mut global)?;
+    }
     let done = |()| 0;
     match command {
         Command::Serve(args) => serve::run(args.settings).map(done),

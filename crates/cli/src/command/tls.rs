@@ -3,12 +3,14 @@
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-use rollcall_server::tls::init::{CertificatePlan, ClientFiles, CreatedFiles, Hosts, NodeFiles, init};
+use rollcall_server::tls::init::{
+    CertificatePlan, ClientFiles, CreatedFiles, Hosts, NodeFiles, Renewed, init, renew,
+};
 use serde::Serialize;
 
-use crate::args::{Tls, TlsInit};
+use crate::args::{Tls, TlsInit, TlsRenew};
 use crate::failure::Failure;
-use crate::output::{self, Format};
+use crate::output::{self, Format, Table};
 
 /// The created files, by the settings and flags that use them.
 #[derive(Serialize)]
@@ -36,9 +38,51 @@ struct ClientTlsFiles {
     client_key: PathBuf,
 }
 
+#[derive(Serialize)]
+struct RenewedFiles {
+    renewed: Vec<RenewedFile>,
+    of_other_authorities: Vec<PathBuf>,
+}
+
+#[derive(Serialize)]
+struct RenewedFile {
+    cert: PathBuf,
+    key: PathBuf,
+    names: Vec<String>,
+    valid_until: String,
+}
+
 pub(super) fn run(command: Tls, format: Format) -> Result<(), Failure> {
-    let Tls::Init(TlsInit { dir, nodes, clients, days }) = command;
-    let failed = |source| Failure::TlsInit { source };
+    match command {
+        Tls::Init(args) => run_init(args, format),
+        Tls::Renew(args) => run_renew(&args, format),
+    }
+}
+
+fn run_renew(TlsRenew { dir, names, days }: &TlsRenew, format: Format) -> Result<(), Failure> {
+    let renewal = renew(dir, names, *days).map_err(|source| Failure::Tls { action: "renew certificates", source })?;
+    for path in &renewal.foreign {
+        output::note(&format!("{} was not renewed: another authority signed it", path.display()));
+    }
+    let file = |Renewed { cert, key, hosts, last_day }| RenewedFile {
+        cert,
+        key,
+        names: hosts,
+        valid_until: last_day.to_string(),
+    };
+    let renewed = renewal.renewed.into_iter().map(file).collect();
+    output::show(format, &RenewedFiles { renewed, of_other_authorities: renewal.foreign }, |files| {
+        let mut table = Table::new(&["CERTIFICATE", "VALID UNTIL", "NAMES"]);
+        for file in &files.renewed {
+            table.row(vec![file.cert.display().to_string(), file.valid_until.clone(), file.names.join(",")]);
+        }
+        table.render()
+            + "The authorities were kept. Give each node its new certificates and keys; it needs no restart.\n"
+    })
+}
+
+fn run_init(TlsInit { dir, nodes, clients, days }: TlsInit, format: Format) -> Result<(), Failure> {
+    let failed = |source| Failure::Tls { action: "create certificates", source };
     let nodes = nodes.iter().map(|text| Hosts::parse(text)).collect::<Result<_, _>>().map_err(failed)?;
     let created = init(&CertificatePlan { dir, nodes, clients, days }).map_err(failed)?;
     output::show(format, &TlsFiles::from(created), describe)
@@ -87,6 +131,7 @@ fn describe(files: &TlsFiles) -> String {
     if !clients.is_empty() {
         let _ = writeln!(text, "    for nodes with --tls-client-ca {}", client_ca.display());
     }
-    let _ = writeln!(text, "The authorities' keys are needed only to create more certificates: keep them elsewhere.");
+    let _ =
+        writeln!(text, "The authorities' keys are needed only to add and renew certificates: give them to no node.");
     text
 }

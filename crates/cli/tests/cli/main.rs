@@ -3,7 +3,9 @@
 mod about;
 mod audit;
 mod backups;
+mod client_config;
 mod cluster;
+mod cluster_init;
 mod exit_codes;
 mod files;
 mod keep_alive;

@@ -333,7 +333,7 @@ fn collect_fault<T>(read: Result<T, FileFault>, faults: &mut Vec<FileFault>) -> 
 
 fn read(kind: FileKind, path: &Path) -> Result<Vec<u8>, FileFault> {
     let fault = |source| FileFault::Read { kind, path: path.to_owned(), source };
-    if fs::metadata(path).map_err(fault)?.len() > FILE_BYTES_MAX {
+    if fs::metadata(path).is_ok_and(|file| file.len() > FILE_BYTES_MAX) {
         return Err(FileFault::TooLarge { kind, path: path.to_owned() });
     }
     text_file::read_pem(path).map_err(fault)

@@ -14,7 +14,7 @@
 //! A node reads its certificates again when their files change ([`Tls::reload_on_change`]). If the new files do not fit
 //! together, it keeps the old certificates and warns.
 //!
-//! Read in this order: `files`, `acceptor`, `stream`. [`init`] creates certificates for test clusters.
+//! Read in this order: `files`, `acceptor`, `stream`. [`init`] creates and renews certificates.
 
 mod acceptor;
 mod files;
@@ -185,7 +185,7 @@ impl PortTls {
     }
 
     /// Reads the files again if they have changed or `asked` is set. Blocks on file I/O.
-    fn refresh(&self, asked: bool) {
+    pub(crate) fn refresh(&self, asked: bool) {
         let mut last_check = self.last_check.lock();
         // Taken before the files are read, so that the next check sees later changes.
         let stamps = stamps(&self.files);

@@ -12,7 +12,10 @@ use toml::Value;
 use toml::de::DeTable;
 
 use super::{Config, Settings};
-use crate::settings::{Setting, SettingGroup, Source};
+use crate::settings::{Setting, SettingGroup, Source, Value as _};
+
+/// The key with which a file can be moved together with the files that it names. It is about the file, and no setting.
+const RELATIVE_PATHS: &str = "paths_relative_to_file";
 
 /// Why there is no configuration.
 #[derive(Debug, thiserror::Error)]
@@ -47,25 +50,44 @@ impl Settings {
     }
 
     /// Reads the configuration file, adds the defaults and checks all settings. The error names every fault, with the
-    /// flag, variable or line that caused it. Relative paths are relative to the working directory.
+    /// flag, variable or line that caused it. Relative paths are relative to the working directory, unless their
+    /// file says otherwise.
     pub fn resolve(self) -> Result<Config, ConfigError> {
         let file = self.config.as_deref().map(Self::read).transpose()?.unwrap_or_default();
         Config::checked(self.over(file)).map_err(|faults| ConfigError::Faulty { faults })
     }
 
-    fn read(path: &Path) -> Result<Self, ConfigError> {
+    pub(super) fn read(path: &Path) -> Result<Self, ConfigError> {
         let text = text_file::read(path).map_err(|source| ConfigError::Read { path: path.into(), source })?;
-        Self::from_toml(&text).map_err(|source| ConfigError::Parse { path: path.into(), source: Box::new(source) })
+        Self::from_file(&text, path.parent().unwrap_or(path))
+            .map_err(|source| ConfigError::Parse { path: path.into(), source: Box::new(source) })
     }
 
+    #[cfg(test)]
     pub(super) fn from_toml(text: &str) -> Result<Self, toml::de::Error> {
+        Self::from_file(text, Path::new(""))
+    }
+
+    fn from_file(text: &str, dir: &Path) -> Result<Self, toml::de::Error> {
         let (mut settings, spans) = (Self::default(), DeTable::parse(text)?);
-        for (key, value) in toml::from_str::<toml::Table>(text)? {
+        let table = toml::from_str::<toml::Table>(text)?;
+        let is_relative =
+            table.get(RELATIVE_PATHS).map_or(Ok(None), |value| bool::read(&flag_values(value.clone())?));
+        for (key, value) in table {
             let start = spans.get_ref().get_key_value(&*key).map_or(0, |(key, _)| key.span().start);
             let source = Source::Line(1 + text[..start].matches('\n').count());
             match flag_values(value) {
                 // A file cannot name another file.
                 Ok(_) if key == "config" => settings.sources.faults.push(source.message(&key, "unknown key")),
+                Ok(_) if key == RELATIVE_PATHS => {
+                    settings
+                        .sources
+                        .faults
+                        .extend(is_relative.as_ref().err().map(|fault| source.message(&key, fault)));
+                }
+                Ok(values) if is_relative == Ok(Some(true)) => {
+                    settings.set_from(source, &key, &within(dir, &key, values))
+                }
                 Ok(values) => settings.set_from(source, &key, &values),
                 Err(message) => settings.sources.faults.push(source.message(&key, message)),
             }
@@ -87,6 +109,18 @@ impl Settings {
         };
         self.sources.faults.extend(fault.map(|fault| source.message(key, &fault)));
     }
+}
+
+/// Makes the value of a key relative to `dir`, if it is a valid path.
+fn within(dir: &Path, key: &str, values: Vec<OsString>) -> Vec<OsString> {
+    let Ok(Some(path)) = PathBuf::read(&values) else { return values };
+    let is_path = match Settings::all().iter().find(|setting| setting.key == key).map(|setting| setting.form) {
+        // `-` is standard output.
+        Some("FILE") => path != Path::new("-"),
+        Some("JSON|FILE") => !path.to_string_lossy().starts_with(['{', '[']),
+        form => form == Some("DIR"),
+    };
+    if is_path { vec![dir.join(path).into()] } else { values }
 }
 
 /// Converts a value of the file to the arguments of a flag.
