@@ -1,8 +1,8 @@
 //! Wire types of Rollcall's native HTTP API, shared by the server and its clients.
 //!
 //! The crate only holds data. It knows no transport and no type of the state machine, and it validates nothing: the
-//! server checks limits and allowed characters, so that one response can report every fault of a request. Only two
-//! rules are here, because nodes and clients must apply them alike: [`address`] and [`selection`].
+//! server checks limits and allowed characters, so that one response can report every fault of a request. Only three
+//! rules are here, because nodes and clients must apply them alike: [`address`], [`node_name`] and [`selection`].
 //!
 //! - Field names are a contract. New fields may appear, but no field is renamed or changes its meaning.
 //! - A unit is the last part of a name: `ttl_ms` is in milliseconds. Times for people are RFC 3339 text in UTC.
@@ -19,6 +19,7 @@ pub mod alert;
 pub mod change;
 pub mod check;
 pub mod cluster;
+pub mod cluster_report;
 pub mod discovery;
 pub mod federation;
 pub mod group;
@@ -26,6 +27,7 @@ pub mod header;
 pub mod join_token;
 pub mod json;
 pub mod lease;
+pub mod node_name;
 pub mod operator;
 pub mod problem;
 pub mod protection;
@@ -38,8 +40,8 @@ pub mod signature;
 pub mod watch;
 
 pub use access_token::{
-    AccessRole, CreateTokenRequest, CreatedToken, RevokeTokenResponse, RotateTokenRequest, TokenInfo, TokenStatus,
-    TokensResponse, Verb, WhoAmIResponse,
+    AccessRole, CreateTokenRequest, CreatedToken, RevokeTokenResponse, RotateTokenRequest, TokenInfo, TokenList,
+    TokenStatus, TokensResponse, Verb, WhoAmIResponse, WithMoreVerbs,
 };
 pub use address::{Address, Host};
 pub use alert::{
@@ -56,6 +58,7 @@ pub use cluster::{
     FinishUpgradeResponse, KeptBecause, MemberInfo, Newcomer, NodeWarning, RelocateMemberRequest,
     ReplaceMemberRequest, Role, TransferLeaderRequest, UnfinishedUpgrade,
 };
+pub use cluster_report::{ClusterReport, ConnectionsResponse, MemberDetails, PeerCause, PeerError};
 pub use discovery::{DiscoverResponse, FederatedAnswer, FederatedSource};
 pub use federation::{
     AddPeerRequest, Direction, FederationKeyResponse, FederationResponse, KlpChanges, KlpMessage, KlpMetadata,

@@ -97,6 +97,7 @@ async fn start(dir: &std::path::Path) -> (Node, Replica, Caller) {
         start: StartMode::Bootstrap,
         learner: false,
         feature_level: FEATURE_LEVEL,
+        name: None,
         join_token_required: false,
         autopilot: Autopilot::default(),
         heartbeat_interval_ms: 100,

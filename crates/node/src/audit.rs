@@ -118,6 +118,7 @@ impl AuditRecord {
                 ("member.address", format!("{node_id} {peer_address}"))
             }
             Operation::Transfer { to } => ("leader.transfer", to.map_or_else(String::new, |id| id.to_string())),
+            Operation::Rename { node_id, .. } => ("member.name", node_id.to_string()),
             Operation::FinishUpgrade => ("upgrade.finish", String::new()),
         };
         Self { action, tenant: None, id, before: Revision(0) }

@@ -1,13 +1,17 @@
 //! Reads of the registry, with the freshness that the caller asks for. Also status, digests and backups.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rollcall_api::CheckInfo;
+use rollcall_api::node_name::{self, FindError, NamedNode};
 use rollcall_registry::query::{Forgotten, LIMIT_MAX};
 use rollcall_registry::{
     AlertTarget, Digest, FederatedPage, Instance, InstanceView as Found, Revision, State, TargetName, TenantChecks,
 };
-use rollcall_replica::{Backup, BarrierError, ClusterStatus, Consistency, Freshness, Replica};
+use rollcall_replica::{
+    Backup, BarrierError, ClusterStatus, Connections, Consistency, ContactError, Freshness, NodeId, Replica,
+};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -159,12 +163,45 @@ impl Node {
     }
 
     /// The cluster as this node sees it. The read point is None until the node has caught up.
-    pub async fn status(&self) -> Result<(ClusterStatus, Option<ReadPoint>), Error> {
+    pub async fn status(&self) -> Result<ClusterStatus, Error> {
+        Ok(self.try_running()?.replica.status().await)
+    }
+
+    /// As [`Self::status`], with the reason for each member that does not answer, and with the age of the state.
+    pub async fn status_with_errors(
+        &self,
+    ) -> Result<(ClusterStatus, BTreeMap<NodeId, ContactError>, Option<ReadPoint>), Error> {
         let replica = &self.try_running()?.replica;
         // A node that has not caught up reports its status too.
         let freshness = replica.barrier(Consistency::default(), Instant::now()).await.ok();
-        let revision = replica.registry().read(State::revision);
-        Ok((replica.status().await, freshness.map(|freshness| ReadPoint { revision, freshness })))
+        let (status, errors) = replica.status_with_errors().await;
+        let shown = freshness.map(|freshness| ReadPoint { revision: status.revision, freshness });
+        Ok((status, errors, shown))
+    }
+
+    /// Has the members open new connections to each other.
+    pub async fn check_connections(&self) -> Result<Connections, Error> {
+        Ok(self.try_running()?.replica.check_connections().await)
+    }
+
+    /// The members with their names, as far as this node knows them. Asks no other node.
+    pub fn named_members(&self, by: &Caller) -> Vec<NamedNode> {
+        let members = self.running(by).replica.members().into_iter();
+        members
+            .map(|(id, member)| NamedNode::new(id, member.name.as_deref(), &member.peer_address, &member.api_address))
+            .collect()
+    }
+
+    /// Finds the member that an operator means by a number, a name or an address.
+    pub fn find_member(&self, by: &Caller, text: &str) -> Result<Result<u64, FindError>, Error> {
+        if let Some(principal) = by.principal() {
+            principal.check_tenant()?;
+        }
+        // The leader checks a number.
+        if let Ok(node_id) = text.parse() {
+            return Ok(Ok(node_id));
+        }
+        Ok(node_name::find(&self.named_members(by), text).map(|node| node.node_id))
     }
 
     /// The client addresses of the leader and of all members, as far as this node knows them. Asks no other node.

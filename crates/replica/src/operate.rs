@@ -21,7 +21,7 @@ use crate::peer::PeerRoute;
 use crate::quorum::{answering, majority, shortage, shortage_of_any};
 use crate::transfer::TransferOutcome;
 use crate::upgrade::{self, cluster_feature_level};
-use crate::{admission, announce, membership_lock, transfer};
+use crate::{admission, announce, change_text, membership_lock, names, transfer};
 
 /// How long the members may take to commit a change, in two entries, that no operator waits for.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -166,6 +166,10 @@ pub(crate) async fn run(
             upgrade::finish(core, options.dry_run, deadline).await?;
             Ok(change.preview(None, change.voters.clone(), Vec::new()))
         }
+        Operation::Rename { node_id, name } => {
+            names::record(core, *node_id, name.as_deref(), options.dry_run, deadline).await?;
+            Ok(change.report(*node_id, Vec::new()))
+        }
         Operation::Transfer { .. } => unreachable!("a transfer was handled above"),
     }
 }
@@ -209,7 +213,7 @@ impl Change<'_> {
         api_address: Option<&str>,
         learner: bool,
     ) -> Result<OperationReport, OperateError> {
-        let node = match self.member_at(peer_address) {
+        let node = match self.member_at(peer_address, None) {
             Some((id, member)) if self.answering.contains(&id) => {
                 let reason = format!("node {id} ({member}) is a member already");
                 return Err(refused(Objection::AlreadyMember, reason));
@@ -217,7 +221,7 @@ impl Change<'_> {
             Some((id, member)) if self.voters.contains(&id) => {
                 let reason = format!(
                     "node {id} ({member}) is a voter that does not answer: start it again; if its data directory is \
-                     lost, remove node {id} first, then add it"
+                     lost, run `rollcall cluster replace {peer_address}`"
                 );
                 return Err(refused(Objection::AlreadyMember, reason));
             }
@@ -231,6 +235,7 @@ impl Change<'_> {
             return Ok(self.preview(None, self.voters.clone(), warnings).with_newcomer(newcomer));
         }
         let member = Member {
+            name: None,
             api_address,
             peer_address: peer_address.to_owned(),
             learner,
@@ -244,14 +249,16 @@ impl Change<'_> {
     /// Adds a node that has identified itself as waiting.
     async fn add_pending(&self, member: Member) -> Result<NodeId, OperateError> {
         // The node still waits for an id, so an earlier attempt was interrupted. Its id cannot be used again.
-        if let Some((id, _)) = self.member_at(&member.peer_address) {
+        if let Some((id, _)) = self.member_at(&member.peer_address, member.replaces) {
             self.commit(ChangeMembers::RemoveNodes(BTreeSet::from([id])), true).await?;
         }
         admission::add_pending_node(self.core, member, self.deadline).await
     }
 
-    fn member_at(&self, peer_address: &str) -> Option<(NodeId, &Member)> {
-        self.nodes.iter().map(|(id, member)| (*id, member)).find(|(_, member)| member.peer_address == peer_address)
+    /// A member that is being replaced may share its address with its successor.
+    fn member_at(&self, peer_address: &str, except: Option<NodeId>) -> Option<(NodeId, &Member)> {
+        let mut members = self.nodes.iter().map(|(id, member)| (*id, member));
+        members.find(|(id, member)| Some(*id) != except && member.peer_address == peer_address)
     }
 
     async fn promote(&self, node_id: NodeId, metrics: &Metrics) -> Result<OperationReport, OperateError> {
@@ -323,12 +330,18 @@ impl Change<'_> {
         peer_address: &str,
         api_address: Option<&str>,
     ) -> Result<OperationReport, OperateError> {
-        self.member(node_id)?;
-        match self.member_at(peer_address) {
-            Some((successor, _)) if successor == node_id => {
+        let old = self.member(node_id)?;
+        let is_in_place = old.peer_address == peer_address;
+        match self.member_at(peer_address, Some(node_id)) {
+            _ if is_in_place && self.answering.contains(&node_id) => {
                 let reason = format!(
-                    "{peer_address} is the address of node {node_id} itself; start the new node at another one"
+                    "node {node_id} answers at {peer_address} and has its data: start it on an empty directory \
+                     first, or name the address of another node"
                 );
+                return Err(refused(Objection::AlreadyMember, reason));
+            }
+            Some((first, _)) if is_in_place && old.replaces == Some(first) => {
+                let reason = format!("node {node_id} has not taken the place of node {first}: replace that one");
                 return Err(refused(Objection::AlreadyMember, reason));
             }
             Some((successor, _)) if self.voters.contains(&successor) => {
@@ -357,6 +370,7 @@ impl Change<'_> {
         }
         let api_address = api_address.map_or(node.api_address, str::to_owned);
         let member = Member {
+            name: old.name.clone().filter(|_| is_in_place),
             api_address,
             peer_address: peer_address.to_owned(),
             learner: false,
@@ -519,20 +533,22 @@ pub(crate) async fn commit(
     retain: bool,
     deadline: Instant,
 ) -> Result<(), OperateError> {
+    crate::node_ids::record_founders(core, deadline).await?;
     let before = index(&core.metrics());
+    let what = change_text::describe(&change, &nodes(&core.metrics()));
     let agreed = async {
-        let answer = core.raft.change_membership(change.clone(), retain).await;
+        let answer = core.raft.change_membership(change, retain).await;
         // The answer holds even if openraft has stopped since.
         let _ = membership_lock::wait_for_metrics(&core.raft).await;
         answer
     };
     match tokio::time::timeout_at(deadline, agreed).await {
         Ok(Ok(_)) => {
-            tracing::info!(?change, "the membership changed");
+            tracing::info!("the membership changed: the voters agreed to {what}");
             Ok(())
         }
         Ok(Err(error)) => {
-            tracing::warn!(%error, ?change, "the membership did not change");
+            tracing::warn!(%error, "the membership did not change: cannot {what}");
             let turned_away = matches!(
                 error,
                 RaftError::APIError(
@@ -544,7 +560,7 @@ pub(crate) async fn commit(
             Err(if nothing_was_written { OperateError::NoLeader } else { OperateError::Unknown { shortage: None } })
         }
         Err(_) => {
-            tracing::warn!(?change, "the change is not committed yet");
+            tracing::warn!("the change is not committed yet: {what}");
             Err(OperateError::Unknown { shortage: None })
         }
     }

@@ -28,6 +28,7 @@ pub enum Operation {
         node_id: NodeId,
     },
     /// Adds the node at this peer address. Once it has caught up, it replaces the other member in one change.
+    /// The address may be the member's own, if an empty node runs there now.
     Replace {
         node_id: NodeId,
         peer_address: String,
@@ -45,6 +46,11 @@ pub enum Operation {
     },
     /// Raises the cluster's feature level to that of its programs. After that, no node can go back to an earlier one.
     FinishUpgrade,
+    /// Records the name of a member. The member asks for it itself, from feature level 7 on.
+    Rename {
+        node_id: NodeId,
+        name: Option<String>,
+    },
 }
 
 /// Options of an operation.

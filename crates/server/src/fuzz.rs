@@ -22,6 +22,7 @@ pub async fn start_node(directory: &Path) -> (Node, Replica) {
         start: StartMode::Bootstrap,
         learner: false,
         feature_level: FEATURE_LEVEL,
+        name: None,
         join_token_required: false,
         autopilot: Autopilot::default(),
         heartbeat_interval_ms: 100,

@@ -102,7 +102,10 @@ pub struct Reply {
 
 /// A node's entry in the replicated membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredMember", into = "StoredMember")]
 pub struct Member {
+    /// The name that the node has reported, from feature level 7 on. Without one, its peer address gives it a name.
+    pub name: Option<String>,
     /// `host:port` of the client port.
     pub api_address: String,
     /// `host:port` of the peer port.
@@ -114,6 +117,40 @@ pub struct Member {
     /// The feature level that the cluster may use with this node. The node's program may support a higher one. Leaders
     /// below version 0.2 record the level of the program.
     pub feature_level: FeatureLevel,
+}
+
+/// The stored form of a [`Member`]. It can gain no field: every release decodes the membership to find the feature
+/// level, also in the backup of a newer cluster. So a name shares a string with an address.
+#[derive(Serialize, Deserialize)]
+struct StoredMember {
+    /// Followed by [`BEFORE_NAME`] and the name, if there is one.
+    api_address: String,
+    peer_address: String,
+    learner: bool,
+    replaces: Option<NodeId>,
+    feature_level: FeatureLevel,
+}
+
+const BEFORE_NAME: char = '\0';
+
+impl From<Member> for StoredMember {
+    fn from(Member { name, mut api_address, peer_address, learner, replaces, feature_level }: Member) -> Self {
+        if let Some(name) = name {
+            api_address.push(BEFORE_NAME);
+            api_address.push_str(&name);
+        }
+        Self { api_address, peer_address, learner, replaces, feature_level }
+    }
+}
+
+impl From<StoredMember> for Member {
+    fn from(StoredMember { api_address, peer_address, learner, replaces, feature_level }: StoredMember) -> Self {
+        let (api_address, name) = match api_address.rsplit_once(BEFORE_NAME) {
+            Some((address, name)) => (address.to_owned(), Some(name.to_owned())),
+            None => (api_address, None),
+        };
+        Self { name, api_address, peer_address, learner, replaces, feature_level }
+    }
 }
 
 /// The feature level of a cluster: the lowest of its members' levels. None if there are no members.

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 
-const DEADLINE: Duration = Duration::from_secs(120);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
 
 const WRITERS: usize = 3;
 
@@ -21,17 +21,17 @@ const WRITERS: usize = 3;
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The exit code of a removed node.
-const REMOVED: i32 = 8;
+pub(crate) const REMOVED: i32 = 8;
 
 /// Clients that write to the current nodes, and try the next node if one fails.
-struct Load {
+pub(crate) struct Load {
     stop: Arc<AtomicBool>,
     nodes: Arc<RwLock<Vec<Api>>>,
     writers: JoinSet<BTreeSet<String>>,
 }
 
 impl Load {
-    fn start(nodes: Vec<Api>) -> Self {
+    pub(crate) fn start(nodes: Vec<Api>) -> Self {
         let (stop, nodes) = (Arc::new(AtomicBool::new(false)), Arc::new(RwLock::new(nodes)));
         let mut writers = JoinSet::new();
         for writer in 0..WRITERS {
@@ -45,7 +45,7 @@ impl Load {
     }
 
     /// Stops the clients, and returns the ids of all acknowledged registrations.
-    async fn stop(self) -> BTreeSet<String> {
+    pub(crate) async fn stop(self) -> BTreeSet<String> {
         self.stop.store(true, Ordering::Relaxed);
         self.writers.join_all().await.into_iter().flatten().collect()
     }
@@ -92,7 +92,7 @@ async fn write_until_unreachable(api: Api) {
 }
 
 /// Runs `rollcall cluster …` against a node.
-async fn cluster_command(node: &Node, arguments: &[&str]) -> Output {
+pub(crate) async fn cluster_command(node: &Node, arguments: &[&str]) -> Output {
     let mut command = rollcall();
     let endpoint = format!("http://{}", node.client_address());
     command.args(["--endpoint", &endpoint, "-o", "json", "cluster"]).args(arguments);
@@ -101,7 +101,7 @@ async fn cluster_command(node: &Node, arguments: &[&str]) -> Output {
 }
 
 /// Runs `rollcall cluster …`, which must succeed.
-async fn succeed(node: &Node, arguments: &[&str]) -> Value {
+pub(crate) async fn succeed(node: &Node, arguments: &[&str]) -> Value {
     // Slow voters can make the node refuse the change, so this refusal is retried.
     let output = wait_until("enough voters answer", DEADLINE, || async {
         let output = cluster_command(node, arguments).await;
@@ -114,7 +114,7 @@ async fn succeed(node: &Node, arguments: &[&str]) -> Value {
 }
 
 /// Runs `rollcall cluster …`, which must fail with this exit code and reason.
-async fn assert_refused(node: &Node, arguments: &[&str], code: i32, reason: &str) {
+pub(crate) async fn assert_refused(node: &Node, arguments: &[&str], code: i32, reason: &str) {
     let output = cluster_command(node, arguments).await;
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {error}");
@@ -133,7 +133,7 @@ fn start_pending_node(cluster: &Cluster, name: &str) -> Node {
 }
 
 /// Checks that a node has all acknowledged registrations.
-async fn assert_none_lost(api: &Api, acknowledged: &BTreeSet<String>) {
+pub(crate) async fn assert_none_lost(api: &Api, acknowledged: &BTreeSet<String>) {
     let found: BTreeSet<String> = api.ids("consistency=linearizable").await.expect("a list").into_iter().collect();
     let lost: Vec<_> = acknowledged.difference(&found).collect();
     assert!(lost.is_empty(), "{} of {} were lost: {:?}", lost.len(), acknowledged.len(), lost.first());

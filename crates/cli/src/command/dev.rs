@@ -156,7 +156,7 @@ fn open_log(path: &Path) -> Result<File, Failure> {
 async fn announce(global: &Global, ready: &Ready) -> Result<(), Failure> {
     let client =
         Client::builder().endpoints(&ready.endpoints).build().map_err(|source| Failure::Endpoints { source })?;
-    let wanted = Wait { ready: true, voters: Some(ready.nodes) };
+    let wanted = Wait { ready: true, voters: Some(ready.nodes), ..Wait::default() };
     cluster::wait(&client, &wanted, global.timeout.unwrap_or(READY_TIMEOUT)).await?;
     output::show(global.output, ready, |ready| {
         let endpoints = ready.endpoints.join(",");

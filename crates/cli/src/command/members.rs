@@ -6,6 +6,8 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use rollcall_api::node_name::{self, NamedChange, NamedNode, host_and_port};
+use rollcall_api::{CLIENT_PORT, PEER_PORT};
 use rollcall_client::api::{
     AddMemberRequest, ClusterChangeResponse, ClusterStatusResponse, MemberInfo, Newcomer, RelocateMemberRequest,
     ReplaceMemberRequest, Role, TransferLeaderRequest,
@@ -45,89 +47,194 @@ enum Goal {
     },
 }
 
+/// The status of the cluster, and the names of its members.
+pub(super) struct Members {
+    pub(super) status: ClusterStatusResponse,
+    pub(super) nodes: Vec<NamedNode>,
+}
+
+impl Members {
+    pub(super) async fn read(client: &Client) -> Result<Self, Error> {
+        let report = client.cluster_report().await?;
+        Ok(Self { nodes: report.nodes(), status: report.status })
+    }
+
+    fn find(&self, text: &str) -> Result<&NamedNode, Failure> {
+        node_name::find(&self.nodes, text).map_err(|source| Failure::Node { source })
+    }
+
+    /// The leader checks a number, because the asked node may not know a new member yet.
+    fn id(&self, text: &str) -> Result<u64, Failure> {
+        text.parse().or_else(|_| self.find(text).map(|node| node.node_id))
+    }
+
+    pub(super) fn describe(&self, id: u64) -> String {
+        self.nodes.iter().find(|node| node.node_id == id).map_or_else(|| format!("node {id}"), NamedNode::to_string)
+    }
+
+    /// What a change attempts, for its errors.
+    pub(super) fn action(&self, change: &ClusterChange) -> String {
+        match change {
+            ClusterChange::Add(add) => format!("add the node at {}", add.peer_address),
+            ClusterChange::Promote { node_id } => format!("promote {}", self.describe(*node_id)),
+            ClusterChange::Demote { node_id } => format!("demote {}", self.describe(*node_id)),
+            ClusterChange::Remove { node_id } => format!("remove {}", self.describe(*node_id)),
+            ClusterChange::Replace { node_id, successor } => {
+                format!("replace {} by the one at {}", self.describe(*node_id), successor.peer_address)
+            }
+            ClusterChange::Relocate { node_id, to } => {
+                format!("relocate {} to {}", self.describe(*node_id), to.peer_address)
+            }
+            ClusterChange::Transfer(to) => match to.node_id {
+                Some(node_id) => format!("transfer leadership to {}", self.describe(node_id)),
+                None => "transfer leadership".to_owned(),
+            },
+        }
+    }
+
+    /// The peer address of a successor. It may be a member, such as a learner or the old node itself.
+    fn successor_address(&self, old: u64, text: &str) -> Result<String, Failure> {
+        match node_name::find(&self.nodes, text) {
+            // The server would take a voter for the result of an earlier attempt, and only remove the old node.
+            Ok(node)
+                if node.node_id != old
+                    && node.peer_address != text
+                    && ids(&self.status, Role::Voter).contains(&node.node_id) =>
+            {
+                Err(Failure::Usage {
+                    what: format!("{node} is a voter already; name an empty node by HOST:PORT, or a learner"),
+                })
+            }
+            Ok(node) => Ok(node.peer_address.clone()),
+            Err(source) if source.is_ambiguous() => Err(Failure::Node { source }),
+            Err(_) => Ok(with_port(text, PEER_PORT)),
+        }
+    }
+}
+
+/// Completes an address that has no port.
+fn with_port(address: &str, port: u16) -> String {
+    match host_and_port(address) {
+        (_, Some(_)) => address.to_owned(),
+        (host, None) if host.contains(':') => format!("[{host}]:{port}"),
+        (host, None) => format!("{host}:{port}"),
+    }
+}
+
 pub(super) async fn run(global: &Global, client: &Client, command: &Membership) -> Result<(), Failure> {
-    let seen = attempt("ask for the cluster status", client.cluster_status().await)?;
+    let members = attempt("ask for the cluster status", Members::read(client).await)?;
+    let seen = &members.status;
     let terms = |dry_run, force| ChangeTerms { dry_run, force, if_membership: Some(seen.membership_index) };
-    let (action, change, terms, wait) = match command {
+    let api_address = |given: &Option<String>| given.as_deref().map(|address| with_port(address, CLIENT_PORT));
+    let (change, terms, wait) = match command {
         Membership::Add(add) => {
-            let role = add.learner.then_some(Role::Learner);
             let request = AddMemberRequest {
-                peer_address: add.peer_address.clone(),
-                api_address: add.api_address.clone(),
-                role,
+                peer_address: with_port(&add.peer_address, PEER_PORT),
+                api_address: api_address(&add.api_address),
+                role: add.learner.then_some(Role::Learner),
             };
-            let action = format!("add the node at {}", add.peer_address);
-            (action, ClusterChange::Add(request), terms(add.flags.dry_run, false), waits(&add.flags))
+            (ClusterChange::Add(request), terms(add.flags.dry_run, false), waits(&add.flags))
         }
         Membership::Promote(Promote { change, no_wait }) => {
+            let node_id = members.id(&change.node)?;
             if !no_wait && !change.dry_run {
-                wait_for_learner(global, client, change.node).await?;
+                wait_for_learner(global, client, node_id).await?;
             }
-            let promote = ClusterChange::Promote { node_id: change.node };
             // The membership may have changed during a long wait. The server checks that the node is still a learner.
             let terms = ChangeTerms { dry_run: change.dry_run, force: change.force, if_membership: None };
-            (format!("promote node {}", change.node), promote, terms, false)
+            (ClusterChange::Promote { node_id }, terms, false)
         }
         Membership::Demote(change) => {
-            let demote = ClusterChange::Demote { node_id: change.node };
-            (format!("demote node {}", change.node), demote, terms(change.dry_run, change.force), false)
+            (ClusterChange::Demote { node_id: members.id(&change.node)? }, terms(change.dry_run, change.force), false)
         }
         Membership::Remove(change) => {
-            let remove = ClusterChange::Remove { node_id: change.node };
-            (format!("remove node {}", change.node), remove, terms(change.dry_run, change.force), false)
+            (ClusterChange::Remove { node_id: members.id(&change.node)? }, terms(change.dry_run, change.force), false)
         }
         Membership::Replace(replace) => {
-            let successor = ReplaceMemberRequest {
-                peer_address: replace.peer_address.clone(),
-                api_address: replace.api_address.clone(),
+            let node_id = members.id(&replace.node)?;
+            let peer_address = match &replace.peer_address {
+                Some(successor) => members.successor_address(node_id, successor)?,
+                None => members.find(&replace.node)?.peer_address.clone(),
             };
-            let action = format!("replace node {} by the one at {}", replace.node, replace.peer_address);
-            let change = ClusterChange::Replace { node_id: replace.node, successor };
-            (action, change, terms(replace.flags.dry_run, replace.force), waits(&replace.flags))
+            let successor = ReplaceMemberRequest { peer_address, api_address: api_address(&replace.api_address) };
+            let change = ClusterChange::Replace { node_id, successor };
+            (change, terms(replace.flags.dry_run, replace.force), waits(&replace.flags))
         }
         Membership::Relocate(relocate) => {
             let to = RelocateMemberRequest {
-                peer_address: relocate.peer_address.clone(),
-                api_address: relocate.api_address.clone(),
+                peer_address: with_port(&relocate.peer_address, PEER_PORT),
+                api_address: api_address(&relocate.api_address),
             };
-            let action = format!("relocate node {} to {}", relocate.node, relocate.peer_address);
-            (action, ClusterChange::Relocate { node_id: relocate.node, to }, terms(relocate.dry_run, false), false)
+            let change = ClusterChange::Relocate { node_id: members.id(&relocate.node)?, to };
+            (change, terms(relocate.dry_run, false), false)
         }
         Membership::Transfer(transfer) => {
-            let to = TransferLeaderRequest { node_id: transfer.node };
-            ("transfer leadership".to_owned(), ClusterChange::Transfer(to), terms(transfer.dry_run, false), false)
+            let node_id = transfer.node.as_deref().map(|node| members.id(node)).transpose()?;
+            (ClusterChange::Transfer(TransferLeaderRequest { node_id }), terms(transfer.dry_run, false), false)
         }
+    };
+    let fail = |source: Error| {
+        note_client_port(&change, &source);
+        explain(members.action(&change), source, client)
     };
     let stays_learner = match &change {
         // A node that was started as a learner never votes. Only a dry run shows that.
         ClusterChange::Add(_) if wait => {
             match client.change_cluster(&change, ChangeTerms { dry_run: true, ..terms }).await {
                 Ok(plan) => plan.newcomer.is_some_and(|newcomer| newcomer.role == Role::Learner),
-                Err(source) => return Err(explain(action, source, client).await),
+                Err(source) => return Err(fail(source).await),
             }
         }
         _ => false,
     };
     let answer = match client.change_cluster(&change, terms).await {
         Ok(answer) => answer,
-        Err(source) => return Err(explain(action, source, client).await),
+        Err(source) => return Err(fail(source).await),
     };
     answer.warnings.iter().for_each(|warning| output::note(&format!("note: {warning}")));
     let goal = match (&change, answer.node_id.filter(|_| wait)) {
         (ClusterChange::Add(_), Some(id)) if stays_learner => Goal::Current(id),
         (ClusterChange::Add(_), Some(id)) => Goal::Voter(id),
         (ClusterChange::Replace { node_id, .. }, Some(id)) if id != *node_id => {
-            let role = if ids(&seen, Role::Voter).contains(node_id) { Role::Voter } else { Role::Learner };
+            let role = if ids(seen, Role::Voter).contains(node_id) { Role::Voter } else { Role::Learner };
             Goal::Replaced { successor: id, old: *node_id, role }
         }
         _ => Goal::Now,
     };
     let after = wait_for(global, client, goal).await?;
-    output::show(global.output, &updated(answer, after), |answer| describe(&change, &seen, answer))
+    let answer = updated(answer, after.as_ref().map(|after| &after.status));
+    let mut nodes = after.map(|after| after.nodes).unwrap_or_default();
+    if nodes.is_empty() && !answer.dry_run && new_address(&change).is_some() {
+        // The change is made, so a failure here costs only the new name or address in the result.
+        nodes = Members::read(&client.with_timeout(EXPLAIN_TIMEOUT)).await.map(|now| now.nodes).unwrap_or_default();
+    }
+    nodes.extend_from_slice(&members.nodes);
+    let replaced = if let ClusterChange::Replace { node_id, .. } = change { Some(node_id) } else { None };
+    output::show(global.output, &NamedChange::new(answer, replaced, &nodes), |named| describe(&change, seen, named))
+}
+
+/// The peer address that a change brings into the membership.
+fn new_address(change: &ClusterChange) -> Option<&str> {
+    match change {
+        ClusterChange::Add(add) => Some(&add.peer_address),
+        ClusterChange::Replace { successor, .. } => Some(&successor.peer_address),
+        ClusterChange::Relocate { to, .. } => Some(&to.peer_address),
+        _ => None,
+    }
+}
+
+fn note_client_port(change: &ClusterChange, error: &Error) {
+    if matches!(error, Error::Refused { problem, .. } if problem.code == "node_unreachable")
+        && let Some(host) = new_address(change).and_then(|address| address.strip_suffix(&format!(":{CLIENT_PORT}")))
+    {
+        output::note(&format!(
+            "note: {CLIENT_PORT} is usually the client port; try the peer port, {host}:{PEER_PORT}"
+        ));
+    }
 }
 
 /// Finds out why a change was not made or not completed. If there is no quorum, the failure names the missing voters.
-async fn explain(action: String, source: Error, client: &Client) -> Failure {
+pub(super) async fn explain(action: String, source: Error, client: &Client) -> Failure {
     let is_begun = matches!(&source, Error::Refused { problem, .. } if problem.code == "outcome_unknown");
     let lacks_quorum = match &source {
         Error::Refused { status: 503 | 504, .. } | Error::Timeout { .. } => {
@@ -163,15 +270,15 @@ fn waits(flags: &ChangeFlags) -> bool {
 }
 
 /// Updates the answer with the membership at the end of the wait.
-fn updated(answer: ClusterChangeResponse, after: Option<ClusterStatusResponse>) -> ClusterChangeResponse {
+fn updated(answer: ClusterChangeResponse, after: Option<&ClusterStatusResponse>) -> ClusterChangeResponse {
     let Some(after) = after else { return answer };
-    let voters = ids(&after, Role::Voter);
+    let voters = ids(after, Role::Voter);
     ClusterChangeResponse {
         leader_id: after.leader_id.unwrap_or(answer.leader_id),
         membership_index: after.membership_index,
         quorum: majority(voters.len()) as u64,
         voters,
-        learners: ids(&after, Role::Learner),
+        learners: ids(after, Role::Learner),
         ..answer
     }
 }
@@ -192,7 +299,7 @@ async fn wait_for_learner(global: &Global, client: &Client, node: u64) -> Result
 }
 
 /// Returns a client that uses the addresses of all members. The given endpoint may be that of the node that leaves.
-async fn client_for_members(global: &Global, client: &Client) -> Option<Client> {
+pub(super) async fn client_for_members(global: &Global, client: &Client) -> Option<Client> {
     let status = client.cluster_status().await.ok()?;
     let scheme = global.endpoints().find_map(|url| Some(&url[..url.find("://")? + 3])).unwrap_or_default();
     let mut members = status.members.iter().map(|member| format!("{scheme}{}", member.api_address));
@@ -201,7 +308,7 @@ async fn client_for_members(global: &Global, client: &Client) -> Option<Client> 
 }
 
 /// Waits until the goal is reached, and shows the progress. Returns the status at the end.
-async fn wait_for(global: &Global, client: &Client, goal: Goal) -> Result<Option<ClusterStatusResponse>, Failure> {
+async fn wait_for(global: &Global, client: &Client, goal: Goal) -> Result<Option<Members>, Failure> {
     let timeout = global.timeout.unwrap_or(CATCH_UP_TIMEOUT_DEFAULT);
     if matches!(goal, Goal::Now) {
         return Ok(None);
@@ -210,15 +317,15 @@ async fn wait_for(global: &Global, client: &Client, goal: Goal) -> Result<Option
     let mut progress = Progress::new(global.output);
     let members = client_for_members(global, client).await;
     loop {
-        let result = match (client.cluster_status().await, &members) {
-            (Err(_), Some(members)) => members.cluster_status().await,
+        let result = match (Members::read(client).await, &members) {
+            (Err(_), Some(members)) => Members::read(members).await,
             (result, _) => result,
         };
         let missing = match result {
-            Ok(status) => match missing(&status, goal) {
+            Ok(now) => match missing(&now.status, goal) {
                 None => {
                     progress.end();
-                    return Ok(Some(status));
+                    return Ok(Some(now));
                 }
                 Some((missing, behind)) => {
                     progress.update(&missing, behind);
@@ -309,7 +416,8 @@ impl Progress {
     }
 }
 
-fn describe(change: &ClusterChange, before: &ClusterStatusResponse, answer: &ClusterChangeResponse) -> String {
+fn describe(change: &ClusterChange, before: &ClusterStatusResponse, named: &NamedChange) -> String {
+    let answer = &named.change;
     let at = |newcomer: &Newcomer| format!("the node at {}", newcomer.peer_address);
     let node = match (answer.node_id, &answer.newcomer) {
         (Some(id), _) => format!("node {id}"),
@@ -343,19 +451,23 @@ fn describe(change: &ClusterChange, before: &ClusterStatusResponse, answer: &Clu
         true => format!("nothing was changed; the result would be: {done}\n"),
         false => done + "\n",
     };
-    text + &output::fields(&[
+    let names = [("node", &named.node), ("replaced", &named.replaced)];
+    let mut fields: Vec<_> =
+        names.into_iter().filter_map(|(key, node)| Some((key, node.as_ref()?.label()))).collect();
+    fields.extend([
         ("leader", answer.leader_id.to_string()),
         ("voters", compared(voters_after, voters_before)),
         ("learners", compared(learners_after, learners_before)),
         ("quorum", compared(quorum(answer.quorum, voters), quorum_before)),
-    ])
+    ]);
+    text + &output::fields(&fields)
 }
 
 fn ids(status: &ClusterStatusResponse, role: Role) -> Vec<u64> {
     status.members.iter().filter(|member| member.role == role).map(|member| member.node_id).collect()
 }
 
-fn listed<T: ToString>(all: &[T]) -> String {
+pub(super) fn listed<T: ToString>(all: &[T]) -> String {
     match all {
         [] => "none".to_owned(),
         all => all.iter().map(T::to_string).collect::<Vec<_>>().join(", "),

@@ -326,3 +326,46 @@ fn promote_fails_if_the_learner_does_not_catch_up() {
     assert_eq!((code, out.as_str()), (Some(7), ""), "{err}");
     assert!(err.starts_with("rollcall: not ready within 2000 ms: ") && !err.contains("by itself"), "{err}");
 }
+
+#[test]
+fn add_completes_the_port_and_recognizes_the_client_port() {
+    let stub = Stub::start(|line: &str| match line {
+        "GET /api/cluster/status" => (200, two_voters(true)),
+        _ => (409, problem(409, "node_unreachable")),
+    });
+    for (address, said) in [
+        ("n5", "add the node at n5:7901"),
+        ("fd00::5", "add the node at [fd00::5]:7901"),
+        ("n5:7900", "7900 is usually the client port; try the peer port, n5:7901"),
+    ] {
+        let (code, _, err) = run(&mut rollcall(&["cluster", "add", address, "--endpoint", &stub.endpoint]));
+        assert!(code == Some(4) && err.contains(said), "{err}");
+    }
+}
+
+#[test]
+fn keep_leaves_members_of_other_domains_alone() {
+    let stub = Stub::start(|line: &str| {
+        let mut status = members(&[(1, "voter", "a:1"), (2, "voter", "a:2"), (3, "learner", "a:3")]);
+        for (index, address) in ["p-0.east.svc:1", "p-1.east.svc.local:1", "p-0.west.svc:1"].into_iter().enumerate() {
+            status["members"][index]["peer_address"] = address.into();
+        }
+        (200, if line.contains("dry_run=true") { added(1) } else { status })
+    });
+    let keep = ["cluster", "keep", "p-0", "--domain", "east.svc", "--dry-run", "--endpoint", &stub.endpoint];
+    let (code, out, err) = run(&mut rollcall(&keep));
+    assert!(code == Some(0) && out.contains("removed  node 2 (p-1 at p-1.east.svc.local:1)\n"), "{out}{err}");
+}
+
+#[test]
+fn keep_without_a_quorum_fails_unless_all_nodes_stay() {
+    let stub = Stub::start(|line: &str| match line {
+        "GET /api/cluster/status" => (200, two_voters(false)),
+        _ => (503, problem(503, "no_leader")),
+    });
+    for (before, expected) in [("p-0.svc:7901", 0), ("p-0.svc:7901,p-1.svc:7901", 6)] {
+        let keep = ["cluster", "keep", "p-0", "--before", before, "--timeout", "2s", "--endpoint", &stub.endpoint];
+        let (code, _, err) = run(&mut rollcall(&keep));
+        assert!(code == Some(expected) && err.contains("no_leader"), "{code:?}: {err}");
+    }
+}

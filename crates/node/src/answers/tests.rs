@@ -82,6 +82,7 @@ impl Member {
             start: StartMode::Bootstrap,
             learner: false,
             feature_level: FEATURE_LEVEL,
+            name: None,
             join_token_required: false,
             autopilot: Autopilot::default(),
             heartbeat_interval_ms: 100,

@@ -118,6 +118,7 @@ mod tests {
 
     fn status(members: &[(NodeId, bool, Option<u64>, u64)]) -> ClusterStatus {
         let member = |&(node_id, reachable, lag_entries, level): &(NodeId, bool, Option<u64>, u64)| MemberStatus {
+            name: None,
             node_id,
             voter: true,
             api_address: format!("host-{node_id}:1"),

@@ -158,6 +158,7 @@ impl Cluster {
             start: StartMode::Bootstrap,
             learner: false,
             feature_level: rollcall_registry::FEATURE_LEVEL,
+            name: None,
             join_token_required: false,
             autopilot: Autopilot::default(),
             heartbeat_interval_ms: 100,

@@ -208,10 +208,11 @@ async fn unreachable_node_is_replaced_in_one_step() {
     let (dir, network) = (TempDir::new().unwrap(), Network::default());
     let [a, b, c] = network.start_three(&dir).await;
     a.submit(register("x", "http://x"), soon()).await.unwrap();
-    network.cut("c");
     let replace =
         |name: &str| Operation::Replace { node_id: c.node_id(), peer_address: name.to_owned(), api_address: None };
     assert_eq!(objection(operate(&b, replace("c")).await), Objection::AlreadyMember);
+    network.cut("c");
+    assert_eq!(objection(operate(&b, replace("c")).await), Objection::NodeUnreachable);
     let (d, ()) = tokio::join!(network.start_waiting(&dir, "d"), async {
         let plan = OperationOptions { dry_run: true, ..OperationOptions::default() };
         until("a pending node", || async { b.operate(replace("d"), plan, soon()).await.is_ok() }).await;
@@ -290,7 +291,7 @@ async fn only_voter_can_be_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn voter_without_its_disk_must_be_removed_first() {
+async fn voter_without_its_disk_is_added_only_after_its_removal() {
     let (dir, network) = (TempDir::new().unwrap(), Network::default());
     let [a, b, c] = network.start_three(&dir).await;
     network.end("c").await;
@@ -298,7 +299,7 @@ async fn voter_without_its_disk_must_be_removed_first() {
     let (anew, ()) = tokio::join!(network.start_waiting(&empty, "c"), async {
         match operate(&a, add("c")).await {
             Err(OperateError::Refused { objection: Objection::AlreadyMember, reason }) => {
-                assert!(reason.contains(&format!("remove node {} first, then add it", c.node_id())), "{reason}");
+                assert!(reason.contains("`rollcall cluster replace c`"), "{reason}");
             }
             other => panic!("{other:?}"),
         }

@@ -50,6 +50,12 @@ pub(crate) fn reachable() -> Bounds<String> {
     Bounds(what, Box::new(move |address| split_address(address).is_some_and(is_reachable)))
 }
 
+/// The name of a node.
+pub(crate) fn node_name() -> Bounds<String> {
+    let what = "a name such as node-1, and no number: at most 63 letters, digits, dots, hyphens and underscores";
+    Bounds(what.to_owned(), Box::new(|name| rollcall_api::node_name::is_name(name)))
+}
+
 /// Addresses of other nodes.
 pub(crate) fn addresses() -> Bounds<Vec<String>> {
     let is_one = |address: &String| split_address(address).is_some_and(|(_, port)| port != 0);

@@ -9,7 +9,7 @@ use std::ffi::OsString;
 
 use clap::{Arg, value_parser};
 
-pub(crate) use bounds::{Bounds, address, addresses, domain, minute_or_longer, reachable, zero_or};
+pub(crate) use bounds::{Bounds, address, addresses, domain, minute_or_longer, node_name, reachable, zero_or};
 pub use value::{ArgParser, Value, from_variable};
 pub(crate) use value::{KnownWords, parse_default, trimmed, word_values};
 

@@ -33,8 +33,14 @@ pub(crate) fn entry(index: u64) -> LogEntry {
     match index {
         0 => {
             let (api_address, peer_address) = ("a".to_owned(), "p".to_owned());
-            let member =
-                Member { api_address, peer_address, learner: false, replaces: None, feature_level: FeatureLevel(1) };
+            let member = Member {
+                name: None,
+                api_address,
+                peer_address,
+                learner: false,
+                replaces: None,
+                feature_level: FeatureLevel(1),
+            };
             let membership = Membership::new(vec![[1].into()], std::collections::BTreeMap::from([(1, member)]));
             LogEntry::new_membership(log_id(0), membership.expect("the voter is a member"))
         }

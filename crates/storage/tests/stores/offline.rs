@@ -24,7 +24,7 @@ pub(crate) const NEW: Identity = Identity { cluster_id: ClusterId(0xC2), node_id
 
 pub(crate) fn member() -> Member {
     let (api_address, peer_address) = ("new:1".to_owned(), "new:2".to_owned());
-    Member { api_address, peer_address, learner: false, replaces: None, feature_level: FEATURE_LEVEL }
+    Member { name: None, api_address, peer_address, learner: false, replaces: None, feature_level: FEATURE_LEVEL }
 }
 
 /// A backup in its wire format.

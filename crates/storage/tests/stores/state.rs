@@ -140,7 +140,7 @@ async fn p9_reported_loads_are_stored_without_the_registration_once_all_members_
         let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let mut stores = open(dir.path());
         let (api_address, peer_address, feature_level) = ("a".to_owned(), "p".to_owned(), FeatureLevel(level));
-        let member = Member { api_address, peer_address, learner: false, replaces: None, feature_level };
+        let member = Member { name: None, api_address, peer_address, learner: false, replaces: None, feature_level };
         let membership = Membership::new(vec![[1].into()], std::collections::BTreeMap::from([(1, member)])).unwrap();
         let first = LogEntry::new_membership(log_id(0), membership);
         stores.state_machine.apply(stream::iter([Ok((first, None))])).await.unwrap();
