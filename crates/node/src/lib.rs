@@ -58,14 +58,14 @@ mod write;
 use rollcall_api::address;
 
 pub use access::{
-    ADMIN_TOKEN, FirstToken, FirstTokenSender, Identity, JwtConfig, JwtConfigError, Load, Need, RESET_REQUEST,
-    RequiredReach, Rights, SetError, TOKEN_PREFIX, bearer, first_token_channel, single_header,
+    ADMIN_TOKEN, FirstToken, Identity, JwtConfig, JwtConfigError, Load, Need, RESET_REQUEST, RequiredReach, Rights,
+    SetError, ShowToken, TOKEN_PREFIX, bearer, generate_token, single_header,
 };
 pub use address::{Address, Host};
 pub use alerts::{AlertUrlError, Delivery, Problem, Problems, WebhookError};
 pub use answers::{Answer, AnswerKey, Counted, Prepared, SharedPage};
 pub use api_types::to_api_status;
-pub use backups::BackupConfig;
+pub use backups::{BackupConfig, cluster_of_backup};
 pub use caller::{Caller, RequestContext, RequestTrace};
 pub use catalog::{Catalog, CatalogEntry, CatalogKey, CatalogSource};
 pub use changes::{ChangeSearch, LatestChanges, ListedChange, RecentChange};

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::access::{
-    self, Auth, FirstTokenSender, Gate, Identity, JwtConfig, JwtConfigError, Load, Need, RequiredReach, StreamGuards,
+    self, Auth, FirstToken, Gate, Identity, JwtConfig, JwtConfigError, Load, Need, RequiredReach, StreamGuards,
     TokenTasks, forbidden,
 };
 use crate::alerts::{self, Deliveries, WebhookClient};
@@ -129,6 +129,7 @@ pub(crate) struct Running {
     pub(crate) started_at: WallTime,
     /// None if requests need no token.
     gate: Option<Gate>,
+    first_token: Option<Arc<FirstToken>>,
 }
 
 /// A node that never starts. Some code needs one only to list the protocols.
@@ -171,12 +172,13 @@ impl Node {
     }
 
     /// Accepts callers from now on, and starts the node's background tasks. Must be called once, on a runtime. With
-    /// `first`, the node creates the first administrator's token and sends it there.
-    pub fn start(&self, replica: Replica, first: Option<FirstTokenSender>) {
+    /// `first`, the node creates the first administrator's token before it is ready.
+    pub fn start(&self, replica: Replica, first: Option<FirstToken>) {
         let Shared { config, auth, webhook_client, counters, stream_guards, tasks, draining, ending, broken, .. } =
             &*self.0;
         let quotas = Quotas::new(replica.clone());
         let gate = auth.is_enforced().then(|| Gate::new(auth.clone(), replica.clone()));
+        let first = first.map(Arc::new);
         let running = Running {
             hub: Hub::start(replica.clone(), counters.watch.clone(), broken.clone()),
             watcher_limiter: WatcherLimiter::new(config.watchers, quotas.clone(), counters.watch.clone()),
@@ -185,6 +187,7 @@ impl Node {
             deliveries: Deliveries::default(),
             started_at: wall(),
             gate: gate.clone(),
+            first_token: first.clone(),
             replica: replica.clone(),
         };
         let (checker, deliveries) = (running.checker.clone(), running.deliveries.clone());
@@ -280,13 +283,14 @@ impl Node {
 
     /// The checks that must pass before a load balancer sends requests to this node.
     pub fn readiness(&self) -> Vec<Check> {
-        let Some(Running { replica, .. }) = self.0.running.get() else {
+        let Some(Running { replica, first_token, .. }) = self.0.running.get() else {
             return vec![Check { name: "member", ok: false, detail: STARTING.to_owned() }];
         };
         let shutting_down = self.0.draining.is_cancelled();
         let detail = if shutting_down { SHUTTING_DOWN } else { "the node is not shutting down" }.to_owned();
         let running = Check { name: "running", ok: !shutting_down, detail };
-        replica.readiness().into_iter().chain([running]).collect()
+        let first_token = first_token.as_ref().and_then(|token| token.failed_check(replica));
+        replica.readiness().into_iter().chain([running]).chain(first_token).collect()
     }
 
     /// Sets the certificates of the node's ports, so that it warns before they expire. Must be called once.
@@ -299,6 +303,7 @@ impl Node {
         let data_dir = &self.0.config.data_dir;
         let member_warnings = self.0.running.get().map(|Running { replica, .. }| {
             [
+                replica.other_cluster().map(|detail| Warning { name: "other_cluster", detail }),
                 environment::clock_offset(replica.observe().clock_offset_ms),
                 replica.registry().read(|state| environment::auth_off(state, self.requires_auth())),
             ]

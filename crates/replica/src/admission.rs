@@ -2,19 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::{ChangeMembers, Membership};
-use parking_lot::Mutex;
 use rollcall_registry::{
     Admission, Command, FeatureLevel, JoinTokenCommand, JoinTokenRefusal, NODE_ADDRESS_BYTES_MAX, Outcome, Refusal,
 };
-use rollcall_storage::codec::{self, Kind};
-use rollcall_storage::{ClusterId, Identity, Member, NodeId};
-use tokio::sync::{mpsc, oneshot};
+use rollcall_storage::{Identity, Member, NodeId};
 use tokio::time::Instant;
 
 use crate::core::Core;
@@ -25,7 +20,7 @@ use crate::network::{self, AnyTransport};
 use crate::operate::{change_deadline, commit};
 use crate::operation::{Objection, OperateError, refused};
 use crate::patience::Patience;
-use crate::peer::{PeerRefusal, PeerRoute, SentFlag};
+use crate::peer::{PeerRoute, SentFlag};
 use crate::queue::Request;
 use crate::upgrade::cluster_feature_level;
 use crate::{membership_lock, node_ids};
@@ -47,8 +42,9 @@ const OWN_MEMBERS_PAUSE: Duration = Duration::from_millis(200);
 const USE_TOKEN_TIMEOUT: Duration = Duration::from_secs(5);
 const USE_TOKEN_ROUND_TRIPS: u32 = 4;
 
-/// Adds a node that asks to join, as a learner.
-pub(crate) async fn handle_join(core: &Core, request: JoinRequest) -> JoinResponse {
+/// Adds a node that asks to join, as a learner. With `instead`, it replaces the voter at its address once it has
+/// caught up.
+pub(crate) async fn handle_join(core: &Core, request: JoinRequest, instead: bool) -> JoinResponse {
     // Every member checks this, not just the leader. So most members enforce the rule even if some were started
     // without it.
     if core.options.join_token_required && request.token.is_none() {
@@ -74,16 +70,18 @@ pub(crate) async fn handle_join(core: &Core, request: JoinRequest) -> JoinRespon
     }
     let membership = core.metrics().membership_config;
     let voters: BTreeSet<NodeId> = membership.membership().voter_ids().collect();
+    let mut replaces = None;
     for (id, member) in membership.membership().nodes() {
         if member.peer_address != request.peer_address {
             continue;
         }
         if voters.contains(id) {
-            let reason = format!(
-                "node {id} is a voter at {}; if its data directory is lost, remove node {id} from the cluster first",
-                member.peer_address
-            );
-            return JoinResponse::Refused { reason };
+            if let Err(reason) = check_successor(core, *id, &request, instead).await {
+                return JoinResponse::Refused { reason };
+            }
+            // Both have the address until then. Every request names its target, so the new node never acts as the old.
+            replaces = Some(*id);
+            continue;
         }
         if core.answered_within(*id, 4 * core.quorum_lease()) {
             let reason = format!("node {id} at {} is a member and answers", member.peer_address);
@@ -103,11 +101,30 @@ pub(crate) async fn handle_join(core: &Core, request: JoinRequest) -> JoinRespon
     }
     let JoinRequest { api_address, peer_address, learner, token: _, feature_level: _ } = request;
     let feature_level = cluster_feature_level(core);
-    let member = Member { api_address, peer_address, learner, replaces: None, feature_level };
+    let name = replaces.and_then(|id| membership.membership().get_node(&id)?.name.clone());
+    let member = Member { name, api_address, peer_address, learner, replaces, feature_level };
     match add_learner(core, member, deadline()).await {
         Ok(node_id) => JoinResponse::Accepted { cluster: core.cluster, node_id },
         Err(_) => not_leader(),
     }
+}
+
+/// Checks that a node may take the place of the voter `id`, whose address it has.
+async fn check_successor(core: &Core, id: NodeId, request: &JoinRequest, instead: bool) -> Result<(), String> {
+    let address = &request.peer_address;
+    let voter = format!("node {id} is a voter at {address}");
+    if request.learner {
+        return Err(format!("{voter}, and a learner cannot take its place: remove node {id} from the cluster first"));
+    }
+    if !instead {
+        return Err(format!(
+            "{voter}; if its data directory is lost, run `rollcall cluster replace {address}` while the new node \
+             waits, or start that with --replace-lost, or remove node {id} from the cluster first"
+        ));
+    }
+    // The request may be late, or come from a node with a wrong address. Silence of the voter would prove nothing.
+    let is_empty = identify(core, address).await;
+    is_empty.map(drop).map_err(|_| format!("{voter}, and the leader finds no empty node at that address"))
 }
 
 /// Why a node with this feature level cannot join: it could not read the log.
@@ -271,71 +288,4 @@ pub(crate) async fn check_cluster(
         tokio::time::sleep(OWN_MEMBERS_PAUSE).await;
     }
     Err(StartError::OtherCluster { path: path.to_owned(), node_id, own, peer, other })
-}
-
-/// A node without an identity that waits until an operator adds it. Clones share their state.
-#[derive(Clone, Debug)]
-pub struct PendingNode(Arc<Inner>);
-
-#[derive(Debug)]
-struct Inner {
-    /// Set while the node waits.
-    response: Mutex<Option<IdentifyResponse>>,
-    assignments: mpsc::Sender<IdAssignment>,
-    receiver: tokio::sync::Mutex<mpsc::Receiver<IdAssignment>>,
-}
-
-/// A node's new id, and a channel that confirms that the node has saved it.
-#[derive(Debug)]
-struct IdAssignment {
-    request: AssignIdRequest,
-    saved: oneshot::Sender<()>,
-}
-
-/// Confirms to the leader that the node has saved its identity.
-#[derive(Debug)]
-pub(crate) struct IdentitySaved(oneshot::Sender<()>);
-
-impl IdentitySaved {
-    pub(crate) fn report(self) {
-        // If the leader has given up, the node will learn that it is no member.
-        let _ = self.0.send(());
-    }
-}
-
-impl Default for PendingNode {
-    fn default() -> Self {
-        let (assignments, receiver) = mpsc::channel(1);
-        Self(Arc::new(Inner { response: Mutex::default(), assignments, receiver: tokio::sync::Mutex::new(receiver) }))
-    }
-}
-
-impl PendingNode {
-    pub(crate) async fn wait_for_id(&self, response: IdentifyResponse) -> (ClusterId, NodeId, IdentitySaved) {
-        *self.0.response.lock() = Some(response);
-        let assignment = self.0.receiver.lock().await.recv().await.expect("a sender is kept in `self`");
-        *self.0.response.lock() = None;
-        let AssignIdRequest { cluster, node_id } = assignment.request;
-        (cluster, node_id, IdentitySaved(assignment.saved))
-    }
-
-    /// Answers a peer before the member runs. None if the node does not wait to be added.
-    pub async fn answer(&self, route: PeerRoute, body: Bytes) -> Option<Result<Bytes, PeerRefusal>> {
-        let response = self.0.response.lock().clone()?;
-        match route {
-            PeerRoute::Identify => Some(Ok(codec::encode(Kind::PeerResponse, &response).into())),
-            PeerRoute::AssignId => Some(self.assign_id(&body).await),
-            _ => None,
-        }
-    }
-
-    async fn assign_id(&self, body: &[u8]) -> Result<Bytes, PeerRefusal> {
-        let request =
-            codec::decode(Kind::PeerRequest, body).map_err(|error| PeerRefusal::Malformed(error.to_string()))?;
-        let (saved, is_saved) = oneshot::channel();
-        let taken = || PeerRefusal::Unavailable("another leader has already assigned an id".to_owned());
-        self.0.assignments.try_send(IdAssignment { request, saved }).map_err(|_| taken())?;
-        is_saved.await.map_err(|_| taken())?;
-        Ok(codec::encode(Kind::PeerResponse, &()).into())
-    }
 }

@@ -16,11 +16,13 @@ use tokio_util::sync::CancellationToken;
 use crate::autopilot;
 use crate::backup_reports::OwnReport;
 use crate::clock::{ClockOptions, LeadershipClock, ReceivedClock};
+use crate::contacts::LastCheck;
 use crate::freshness::{FreshnessTracker, Stamps};
 use crate::message::LeaderReport;
 use crate::meters::Meters;
 use crate::network::{LeaderState, Network};
 use crate::options::Options;
+use crate::other_cluster::OtherCluster;
 use crate::patience::Patience;
 use crate::questions::Questions;
 use crate::queue::Queue;
@@ -67,10 +69,12 @@ pub(crate) struct Core {
     pub meters: Meters,
     pub wall_clocks: WallClocks,
     pub questions: Questions,
+    pub connection_check: LastCheck,
     /// What this node, as leader, has observed of the other members.
     pub autopilot: Mutex<autopilot::PeerHistory>,
     /// What this node tells the others about backups.
     pub backup_report: OwnReport,
+    pub other_cluster: OtherCluster,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -144,6 +148,11 @@ impl Core {
             (contact.leader.term == term && contact.leader.node_id == leader).then(|| contact.at.elapsed())?
         };
         (silence <= self.silence_max()).then_some((term, leader))
+    }
+
+    /// The current leader, if it leads this term. An answer that has a term must not name the leader of a later one.
+    pub(crate) fn leader_of(&self, term: u64) -> Option<NodeId> {
+        self.leadership().filter(|(current, _)| *current == term).map(|(_, leader)| leader)
     }
 
     pub(crate) fn current_leader(&self) -> Option<NodeId> {

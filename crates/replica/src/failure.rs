@@ -66,7 +66,13 @@ pub enum Failure {
         "node {node_id} was removed from cluster {cluster_id}; its directory {path} is marked and will not be used \
          again: delete it to start a new node there"
     )]
-    Removed { cluster_id: ClusterId, node_id: NodeId, path: PathBuf },
+    Removed {
+        cluster_id: ClusterId,
+        node_id: NodeId,
+        path: PathBuf,
+        /// The process started on the directory of a member, and has not served since.
+        while_down: bool,
+    },
     #[error("this node was removed from its cluster, but its directory cannot be marked: {0}")]
     Unmarked(String),
     #[error(

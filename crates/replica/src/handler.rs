@@ -15,7 +15,9 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use tracing::Instrument;
 
+use crate::contacts::{self, ContactsRequest};
 use crate::core::{Core, LogLost};
+use crate::founding::Standing;
 use crate::membership;
 use crate::message::{
     Acknowledgement, Announcement, AssignIdRequest, Envelope, EnvelopeHead, JoinRequest, OperateRequest,
@@ -75,9 +77,13 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
             let () = open(core, &body)?.body;
             answer(&membership::info(core))
         }
-        PeerRoute::Join => {
+        PeerRoute::Founding => {
+            let () = decode(&body)?;
+            answer(&Standing::Member(core.cluster))
+        }
+        PeerRoute::Join | PeerRoute::JoinInstead => {
             let request: JoinRequest = decode(&body)?;
-            answer(&admission::handle_join(core, request).await)
+            answer(&admission::handle_join(core, request, route == PeerRoute::JoinInstead).await)
         }
         PeerRoute::Operate => {
             let OperateRequest { operation, options, timeout_ms } = open(core, &body)?.body;
@@ -116,6 +122,10 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
         PeerRoute::Backups => {
             let () = open(core, &body)?.body;
             answer(&core.backup_report.read())
+        }
+        PeerRoute::Contacts => {
+            let request: ContactsRequest = open(core, &body)?.body;
+            answer(&contacts::answer(core, request).await)
         }
         PeerRoute::Question => {
             let question: Vec<u8> = open(core, &body)?.body;
@@ -203,12 +213,14 @@ pub(crate) fn is_addressed(core: &Core, route: PeerRoute, head: &[u8]) -> bool {
 /// names its own. None for anonymous requests and unknown nodes.
 pub(crate) fn sender_address(core: &Core, route: PeerRoute, body: &[u8]) -> Option<String> {
     match route {
-        PeerRoute::Join => decode::<JoinRequest>(body).ok().map(|request| request.peer_address),
+        PeerRoute::Join | PeerRoute::JoinInstead => {
+            decode::<JoinRequest>(body).ok().map(|request| request.peer_address)
+        }
         // The certificate of a member that has moved is for its new address.
         PeerRoute::Announce => {
             decode::<Envelope<Announcement>>(body).ok().map(|announced| announced.body.peer_address)
         }
-        PeerRoute::Identify | PeerRoute::AssignId => None,
+        PeerRoute::Identify | PeerRoute::AssignId | PeerRoute::Founding => None,
         PeerRoute::Append
         | PeerRoute::Vote
         | PeerRoute::PreVote
@@ -222,6 +234,7 @@ pub(crate) fn sender_address(core: &Core, route: PeerRoute, body: &[u8]) -> Opti
         | PeerRoute::MembershipQuery
         | PeerRoute::LogLost
         | PeerRoute::Backups
+        | PeerRoute::Contacts
         | PeerRoute::Question => {
             let EnvelopeHead { cluster, from, .. } = envelope_head(route, body)?;
             // Another cluster uses the same ids for other nodes.
@@ -230,7 +243,7 @@ pub(crate) fn sender_address(core: &Core, route: PeerRoute, body: &[u8]) -> Opti
     }
 }
 
-fn envelope_head(route: PeerRoute, head: &[u8]) -> Option<EnvelopeHead> {
+pub(crate) fn envelope_head(route: PeerRoute, head: &[u8]) -> Option<EnvelopeHead> {
     let envelope = if route == PeerRoute::Snapshot { head.get(SNAPSHOT_LENGTH_BYTES..)? } else { head };
     codec::decode_head(Kind::PeerRequest, envelope).ok().map(|(head, _)| head)
 }
@@ -238,6 +251,12 @@ fn envelope_head(route: PeerRoute, head: &[u8]) -> Option<EnvelopeHead> {
 /// Decodes a request and checks its target.
 fn open<T: DeserializeOwned>(core: &Core, body: &[u8]) -> Result<Envelope<T>, PeerRefusal> {
     let envelope: Envelope<T> = decode(body)?;
+    if envelope.cluster != core.cluster
+        && core.other_cluster.note_call(envelope.cluster, envelope.target)
+        && let Some(warning) = core.other_cluster.warning(core.cluster)
+    {
+        tracing::warn!("{warning}");
+    }
     check_target(core, envelope.cluster, envelope.target)?;
     Ok(envelope)
 }
@@ -325,6 +344,7 @@ pub(crate) mod tests {
             start: StartMode::Bootstrap,
             learner: false,
             feature_level: rollcall_registry::FEATURE_LEVEL,
+            name: None,
             join_token_required: false,
             autopilot: crate::Autopilot::default(),
             heartbeat_interval_ms: 100,

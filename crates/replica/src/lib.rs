@@ -16,15 +16,15 @@
 //!
 //! Read in this order:
 //!
-//! 1. [`Options`], [`Replica`], `core`
+//! 1. [`Options`], [`Replica`], `core`; a node without an identity: `start`, `founding`, `pending`
 //! 2. writes: `submit`, `queue`, `count_notify`, `merged`, `in_flight_batch`, `driver`
 //! 3. cluster time: `clock`, `expiry`; how long a restart takes: `checkpoints`
 //! 4. reads: `freshness`, `read_index`, `barrier`
 //! 5. leadership: `append_timer`, `patience`, `transfer`, `takeover`
 //! 6. membership: `membership`, `membership_lock`, `admission`, `node_ids`, `join_secret`, `token_secret`, `announce`,
-//!    `autopilot`, `operation`, `operate`, `quorum`, `upgrade`
+//!    `names`, `autopilot`, `operation`, `operate`, `change_text`, `quorum`, `upgrade`
 //! 7. messages between nodes: `peer`, `message`, `network`, `handler`, `questions`
-//! 8. for operators: `meters`, `peer_warnings`, `wall_clocks`, `backup_reports`, `trace`, [`offline`]
+//! 8. for operators: `meters`, `contacts`, `peer_warnings`, `other_cluster`, `wall_clocks`, `backup_reports`, `trace`, [`offline`]
 
 mod admission;
 mod announce;
@@ -32,13 +32,16 @@ mod append_timer;
 mod autopilot;
 mod backup_reports;
 mod barrier;
+mod change_text;
 mod checkpoints;
 mod clock;
+mod contacts;
 mod core;
 mod count_notify;
 mod driver;
 mod expiry;
 mod failure;
+mod founding;
 mod freshness;
 mod gathering;
 mod handler;
@@ -49,20 +52,24 @@ mod membership_lock;
 mod merged;
 mod message;
 mod meters;
+mod names;
 mod network;
 mod node_ids;
 pub mod offline;
 mod operate;
 mod operation;
 mod options;
+mod other_cluster;
 mod patience;
 mod peer;
 mod peer_warnings;
+mod pending;
 mod questions;
 mod queue;
 mod quorum;
 mod read_index;
 mod replica;
+mod start;
 mod submit;
 mod takeover;
 mod token_secret;
@@ -87,10 +94,10 @@ pub mod logic {
     pub use crate::queue::{Answer, PendingRequest, Request, RequestState};
 }
 
-pub use admission::PendingNode;
 pub use autopilot::{Autopilot, AutopilotFinding, AutopilotReport, KeptBecause};
 pub use backup_reports::{BackupDuty, BackupReport};
 pub use barrier::{BarrierError, Consistency, DigestError, Freshness};
+pub use contacts::{Connections, ContactError};
 pub use failure::{Failure, StartError};
 #[cfg(any(test, fuzzing))]
 pub use handler::fuzz;
@@ -98,9 +105,10 @@ pub use join_secret::JoinSecret;
 pub use membership::{ClusterStatus, MemberStatus};
 pub use meters::{Follower, Meters, Observation};
 pub use operation::{Newcomer, Objection, OperateError, Operation, OperationOptions, OperationReport};
-pub use options::{Options, StartMode};
+pub use options::{Options, Search, StartMode};
 pub use patience::Patience;
-pub use peer::{ByteStream, PeerRefusal, PeerRoute, SentFlag, Transport, TransportError};
+pub use peer::{ByteStream, Cause, Diagnosis, PeerRefusal, PeerRoute, SentFlag, Transport, TransportError};
+pub use pending::PendingNode;
 pub use queue::{BatchTimings, SubmitError};
 pub use replica::{Applied, Check, Replica};
 pub use rollcall_storage::meter;

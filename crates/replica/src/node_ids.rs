@@ -46,6 +46,15 @@ pub(crate) async fn record(core: &Core, number: NodeId, deadline: Instant) -> Re
     })
 }
 
+/// Records the founders' ids before the first change of the membership, which may remove the highest of them.
+pub(crate) async fn record_founders(core: &Core, deadline: Instant) -> Result<(), OperateError> {
+    let metrics = core.metrics();
+    match nodes(&metrics).into_keys().max() {
+        Some(last) if index(&metrics) == 0 && last > FOUNDER => record(core, last, deadline).await,
+        _ => Ok(()),
+    }
+}
+
 fn are_recorded(core: &Core) -> bool {
     cluster_feature_level(core) >= RECORDED_SINCE
 }

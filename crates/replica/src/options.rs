@@ -6,10 +6,10 @@ use std::sync::Arc;
 use openraft::{Config, SnapshotPolicy};
 use rollcall_registry::{FeatureLevel, HistoryLimits, KeySource};
 
-use crate::admission::PendingNode;
 use crate::autopilot::Autopilot;
 use crate::failure::StartError;
 use crate::patience::Patience;
+use crate::pending::PendingNode;
 use crate::trace::TraceLink;
 
 #[derive(Clone, Debug)]
@@ -19,6 +19,8 @@ pub struct Options {
     pub api_address: String,
     /// `host:port` where peers reach this node.
     pub peer_address: String,
+    /// What operators call this node. None if its peer address gives it its name.
+    pub name: Option<String>,
     pub start: StartMode,
     /// Stay a learner: store everything and answer reads, but never vote.
     pub learner: bool,
@@ -94,4 +96,30 @@ pub enum StartMode {
     Join { peers: Vec<String>, token: Option<String> },
     /// Waits until an operator adds this node.
     Wait(PendingNode),
+    /// Like `Join` and `Wait` at once: a refusal does not end the start. It may also found a cluster.
+    Search(Search),
+}
+
+impl StartMode {
+    /// The peer addresses at which the node looks for its cluster.
+    pub(crate) fn peers(&self) -> &[String] {
+        match self {
+            Self::Join { peers, .. } | Self::Search(Search { peers, .. }) => peers,
+            Self::Bootstrap | Self::Wait(_) => &[],
+        }
+    }
+}
+
+/// What a node may do by itself to become a member.
+#[derive(Clone, Debug)]
+pub struct Search {
+    pub peers: Vec<String>,
+    pub token: Option<String>,
+    /// The peers found a cluster if all of them are empty. This node may be one of them.
+    pub founds: bool,
+    /// The node takes the place of a voter that had its peer address.
+    pub replaces_lost: bool,
+    /// On the directory of a removed node, the node joins as a new one.
+    pub rejoins: bool,
+    pub pending: PendingNode,
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
+use serde::{Deserialize, Serialize};
 
 /// The kinds of requests between nodes. The number identifies the kind on the network, and is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -45,6 +46,12 @@ pub enum PeerRoute {
     Backups = 17,
     /// A node asks another one about what only that one knows. The replicas only carry such questions.
     Question = 18,
+    /// A node without an id asks whether another one is empty, founds a cluster, or has one.
+    Founding = 19,
+    /// Like `Join`, in place of the voter that had the node's address.
+    JoinInstead = 20,
+    /// Asks a member why it does not reach others, or to connect to them anew.
+    Contacts = 25,
 }
 
 impl PeerRoute {
@@ -67,6 +74,9 @@ impl PeerRoute {
         Self::LogLost,
         Self::Backups,
         Self::Question,
+        Self::Founding,
+        Self::JoinInstead,
+        Self::Contacts,
     ];
 
     pub fn number(self) -> u8 {
@@ -101,6 +111,39 @@ pub enum TransportError {
     Refused { address: String, reason: String },
 }
 
+/// The kinds of failed calls that need different remedies. Nodes send them to each other: add variants only at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Cause {
+    /// Nothing listens at the address.
+    Down,
+    Network,
+    Starting,
+    /// A node without data has the address.
+    Empty,
+    OtherCluster,
+    OtherNode,
+    TlsAuthority,
+    TlsValidity,
+    TlsCertificate,
+    TlsMissing,
+    /// For a reason that only the text has.
+    Refused,
+}
+
+/// An error whose cause the transport knows. As an I/O error, it is the source of a [`TransportError`].
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
+pub struct Diagnosis {
+    pub cause: Cause,
+    pub text: String,
+}
+
+impl From<Diagnosis> for std::io::Error {
+    fn from(diagnosis: Diagnosis) -> Self {
+        Self::other(diagnosis)
+    }
+}
+
 /// Whether any byte of a request may have been sent. A caller that drops a call learns from this flag whether the
 /// peer can have acted.
 #[derive(Clone, Debug, Default)]
@@ -131,6 +174,18 @@ pub trait Transport: Send + Sync + 'static {
         timeout: Duration,
         sent: &SentFlag,
     ) -> impl Future<Output = Result<Bytes, TransportError>> + Send;
+
+    /// Like `call`, on a connection that is opened for this request, as after a restart. The default is for transports
+    /// without connections.
+    fn call_anew(
+        &self,
+        address: &str,
+        route: PeerRoute,
+        body: Bytes,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Bytes, TransportError>> + Send {
+        async move { self.call(address, route, body, timeout, &SentFlag::default()).await }
+    }
 
     /// Whether the process at an address has certainly ended: its machine refuses connections.
     fn is_gone(&self, address: &str) -> impl Future<Output = bool> + Send;

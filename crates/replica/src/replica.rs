@@ -22,33 +22,28 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::admission::IdentitySaved;
 use crate::backup_reports::OwnReport;
 use crate::barrier::{self, BarrierError, Consistency, DigestError, Freshness};
 use crate::core::{Core, LogLost, Raft};
 use crate::failure::{Failure, StartError};
 use crate::freshness::Stamps;
 use crate::membership::{self, ClusterStatus};
-use crate::message::{IdentifyResponse, JoinRequest, JoinResponse};
 use crate::meters::{self, Meters, Observation};
-use crate::network::{self, AnyTransport, Network, with_sources};
+use crate::network::{AnyTransport, Network};
 use crate::operation::{OperateError, Operation, OperationOptions, OperationReport};
-use crate::options::{Options, StartMode};
-use crate::peer::{ByteStream, PeerRefusal, PeerRoute, SentFlag, Transport};
+use crate::options::{Options, Search, StartMode};
+use crate::other_cluster::OtherCluster;
+use crate::peer::{ByteStream, PeerRefusal, PeerRoute, Transport};
 use crate::questions::Questions;
 use crate::queue::{self, BatchTimings};
 use crate::wall_clocks::{self, WallClocks};
 use crate::{
     admission, announce, append_timer, checkpoints, driver, expiry, handler, operate, peer_warnings, read_index,
-    takeover, transfer,
+    start, takeover, transfer,
 };
 
-/// The id of the node that founds a cluster. [`node_ids`](crate::node_ids) assigns the others.
+/// The id of the first founder. [`node_ids`](crate::node_ids) assigns those of nodes that join.
 pub(crate) const FOUNDER: NodeId = 1;
-
-/// Timeout for one attempt to join. It covers connecting, and the log entries that the members write.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
-const JOIN_ROUND_TRIPS: u32 = 15;
 
 /// How long a removed node may still answer commands that are already committed. It will never learn about later
 /// ones.
@@ -56,9 +51,6 @@ const REMOVED_GRACE: Duration = Duration::from_millis(100);
 
 /// How often a running member checks whether openraft's task has ended.
 const FAILURE_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The pause after all peers were asked to accept this node.
-const JOIN_PAUSE: Duration = Duration::from_millis(250);
 
 /// The result of a command.
 #[derive(Clone, Debug)]
@@ -91,6 +83,8 @@ pub struct Replica {
     release: Arc<Mutex<Option<ReleaseNotice>>>,
     dir: WeakDataDir,
     broken: CancellationToken,
+    /// Whether the directory had its identity before this start.
+    has_resumed: bool,
 }
 
 impl Replica {
@@ -125,23 +119,18 @@ impl Replica {
             return Err(StartError::Workers { workers });
         }
         let config = options.raft_config()?;
-        let dir = DataDir::lock(&options.data_dir)?;
-        let known = dir.identity();
-        let identity = match known {
-            Some(identity) => identity,
-            None => {
-                let (identity, saved) = first_identity(&options, &*transport).await?;
-                dir.write_identity(identity)?;
-                if let Some(saved) = saved {
-                    saved.report();
-                }
-                identity
-            }
+        let dir = match options.start {
+            StartMode::Search(Search { rejoins: true, .. }) => DataDir::lock_even_removed(&options.data_dir)?,
+            _ => DataDir::lock(&options.data_dir)?,
+        };
+        let (identity, has_resumed) = match dir.identity().filter(|identity| !identity.removed) {
+            Some(identity) => (identity, true),
+            None => (start::new_identity(&options, &*transport, &dir).await?, false),
         };
         let Identity { cluster_id: cluster, node_id, .. } = identity;
         let registry =
             rollcall_registry::Options { seed: rand::random(), history: options.history, keys: options.keys };
-        let (opened, start) = {
+        let (mut opened, start) = {
             let (dir, path) = (dir.clone(), options.data_dir.clone());
             let opening = tokio::task::spawn_blocking(move || {
                 let opened =
@@ -152,6 +141,7 @@ impl Replica {
             });
             opening.await.map_err(|error| StartError::Raft { source: error.into() })??
         };
+        start::write_founders(&dir, identity, &mut opened.log).await?;
         let cluster_level = lowest_feature_level(opened.state.membership().membership());
         if let Some(level) = cluster_level.filter(|level| *level > options.feature_level) {
             return Err(StartError::TooOld { own: options.feature_level, level });
@@ -166,8 +156,8 @@ impl Replica {
             .await
             .map_err(|error| StartError::Raft { source: error.into() })?;
         let members = membership::at_start(&raft).await.map_err(|error| StartError::Raft { source: error.into() })?;
-        if let (Some(_), StartMode::Join { peers, .. }) = (known, &options.start) {
-            let (patience, path) = (options.patience(), &options.data_dir);
+        if has_resumed {
+            let (patience, path, peers) = (options.patience(), &options.data_dir, options.start.peers());
             let is_meant = admission::check_cluster(&*transport, patience, path, identity, &members, peers).await;
             if is_meant.is_err() {
                 // The member does not start, so a failed shutdown does not matter.
@@ -211,8 +201,10 @@ impl Replica {
             meters,
             wall_clocks: WallClocks::default(),
             questions: Questions::default(),
+            connection_check: tokio::sync::Mutex::default(),
             autopilot: Mutex::default(),
             backup_report: OwnReport::default(),
+            other_cluster: OtherCluster::default(),
         });
         let broken = CancellationToken::new();
         let watched = |work: BoxFuture<'static, ()>| {
@@ -232,6 +224,7 @@ impl Replica {
             watched(Box::pin(append_timer::drive(core.clone()))),
             watched(Box::pin(membership::drive(core.clone()))),
             watched(Box::pin(announce::drive(core.clone()))),
+            watched(Box::pin(crate::names::drive(core.clone()))),
             watched(Box::pin(membership::detect_removal(core.clone()))),
             watched(Box::pin(takeover::drive(core.clone()))),
             watched(Box::pin(wall_clocks::drive(core.clone()))),
@@ -239,7 +232,7 @@ impl Replica {
         ];
         tracing::info!(%cluster, node = node_id, "the member runs");
         let (tasks, release) = (Arc::new(Mutex::new(tasks)), Arc::new(Mutex::new(Some(dir.release_notice()))));
-        Ok(Self { core, failure: opened.failure, tasks, release, dir: dir.downgrade(), broken })
+        Ok(Self { core, failure: opened.failure, tasks, release, dir: dir.downgrade(), broken, has_resumed })
     }
 
     /// Waits until [`Self::registry`] meets the requirement.
@@ -317,6 +310,11 @@ impl Replica {
     /// The state of this member, as far as it knows by itself.
     pub fn observe(&self) -> Observation {
         meters::observe(&self.core)
+    }
+
+    /// A warning while another cluster calls this node as its member.
+    pub fn other_cluster(&self) -> Option<String> {
+        self.core.other_cluster.warning(self.core.cluster)
     }
 
     pub fn meters(&self) -> &Meters {
@@ -445,6 +443,7 @@ impl Replica {
             cluster_id: self.core.cluster,
             node_id: self.core.node_id,
             path: self.core.options.data_dir.clone(),
+            while_down: self.has_resumed && self.core.staleness().is_none(),
         }
     }
 
@@ -482,86 +481,6 @@ impl Replica {
     }
 }
 
-/// Gets an identity for a directory without one. The second value confirms to the leader that it was saved.
-async fn first_identity(
-    options: &Options,
-    transport: &dyn AnyTransport,
-) -> Result<(Identity, Option<IdentitySaved>), StartError> {
-    match &options.start {
-        StartMode::Wait(pending) => {
-            let (path, peer) = (options.data_dir.display(), &options.peer_address);
-            tracing::warn!(
-                "{path} belongs to no cluster yet: waiting for `rollcall cluster add {peer}` at a member; \
-                 --bootstrap founds a cluster, --join joins one"
-            );
-            let description = IdentifyResponse {
-                identity: None,
-                api_address: options.api_address.clone(),
-                learner: options.learner,
-                feature_level: options.feature_level,
-            };
-            let (cluster_id, node_id, saved) = pending.wait_for_id(description).await;
-            tracing::info!(cluster = %cluster_id, node = node_id, "an operator added this node to the cluster");
-            Ok((Identity { cluster_id, node_id, removed: false }, Some(saved)))
-        }
-        StartMode::Bootstrap => {
-            let cluster_id = ClusterId(rand::random());
-            tracing::info!(cluster = %cluster_id, "founding a cluster");
-            Ok((Identity { cluster_id, node_id: FOUNDER, removed: false }, None))
-        }
-        StartMode::Join { peers, token } => Ok((join(options, transport, peers, token.clone()).await?, None)),
-    }
-}
-
-/// Asks one member after the other to accept this node. Members name the leader.
-async fn join(
-    options: &Options,
-    transport: &dyn AnyTransport,
-    peers: &[String],
-    token: Option<String>,
-) -> Result<Identity, StartError> {
-    let request = JoinRequest {
-        api_address: options.api_address.clone(),
-        peer_address: options.peer_address.clone(),
-        learner: options.learner,
-        token,
-        feature_level: options.feature_level,
-    };
-    let timeout = options.patience().wait(JOIN_TIMEOUT, JOIN_ROUND_TRIPS);
-    let mut last_reason: Option<String> = None;
-    loop {
-        let mut why = "no member is the leader".to_owned();
-        for peer in peers {
-            let mut address = peer.clone();
-            // Asks the given address, then the leader that it names. One more attempt covers a change of leader.
-            for _ in 0..3 {
-                let join = PeerRoute::Join;
-                let asked = network::call(transport, &address, join, &request, timeout, SentFlag::default());
-                match asked.await {
-                    Ok(JoinResponse::Accepted { cluster, node_id }) => {
-                        tracing::info!(%cluster, node = node_id, peer = address, "joined the cluster");
-                        return Ok(Identity { cluster_id: cluster, node_id, removed: false });
-                    }
-                    Ok(JoinResponse::Refused { reason }) => {
-                        return Err(StartError::JoinRefused { peer: address, reason });
-                    }
-                    Ok(JoinResponse::NotLeader { leader_peer_address: Some(leader) }) => address = leader,
-                    Ok(JoinResponse::NotLeader { leader_peer_address: None }) => break,
-                    Err(error) => {
-                        why = with_sources(&error);
-                        break;
-                    }
-                }
-            }
-        }
-        if last_reason.as_ref() != Some(&why) {
-            tracing::info!(?peers, why, "waiting for a member that accepts this node");
-            last_reason = Some(why);
-        }
-        tokio::time::sleep(JOIN_PAUSE).await;
-    }
-}
-
 /// Writes the first membership, with the founder alone. Does nothing if it exists.
 async fn bootstrap(raft: &Raft, options: &Options) -> Result<(), StartError> {
     let fatal = |source: Box<dyn std::error::Error + Send + Sync>| StartError::Raft { source };
@@ -569,6 +488,7 @@ async fn bootstrap(raft: &Raft, options: &Options) -> Result<(), StartError> {
         return Ok(());
     }
     let founder = Member {
+        name: None,
         api_address: options.api_address.clone(),
         peer_address: options.peer_address.clone(),
         learner: false,

@@ -46,7 +46,10 @@ pub use probe::Probe;
 pub use protocols::soorma::run_schema_worker_if_asked;
 pub use rollcall_net::outbound::{Network, NetworkError};
 pub use rollcall_net::tls;
-pub use rollcall_node::{ADMIN_TOKEN, FirstToken, JwtConfig, JwtConfigError, RESET_REQUEST, Secret, SetError, audit};
+pub use rollcall_node::{
+    ADMIN_TOKEN, JwtConfig, JwtConfigError, RESET_REQUEST, Secret, SetError, ShowToken, audit, cluster_of_backup,
+    generate_token,
+};
 /// Operations on a data directory whose node does not run.
 pub use rollcall_replica::offline;
 pub use run::{RunError, Server};

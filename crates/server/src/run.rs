@@ -20,9 +20,9 @@ use rollcall_net::port::{BoundPort, Port, Serve};
 use rollcall_net::tls::{self, Reload, Tls, TlsError};
 use rollcall_node::checks::CheckConfig;
 use rollcall_node::watch::WatcherLimits;
-use rollcall_node::{FirstToken, FirstTokenSender, JwtConfig, JwtConfigError, Node, NodeConfig, first_token_channel};
+use rollcall_node::{FirstToken, JwtConfig, JwtConfigError, Node, NodeConfig, ShowToken};
 use rollcall_registry::{FEATURE_LEVEL, HistoryLimits, SignatureMode};
-use rollcall_replica::{Autopilot, Failure, Options, Patience, PendingNode, Replica, StartError, StartMode};
+use rollcall_replica::{Autopilot, Failure, Options, Patience, PendingNode, Replica, StartError};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -35,7 +35,6 @@ use crate::limits::{self, DRAIN_TIMEOUT};
 use crate::metrics::{Exposition, Metrics};
 use crate::probe::Probe;
 use crate::protocols::{self, ProtocolContext};
-use crate::settings::trimmed;
 use crate::telemetry;
 
 /// A leader hands over its role within one or two elections. A broken replica would never stop.
@@ -61,6 +60,8 @@ pub enum RunError {
     Jwt(#[source] JwtConfigError),
     #[error("load the certificates of the ports")]
     Tls(#[from] TlsError),
+    #[error("{setting}: {fault}")]
+    Token { setting: &'static str, fault: String },
     #[error("start the replica")]
     Start(#[source] StartError),
     #[error("the replica failed")]
@@ -74,14 +75,23 @@ pub enum RunError {
 }
 
 impl RunError {
+    /// Whether the node has only now learnt that the cluster removed it before this start.
+    pub fn was_removed_while_down(&self) -> bool {
+        matches!(self, Self::Replica(Failure::Removed { while_down: true, .. }))
+    }
+
     /// Whether the cluster has removed this node. No node will run on its data directory again.
     pub fn is_removed(&self) -> bool {
         match self {
             Self::Start(error) => error.is_removed(),
             Self::Replica(failure) => failure.is_removed(),
-            Self::Bind { .. } | Self::Jwt(_) | Self::Tls(_) | Self::Peers | Self::Watches | Self::Port { .. } => {
-                false
-            }
+            Self::Bind { .. }
+            | Self::Jwt(_)
+            | Self::Token { .. }
+            | Self::Tls(_)
+            | Self::Peers
+            | Self::Watches
+            | Self::Port { .. } => false,
         }
     }
 }
@@ -102,7 +112,9 @@ pub struct Server {
     tls: Tls,
     protocols: ProtocolSet,
     protocol_ports: Vec<ProtocolPort>,
-    first_token: Option<FirstTokenSender>,
+    given_token: Option<FirstToken>,
+    show_token: Option<ShowToken>,
+    stays_away: bool,
     traced: bool,
     consensus: Handle,
 }
@@ -151,6 +163,8 @@ impl Server {
     pub async fn bind(config: Config) -> Result<Self, RunError> {
         limits::raise_open_files();
         let tls = Tls::load(config.tls(tls::TlsPort::Client).as_ref(), config.tls(tls::TlsPort::Peer).as_ref())?;
+        let given_token =
+            config.given_first_token().map_err(|(setting, fault)| RunError::Token { setting, fault })?;
         let node = Node::new(node_config(&config)).map_err(RunError::Jwt)?;
         node.set_certificates(tls.clone());
         let (clients, client_address) = bind("listen", &config.listen).await?;
@@ -168,18 +182,25 @@ impl Server {
             peer_address,
             tls,
             protocols,
-            first_token: None,
+            given_token,
+            show_token: None,
+            stays_away: false,
             traced: false,
             consensus: Handle::current(),
         })
     }
 
-    /// The first administrator's token. The founder of a cluster makes it once, if `auth` is set. Without this call it
-    /// makes none, because no operator would learn the secret.
-    pub fn first_token(&mut self) -> FirstToken {
-        let (sender, token) = first_token_channel();
-        self.first_token = Some(sender);
-        token
+    /// Sets where the first administrator's token goes if this node generates it. Without this call it generates none,
+    /// because no operator would learn the secret.
+    #[must_use]
+    pub fn show_first_token(self, show: ShowToken) -> Self {
+        Self { show_token: Some(show), ..self }
+    }
+
+    /// Sets whether the node runs without a member. It is then alive, and never ready.
+    #[must_use]
+    pub fn stays_away(self, stays_away: bool) -> Self {
+        Self { stays_away, ..self }
     }
 
     /// Runs the replica and the peer port on another runtime. With a single thread there, the steps of a write follow
@@ -310,17 +331,20 @@ impl Server {
         let life = async {
             let open = |replica: &Replica| {
                 peer_service.set_member(replica.clone());
-                let makes_first = self.config.auth && self.config.bootstrap;
-                node.start(replica.clone(), self.first_token.filter(|_| makes_first));
+                let show = self.show_token.filter(|_| self.config.generates_first_token(replica.node_id()));
+                node.start(replica.clone(), self.given_token.or_else(|| show.map(FirstToken::generated)));
                 for task in background_tasks {
                     running_tasks.spawn(task(node.clone(), stop_peers.clone()));
                 }
                 edge.open(replica.node_id(), replica.cluster_id());
             };
             let peer_client = PeerClient::new(self.tls.peers.clone(), patience);
-            let (replica, ended) =
-                run_replica(&self.consensus, options, peer_client, open, shutdown.as_mut(), (&node, &mut ports))
-                    .await;
+            let (replica, ended) = if self.stays_away {
+                shutdown.as_mut().await;
+                (None, Ok(()))
+            } else {
+                run_replica(&self.consensus, options, peer_client, open, shutdown.as_mut(), (&node, &mut ports)).await
+            };
             tracing::info!("shutting down");
             node.drain();
             if ended.is_ok() {
@@ -481,19 +505,14 @@ fn options(
     peer_address: SocketAddr,
     pending_node: PendingNode,
 ) -> Options {
-    let token = config.join_token.as_ref().map(|token| trimmed(token.expose()).to_owned());
-    let start = match (config.bootstrap, config.join.clone()) {
-        (true, _) => StartMode::Bootstrap,
-        (false, peers) if peers.is_empty() => StartMode::Wait(pending_node),
-        (false, peers) => StartMode::Join { peers, token },
-    };
     Options {
         data_dir: config.data_dir(),
         api_address: config.advertise.clone().unwrap_or_else(|| client_address.to_string()),
         peer_address: config.peer_advertise.clone().unwrap_or_else(|| peer_address.to_string()),
-        start,
+        start: config.start_mode(pending_node),
         learner: config.node_role == NodeRole::Learner,
         feature_level: FEATURE_LEVEL,
+        name: config.name(),
         join_token_required: config.join_token_required,
         autopilot: autopilot(config),
         heartbeat_interval_ms: config.heartbeat_interval_ms,

@@ -97,6 +97,8 @@ kinds! {
     WallClock = 55, 256;
     /// Like `History`, with changes of the load in their short form. It is written from feature level 7 on.
     HistoryWithLoads = 56, 8 << 20;
+    /// What founders have agreed on. It may come from a peer, so it has room for any response.
+    Founding = 90, (5 << 20) + 256;
 }
 
 impl Kind {

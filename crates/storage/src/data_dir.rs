@@ -4,9 +4,11 @@
 //! LOCK        locked by the process that uses the directory
 //! IDENTITY    format version, cluster id, node id, whether the node was removed
 //! UNFINISHED  an offline operation that has not finished
+//! FOUNDING    what this node has agreed with other founders, until its log has that
 //! log/        the Raft log
 //! state/      the checkpointed state
 //! snapshots/  snapshots that are being received
+//! removed/    the data of the removed node that this one followed
 //! ```
 
 use std::fmt;
@@ -28,6 +30,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::codec::{self, CodecError, Kind};
+use crate::founding::Founding;
 use crate::fs::{create_dir, create_dir_all, read_if_present, remove, replace, sync_dir};
 use crate::types::NodeId;
 
@@ -39,6 +42,11 @@ const SNAPSHOTS: &str = "snapshots";
 const IDENTITY_TMP: &str = "IDENTITY.tmp";
 const UNFINISHED: &str = "UNFINISHED";
 const UNFINISHED_TMP: &str = "UNFINISHED.tmp";
+const FOUNDING: &str = "FOUNDING";
+const FOUNDING_TMP: &str = "FOUNDING.tmp";
+const REMOVED: &str = "removed";
+/// The files that may exist before the identity does.
+const EARLY_FILES: [&str; 6] = [LOCK, IDENTITY_TMP, UNFINISHED, UNFINISHED_TMP, FOUNDING, FOUNDING_TMP];
 /// Some file systems create this directory in their root.
 const LOST_AND_FOUND: &str = "lost+found";
 
@@ -134,7 +142,7 @@ pub enum DataDirError {
     NewerFormat { path: PathBuf, found: u8, known: u8 },
     #[error("data directory {path} has format {found}, which this program no longer reads: it knows format {known}")]
     OlderFormat { path: PathBuf, found: u8, known: u8 },
-    #[error("the file IDENTITY or UNFINISHED in data directory {path} is damaged")]
+    #[error("the file IDENTITY, UNFINISHED or FOUNDING in data directory {path} is damaged")]
     Damaged {
         path: PathBuf,
         #[source]
@@ -239,7 +247,12 @@ impl DataDir {
     /// Refuses a directory that another process uses, or that contains something else. Also refuses one with a newer
     /// format, a removed node or an unfinished operation.
     pub fn lock(path: impl AsRef<Path>) -> Result<Self, DataDirError> {
-        let dir = Self::lock_unfinished(path.as_ref())?;
+        Self::lock_even_removed(path.as_ref())?.unless_removed()
+    }
+
+    /// As [`Self::lock`], but accepts the directory of a removed node, so that it can get a new identity.
+    pub fn lock_even_removed(path: &Path) -> Result<Self, DataDirError> {
+        let dir = Self::lock_any(path)?;
         match dir.unfinished() {
             Some(unfinished) => Err(DataDirError::Unfinished { path: dir.path().to_owned(), unfinished }),
             None => Ok(dir),
@@ -248,6 +261,15 @@ impl DataDir {
 
     /// As [`Self::lock`], but accepts a directory with an unfinished operation.
     pub(crate) fn lock_unfinished(path: &Path) -> Result<Self, DataDirError> {
+        Self::lock_any(path)?.unless_removed()
+    }
+
+    fn unless_removed(self) -> Result<Self, DataDirError> {
+        let Some(Identity { cluster_id, node_id, .. }) = self.removed_identity() else { return Ok(self) };
+        Err(DataDirError::Removed { path: self.0.path.clone(), cluster_id, node_id })
+    }
+
+    fn lock_any(path: &Path) -> Result<Self, DataDirError> {
         let path = path.to_owned();
         create_dir_all(&path).map_err(|source| DataDirError::Create { path: path.clone(), source })?;
         // Checked before the lock file is created, so that a foreign directory stays as it is.
@@ -267,9 +289,6 @@ impl DataDir {
         // after this process has relied on it.
         sync_dir(&path).map_err(|source| DataDirError::Sync { path: path.clone(), source })?;
         let (identity, unfinished) = read_records(&path)?;
-        if let Some(Identity { cluster_id, node_id, removed: true }) = identity {
-            return Err(DataDirError::Removed { path, cluster_id, node_id });
-        }
         let (identity, unfinished) = (Mutex::new(identity), Mutex::new(unfinished));
         Ok(Self(Arc::new(Inner { path, identity, unfinished, _lock: Lock(lock), released: watch::Sender::new(()) })))
     }
@@ -289,6 +308,27 @@ impl DataDir {
     /// Returns none for a new directory.
     pub fn identity(&self) -> Option<Identity> {
         *self.0.identity.lock()
+    }
+
+    /// The identity, if the cluster has removed its node.
+    pub fn removed_identity(&self) -> Option<Identity> {
+        self.identity().filter(|identity| identity.removed)
+    }
+
+    pub fn founding(&self) -> Result<Option<Founding>, DataDirError> {
+        read_record(&self.0.path, FOUNDING, Kind::Founding)
+    }
+
+    /// Records durably how far this node has come in founding a cluster.
+    pub fn write_founding(&self, founding: &Founding) -> Result<(), DataDirError> {
+        replace(&self.0.path, FOUNDING, &codec::encode_record(Kind::Founding, FOUNDING.as_bytes(), founding))
+            .map_err(|source| DataDirError::WriteIdentity { path: self.0.path.clone(), source })
+    }
+
+    /// Removes that record durably. With it, a node that lost its other files could take its id again.
+    pub fn end_founding(&self) -> Result<(), DataDirError> {
+        remove(&self.0.path, FOUNDING)
+            .map_err(|source| DataDirError::WriteIdentity { path: self.0.path.clone(), source })
     }
 
     pub(crate) fn unfinished(&self) -> Option<OfflineOperation> {
@@ -338,15 +378,19 @@ impl DataDir {
     }
 
     /// Assigns a new directory to a node, durably. Also creates the directories of the stores, so a directory that is
-    /// missing later was lost. Writing the same identity again has no effect.
+    /// missing later was lost. Writing the same identity again has no effect. The data of a removed node is set aside.
     pub fn write_identity(&self, identity: Identity) -> Result<(), DataDirError> {
         let mut current = self.0.identity.lock();
         match *current {
             Some(own) if own == identity => Ok(()),
-            Some(Identity { cluster_id, node_id, .. }) => {
+            Some(Identity { cluster_id, node_id, removed: false }) => {
                 Err(DataDirError::Taken { path: self.0.path.clone(), cluster_id, node_id })
             }
-            None => {
+            removed => {
+                if removed.is_some() {
+                    set_aside(&self.0.path)
+                        .map_err(|source| DataDirError::Clear { path: self.0.path.clone(), source })?;
+                }
                 self.create_store_dirs()?;
                 self.save_identity(identity)?;
                 *current = Some(identity);
@@ -405,6 +449,25 @@ impl DataDir {
     }
 }
 
+/// Moves the stores of a removed node to `removed/`, in place of earlier ones. Its identity stays until the next one
+/// replaces it, so the directory never looks empty, and a start after a crash continues here.
+fn set_aside(path: &Path) -> io::Result<()> {
+    let aside = path.join(REMOVED);
+    create_dir(&aside)?;
+    replace(&aside, IDENTITY, &fs::read(path.join(IDENTITY))?)?;
+    for store in [LOG, STATE, SNAPSHOTS] {
+        let (from, to) = (path.join(store), aside.join(store));
+        if fs::exists(&from)? && fs::read_dir(&from)?.next().is_some() {
+            if fs::exists(&to)? {
+                fs::remove_dir_all(&to)?;
+            }
+            fs::rename(from, to)?;
+        }
+    }
+    sync_dir(&aside)?;
+    sync_dir(path)
+}
+
 fn bytes_below(dir: &Path) -> u64 {
     let bytes = |entry: fs::DirEntry| match entry.metadata() {
         Ok(metadata) if metadata.is_dir() => bytes_below(&entry.path()),
@@ -427,7 +490,7 @@ fn give_to_owner(path: &Path) -> io::Result<()> {
         return Ok(());
     }
     // Other files are not Rollcall's to give away.
-    for name in [LOCK, IDENTITY, IDENTITY_TMP, UNFINISHED, UNFINISHED_TMP, LOG, STATE, SNAPSHOTS] {
+    for name in EARLY_FILES.into_iter().chain([IDENTITY, LOG, STATE, SNAPSHOTS, REMOVED]) {
         match chown_recursively(dir.as_fd(), name, owner, group) {
             Err(Errno::NOENT) => {}
             given => given?,
@@ -470,8 +533,7 @@ fn check_unused(path: &Path, is_unfinished: bool) -> Result<(), DataDirError> {
     for file in fs::read_dir(path).map_err(read)? {
         let file = file.map_err(read)?;
         let name = file.file_name();
-        let expected =
-            [LOCK, IDENTITY_TMP, UNFINISHED, UNFINISHED_TMP, LOST_AND_FOUND].iter().any(|own| name == *own);
+        let expected = name == LOST_AND_FOUND || EARLY_FILES.iter().any(|own| name == *own);
         // A crash before the identity was written leaves these directories empty.
         let unused = [LOG, STATE, SNAPSHOTS].iter().any(|own| name == *own)
             && (is_unfinished || fs::read_dir(file.path()).map_err(read)?.next().is_none());

@@ -17,6 +17,7 @@
 pub mod codec;
 pub mod data_dir;
 mod failure;
+mod founding;
 mod fs;
 pub mod log;
 pub mod meter;
@@ -30,6 +31,7 @@ pub use data_dir::{
     ClusterId, ClusterIdError, DataDir, DataDirError, Identity, OfflineOperation, ReleaseNotice, WeakDataDir,
 };
 pub use failure::{FailureWatch, StoreFailure};
+pub use founding::{Agreement, DiskId, Founder, Founding};
 pub use log::{FlushDelay, LogEnd, LogOpenError, LogReader, LogStore, NodeLog, SimulatedDisk, SimulatedLog};
 pub use offline::{DroppedMember, Recovery, RecoveryError, RecoveryPlan, RestoreError, restore};
 pub use open::{OpenError, Stores, open, open_simulated};

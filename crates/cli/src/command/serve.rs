@@ -1,15 +1,17 @@
 //! `rollcall serve`.
 
 use std::convert::Infallible;
+use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rollcall_client::with_sources;
-use rollcall_server::config::{Settings, WhenRemoved};
+use rollcall_server::config::{Config, Settings, WhenRemoved};
 use rollcall_server::telemetry::Telemetry;
 use rollcall_server::tls::Reload;
-use rollcall_server::{FirstToken, Server};
-use tokio::runtime::Builder;
+use rollcall_server::{RunError, Server, ShowToken};
+use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::Signal;
 
 use crate::args::unknown_variables;
@@ -32,22 +34,88 @@ async fn reload_at_hangups(hangups: &mut Signal, reload: &Reload) -> Infallible 
 }
 
 /// Shows the first administrator's token once if the node creates it: in a file, or else on standard output.
-async fn show_first_token(token: FirstToken, file: Option<PathBuf>) -> Infallible {
-    if let Some(token) = token.wait().await {
+fn show_first_token(file: Option<PathBuf>) -> ShowToken {
+    Arc::new(move |token| {
         let shown = match &file {
             Some(path) => write_secret(path, token.as_bytes())
+                .inspect(|()| tracing::info!(path = %path.display(), "wrote the first administrator's token"))
                 .map_err(|source| Failure::WriteFile { path: path.clone(), source }),
-            None => output::print(&format!("{}\n", *token)),
+            None => output::print(&format!("{token}\n")),
         };
-        if let Err(failure) = shown {
-            let failure = with_sources(&failure);
-            tracing::error!(
-                failure,
-                "the first administrator's token is lost: create another by `rollcall token reset`"
-            );
+        shown.map_err(|failure| io::Error::other(with_sources(&failure)))
+    })
+}
+
+/// What outlives a server. A process starts another one if its node was removed and is to rejoin.
+struct Process {
+    config: Config,
+    consensus: Handle,
+    watchdog: Watchdog,
+    traced: bool,
+    signals: Signals,
+    hangups: Signal,
+}
+
+impl Process {
+    /// Serves until a signal arrives or the node fails.
+    async fn run(&mut self) -> Result<(), RunError> {
+        let mut stays_away = false;
+        loop {
+            let error = match self.serve(stays_away).await {
+                Err(error) if error.is_removed() => error,
+                ended => return ended,
+            };
+            match self.config.when_removed {
+                WhenRemoved::Exit => return Err(error),
+                WhenRemoved::Wait => {
+                    let cause = &error as &dyn std::error::Error;
+                    tracing::error!(error = cause, "this node was removed; waiting to be stopped");
+                    supervisor::report_removed().await;
+                    let signal = self.signals.next().await;
+                    tracing::info!(?signal, "shutting down");
+                    supervisor::report_stopping().await;
+                    return Err(error);
+                }
+                WhenRemoved::Rejoin if error.was_removed_while_down() => {
+                    tracing::warn!("this node was removed while it was down; starting again as a new node");
+                }
+                // The operator is probably about to stop this node for good.
+                WhenRemoved::Rejoin => {
+                    tracing::warn!(
+                        "this node was removed; waiting to be stopped; its next start joins as a new node"
+                    );
+                    stays_away = true;
+                }
+            }
         }
     }
-    std::future::pending().await
+
+    async fn serve(&mut self, stays_away: bool) -> Result<(), RunError> {
+        let Self { config, consensus, watchdog, traced, signals, hangups } = self;
+        let server = Server::bind(config.clone())
+            .await?
+            .show_first_token(show_first_token(config.generated_token_file()))
+            .stays_away(stays_away)
+            .traced(*traced)
+            .with_consensus_runtime(consensus.clone());
+        let (probe, reload) = (server.probe(), server.reload());
+        let end_timeout = server.stop_timeout() + 2 * RUNTIME_TIMEOUT;
+        let mut is_stopped = false;
+        let shutdown = async {
+            let signal = tokio::select! {
+                signal = signals.next() => signal,
+                never = supervisor::report_readiness(&probe) => match never {},
+                never = reload_at_hangups(hangups, &reload) => match never {},
+            };
+            is_stopped = true;
+            tracing::info!(?signal, "shutting down");
+            supervisor::report_stopping().await;
+            supervisor::extend_stop_timeout(end_timeout).await;
+        };
+        let ended = watchdog.watch(&probe, end_timeout, server.serve(shutdown)).await;
+        // A node that is removed just after the signal must not wait for another one.
+        ended.or_else(|error| if is_stopped && error.is_removed() { Ok(()) } else { Err(error) })
+    }
 }
 
 pub(super) fn run(settings: Settings) -> Result<(), Failure> {
@@ -78,42 +146,11 @@ pub(super) fn run(settings: Settings) -> Result<(), Failure> {
     for setting in config.unused() {
         tracing::info!("{setting}");
     }
-    let (traced, when_removed) = (telemetry.is_some(), config.when_removed);
     let ended = runtime.block_on(async {
-        let mut signals = Signals::new()?;
-        // Also receives the signals that arrive while a removed node ends.
-        let mut late_signals = Signals::new()?;
-        let admin_token_file = config.admin_token_file.clone();
-        let mut server = Server::bind(config).await.map_err(|source| Failure::Serve { source })?;
-        let (probe, reload) = (server.probe(), server.reload());
-        let watched = probe.clone();
-        let first_token = server.first_token();
-        let end_timeout = server.stop_timeout() + 2 * RUNTIME_TIMEOUT;
-        let mut hangups = process::hangups()?;
-        let shutdown = async move {
-            let signal = tokio::select! {
-                signal = signals.next() => signal,
-                never = supervisor::report_readiness(&probe) => match never {},
-                never = reload_at_hangups(&mut hangups, &reload) => match never {},
-                never = show_first_token(first_token, admin_token_file) => match never {},
-            };
-            tracing::info!(?signal, "shutting down");
-            supervisor::report_stopping().await;
-            supervisor::extend_stop_timeout(end_timeout).await;
-        };
-        let node = server.traced(traced).with_consensus_runtime(consensus.handle().clone()).serve(shutdown);
-        let ended = watchdog.watch(&watched, end_timeout, node).await;
-        if let Err(error) = &ended
-            && error.is_removed()
-            && when_removed == WhenRemoved::Wait
-        {
-            tracing::error!(error = error as &dyn std::error::Error, "this node was removed; waiting to be stopped");
-            supervisor::report_removed().await;
-            let signal = late_signals.next().await;
-            tracing::info!(?signal, "shutting down");
-            supervisor::report_stopping().await;
-        }
-        ended.map_err(|source| Failure::Serve { source })
+        let (signals, hangups) = (Signals::new()?, process::hangups()?);
+        let (consensus, traced) = (consensus.handle().clone(), telemetry.is_some());
+        let mut process = Process { config, consensus, watchdog, traced, signals, hangups };
+        process.run().await.map_err(|source| Failure::Serve { source })
     });
     if let Some(telemetry) = telemetry {
         telemetry.shutdown();

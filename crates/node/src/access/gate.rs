@@ -7,11 +7,12 @@ use std::time::Duration;
 use http::HeaderMap;
 use parking_lot::Mutex;
 use rollcall_registry::access::ACCESS_TOKEN_USE_INTERVAL_MS;
-use rollcall_registry::{AccessDenied, AccessTokenId, Scopes};
+use rollcall_registry::{AccessDenied, AccessTokenId, ClusterTime, Scopes, State};
 use rollcall_replica::{BarrierError, Consistency, Replica, TokenSecret};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::first_token::administers_all;
 use super::need::Need;
 use super::principal::{Credential, Identity, IdentityKind, Principal};
 use super::{Auth, TOKEN_PREFIX, unauthorized};
@@ -33,12 +34,20 @@ struct Inner {
     rechecks: Semaphore,
     /// Tokens whose use is not in the registry yet.
     used: Mutex<BTreeSet<AccessTokenId>>,
+    /// A fingerprint of the tokens, and when the last administrator among them expires.
+    administered_until: Mutex<Option<(u128, Option<ClusterTime>)>>,
 }
 
 impl Gate {
     pub(crate) fn new(auth: Auth, replica: Replica) -> Self {
         let rechecks = Semaphore::new(RECHECKS_MAX);
-        Self(Arc::new(Inner { auth, replica, rechecks, used: Mutex::default() }))
+        Self(Arc::new(Inner {
+            auth,
+            replica,
+            rechecks,
+            used: Mutex::default(),
+            administered_until: Mutex::default(),
+        }))
     }
 
     /// Returns the caller's identity if the token has the needed rights. `headers` are those of the request.
@@ -49,10 +58,42 @@ impl Gate {
         headers: &HeaderMap,
     ) -> Result<Identity, Error> {
         let missing = "this cluster requires a token: send `Authorization: Bearer TOKEN`, or use `rollcall --token`";
-        let token = token.ok_or_else(|| unauthorized("token_missing", missing))?;
-        let principal = self.principal(token, headers).await?;
+        let token = token.ok_or_else(|| self.with_advice(unauthorized("token_missing", missing)))?;
+        let principal = self.principal(token, headers).await.map_err(|error| self.with_advice(error))?;
         principal.check(need)?;
         Ok(Identity(IdentityKind::Authenticated(Arc::new(principal))))
+    }
+
+    /// Names the way out if no administrator could create a token for the caller.
+    fn with_advice(&self, mut error: Error) -> Error {
+        if let Error::Unauthenticated { detail, .. } = &mut error
+            && self.lacks_administrator()
+        {
+            detail.push_str(
+                "; the cluster has no administrator's token: create one by `rollcall token reset --data-dir DIR` on \
+                 the machine of a node",
+            );
+        }
+        error
+    }
+
+    fn lacks_administrator(&self) -> bool {
+        let Inner { auth, replica, .. } = &*self.0;
+        // Administrators may have JSON Web Tokens, and a node that is not ready may not know all tokens.
+        auth.0.verifier.is_none()
+            && !replica.registry().read(|state| self.has_administrator(state))
+            && replica.readiness().iter().all(|check| check.ok)
+    }
+
+    /// Searches the tokens only after they have changed, because anyone can cause a refusal (P15).
+    fn has_administrator(&self, state: &State) -> bool {
+        let (fingerprint, mut known) = (state.access_tokens_fingerprint(), self.0.administered_until.lock());
+        known.take_if(|(seen, _)| *seen != fingerprint);
+        let (_, until) = known.get_or_insert_with(|| {
+            let tokens = state.access_tokens().filter(|token| administers_all(token) && token.revoked_at.is_none());
+            (fingerprint, tokens.map(|token| token.expires_at.unwrap_or(ClusterTime(u64::MAX))).max())
+        });
+        until.is_some_and(|until| state.now() < until)
     }
 
     async fn principal(&self, token: &str, headers: &HeaderMap) -> Result<Principal, Error> {

@@ -10,6 +10,7 @@
 //! Read in this order: `need`, `principal`, `rights`, `headers`, `gate`, `jwt` and `keys`, `stream_guard`,
 //! `token_tasks`.
 
+mod first_token;
 mod gate;
 mod headers;
 mod jwt;
@@ -28,6 +29,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
 
+pub use first_token::{FirstToken, ShowToken, generate_token};
 pub(crate) use gate::Gate;
 use headers::bearer_text;
 pub use headers::{bearer, single_header};
@@ -38,7 +40,7 @@ pub use principal::Identity;
 pub(crate) use principal::{Credential, Principal, PrincipalKind, forbidden};
 pub use rights::Rights;
 pub(crate) use stream_guard::{StreamGuard, StreamGuards};
-pub use token_tasks::{ADMIN_TOKEN, FirstToken, FirstTokenSender, RESET_REQUEST, first_token_channel};
+pub use token_tasks::{ADMIN_TOKEN, RESET_REQUEST};
 pub(crate) use token_tasks::{TokenTasks, run_token_tasks};
 
 use crate::error::Error;

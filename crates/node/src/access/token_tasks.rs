@@ -6,20 +6,19 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rollcall_registry::access::ACCESS_TOKENS_USED_MAX;
 use rollcall_registry::{
-    AccessRole, AccessTokenCommand, AccessTokenId, AccessTokenRefusal, Command, NewAccessToken, Outcome, Reach,
-    Refusal, Scopes, State,
+    AccessRole, AccessTokenCommand, AccessTokenId, Command, NewAccessToken, Outcome, Reach, Scopes, State,
 };
-use rollcall_replica::{Applied, Consistency, Replica, SubmitError, TokenSecret};
-use tokio::sync::oneshot;
+use rollcall_replica::{Applied, Replica, SubmitError, TokenSecret};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
-use zeroize::Zeroizing;
 
 use super::TOKEN_PREFIX;
+use super::first_token::FirstToken;
 use super::gate::Gate;
 use super::stream_guard::StreamGuards;
 use crate::audit::AuditRecord;
@@ -33,7 +32,7 @@ pub const RESET_REQUEST: &str = "admin-token.reset";
 pub const ADMIN_TOKEN: &str = "admin-token";
 
 /// How often to check for expired tokens and reset requests.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Entries arrive much more often than tokens are revoked, so the node waits this long between two checks.
 const REVOKE_INTERVAL_MIN: Duration = Duration::from_millis(20);
@@ -41,24 +40,7 @@ const REVOKE_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// The registry keeps the last use of a token to the hour, so the node can collect uses for a while.
 const RECORD_INTERVAL: Duration = Duration::from_secs(10);
 
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
-
-pub type FirstTokenSender = oneshot::Sender<Zeroizing<String>>;
-
-/// Receives the first administrator's token, if this node creates one.
-pub struct FirstToken(oneshot::Receiver<Zeroizing<String>>);
-
-impl FirstToken {
-    /// Returns None if the node ends without creating a token.
-    pub async fn wait(self) -> Option<Zeroizing<String>> {
-        self.0.await.ok()
-    }
-}
-
-pub fn first_token_channel() -> (FirstTokenSender, FirstToken) {
-    let (sender, receiver) = oneshot::channel();
-    (sender, FirstToken(receiver))
-}
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct TokenTasks {
     pub(crate) replica: Replica,
@@ -66,7 +48,7 @@ pub(crate) struct TokenTasks {
     /// None if requests need no token.
     pub(crate) gate: Option<Gate>,
     /// Set if this node must create the first token.
-    pub(crate) first: Option<FirstTokenSender>,
+    pub(crate) first: Option<Arc<FirstToken>>,
     pub(crate) data_dir: PathBuf,
 }
 
@@ -80,8 +62,8 @@ pub(crate) async fn run_token_tasks(tasks: TokenTasks, stop: CancellationToken) 
         }
     };
     let first = async {
-        if let Some(sender) = first {
-            create_first_token(&replica, sender).await;
+        if let Some(first) = first {
+            first.provide(&replica).await;
         }
     };
     tokio::select! {
@@ -90,7 +72,7 @@ pub(crate) async fn run_token_tasks(tasks: TokenTasks, stop: CancellationToken) 
     }
 }
 
-fn ticks(period: Duration) -> tokio::time::Interval {
+pub(super) fn ticks(period: Duration) -> tokio::time::Interval {
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
@@ -148,7 +130,7 @@ async fn record_uses(replica: &Replica, gate: &Gate) {
 }
 
 /// A token for all tenants and the cluster.
-fn administrator(secret: &TokenSecret, description: &str) -> NewAccessToken {
+pub(super) fn administrator(secret: &TokenSecret, description: &str) -> NewAccessToken {
     NewAccessToken {
         id: AccessTokenId(secret.id()),
         secret: secret.digest(),
@@ -161,43 +143,8 @@ fn administrator(secret: &TokenSecret, description: &str) -> NewAccessToken {
     }
 }
 
-/// Does nothing if the cluster already has tokens.
-async fn create_first_token(replica: &Replica, sender: FirstTokenSender) {
-    let secret = TokenSecret::generate();
-    let id = AccessTokenId(secret.id());
-    let mut ticks = ticks(CHECK_INTERVAL);
-    loop {
-        ticks.tick().await;
-        let current = Consistency { linearizable: true, ..Consistency::default() };
-        if replica.barrier(current, Instant::now() + COMMAND_TIMEOUT).await.is_err() {
-            continue;
-        }
-        let (has_tokens, is_own) = replica.registry().read(|state| {
-            let mut tokens = state.access_tokens().peekable();
-            (tokens.peek().is_some(), tokens.any(|token| token.id == id))
-        });
-        if is_own {
-            break;
-        }
-        if has_tokens {
-            return;
-        }
-        let token = administrator(&secret, "the first administrator");
-        let create = Command::AccessToken(AccessTokenCommand::Create { token, first: true });
-        match submit(replica, create).await.map(|applied| applied.outcome) {
-            Ok(Outcome::Refused(Refusal::AccessToken(AccessTokenRefusal::NotFirst))) => return,
-            Ok(_) => break,
-            // The command may still have been applied. The next round finds out.
-            Err(error) => tracing::warn!(%error, "cannot create the first administrator's token yet"),
-        }
-    }
-    tracing::info!(token = %id, "created the first administrator's token; it is shown only once");
-    // If the receiver is gone, an operator can reset the token.
-    let _ = sender.send(secret.text(TOKEN_PREFIX));
-}
-
 /// Submits a command of the node itself, and writes it to the audit log.
-async fn submit(replica: &Replica, command: Command) -> Result<Applied, SubmitError> {
+pub(super) async fn submit(replica: &Replica, command: Command) -> Result<Applied, SubmitError> {
     let record = AuditRecord::for_command(&command, replica.registry().read(State::revision));
     let result = replica.submit(command, Instant::now() + COMMAND_TIMEOUT).await;
     if let Some(record) = record {
@@ -238,7 +185,9 @@ async fn handle_reset_requests(replica: &Replica, data_dir: &Path) {
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 

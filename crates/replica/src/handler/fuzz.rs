@@ -22,7 +22,7 @@ pub(super) fn propose(target: Target, commands: Vec<Command>, once: Vec<OnceBatc
 }
 
 /// One request for each route with an envelope.
-pub(super) fn requests(target: Target) -> [(PeerRoute, Bytes); 11] {
+pub(super) fn requests(target: Target) -> [(PeerRoute, Bytes); 12] {
     let (old, nothing) = (Vote::new(0, 2), Vec::new());
     let (vote, transfer) = (VoteRequest::new(old, None), TransferLeaderRequest::new(old, 2, None));
     let append: AppendEntriesRequest<TypeConfig> =
@@ -40,6 +40,7 @@ pub(super) fn requests(target: Target) -> [(PeerRoute, Bytes); 11] {
         (PeerRoute::Info, request(target, ())),
         (PeerRoute::LogLost, request(target, Acknowledgement { vote: old, acknowledged: 1 })),
         (PeerRoute::Backups, request(target, ())),
+        (PeerRoute::Contacts, request(target, ContactsRequest::LastErrors)),
         (PeerRoute::Question, request(target, Vec::<u8>::new())),
     ]
 }
@@ -77,7 +78,8 @@ pub fn check(route: PeerRoute, body: &[u8]) -> bool {
         PeerRoute::Snapshot => addressed::<(Vote, SnapshotMeta), SnapshotResponse<TypeConfig>>,
         PeerRoute::Propose => addressed::<ProposeRequest, ProposeResponse>,
         PeerRoute::ReadIndex => addressed::<(), ReadIndexResponse>,
-        PeerRoute::Join => anonymous::<JoinRequest, JoinResponse>,
+        PeerRoute::Founding => anonymous::<(), Standing>,
+        PeerRoute::Join | PeerRoute::JoinInstead => anonymous::<JoinRequest, JoinResponse>,
         PeerRoute::Info => addressed::<(), InfoResponse>,
         PeerRoute::Operate => addressed::<OperateRequest, Result<OperationReport, OperateError>>,
         PeerRoute::Identify => anonymous::<(), IdentifyResponse>,
@@ -87,6 +89,7 @@ pub fn check(route: PeerRoute, body: &[u8]) -> bool {
         PeerRoute::Announce => addressed::<Announcement, AnnounceResponse>,
         PeerRoute::LogLost => addressed::<Acknowledgement, ()>,
         PeerRoute::Backups => addressed::<(), BackupReport>,
+        PeerRoute::Contacts => addressed::<ContactsRequest, Vec<contacts::ContactError>>,
         PeerRoute::Question => addressed::<Vec<u8>, Option<Vec<u8>>>,
     };
     check(route, body)

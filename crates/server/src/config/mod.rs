@@ -1,12 +1,15 @@
 //! The configuration of a node: flags override environment variables, and these override the configuration file.
 
 mod description;
+mod offline;
 mod read;
 mod settings;
+mod start;
 mod words;
 
 use std::path::{Path, PathBuf};
 
+use rollcall_api::node_name::name_of_host;
 use rollcall_net::address::{is_loopback, is_wildcard, split_address};
 use rollcall_net::tls::{self, TlsPort};
 use rollcall_node::{BackupConfig, JwtConfig};
@@ -15,6 +18,7 @@ use crate::protocols::{CommonSettings, OPEN_TO_CLIENTS};
 use crate::registration::RegistrationLimits;
 use crate::settings::SettingGroup;
 
+pub use offline::{Location, Risk};
 pub use read::ConfigError;
 pub use settings::{Config, Settings};
 pub use words::{Checks, LogFormat, LogLevel, NodeRole, Signatures, WhenRemoved};
@@ -68,9 +72,7 @@ impl Config {
         if self.listen == self.peer_listen && split_address(&self.listen).is_some_and(|(_, port)| port != 0) {
             fault("peer_listen", "must differ from listen");
         }
-        if self.bootstrap && !self.join.is_empty() {
-            fault("bootstrap", "cannot be combined with join: a node founds a cluster or joins one");
-        }
+        self.check_start(fault);
         if self.heartbeat_interval_ms >= self.election_timeout_ms_min {
             fault("election_timeout_ms_min", "must be greater than heartbeat_interval_ms");
         }
@@ -101,6 +103,9 @@ impl Config {
     pub fn unused(&self) -> Vec<String> {
         let rules = [
             ("admin_token_file", "auth", !self.auth),
+            ("first_token", "auth", !self.auth),
+            ("first_token_file", "auth", !self.auth),
+            ("replace_lost", "join", self.join.is_empty() && self.replace_lost),
             ("metrics_open", "auth", !self.auth && self.metrics_open),
             ("join_token", "join", self.join.is_empty()),
             ("voters_min", "dead_node_removal_ms", self.dead_node_removal_ms == 0),
@@ -150,6 +155,19 @@ impl Config {
     /// The absolute path, for logs and errors.
     pub(crate) fn data_dir(&self) -> PathBuf {
         absolute(self.data_dir.as_deref().expect("`check_rules` demands it"))
+    }
+
+    /// The name that the cluster records for this node. None if the peer address gives the name: it has a host name, or
+    /// is on loopback, where all nodes share one machine.
+    pub(crate) fn name(&self) -> Option<String> {
+        self.node_name.clone().or_else(|| {
+            let (host, _) = split_address(self.peer_advertise.as_ref().unwrap_or(&self.peer_listen))?;
+            if is_loopback(host) || name_of_host(host).is_some() {
+                return None;
+            }
+            let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
+            name_of_host(machine.trim()).map(str::to_owned)
+        })
     }
 
     /// How the node makes backups by itself. None if it makes none.

@@ -11,7 +11,9 @@ use super::words::{Checks, LogFormat, LogLevel, NodeRole, Signatures, WhenRemove
 use crate::limits::{CARD_BYTES_MAX, DISCARDED_BYTES_MAX};
 use crate::protocols;
 use crate::registration::{CAPABILITIES_SETTING_MAX, RegistrationLimits, TAGS_SETTING_MAX};
-use crate::settings::{Sources, address, addresses, domain, minute_or_longer, reachable, settings, zero_or};
+use crate::settings::{
+    Sources, address, addresses, domain, minute_or_longer, node_name, reachable, settings, zero_or,
+};
 
 const LIMITS: RegistrationLimits = RegistrationLimits::DEFAULT;
 
@@ -32,21 +34,31 @@ settings! {
         peer_advertise: String, "HOST:PORT" ("the peer listen address") in reachable(), usual;
         /// Found a new cluster with this node. This has no effect if the data directory already belongs to a node.
         bootstrap: bool = false, "BOOL", usual;
+        /// The number of founders, which `join` must name exactly. They found a cluster once all of them answer as
+        /// empty. Every other node only joins, so all nodes can keep the same settings.
+        // Far more than the voters of any cluster.
+        bootstrap_expect: usize, "N" in 1..=64, usual;
         /// Join the cluster of these members, named by their peer addresses. This has no effect if the data directory
         /// already belongs to a node.
         join: Vec<String> = "", "HOST:PORT,…" ("none") in addresses(), usual;
+        /// If this node is empty and a voter has its peer address, it takes that voter's place under a new number,
+        /// without `rollcall cluster replace`.
+        replace_lost: bool = false, "BOOL";
         /// The token that allows this node to join.
         join_token: Secret, "TOKEN", usual;
         /// The leader admits only nodes that have a join token.
         join_token_required: bool = false, "BOOL", shared;
         /// The name of the cluster, for people.
         cluster_name: String, "NAME" ("none"), shared;
+        /// What operators call this node in commands.
+        node_name: String, "NAME" ("the host's name") in node_name();
         /// Whether this node votes once it has caught up.
         node_role: NodeRole = "voter", "ROLE";
         /// The zone, rack or building of this node. `rollcall cluster doctor` warns if one zone has a quorum.
         zone: String, "ZONE";
         /// What this node does after its cluster removed it: exit with code 8, or wait until it is stopped. Waiting
-        /// is for supervisors that restart every process that exits.
+        /// is for supervisors that restart every process that exits. `rejoin` waits too, and the next start joins as a
+        /// new node.
         when_removed: WhenRemoved = "exit", "WHAT";
         /// The leader removes a node that it could not reach for this long. 0 removes none.
         // A restart or a changed cable must not end a membership.
@@ -117,9 +129,14 @@ settings! {
         peer_tls_ca: PathBuf, "FILE", usual;
         /// Every request needs a token, except for probes and pages.
         auth: bool = false, "BOOL", usual, shared;
+        /// With auth: a file with the first administrator's token. It takes effect only if the cluster has never had
+        /// an administrator.
+        first_token_file: PathBuf, "FILE" ("the first node generates one");
+        /// As first_token_file, with the token itself.
+        first_token: Secret, "TOKEN";
         /// With auth: the file in which the first node writes the first administrator's token. Only its owner can
         /// read it.
-        admin_token_file: PathBuf, "FILE" ("standard output");
+        admin_token_file: PathBuf, "FILE" ("standard output; with bootstrap_expect, admin.token in the data directory");
         /// With auth: every client may read `/metrics` without a token. It shows figures of all tenants.
         metrics_open: bool = false, "BOOL", shared;
         /// Listen beyond loopback without TLS or tokens.

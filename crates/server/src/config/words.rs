@@ -57,6 +57,8 @@ pub enum WhenRemoved {
     Exit,
     /// The process waits until it is stopped. This is for supervisors that restart every process that exits.
     Wait,
+    /// As `wait`, and `/livez` still succeeds. The next start joins as a new node.
+    Rejoin,
 }
 
 /// Valid directives for `EnvFilter`.

@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use reqwest::{Client, Method, RequestBuilder, Response};
 use rollcall_registry::TenantId;
 use rollcall_server::tls::Reload;
-use rollcall_server::{Config, FirstToken, RunError, Server, Settings};
+use rollcall_server::{Config, RunError, Server, Settings};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
@@ -25,7 +26,7 @@ pub(crate) struct Node {
     /// Where the node expects clients of a Consul agent, if it does.
     pub(crate) consul: Option<SocketAddr>,
     pub(crate) reload: Reload,
-    first_token: Option<FirstToken>,
+    first_token: Arc<OnceLock<String>>,
     client: Client,
     stop: CancellationToken,
     serving: JoinHandle<Result<(), RunError>>,
@@ -126,8 +127,11 @@ impl Node {
 
     /// As [`Self::spawn`], with a client for its requests.
     pub(crate) async fn spawn_with_client(dir: &Path, settings: Settings, scheme: &str, client: Client) -> Self {
-        let mut server = Server::bind(config(dir, settings)).await.expect("free ports");
-        let first_token = Some(server.first_token());
+        let server = Server::bind(config(dir, settings)).await.expect("free ports");
+        let first_token = Arc::new(OnceLock::new());
+        let shown = first_token.clone();
+        let server = server
+            .show_first_token(Arc::new(move |token| shown.set(token.to_owned()).map_err(std::io::Error::other)));
         let base = format!("{scheme}://{}", server.client_address());
         let reload = server.reload();
         let peer_address = server.peer_address().to_string();
@@ -139,9 +143,8 @@ impl Node {
 
     /// The first administrator's token, which the founder made.
     pub(crate) async fn admin_token(&mut self) -> String {
-        let made = self.first_token.take().expect("a test asks only once").wait();
-        let token = tokio::time::timeout(TIMEOUT, made).await.expect("a token in time");
-        token.expect("a founder with `auth` makes one").to_string()
+        until("a founder with `auth` makes a token", async || self.first_token.get().is_some()).await;
+        self.first_token.get().expect("it was made").clone()
     }
 
     pub(crate) async fn until(&self, what: &str, holds: impl AsyncFn() -> bool) {

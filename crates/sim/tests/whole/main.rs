@@ -6,13 +6,14 @@
 //! several runs to fail again. [`rollcall_sim::history`] checks the clients' replies against the promises.
 //!
 //! The same members also show what one machine cannot: `reads` gives each node a processor of its own, and `moves` moves
-//! a tenant between two clusters while their leaders fail.
+//! a tenant between two clusters while their leaders fail. In `founding`, the faults hit a cluster as it begins.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking and says where it was")]
 
 mod clients;
 mod cluster;
 mod faults;
+mod founding;
 mod member;
 mod moves;
 mod network;

@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use parking_lot::Mutex;
-use rollcall_replica::{ByteStream, PeerRefusal, PeerRoute, Replica, SentFlag, Transport, TransportError};
+use rollcall_replica::{
+    ByteStream, PeerRefusal, PeerRoute, PendingNode, Replica, SentFlag, Transport, TransportError,
+};
 use rollcall_sim::random::Random;
 use tokio_util::sync::CancellationToken;
 
@@ -32,6 +34,8 @@ pub(crate) struct Network(Arc<Mutex<Inner>>);
 struct Inner {
     random: Random,
     processes: BTreeMap<String, Process>,
+    /// These answer while their address has no member.
+    pending: BTreeMap<String, PendingNode>,
     /// Pairs of members, the first of which cannot reach the second.
     cut: BTreeSet<(String, String)>,
     lossy: bool,
@@ -51,8 +55,8 @@ pub(crate) struct Endpoint {
 
 impl Network {
     pub(crate) fn new(random: Random) -> Self {
-        let (processes, cut, counts, messages) = Default::default();
-        Self(Arc::new(Mutex::new(Inner { random, processes, cut, lossy: false, lost: 1, counts, messages })))
+        let (processes, pending, cut, counts, messages) = Default::default();
+        Self(Arc::new(Mutex::new(Inner { random, processes, pending, cut, lossy: false, lost: 1, counts, messages })))
     }
 
     /// A network that delays messages, but loses and holds up none by chance.
@@ -66,9 +70,21 @@ impl Network {
         self.0.lock().processes.insert(address.to_owned(), process);
     }
 
+    pub(crate) fn connect_pending(&self, address: &str, node: PendingNode) {
+        self.0.lock().pending.insert(address.to_owned(), node);
+    }
+
+    /// The answer of a node whose member does not run yet.
+    async fn ask_pending(&self, address: &str, route: PeerRoute, body: Bytes) -> Option<Result<Bytes, PeerRefusal>> {
+        let node = self.0.lock().pending.get(address).cloned()?;
+        node.answer(route, body).await
+    }
+
     /// Nothing listens at this address any more.
     pub(crate) fn disconnect(&self, address: &str) {
-        self.0.lock().processes.remove(address);
+        let mut net = self.0.lock();
+        net.processes.remove(address);
+        net.pending.remove(address);
     }
 
     pub(crate) fn process(&self, address: &str) -> Option<Process> {
@@ -139,6 +155,7 @@ impl Endpoint {
     async fn request<F>(
         &self,
         address: &str,
+        (route, body): (PeerRoute, Bytes),
         timeout: Duration,
         sent: &SentFlag,
         handle: impl FnOnce(Replica) -> F + Send + 'static,
@@ -155,20 +172,22 @@ impl Endpoint {
             return Err(Self::lost(address, "the request was lost"));
         };
         until(way).await;
-        let Some(Process { replica, stop }) = self.network.process(address) else {
-            return Err(Self::unreachable(address, "nobody listens"));
-        };
-        let handled = tokio::spawn(handle(replica));
-        let answer = tokio::select! {
-            () = stop.cancelled() => return Err(Self::lost(address, "the process has ended")),
-            answer = tokio::time::timeout(timeout, handled) => answer,
+        let answer = if let Some(Process { replica, stop }) = self.network.process(address) {
+            let handled = tokio::spawn(handle(replica));
+            tokio::select! {
+                () = stop.cancelled() => return Err(Self::lost(address, "the process has ended")),
+                answer = tokio::time::timeout(timeout, handled) => answer.ok().and_then(Result::ok),
+            }
+        } else {
+            let answer = self.network.ask_pending(address, route, body).await;
+            Some(answer.ok_or_else(|| Self::unreachable(address, "nobody listens"))?)
         };
         let Some(way) = self.network.way(address, &self.from) else {
             until(timeout).await;
             return Err(Self::lost(address, "the answer was lost"));
         };
         until(way).await;
-        let Ok(Ok(answer)) = answer else { return Err(Self::lost(address, "no answer came in time")) };
+        let Some(answer) = answer else { return Err(Self::lost(address, "no answer came in time")) };
         answer.map_err(|refusal| TransportError::Refused { address: address.to_owned(), reason: refusal.to_string() })
     }
 }
@@ -197,8 +216,9 @@ impl Transport for Endpoint {
             until(patience).await;
             return Err(Self::lost(address, "the peer has not read it"));
         }
+        let request = (route, body.clone());
         let handle = move |replica: Replica| async move { replica.handle_peer(route, body).await };
-        self.request(address, timeout, sent, handle).await
+        self.request(address, request, timeout, sent, handle).await
     }
 
     async fn is_gone(&self, address: &str) -> bool {
@@ -222,6 +242,6 @@ impl Transport for Endpoint {
         let handle = move |replica: Replica| async move {
             replica.handle_snapshot(Box::pin(futures_util::stream::iter(chunks))).await
         };
-        self.request(address, timeout, &SentFlag::default(), handle).await
+        self.request(address, (PeerRoute::Snapshot, Bytes::new()), timeout, &SentFlag::default(), handle).await
     }
 }
