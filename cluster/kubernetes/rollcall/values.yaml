@@ -1,7 +1,21 @@
 # The image of a release, or the one that ./scripts/image builds, in a container registry from which your cluster pulls.
-image: rollcall:latest
+# `image: REPOSITORY:TAG` works too.
+image:
+  repository: rollcall
+  # Empty: the chart's appVersion, or `latest` for the repository `rollcall`, as ./scripts/image names it.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
 
-# One node for each pod. Three tolerate the loss of one, five the loss of two.
+# All names begin with NAME: the release's name, or RELEASE-rollcall if this chart is a dependency. `nameOverride` makes it
+# RELEASE-OVERRIDE, and `fullnameOverride` sets all of it. It cannot change later, because volumes are found by it.
+nameOverride: ""
+fullnameOverride: ""
+
+# For `condition: rollcall.enabled` in a chart that depends on this one.
+enabled: true
+
+# One node for each pod. Three tolerate the loss of one, five the loss of two. `replicaCount` is another name, and has precedence.
 replicas: 3
 
 storage:
@@ -9,6 +23,28 @@ storage:
   size: 5Gi
   # A storage class with fast flushes, because every write waits for one. Empty: the default class of your cluster.
   class: ""
+
+# Scheduled backups in /backups. `settings` takes `backup_every` and `backups_kept`.
+backups:
+  enabled: false
+  # Each pod gets a second volume, with the claim backups-NAME-NUMBER.
+  size: 5Gi
+  class: ""
+  # Instead, all pods share this claim, which must be ReadWriteMany.
+  existingClaim: ""
+
+# `helm install` makes the cluster from a backup: a file in a volume claim, or a key of a secret.
+restore:
+  claim: ""
+  secret: ""
+  # Empty: the newest scheduled backup in the claim.
+  file: ""
+  # If you restored this backup before, an epoch above that cluster's.
+  epoch: 0
+
+# `helm install` makes the cluster from the volume of this pod, such as rollcall-1, if the others are gone for good.
+recover:
+  pod: ""
 
 # Enough for 100,000 agents with the default TTL. There are no limits on purpose: a node without processor time loses its
 # leadership, and one that reaches a limit of memory is killed.
@@ -23,11 +59,11 @@ tls:
   enabled: false
   # Secrets with tls.crt, tls.key and ca.crt, as cert-manager writes them. Nodes use renewed files without a restart.
   # The first is for clients. The second is for connections between nodes, and its authority must sign nothing else.
-  # Empty: RELEASE-tls and RELEASE-peer-tls.
+  # Empty: NAME-tls and NAME-peer-tls.
   secret: ""
   peerSecret: ""
   # Whether clients must have a certificate of the authority in `secret`. The certificate in `secret` must be valid as a
-  # client's too, because the first pod asks the others whether there is a cluster.
+  # client's too, because commands in the pods and the job that removes nodes use it.
   clientCertificates: false
   # An issuer of cert-manager, such as {kind: ClusterIssuer, name: internal}. The chart then orders both certificates.
   issuer: {}
@@ -35,8 +71,12 @@ tls:
 # Whether clients need a token. With TLS, set this or tls.clientCertificates.
 auth: false
 
-# A secret whose key `token` has an operator's token for all tenants. With `auth`, Helm needs it to remove nodes, and
-# Prometheus to read the metrics.
+# A secret whose key `token` becomes the first administrator's token: rctoken-<16 hex digits>-<64 hex digits>. Commands in the
+# pods use it too. Empty: the first pod generates one into /data/admin.token.
+firstTokenSecret: ""
+
+# A secret whose key `token` has an operator's token for all tenants. With `auth`, Prometheus needs it to read the metrics.
+# Helm removes nodes with it, or else with the first token.
 tokenSecret: ""
 
 # Any settings of docs/reference/settings.md, such as `ttl_ms_default: 10000`.
@@ -52,16 +92,57 @@ env: []
 # Further ports that `settings` opens, such as [{name: dns, port: 8600, protocol: UDP}].
 ports: []
 
-# Further volumes of the nodes, such as one for `backup_dir` in `settings`.
+# Further volumes of the nodes.
 volumes: []
 volumeMounts: []
 
-# Further fields of the pods' spec, such as {nodeSelector: …, tolerations: …, priorityClassName: …}.
+# These are merged into the chart's own settings: what you do not name stays.
+podAnnotations: {}
+podLabels: {}
+podSecurityContext: {}
+securityContext: {}
+livenessProbe: {}
+readinessProbe: {}
+nodeSelector: {}
+tolerations: []
+affinity: {}
+# Any further fields of the pods' spec, such as {priorityClassName: …}.
 podSpec: {}
+
+# Nodes need no rights in Kubernetes.
+serviceAccount:
+  create: false
+  automount: false
+  annotations: {}
+  name: ""
+
+# The service for clients, NAME-api. Name clients from outside, an ingress controller or a gateway in networkPolicy.from.
+service:
+  # Empty: ClusterIP.
+  type: ""
+  port: 7900
+  annotations: {}
+
+ingress:
+  enabled: false
+  className: ""
+  annotations: {}
+  # Such as [{host: rollcall.example.com, paths: [{path: /, pathType: Prefix}]}].
+  hosts: []
+  tls: []
+
+# For the Gateway API. The chart adds the backend to each rule.
+httpRoute:
+  enabled: false
+  annotations: {}
+  parentRefs: []
+  hostnames: []
+  rules: []
 
 networkPolicy:
   enabled: true
-  # Clients besides the pods with the label `rollcall-client: "true"`, as in the field `from` of a network policy.
+  # Clients besides this namespace's pods with the label `rollcall-client: "true"`, as in the field `from` of a network policy.
+  # For such pods of all namespaces: [{namespaceSelector: {}, podSelector: {matchLabels: {rollcall-client: "true"}}}].
   from: []
 
 # For the Prometheus Operator. Name its pods in networkPolicy.from.

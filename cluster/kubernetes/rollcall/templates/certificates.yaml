@@ -3,7 +3,7 @@ Two certificates of cert-manager, each for all pods. The peers get an authority 
 certificates can act as a node.
 */}}
 {{- if and .Values.tls.enabled .Values.tls.issuer }}
-{{- $name := .Release.Name }}
+{{- $name := include "rollcall.fullname" . }}
 {{- $nodes := printf "%s.%s.svc" $name .Release.Namespace }}
 {{- $api := printf "%s-api" $name }}
 apiVersion: cert-manager.io/v1

@@ -1,5 +1,5 @@
 {{- if .Values.serviceMonitor.enabled }}
-{{- $name := .Release.Name }}
+{{- $name := include "rollcall.fullname" . }}
 {{- $secret := include "rollcall.secret" . }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
