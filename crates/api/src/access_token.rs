@@ -101,7 +101,7 @@ pub struct TokenInfo {
     pub role: AccessRole,
     /// Empty if it may write any service.
     pub services: Vec<String>,
-    /// Empty if it allows everything that its role allows.
+    /// If it is empty and there are no `more_verbs`, the token allows everything that its role allows.
     pub verbs: Vec<Verb>,
     pub status: TokenStatus,
     /// In cluster time, which stops while there is no leader. `null` if the token does not expire.
@@ -141,4 +141,35 @@ pub struct RotateTokenRequest {
 pub struct RevokeTokenResponse {
     pub id: String,
     pub revoked: bool,
+}
+
+/// A token or a caller's rights, with the verbs that [`Verb`] lacks. Clients before version 0.3 could not parse them in
+/// `verbs`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WithMoreVerbs<T> {
+    #[serde(flatten)]
+    pub base: T,
+    /// Such as `backup`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub more_verbs: Vec<String>,
+}
+
+impl<T> WithMoreVerbs<T> {
+    pub fn new(base: T, more_verbs: Vec<String>) -> Self {
+        Self { base, more_verbs }
+    }
+}
+
+/// All of `GET /api/tokens`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TokenList {
+    pub tokens: Vec<WithMoreVerbs<TokenInfo>>,
+}
+
+impl TokenList {
+    pub fn new(tokens: Vec<WithMoreVerbs<TokenInfo>>) -> Self {
+        Self { tokens }
+    }
 }

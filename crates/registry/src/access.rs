@@ -69,6 +69,8 @@ text_enum! {
         Define = "define",
         Operate = "operate",
         Administer = "administer",
+        /// Takes backups. They hold the secrets of all tenants, so no operator has this verb unless its token names it.
+        Backup = "backup",
     }
 }
 

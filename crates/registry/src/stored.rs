@@ -11,7 +11,7 @@ use std::borrow::Cow::{self, Borrowed};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::access::{AccessTokenCommand, Actor};
+use crate::access::{AccessTokenCommand, Actor, Verb};
 use crate::checks::{HealthChange, RegisteredChecks, Subject};
 use crate::command::{Command, Condition, LeaseSet, RegisteredStatus};
 use crate::definition::DefinitionChange;
@@ -111,6 +111,11 @@ impl Command {
             Self::Deregister { by, signing, .. } => of_actor(by).max(of_signing(signing)),
             Self::Expire { .. } => 1,
             Self::JoinToken(_) | Self::Define { .. } => 2,
+            Self::AccessToken(AccessTokenCommand::Create { token, .. })
+                if token.scopes.verbs.contains(&Verb::Backup) =>
+            {
+                7
+            }
             Self::AccessToken(_) => 3,
             Self::ChangeSetting { change, by, .. } => match change {
                 SettingChange::OperatorMaintenance { .. } => 7,

@@ -250,6 +250,8 @@ async fn assert_can_go_back(apis: &[Api], release: Release) {
             (status["unfinished_upgrade"]["waits_for"] == json!([])).then_some(())
         })
         .await;
+        let for_backups = json!({"role": "operator", "tenant": "*", "verbs": ["backup"]});
+        assert_eq!(api.post("/api/tokens", &for_backups).await.refused(409), "feature_level_too_low");
         if release.level >= LEVEL_OF_0_2 {
             // What the release accepted does not wait for the end of the upgrade.
             register_with_status(api).await.ok();

@@ -1,12 +1,11 @@
 //! `rollcall token …`.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use rollcall_bench::args::parse_positive_duration;
 
-use super::PATH;
+use super::NodeDirectory;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Token {
@@ -35,8 +34,8 @@ pub(crate) struct TokenCreate {
     /// service, and change only its own instances]
     #[arg(long = "service", visible_alias = "services", value_name = "PREFIX", value_delimiter = ',')]
     pub(crate) services: Vec<String>,
-    /// Permission: read, watch, register, heartbeat, deregister, define, operate or administer. Repeat it for several
-    /// [default: all permissions of the role]
+    /// Permission: read, watch, register, heartbeat, deregister, define, operate, administer or backup. Repeat it for
+    /// several [default: all permissions of the role; an operator takes backups only with `--verb backup`]
     #[arg(long = "verb", visible_alias = "verbs", value_name = "VERB", value_delimiter = ',')]
     pub(crate) verbs: Vec<String>,
     /// How long the token is valid: `12h`, `90d`, at most `3650d` [default: until it is revoked]
@@ -59,7 +58,6 @@ pub(crate) struct TokenRotate {
 
 #[derive(Args, Debug)]
 pub(crate) struct TokenReset {
-    /// Data directory of a running node
-    #[arg(long, value_name = "DIR", value_parser = PATH)]
-    pub(crate) data_dir: PathBuf,
+    #[command(flatten)]
+    pub(crate) node: NodeDirectory,
 }

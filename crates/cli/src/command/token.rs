@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rollcall_api::{CreatedToken, RotateTokenRequest, TokenStatus, TokensResponse};
+use rollcall_api::{CreatedToken, RotateTokenRequest, TokenList, TokenStatus, WithMoreVerbs};
 use rollcall_client::Client;
 use serde_json::{Map, Value, json};
 
@@ -17,7 +17,7 @@ pub(super) async fn run(global: &Global, args: Token) -> Result<(), Failure> {
     match args {
         Token::Create(args) => create(global, &client()?, args).await,
         Token::List => {
-            let tokens = attempt("list the tokens", client()?.tokens().await)?;
+            let tokens = attempt("list the tokens", client()?.token_list().await)?;
             output::show(global.output, &tokens, describe)
         }
         Token::Revoke { id } => {
@@ -91,13 +91,13 @@ pub(super) fn word(value: &impl serde::Serialize) -> String {
     }
 }
 
-fn describe(answer: &TokensResponse) -> String {
+fn describe(answer: &TokenList) -> String {
     if answer.tokens.is_empty() {
         return "no tokens\n".to_owned();
     }
     let mut table = Table::new(&["ID", "TENANT", "ROLE", "SERVICES", "VERBS", "STATUS", "LEFT", "LAST USED", "FOR"]);
     let listed = |texts: Vec<String>| if texts.is_empty() { "any".to_owned() } else { texts.join(",") };
-    for token in &answer.tokens {
+    for WithMoreVerbs { base: token, more_verbs, .. } in &answer.tokens {
         let left = match (token.status, token.expires_in_ms) {
             (TokenStatus::Active, Some(ms)) => format_duration(ms),
             (TokenStatus::Active, None) | (TokenStatus::Expired | TokenStatus::Revoked, _) => "-".to_owned(),
@@ -107,7 +107,7 @@ fn describe(answer: &TokensResponse) -> String {
             token.tenant.clone(),
             word(&token.role),
             listed(token.services.iter().map(|prefix| format!("{prefix}*")).collect()),
-            listed(token.verbs.iter().map(word).collect()),
+            listed(token.verbs.iter().map(word).chain(more_verbs.iter().cloned()).collect()),
             word(&token.status),
             left,
             token.last_used_at.clone().unwrap_or_else(|| "never".to_owned()),

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use rollcall_registry::{
-    AccessRole, AccessTokenId, Actor, Grant, PrincipalId, Reach, Scopes, SecretDigest, TenantId, Viewer, WriteScope,
+    AccessRole, AccessTokenId, Actor, Grant, PrincipalId, Reach, Scopes, SecretDigest, TenantId, Verb, Viewer,
+    WriteScope,
 };
 
 use super::need::{Need, RequiredReach};
@@ -131,10 +132,19 @@ impl Principal {
         Viewer::One { name: name.into(), principal: Some(self.id.clone()) }
     }
 
+    /// Whether the token's scopes allow an action. Backups need that verb by name, or an administrator.
+    pub(super) fn has_verb(&self, verb: Verb) -> bool {
+        if verb != Verb::Backup {
+            return self.scopes.allow(verb);
+        }
+        let administers = self.role == AccessRole::Admin && self.scopes.allow(Verb::Administer);
+        self.reach == Reach::All && (administers || self.scopes.verbs.contains(&verb))
+    }
+
     /// Checks that the token has the rights that an endpoint needs.
     pub(super) fn check(&self, need: Need) -> Result<(), Error> {
         let is_global = need.reach != RequiredReach::Tenant;
-        let has_verb = need.verb.is_none_or(|verb| self.scopes.allow(verb));
+        let has_verb = need.verb.is_none_or(|verb| self.has_verb(verb));
         let is_enough = self.role >= need.role && has_verb && (!is_global || self.reach == Reach::All);
         if is_enough {
             return Ok(());
@@ -142,7 +152,8 @@ impl Principal {
         let reach = if is_global { " over all tenants" } else { "" };
         let verb = need.verb.map(|verb| format!(" with the verb `{verb}`")).unwrap_or_default();
         let wanted = format!("this needs the role `{}`{reach}{verb}", need.role);
-        Err(forbidden(format!("{wanted}; the token has {}", self.describe())))
+        let or_admin = if need.verb == Some(Verb::Backup) { ", which the token must name, or `admin`" } else { "" };
+        Err(forbidden(format!("{wanted}{or_admin}; the token has {}", self.describe())))
     }
 
     /// Role, reach and verbs, for error messages.

@@ -26,7 +26,7 @@ fn lowest_role(verb: Verb) -> AccessRole {
     match verb {
         Verb::Read | Verb::Watch => AccessRole::Reader,
         Verb::Register | Verb::Heartbeat | Verb::Deregister | Verb::Define => AccessRole::Agent,
-        Verb::Operate => AccessRole::Operator,
+        Verb::Operate | Verb::Backup => AccessRole::Operator,
         Verb::Administer => AccessRole::Admin,
     }
 }
@@ -37,7 +37,7 @@ impl Node {
             let (role, reach, verbs) = (AccessRole::Admin, Reach::All, Verb::ALL.to_vec());
             return Rights { principal: None, role, reach, verbs, services: Box::default(), expires_in_ms: None };
         };
-        let allowed = |verb: &Verb| principal.role >= lowest_role(*verb) && principal.scopes.allow(*verb);
+        let allowed = |verb: &Verb| principal.role >= lowest_role(*verb) && principal.has_verb(*verb);
         Rights {
             principal: Some(principal.id.clone()),
             role: principal.role,

@@ -146,6 +146,7 @@ impl Access {
     /// For counts and digests over all tenants.
     pub(crate) const READ_CLUSTER: Self = token(AccessRole::Reader, Verb::Read, RequiredReach::Cluster);
     pub(crate) const OPERATE_CLUSTER: Self = token(AccessRole::Operator, Verb::Operate, RequiredReach::Cluster);
-    /// For what contains all data of all tenants, or gives access to it.
+    pub(crate) const BACKUP: Self = token(AccessRole::Operator, Verb::Backup, RequiredReach::Cluster);
+    /// For what gives others access to the data of all tenants.
     pub(crate) const ADMINISTER_CLUSTER: Self = token(AccessRole::Admin, Verb::Administer, RequiredReach::Cluster);
 }

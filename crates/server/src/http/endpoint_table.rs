@@ -281,7 +281,7 @@ mod tests {
             ("GET", "/api/services/a-1", "/api/services/{id}", "GET", Access::READ),
             ("DELETE", "/api/services/a-1", "/api/services/{id}", "DELETE", Access::DEREGISTER),
             ("GET", "/api/services/watch", "/api/services/watch", "GET", Access::WATCH),
-            ("HEAD", "/api/cluster/backup", "/api/cluster/backup", "other", Access::ADMINISTER_CLUSTER),
+            ("HEAD", "/api/cluster/backup", "/api/cluster/backup", "other", Access::BACKUP),
             ("POST", "/ns/a/agents", "/agents", "POST", Access::REGISTER),
             ("GET", "/ns/a/healthz", "/healthz", "GET", Access::Probe),
             ("GET", "/ns/a/api/services/a-1", "/api/services/{id}", "GET", Access::READ),

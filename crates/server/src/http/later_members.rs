@@ -1,8 +1,8 @@
-//! Describes the members of a service object that the released Rust types cannot gain.
+//! Describes the members of JSON objects that the released Rust types cannot gain.
 
-use rollcall_registry::CheckState;
-use utoipa::openapi::schema::{Array, ObjectBuilder, Schema, Type};
-use utoipa::openapi::{Components, RefOr};
+use rollcall_registry::{CheckState, Verb};
+use utoipa::openapi::schema::{AllOfBuilder, Array, ArrayBuilder, ObjectBuilder, Schema, SchemaType, Type};
+use utoipa::openapi::{Components, Ref, RefOr};
 
 fn text(description: &str) -> ObjectBuilder {
     ObjectBuilder::new().schema_type(Type::String).description(Some(description))
@@ -21,7 +21,22 @@ pub(crate) fn describe_later_members(components: &mut Components) {
         .property("since", text("Since when it has had this state: RFC 3339, by the leader's clock."));
     let check = ["id", "name", "state", "output", "since"].into_iter().fold(check, ObjectBuilder::required);
     let by = text("Whose order it is, if no operator's. Only in a service object.");
+    let last_error = AllOfBuilder::new()
+        .item(Ref::from_schema_name("PeerError"))
+        .description(Some("Why it does not answer the leader, or else the node that responds."));
+    let more_verbs = || Schema::Array(Array::new(text("A verb that `verbs` cannot hold, such as `backup`.")));
+    let verbs = ArrayBuilder::new()
+        .schema_type([Type::Array, Type::Null].into_iter().collect::<SchemaType>())
+        .items(text("An action.").enum_values(Some(Verb::ALL.iter().map(|verb| verb.as_str()))))
+        .description(Some(
+            "The actions that the token allows. Default: all of its role; for an operator, not `backup`.",
+        ));
     let members = [
+        ("MemberInfo", "name", Schema::Object(text("Its `node_name`, or a name from its address.").build())),
+        ("MemberInfo", "last_error", Schema::AllOf(last_error.build())),
+        ("CreateTokenRequest", "verbs", Schema::Array(verbs.build())),
+        ("TokenInfo", "more_verbs", more_verbs()),
+        ("WhoAmIResponse", "more_verbs", more_verbs()),
         ("ServiceObject", "checks", Schema::Array(Array::new(check))),
         ("OrderInfo", "by", Schema::Object(by.enum_values(Some(["client", "machine"])).build())),
     ];

@@ -5,7 +5,7 @@ use rollcall_client::Client;
 use rollcall_client::api::{AccessRole, Verb};
 use serde_json::json;
 
-use crate::auth::{ask, make_token, start_with_auth};
+use crate::auth::{ask, make_token, post, start_with_auth};
 use crate::node::{Node, answer};
 
 fn client(node: &Node, token: &str) -> Client {
@@ -62,4 +62,40 @@ async fn p10_only_a_token_for_all_tenants_lists_them() {
     let refused = ask(&node, &operator, Method::GET, "/api/tenants").await;
     assert_eq!((refused.status, refused.code()), (403, "forbidden"));
     assert_eq!(ask(&node, &admin, Method::GET, "/api/tenants?after=/&x=1").await.faults(), ["after", "x"]);
+}
+
+#[tokio::test]
+async fn p10_a_token_for_backups_is_for_all_tenants_and_can_do_nothing_else() {
+    let (node, admin) = start_with_auth().await;
+    for (role, verbs, status) in [
+        ("operator", &["backup"][..], 200),
+        ("admin", &["backup"], 200),
+        ("admin", &["administer"], 200),
+        ("admin", &["read"], 403),
+        ("operator", &["administer"], 403),
+        ("operator", &[], 403),
+    ] {
+        let token = make_token(&node, &admin, json!({"role": role, "tenant": "*", "verbs": verbs})).await;
+        assert_eq!(ask(&node, &token, Method::GET, "/api/cluster/backup").await.status, status, "{role} {verbs:?}");
+        let rights = ask(&node, &token, Method::GET, "/api/whoami").await;
+        assert_eq!(rights.body["more_verbs"] == json!(["backup"]), status == 200, "{rights:?}");
+        if verbs == ["backup"] {
+            assert_eq!(client(&node, &token).whoami().await.expect("the released type").verbs, []);
+            for path in ["/api/tokens", "/api/services"] {
+                assert_eq!(ask(&node, &token, Method::GET, path).await.status, 403, "{path}");
+            }
+        }
+    }
+    assert_eq!(client(&node, &admin).tokens().await.expect("the released type").tokens.len(), 7);
+    let listed = client(&node, &admin).token_list().await.expect("the tokens");
+    assert_eq!(listed.tokens.iter().filter(|token| token.more_verbs == ["backup"]).count(), 2);
+
+    for (role, tenant, services) in [("admin", "red", &[][..]), ("reader", "*", &[]), ("operator", "*", &["web"])] {
+        let terms = json!({"role": role, "tenant": tenant, "services": services, "verbs": ["backup"]});
+        assert_eq!(post(&node, &admin, "/api/tokens", &terms).await.faults(), ["verbs"], "{terms}");
+    }
+    let of_tenant = make_token(&node, &admin, json!({"role": "admin", "tenant": "red"})).await;
+    let terms = json!({"role": "operator", "tenant": "*", "verbs": ["backup"]});
+    assert_eq!(post(&node, &of_tenant, "/api/tokens", &terms).await.status, 403);
+    assert_eq!(ask(&node, &of_tenant, Method::GET, "/api/cluster/backup").await.status, 403);
 }

@@ -5,8 +5,8 @@ use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::Response;
 use rollcall_api as api;
 use rollcall_api::{
-    CreateTokenRequest, CreatedToken, Problem, RevokeTokenResponse, RotateTokenRequest, TokenInfo, TokenStatus,
-    TokensResponse,
+    CreateTokenRequest, CreatedToken, Problem, RevokeTokenResponse, RotateTokenRequest, TokenInfo, TokenList,
+    TokenStatus, TokensResponse, WithMoreVerbs,
 };
 use rollcall_node::{Node, TokenTerms, TokenWithSecret, rfc3339};
 use rollcall_registry::access::{
@@ -65,8 +65,10 @@ pub(super) async fn create(
 pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     params::none(&uri)?;
     let shown = node.wait_for_latest(&by).await?;
-    let tokens = node.read(&by, |view| view.access_tokens().map(|token| info(token, view.now())).collect());
-    Ok(with_read_headers(shown, json(StatusCode::OK, &TokensResponse { tokens })))
+    let tokens = node.read(&by, |view| {
+        view.access_tokens().map(|token| with_more_verbs(info(token, view.now()), &token.scopes.verbs)).collect()
+    });
+    Ok(with_read_headers(shown, json(StatusCode::OK, &TokenList::new(tokens))))
 }
 
 /// Give a token a new secret
@@ -128,7 +130,8 @@ fn secret_response(
     TokenWithSecret { token, secret }: &TokenWithSecret<AccessToken>,
 ) -> Response {
     let info = info(token, node.read(by, |view| view.now()));
-    let mut response = json(status, &CreatedToken { token: secret.to_string(), info });
+    let created = CreatedToken { token: secret.to_string(), info };
+    let mut response = json(status, &with_more_verbs(created, &token.scopes.verbs));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
@@ -147,7 +150,7 @@ fn info(token: &AccessToken, now: ClusterTime) -> TokenInfo {
         tenant: token.reach.to_string(),
         role: role_out(token.role),
         services: token.scopes.services.iter().map(|prefix| String::from(&**prefix)).collect(),
-        verbs: token.scopes.verbs.iter().map(|verb| verb_out(*verb)).collect(),
+        verbs: token.scopes.verbs.iter().copied().filter_map(verb_out).collect(),
         status,
         expires_in_ms: token.expires_at.map(|at| now.ms_until(at)),
         description: String::from(&*token.description),
@@ -168,8 +171,14 @@ pub(super) fn role_out(role: AccessRole) -> api::AccessRole {
     }
 }
 
-pub(super) fn verb_out(verb: Verb) -> api::Verb {
-    match verb {
+pub(super) fn with_more_verbs<T>(answer: T, verbs: &[Verb]) -> WithMoreVerbs<T> {
+    let more = verbs.iter().filter(|verb| verb_out(**verb).is_none());
+    WithMoreVerbs::new(answer, more.map(ToString::to_string).collect())
+}
+
+/// None for a verb that released clients cannot parse.
+pub(super) fn verb_out(verb: Verb) -> Option<api::Verb> {
+    Some(match verb {
         Verb::Read => api::Verb::Read,
         Verb::Watch => api::Verb::Watch,
         Verb::Register => api::Verb::Register,
@@ -178,7 +187,8 @@ pub(super) fn verb_out(verb: Verb) -> api::Verb {
         Verb::Define => api::Verb::Define,
         Verb::Operate => api::Verb::Operate,
         Verb::Administer => api::Verb::Administer,
-    }
+        Verb::Backup => return None,
+    })
 }
 
 fn parse(body: Value) -> Result<TokenTerms, Faults> {
@@ -229,6 +239,11 @@ fn parse(body: Value) -> Result<TokenTerms, Faults> {
             if text.chars().any(char::is_control) { Err("must be one line".to_owned()) } else { Ok(()) }
         });
         let scopes = Scopes { services, verbs: verbs.into() };
+        let is_for_all = reach == Some(Reach::All) && scopes.services.is_empty();
+        if scopes.verbs.contains(&Verb::Backup) && !(is_for_all && role >= Some(AccessRole::Operator)) {
+            let needs = "the tenant `*`, no services, and the role operator or admin";
+            fields.fault("verbs", format!("a backup holds all tenants, so `backup` needs {needs}"));
+        }
         let description = description.unwrap_or_default().into();
         // A missing role is a fault already, so this value is never used.
         let role = role.unwrap_or(AccessRole::Reader);

@@ -6,7 +6,7 @@ use axum::response::Response;
 use rollcall_api::{Problem, WhoAmIResponse};
 use rollcall_node::{Node, Rights};
 
-use super::access_tokens::{role_out, verb_out};
+use super::access_tokens::{role_out, verb_out, with_more_verbs};
 use super::params;
 use crate::http::{Failure, RequestCaller, json};
 
@@ -28,9 +28,9 @@ pub(super) async fn whoami(State(node): State<Node>, by: RequestCaller, uri: Uri
         principal: principal.map(|principal| principal.to_string()),
         role: role_out(role),
         tenant: reach.to_string(),
-        verbs: verbs.into_iter().map(verb_out).collect(),
+        verbs: verbs.iter().copied().filter_map(verb_out).collect(),
         services: services.into_iter().map(String::from).collect(),
         expires_in_ms,
     };
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json(StatusCode::OK, &with_more_verbs(answer, &verbs)))
 }
