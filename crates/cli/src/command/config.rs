@@ -1,19 +1,21 @@
-//! `rollcall config`.
+//! `rollcall config`, and a node's settings for other commands.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rollcall_client::with_sources;
-use rollcall_server::config::{ConfigError, Settings};
+use rollcall_server::config::{ConfigError, Location, Risk, Settings};
 use serde_json::json;
 
-use crate::args::{Config, Global};
+use crate::args::{Config, Global, NodeDirectory};
 use crate::failure::Failure;
 use crate::output;
 
 pub(super) fn run(global: &Global, command: &Config) -> Result<(), Failure> {
     match command {
         Config::Check { file } => {
-            let warnings = check(file).map_err(|source| Failure::ConfigCheck { source })?;
+            let (risks, unused) = check(file).map_err(|source| Failure::ConfigCheck { source })?;
+            let warnings: Vec<_> =
+                risks.iter().map(|risk| format!("{}; {}", risk.what, risk.help)).chain(unused).collect();
             let answer = json!({ "file": file, "ok": true, "warnings": warnings });
             output::show(global.output, &answer, |_| {
                 let warnings = warnings.iter().map(|warning| format!("  warning: {warning}\n"));
@@ -23,10 +25,10 @@ pub(super) fn run(global: &Global, command: &Config) -> Result<(), Failure> {
     }
 }
 
-/// Returns the settings in a file that have no effect.
-fn check(file: &Path) -> Result<Vec<String>, ConfigError> {
+/// Returns the risks of a file, and its settings that have no effect.
+fn check(file: &Path) -> Result<(Vec<Risk>, Vec<String>), ConfigError> {
     let settings = Settings { config: Some(file.to_owned()), ..Settings::default() };
-    settings.resolve().map(|config| config.unused())
+    settings.resolve().map(|config| (config.risks(), config.unused()))
 }
 
 /// What a check of a file found.
@@ -34,16 +36,35 @@ fn check(file: &Path) -> Result<Vec<String>, ConfigError> {
 pub(super) struct CheckedFile {
     pub(super) file: String,
     pub(super) faults: Vec<String>,
+    pub(super) risks: Vec<Risk>,
     /// Settings that have no effect.
     pub(super) unused: Vec<String>,
 }
 
 /// As [`check`], for a caller that also reports other things.
 pub(super) fn examine(file: &Path) -> CheckedFile {
-    let (faults, unused) = match check(file) {
-        Ok(unused) => (Vec::new(), unused),
-        Err(ConfigError::Faulty { faults }) => (faults, Vec::new()),
-        Err(error) => (vec![with_sources(&error)], Vec::new()),
+    let (faults, (risks, unused)) = match check(file) {
+        Ok(warnings) => (Vec::new(), warnings),
+        Err(ConfigError::Faulty { faults }) => (faults, Default::default()),
+        Err(error) => (vec![with_sources(&error)], Default::default()),
     };
-    CheckedFile { file: file.display().to_string(), faults, unused }
+    CheckedFile { file: file.display().to_string(), faults, risks, unused }
+}
+
+/// The settings that `serve` would have with these flags.
+pub(super) fn settings(node: &NodeDirectory) -> Settings {
+    let flags = Settings { config: node.config.clone(), data_dir: node.data_dir.clone(), ..Settings::default() };
+    flags.over(Settings::from_variables())
+}
+
+/// A node's data directory, and its addresses if its settings have them.
+pub(super) fn locate(node: &NodeDirectory) -> Result<(PathBuf, Location), Failure> {
+    if let (Some(data_dir), None) = (&node.data_dir, &node.config) {
+        // The variables may be those of another node.
+        return Ok((data_dir.clone(), Location::default()));
+    }
+    let location = settings(node).locate().map_err(|source| Failure::Settings { source })?;
+    let what = "name the node's data directory: --data-dir, ROLLCALL_DATA_DIR, or `data_dir` in the file of --config";
+    let data_dir = location.data_dir.clone().ok_or_else(|| Failure::Usage { what: what.to_owned() })?;
+    Ok((data_dir, location))
 }

@@ -7,11 +7,14 @@ use std::path::Path;
 
 use bytes::Bytes;
 use futures_util::Stream;
+use rollcall_api::{CLIENT_PORT, PEER_PORT};
 use rollcall_server::offline::{
     self, BackupError, BackupSummary, Epoch, FEATURE_LEVEL, Member, Recovery, RecoveryPlan,
 };
 use serde::Serialize;
+use serde_json::json;
 
+use super::{config, restore_choice};
 use crate::args::{Global, Recover, Restore};
 use crate::failure::Failure;
 use crate::output::{self, ByteProgress, Format};
@@ -145,11 +148,21 @@ struct Restored {
     backup: Summary,
 }
 
-pub(super) fn restore(global: &Global, args: &Restore) -> Result<(), Failure> {
+pub(super) async fn restore(global: &Global, args: &Restore) -> Result<(), Failure> {
     process::keep_private();
-    let Restore { file, data_dir, advertise, peer_advertise, epoch } = args;
+    let (data_dir, location) = config::locate(&args.node)?;
+    if let Some(why) = restore_choice::reason_to_skip(global, args, &data_dir).await? {
+        return output::show(global.output, &json!({ "skipped": why }), |_| format!("nothing was restored: {why}\n"));
+    }
+    let file = restore_choice::backup_at(&args.file)?;
+    if file != args.file {
+        output::note(&format!("note: the newest backup is {}", file.display()));
+    }
+    let or_local = |address: Option<String>, port: u16| address.unwrap_or_else(|| format!("127.0.0.1:{port}"));
+    let advertise = or_local(args.advertise.clone().or(location.api_address), CLIENT_PORT);
+    let peer_advertise = or_local(args.peer_advertise.clone().or(location.peer_address), PEER_PORT);
     let member = Member { api_address: advertise.clone(), peer_address: peer_advertise.clone(), ..Member::default() };
-    let restored = offline::restore(open(file)?, data_dir, member, epoch.map(Epoch))
+    let restored = offline::restore(open(&file)?, &data_dir, member, args.epoch.map(Epoch))
         .map_err(|source| Failure::Restore { file: file.clone(), source: Box::new(source) })?;
     let cluster = NewCluster {
         cluster_id: restored.cluster_id.to_string(),
@@ -163,7 +176,7 @@ pub(super) fn restore(global: &Global, args: &Restore) -> Result<(), Failure> {
             ("cluster", format!("{}, epoch {}", cluster.cluster_id, cluster.epoch)),
             ("node", format!("{}, its only member, clients {advertise}, peers {peer_advertise}", cluster.node_id)),
         ]);
-        text += &next_steps(data_dir, peer_advertise);
+        text += &next_steps(&data_dir, &peer_advertise);
         text
     })
 }
@@ -172,6 +185,7 @@ fn next_steps(data_dir: &Path, peer_address: &str) -> String {
     output::fields(&[
         ("next", format!("rollcall serve --data-dir {} …", data_dir.display())),
         ("", format!("then further nodes, each with an empty directory: rollcall serve --join {peer_address} …")),
+        ("", "nodes with `bootstrap_expect` keep their settings".to_owned()),
     ])
 }
 
@@ -269,11 +283,21 @@ fn describe(plan: &RecoveryPlan, member: Option<&Member>) -> String {
 pub(super) fn recover(global: &Global, args: &Recover) -> Result<(), Failure> {
     process::keep_private();
     let failed = |source| Failure::Recover { source };
-    let recovery = Recovery::open(&args.data_dir).map_err(failed)?;
+    let (data_dir, location) = config::locate(&args.node)?;
+    let recovery = Recovery::open(&data_dir).map_err(failed)?;
     let known = recovery.plan().member.clone();
-    let api_address = args.advertise.clone().or_else(|| known.as_ref().map(|known| known.api_address.clone()));
-    let peer_address = args.peer_advertise.clone().or_else(|| known.as_ref().map(|known| known.peer_address.clone()));
+    let api_address = args
+        .advertise
+        .clone()
+        .or(location.api_address)
+        .or_else(|| known.as_ref().map(|known| known.api_address.clone()));
+    let peer_address = args
+        .peer_advertise
+        .clone()
+        .or(location.peer_address)
+        .or_else(|| known.as_ref().map(|known| known.peer_address.clone()));
     let member = api_address.zip(peer_address).map(|(api_address, peer_address)| Member {
+        name: None,
         api_address,
         peer_address,
         learner: false,
@@ -298,7 +322,7 @@ pub(super) fn recover(global: &Global, args: &Recover) -> Result<(), Failure> {
     plan.recovered = Some(NewCluster { cluster_id: cluster_id.clone(), node_id, epoch });
     output::show(global.output, &plan, |_| {
         let recovered = format!("cluster {cluster_id}, epoch {epoch}, node {node_id} is its only member");
-        output::fields(&[("recovered", recovered)]) + &next_steps(&args.data_dir, &peer_address)
+        output::fields(&[("recovered", recovered)]) + &next_steps(&data_dir, &peer_address)
     })
 }
 

@@ -10,6 +10,7 @@ use rollcall_server::{ADMIN_TOKEN, RESET_REQUEST};
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::config;
 use crate::args::{Global, TokenReset};
 use crate::failure::Failure;
 use crate::output;
@@ -21,7 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Creates the request in the node's directory, and waits until the node has removed it. Only the directory's owner can do
 /// this, so it needs no token.
 pub(super) async fn run(global: &Global, args: &TokenReset) -> Result<(), Failure> {
-    let (dir, wait) = (&args.data_dir, global.timeout.unwrap_or(TIMEOUT_DEFAULT));
+    let (dir, _) = config::locate(&args.node)?;
+    let wait = global.timeout.unwrap_or(TIMEOUT_DEFAULT);
     let request = dir.join(RESET_REQUEST);
     let answered = {
         let failed = |source| Failure::TokenReset { path: dir.clone(), source };

@@ -10,7 +10,7 @@ use std::process::Stdio;
 use rustix::fs::{CWD, FlockOperation, Mode, flock, mkfifoat};
 use serde_json::{Value, json};
 
-use crate::support::{Reply, Running, Stub, problem, rollcall, run};
+use crate::support::{Reply, Running, Stub, problem, reserve_address, rollcall, run};
 
 /// A cluster of one node, with three registered instances.
 struct Node {
@@ -75,6 +75,8 @@ fn backup_file_is_complete_or_absent() {
     fs::write(&config, "data_dir = \"d\"\nnonsense = 1\n").expect("a file");
     let findings = self::findings(&node, &["--config", text(&config)]);
     assert!(findings.contains("configuration_faulty") && !findings.contains("backup_old"), "{findings:?}");
+    fs::write(&config, "data_dir = \"d\"\nbootstrap = true\n").expect("a file");
+    assert!(self::findings(&node, &["--config", text(&config)]).contains("bootstrap_lasts"));
     let fields: Vec<_> = out.lines().map(|line| line.split("  ").next().expect("a field")).collect();
     let expected = ["backup", "cluster", "taken from", "revision", "cluster time", "instances", "size", "digest"];
     assert_eq!(fields, expected, "{out}");
@@ -289,4 +291,81 @@ fn restore_and_recover_overwrite_no_node() {
     let (code, out, err) = recover(&["--yes", "--advertise", "10.0.0.2:7900"]);
     assert_eq!((code, err.as_str()), (Some(0), ""), "{out}");
     assert!(out.contains("clients 10.0.0.2:7900") && out.contains("recovered  cluster "), "{out}");
+}
+
+#[test]
+fn offline_commands_take_the_settings_of_the_node() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [backups, config, data_dir] = ["backups", "node.toml", "new"].map(|name| dir.path().join(name));
+    fs::create_dir(&backups).expect("a directory");
+    // The certificate is not there yet.
+    let others =
+        "listen = \"10.0.0.1:1\"\npeer_listen = \"0.0.0.0:2\"\npeer_advertise = \"n1:2\"\ntls_cert = \"none\"";
+    fs::write(&config, format!("data_dir = {:?}\n{others}", text(&data_dir))).expect("a file");
+    let restore =
+        || run(&mut rollcall(&["cluster", "restore", text(&backups), "--config", text(&config), "--if-empty"]));
+    let (code, _, err) = restore();
+    assert!(code == Some(2) && err.contains("no scheduled backup"), "{err}");
+
+    let name = |cluster: u8, day: u8, node: u8| {
+        backups.join(format!(
+            "rollcall-0000000{cluster}-0000-0000-0000-000000000000-2026010{day}T000000Z-node{node}.backup"
+        ))
+    };
+    let old = dir.path().join("old");
+    let node = Node::start(&old);
+    assert_eq!(node.run(&["cluster", "backup", text(&name(1, 2, 1))]).0, Some(0));
+    fs::write(name(1, 1, 2), "older").expect("a file");
+    fs::write(name(2, 3, 1), "of another cluster").expect("a file");
+    let (code, _, err) = restore();
+    assert!(code == Some(2) && err.contains("several clusters") && err.contains("20260102T"), "{err}");
+    fs::remove_file(name(2, 3, 1)).expect("a file");
+    for says in ["clients 10.0.0.1:1, peers n1:2\n", "nothing was restored"] {
+        let (code, out, err) = restore();
+        assert!(code == Some(0) && out.contains(says), "{out}{err}");
+    }
+
+    let mut recover = rollcall(&["cluster", "recover", "--dry-run"]);
+    let (code, _, err) = run(&mut recover);
+    assert!(code == Some(2) && err.contains("--data-dir"), "{err}");
+    let (code, out, err) = run(recover.env("ROLLCALL_CONFIG", &config).env("ROLLCALL_PEER_ADVERTISE", "n7:2"));
+    assert!(code == Some(0) && out.contains("3 instances") && out.contains("peers n7:2"), "{out}{err}");
+    let (code, _, err) = run(rollcall(&["token", "reset", "--timeout", "1ms"]).env("ROLLCALL_DATA_DIR", &data_dir));
+    assert!(code == Some(7) && err.contains(text(&data_dir)), "{err}");
+}
+
+#[test]
+fn p17_a_founder_restores_only_if_all_others_are_empty() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("roll.backup");
+    assert_eq!(Node::start(&dir.path().join("old")).run(&["cluster", "backup", text(&file)]).0, Some(0));
+    let [clients, peers] = [(); 2].map(|()| [(); 3].map(|()| reserve_address()));
+    let at = |node: usize, arguments: &[&str]| {
+        let mut command = rollcall(arguments);
+        command.env("ROLLCALL_DATA_DIR", dir.path().join(node.to_string()));
+        command.env("ROLLCALL_LISTEN", &clients[node].0).env("ROLLCALL_PEER_LISTEN", &peers[node].0);
+        command.env("ROLLCALL_BOOTSTRAP_EXPECT", "3");
+        command.env("ROLLCALL_JOIN", peers.each_ref().map(|(address, _)| address.as_str()).join(","));
+        command
+    };
+    let serve = |node| Running(at(node, &["serve"]).stderr(Stdio::null()).spawn().expect("the program starts"));
+    let restore = |node, timeout, expected, says| {
+        let (code, out, err) =
+            run(&mut at(node, &["cluster", "restore", text(&file), "--as-founder", "--timeout", timeout]));
+        assert!(code == Some(expected) && format!("{out}{err}").contains(says), "{code:?}: {out}{err}");
+    };
+    restore(1, "60s", 0, "only the first founder restores");
+    let _second = serve(1);
+    restore(0, "200ms", 7, "must answer as empty");
+    let _third = serve(2);
+    restore(0, "60s", 0, "3 instances");
+    restore(0, "60s", 0, "belongs to a node already");
+
+    let first = serve(0);
+    let ask = |arguments: &[&str]| run(rollcall(arguments).args(["--endpoint", &clients[2].0]));
+    assert_eq!(ask(&["cluster", "wait", "--ready", "--voters", "3"]).0, Some(0));
+    assert!(ask(&["discover"]).1.contains("3 of 3"));
+    drop(first);
+    fs::remove_dir_all(dir.path().join("0")).expect("a directory");
+    restore(0, "60s", 0, "is a node of cluster");
 }

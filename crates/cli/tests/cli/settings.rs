@@ -99,7 +99,14 @@ fn config_check_names_every_fault() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("node.toml");
     let path = file.to_str().expect("a path");
-    std::fs::write(&file, "data_dir = \"d\"\nbootstrap = true\n").expect("a file");
+    std::fs::write(&file, "data_dir = \"d\"\nbootstrap = true\nbackup_dir = \"missing\"\n").expect("a file");
+    let (code, out, err) = run(&mut rollcall(&["config", "check", path]));
+    assert_eq!(code, Some(0), "{err}");
+    for says in ["warning: bootstrap: ", "`bootstrap_expect`", "warning: backup_dir: ", "No such file"] {
+        assert!(out.contains(says), "{says}: {out}");
+    }
+
+    std::fs::write(&file, "data_dir = \"d\"\nbootstrap = false\n").expect("a file");
     let (code, out, err) = run(&mut rollcall(&["config", "check", path]));
     assert_eq!((code, out), (Some(0), format!("{path}: ok\n")), "{err}");
     let (code, out, _) = run(&mut rollcall(&["config", "check", path, "-o", "json"]));

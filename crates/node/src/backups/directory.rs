@@ -85,11 +85,17 @@ impl Names {
 
     /// Whether this node gave a backup this name.
     fn include(&self, name: &str) -> bool {
-        let time = name.strip_prefix(&format!("rollcall-{}-", self.cluster));
-        let time = time.and_then(|rest| rest.strip_suffix(&format!("-node{}.backup", self.node)));
-        let fits = |(byte, expected): (u8, u8)| byte == expected || expected == b'0' && byte.is_ascii_digit();
-        time.is_some_and(|time| time.len() == TIME_PATTERN.len() && time.bytes().zip(TIME_PATTERN.bytes()).all(fits))
+        cluster_of_backup(name) == Some(self.cluster) && name.ends_with(&format!("-node{}.backup", self.node))
     }
+}
+
+/// The cluster whose node gave a backup this name. The names of one cluster sort by their time.
+pub fn cluster_of_backup(name: &str) -> Option<ClusterId> {
+    let (rest, node) = name.strip_prefix("rollcall-")?.strip_suffix(".backup")?.rsplit_once("-node")?;
+    let (cluster, time) = rest.rsplit_once('-')?;
+    let fits = |(byte, expected): (u8, u8)| byte == expected || expected == b'0' && byte.is_ascii_digit();
+    let has_time = time.len() == TIME_PATTERN.len() && time.bytes().zip(TIME_PATTERN.bytes()).all(fits);
+    cluster.parse().ok().filter(|_| has_time && node.parse::<NodeId>().is_ok())
 }
 
 /// Checks whether the directory exists and has room for a backup of this size. Never creates it, because a missing

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::metrics::BackupMetrics;
+pub use directory::cluster_of_backup;
 use directory::{Names, PartialFile};
 use times::TimesFile;
 use turn::Candidate;
@@ -52,6 +53,16 @@ pub struct BackupConfig {
     pub interval: Duration,
     /// How many of its own backups the node keeps.
     pub kept: usize,
+}
+
+impl BackupConfig {
+    /// Why this process could not write a backup to the directory. Blocks.
+    pub fn obstacle(&self) -> Option<String> {
+        directory::check(&self.dir, 0).err().map(|obstacle| match obstacle {
+            directory::Obstacle::Access { path, source } => format!("{}: {source}", path.display()),
+            obstacle => obstacle.to_string(),
+        })
+    }
 }
 
 /// Why a backup was not made.

@@ -1,0 +1,84 @@
+//! What commands that run beside a node take from its settings.
+
+use std::path::PathBuf;
+
+use rollcall_net::address::{is_wildcard, split_address};
+use rollcall_net::peer::PeerClient;
+use rollcall_net::tls::{Tls, TlsError, TlsPort};
+use rollcall_replica::Patience;
+use rollcall_replica::offline::{Occupant, occupants};
+
+use super::{Config, ConfigError, Settings};
+use crate::settings::Source;
+
+/// Where a node keeps its data, and where others reach it, as far as its settings say so.
+#[derive(Clone, Debug, Default)]
+pub struct Location {
+    pub data_dir: Option<PathBuf>,
+    pub api_address: Option<String>,
+    pub peer_address: Option<String>,
+}
+
+/// A setting with which the node starts, and which will cause harm later.
+#[derive(Clone, Debug)]
+pub struct Risk {
+    /// Identifies the rule, for programs.
+    pub name: &'static str,
+    pub what: String,
+    pub help: &'static str,
+}
+
+impl Settings {
+    /// The settings in the variables of this process.
+    pub fn from_variables() -> Self {
+        let mut settings = Self::default();
+        for setting in Self::all() {
+            let value = std::env::var_os(&setting.variable);
+            if let Some(value) = value.filter(|value| !value.to_string_lossy().trim().is_empty()) {
+                settings.set_from(Source::Variable, setting.key, &[value]);
+            }
+        }
+        settings
+    }
+
+    /// Unlike [`Self::resolve`], opens none of the files that settings name: after a disaster, the data may be back
+    /// before the certificates are.
+    pub fn locate(self) -> Result<Location, ConfigError> {
+        let file = self.config.as_deref().map(Self::read).transpose()?.unwrap_or_default();
+        let settings = self.over(file);
+        if !settings.sources.faults.is_empty() {
+            return Err(ConfigError::Faulty { faults: settings.sources.faults });
+        }
+        let is_reachable =
+            |address: &String| split_address(address).is_some_and(|(host, port)| !is_wildcard(host) && port != 0);
+        Ok(Location {
+            data_dir: settings.data_dir,
+            api_address: settings.advertise.or(settings.listen.filter(is_reachable)),
+            peer_address: settings.peer_advertise.or(settings.peer_listen.filter(is_reachable)),
+        })
+    }
+}
+
+impl Config {
+    /// Looks at this machine's file system, with the rights of this process.
+    pub fn risks(&self) -> Vec<Risk> {
+        let bootstrap = self.bootstrap.then(|| Risk {
+            name: "bootstrap_lasts",
+            what: self.sources.message("bootstrap", "makes this node found a second cluster if it loses its disk"),
+            help: "remove it after the first start, or give all nodes `bootstrap_expect` and `join` instead",
+        });
+        let backups = self.backups().and_then(|backups| backups.obstacle()).map(|why| Risk {
+            name: "backup_dir_unusable",
+            what: self.sources.message("backup_dir", &format!("the node could make no backup: {why}")),
+            help: "create or mount the directory, with free space, and let the node's user write to it",
+        });
+        bootstrap.into_iter().chain(backups).collect()
+    }
+
+    /// Asks what runs at these peer addresses, with the certificates of this node.
+    pub async fn occupants(&self, addresses: &[String]) -> Result<Vec<Occupant>, TlsError> {
+        let tls = Tls::load(None, self.tls(TlsPort::Peer).as_ref())?;
+        let patience = Patience::new(self.election_timeout_ms_min);
+        Ok(occupants(PeerClient::new(tls.peers, patience), patience, addresses).await)
+    }
+}
