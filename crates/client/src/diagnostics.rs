@@ -1,8 +1,8 @@
-//! What one node says about itself, for operators.
+//! What one node says about itself and its cluster, for operators.
 
 use bytes::Bytes;
 use reqwest::Method;
-use rollcall_api::ReadinessCheck;
+use rollcall_api::{ClusterReport, ConnectionsResponse, ReadinessCheck, TokenList};
 use serde::Deserialize;
 
 use crate::client::Client;
@@ -30,6 +30,33 @@ pub struct HealthWarning {
 }
 
 impl Client {
+    /// As [`Self::cluster_status`], with the name and the last error of each member.
+    ///
+    /// # Errors
+    /// If no node responds, or the token may not read.
+    pub async fn cluster_report(&self) -> Result<ClusterReport, Error> {
+        self.send(&Request::new(Method::GET, &["api", "cluster", "status"], Repeat::Safe)).await
+    }
+
+    /// Has the members open new connections to each other. A node before version 0.3 has none of them `checked`.
+    ///
+    /// # Errors
+    /// If no node responds, or the token may not read.
+    pub async fn check_connections(&self) -> Result<ConnectionsResponse, Error> {
+        match self.send(&Request::new(Method::GET, &["api", "cluster", "connections"], Repeat::Safe)).await {
+            Err(Error::Refused { status: 404, .. }) => Ok(ConnectionsResponse::default()),
+            answer => answer,
+        }
+    }
+
+    /// As [`Self::tokens`], with all verbs of each token.
+    ///
+    /// # Errors
+    /// 503 while no leader is known.
+    pub async fn token_list(&self) -> Result<TokenList, Error> {
+        self.send(&Request::new(Method::GET, &["api", "tokens"], Repeat::Safe)).await
+    }
+
     /// Returns the checks and warnings of one node: the one that responded last, or else the first endpoint. Does not
     /// ask another one if that fails.
     ///

@@ -210,7 +210,8 @@ pub(crate) async fn detect_removal(core: Arc<Core>) {
         }
         let membership = core.metrics().membership_config.membership().clone();
         let others = membership.nodes().filter(|(id, _)| **id != core.node_id);
-        let known: BTreeMap<_, _> = others.map(|(id, member)| (*id, member.peer_address.clone())).collect();
+        let mut known: BTreeMap<_, _> = others.map(|(id, member)| (*id, member.peer_address.clone())).collect();
+        known.extend(crate::start::members_to_join(&core).await);
         let answers = query_membership(&core, &known).await;
         // The leader may have joined after this node last heard from the cluster.
         let led_by = |answer: &MembershipQueryResponse| match answer {
@@ -294,6 +295,8 @@ pub struct ClusterStatus {
 #[derive(Clone, Debug)]
 pub struct MemberStatus {
     pub node_id: NodeId,
+    /// The name in the membership, if there is one.
+    pub name: Option<String>,
     pub voter: bool,
     pub api_address: String,
     pub peer_address: String,
@@ -335,9 +338,12 @@ pub(crate) async fn ask_info(core: &Core, id: NodeId, member: &Member, timeout: 
     asked.await.inspect_err(|error| tracing::debug!(%error, node = id, "a member is unreachable")).ok()
 }
 
+/// Reads all of this node's state before it waits for the others, so that the answer shows one moment.
 pub(crate) async fn status(core: &Core) -> ClusterStatus {
     let metrics = core.metrics();
-    let applied_index = core.registry.applied_index();
+    let (leader_id, feature_level) = (core.leader_of(metrics.current_term), cluster_feature_level(core));
+    let (applied_index, (epoch, revision, cluster_time)) =
+        core.registry.read_with_index(|state| (state.epoch(), state.revision(), state.now()));
     let committed_index = core.committed_index();
     let membership = metrics.membership_config.membership().clone();
     // During a change of voters, both the old set and the new one must agree. Only members of both count as voters
@@ -353,11 +359,15 @@ pub(crate) async fn status(core: &Core) -> ClusterStatus {
     let members = membership.nodes().map(|(id, member)| {
         let voter = is_voter(id);
         async move {
-            let info =
-                if *id == core.node_id { Some(info(core)) } else { ask_info(core, *id, member, timeout).await };
+            let info = if *id == core.node_id {
+                Some(InfoResponse { applied_index, ..info(core) })
+            } else {
+                ask_info(core, *id, member, timeout).await
+            };
             let applied_index = info.as_ref().map(|info| info.applied_index);
-            let autopilot = info.as_ref().and_then(|info| info.autopilot.clone());
+            let autopilot = info.as_ref().filter(|_| leader_id == Some(*id)).and_then(|info| info.autopilot.clone());
             let status = MemberStatus {
+                name: member.name.clone(),
                 node_id: *id,
                 voter,
                 api_address: member.api_address.clone(),
@@ -373,19 +383,18 @@ pub(crate) async fn status(core: &Core) -> ClusterStatus {
         }
     });
     let (members, reports): (Vec<_>, Vec<_>) = join_all(members).await.into_iter().unzip();
-    let (epoch, revision, cluster_time) = core.registry.read(|state| (state.epoch(), state.revision(), state.now()));
     ClusterStatus {
         cluster_id: core.cluster.to_string(),
         epoch,
         node_id: core.node_id,
-        leader_id: core.current_leader(),
+        leader_id,
         term: metrics.current_term,
         revision,
         applied_index,
         committed_index,
         membership_index: metrics.membership_config.log_id().as_ref().map_or(0, |log_id| log_id.index),
         members_changing,
-        feature_level: cluster_feature_level(core),
+        feature_level,
         cluster_time,
         autopilot: reports.into_iter().flatten().next(),
         members,

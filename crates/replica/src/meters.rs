@@ -107,8 +107,8 @@ pub(crate) fn observe(core: &Core) -> Observation {
         };
         others.map(follower).collect()
     });
-    let applied_index = core.registry.applied_index();
-    let (revision, instances, tally) = core.registry.read(|state| (state.revision(), state.len(), state.tally()));
+    let (applied_index, (revision, instances, tally)) =
+        core.registry.read_with_index(|state| (state.revision(), state.len(), state.tally()));
     let (suspects, tenants_protected) = core.registry.read(|state| (state.suspects(), state.tenants_protected()));
     let (definitions, definition_bytes) = core.registry.read(|state| {
         let definitions = state.definitions();
@@ -117,7 +117,7 @@ pub(crate) fn observe(core: &Core) -> Observation {
     let (waiting_requests, waiting_bytes) = core.queue.waiting();
     Observation {
         is_leader: metrics.state.is_leader(),
-        leader: core.current_leader(),
+        leader: core.leader_of(metrics.current_term),
         term: metrics.current_term,
         last_log_index,
         committed_index: core.committed_index(),

@@ -26,6 +26,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use crate::contacts::ContactError;
 use crate::message::{Acknowledgement, Envelope, LeaderReport, Stamp, Stamped};
 use crate::peer::{ByteStream, PeerRoute, SentFlag, Transport, TransportError};
 
@@ -43,6 +44,7 @@ type CallFuture = Pin<Box<dyn Future<Output = Result<Bytes, TransportError>> + S
 /// A [`Transport`] behind a pointer, so that the rest of the crate is not generic over it.
 pub(crate) trait AnyTransport: Send + Sync {
     fn call(&self, address: String, route: PeerRoute, body: Bytes, timeout: Duration, sent: SentFlag) -> CallFuture;
+    fn call_anew(&self, address: String, route: PeerRoute, body: Bytes, timeout: Duration) -> CallFuture;
     fn call_streaming(&self, address: String, route: PeerRoute, body: ByteStream, timeout: Duration) -> CallFuture;
     fn is_gone(&self, address: String) -> Pin<Box<dyn Future<Output = bool> + Send>>;
 }
@@ -51,6 +53,11 @@ impl<T: Transport> AnyTransport for Arc<T> {
     fn call(&self, address: String, route: PeerRoute, body: Bytes, timeout: Duration, sent: SentFlag) -> CallFuture {
         let transport = self.clone();
         Box::pin(async move { T::call(&transport, &address, route, body, timeout, &sent).await })
+    }
+
+    fn call_anew(&self, address: String, route: PeerRoute, body: Bytes, timeout: Duration) -> CallFuture {
+        let transport = self.clone();
+        Box::pin(async move { T::call_anew(&transport, &address, route, body, timeout).await })
     }
 
     fn call_streaming(&self, address: String, route: PeerRoute, body: ByteStream, timeout: Duration) -> CallFuture {
@@ -107,8 +114,8 @@ pub(crate) struct Network {
     tentative: Arc<Mutex<BTreeMap<NodeId, TentativeAddress>>>,
     /// How far each peer has acknowledged the log to this leader.
     acknowledged: Arc<Mutex<BTreeMap<NodeId, Acknowledgement>>>,
-    /// The last error of each peer.
-    last_errors: Arc<Mutex<BTreeMap<NodeId, String>>>,
+    /// The last error of each peer, and its time.
+    last_errors: Arc<Mutex<BTreeMap<NodeId, (Instant, ContactError)>>>,
     pub(crate) snapshots_sent: Arc<Counter>,
 }
 
@@ -231,11 +238,11 @@ impl Network {
         (noted.vote == vote && missed <= noted.acknowledged).then_some(noted)
     }
 
-    pub(crate) fn last_error(&self, peer: NodeId) -> Option<String> {
+    pub(crate) fn last_error(&self, peer: NodeId) -> Option<(Instant, ContactError)> {
         self.last_errors.lock().get(&peer).cloned()
     }
 
-    fn envelope<T>(&self, target: NodeId, body: T) -> Envelope<T> {
+    pub(crate) fn envelope<T>(&self, target: NodeId, body: T) -> Envelope<T> {
         let echo = || self.stamps.lock().get(&target).copied();
         let report = self.leader_state.lock().map(|state| state.report(Instant::now(), echo()));
         Envelope { cluster: self.cluster, from: self.node_id, target, report, body }
@@ -270,7 +277,7 @@ impl Network {
     }
 
     fn note_failure(&self, target: NodeId, address: &str, error: &CallError) {
-        self.last_errors.lock().insert(target, with_sources(error));
+        self.last_errors.lock().insert(target, (Instant::now(), ContactError::new(self.node_id, target, error)));
         if error.was_not_sent() {
             let mut tentative = self.tentative.lock();
             if tentative.get(&target).is_some_and(|tentative| tentative.address == address) {
@@ -509,6 +516,10 @@ mod tests {
 
     impl AnyTransport for NoTransport {
         fn call(&self, _: String, _: PeerRoute, _: Bytes, _: Duration, _: SentFlag) -> CallFuture {
+            unreachable!("nothing is sent")
+        }
+
+        fn call_anew(&self, _: String, _: PeerRoute, _: Bytes, _: Duration) -> CallFuture {
             unreachable!("nothing is sent")
         }
 

@@ -79,7 +79,7 @@ impl PeerWarnings {
         });
         for finding in &report.findings {
             if Duration::from_millis(finding.silent_ms) >= warn_after && self.silent.insert(finding.node_id) {
-                let why = core.network.last_error(finding.node_id);
+                let why = core.network.last_error(finding.node_id).map(|(_, error)| error.detail);
                 tracing::warn!(node = finding.node_id, silent_ms = finding.silent_ms, why, "a node does not answer");
             }
         }

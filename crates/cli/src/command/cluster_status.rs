@@ -3,11 +3,11 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use rollcall_api::{ClusterStatusResponse, KeptBecause, Role};
+use rollcall_api::{ClusterReport, ClusterStatusResponse, KeptBecause, Role};
 use rollcall_client::with_sources;
 use tokio::time::Instant;
 
-use super::{attempt, client};
+use super::{attempt, client, contacts};
 use crate::args::{Global, StatusFlags};
 use crate::failure::Failure;
 use crate::output::{self, Format, Table};
@@ -23,7 +23,7 @@ pub(super) async fn run(global: &Global, flags: &StatusFlags) -> Result<(), Fail
     if flags.watch {
         return watch(global).await;
     }
-    let status = attempt("ask for the cluster status", client(global)?.cluster_status().await)?;
+    let status = attempt("ask for the cluster status", client(global)?.cluster_report().await)?;
     output::show(global.output, &status, describe)
 }
 
@@ -34,7 +34,7 @@ async fn watch(global: &Global) -> Result<(), Failure> {
     let mut before: Option<(Instant, ClusterStatusResponse)> = None;
     loop {
         let result = tokio::select! {
-            result = client.cluster_status() => result,
+            result = client.cluster_report() => result,
             _ = signals.next() => return Ok(()),
         };
         let text = match (global.output, result) {
@@ -46,12 +46,13 @@ async fn watch(global: &Global) -> Result<(), Failure> {
                 String::new()
             }
             (Format::Table, Err(error)) => format!("no cluster status: {}\n", with_sources(&error)),
-            (Format::Table, Ok(status)) => {
+            (Format::Table, Ok(cluster)) => {
                 let now = Instant::now();
-                let rates =
-                    before.as_ref().map_or_else(String::new, |(at, before)| rates(before, &status, now - *at));
-                let text = describe(&status) + &rates;
-                before = Some((now, status));
+                let rates = before
+                    .as_ref()
+                    .map_or_else(String::new, |(at, before)| rates(before, &cluster.status, now - *at));
+                let text = describe(&cluster) + &rates;
+                before = Some((now, cluster.status));
                 text
             }
         };
@@ -115,7 +116,8 @@ pub(super) fn feature_level(status: &ClusterStatusResponse) -> String {
     format!("{level}; the upgrade to {next} waits for {}", nodes.join(", "))
 }
 
-fn describe(status: &ClusterStatusResponse) -> String {
+fn describe(cluster: &ClusterReport) -> String {
+    let status = &cluster.status;
     let leader = status.leader_id.map_or_else(|| "none".to_owned(), |leader| leader.to_string());
     let mut text = output::fields(&[
         ("cluster", format!("{}, epoch {}", status.cluster_id, status.epoch)),
@@ -127,10 +129,19 @@ fn describe(status: &ClusterStatusResponse) -> String {
         ("cluster time", format!("{} ms", status.cluster_time_ms)),
     ]);
     text += &autopilot(status);
+    for node in status.members.iter().map(|member| member.node_id).filter(|node| cluster.last_error(*node).is_some())
+    {
+        // As wide as the fields above.
+        text += &output::fields(&[
+            ("last error   ", contacts::silence(cluster, node)),
+            ("", contacts::advice(cluster, node)),
+        ]);
+    }
     let unknown = || "?".to_owned();
     let is_member = |id: &u64| status.members.iter().any(|member| member.node_id == *id);
+    // Scripts count the columns, so new ones come last.
     let mut table =
-        Table::new(&["NODE", "ROLE", "CLIENTS", "PEERS", "REACHABLE", "APPLIED", "LAG", "VERSION", "LEVEL"]);
+        Table::new(&["NODE", "ROLE", "CLIENTS", "PEERS", "REACHABLE", "APPLIED", "LAG", "VERSION", "LEVEL", "NAME"]);
     for member in &status.members {
         let role = match member.role {
             Role::Voter if status.leader_id == Some(member.node_id) => "leader",
@@ -152,6 +163,7 @@ fn describe(status: &ClusterStatusResponse) -> String {
             member.lag_entries.map_or_else(unknown, |lag| lag.to_string()),
             member.version.clone().unwrap_or_else(unknown),
             if member.reachable { member.feature_level.to_string() } else { unknown() },
+            cluster.name(member.node_id),
         ]);
     }
     text.push('\n');

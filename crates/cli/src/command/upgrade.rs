@@ -1,18 +1,18 @@
 //! `rollcall cluster upgrade`: says whether the next node may be replaced, and finishes an upgrade.
 //!
-//! The check only needs the cluster's status. So it works with nodes of every release, also before the first node has
-//! the new program.
+//! The check works with nodes of every release, also before the first node has the new program. It names the nodes
+//! that are too old to try new connections.
 
 use std::time::Duration;
 
-use rollcall_api::{ClusterStatusResponse, MemberInfo, Role, UnfinishedUpgrade};
+use rollcall_api::{ClusterReport, ClusterStatusResponse, ConnectionsResponse, MemberInfo, Role, UnfinishedUpgrade};
 use rollcall_client::{Client, Error};
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::cluster::{POLL_PAUSE, PROBE_TIMEOUT, WAIT_TIMEOUT_DEFAULT};
 use super::members::majority;
-use super::{FEATURE_LEVEL, attempt, client, cluster_status};
+use super::{FEATURE_LEVEL, attempt, client, cluster_status, contacts};
 use crate::args::{Global, Upgrade};
 use crate::failure::Failure;
 use crate::output;
@@ -22,16 +22,18 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// A voter that lacks more entries would delay writes after the next one stops.
 const LAG_ENTRIES_MAX: u64 = 100;
 
+/// Enough for the nodes to give up on a connection that hangs.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
+
 pub(super) async fn run(global: &Global, args: &Upgrade) -> Result<(), Failure> {
     let client = client(global)?;
     if args.finish {
         return finish(global, &client, args.dry_run).await;
     }
-    let status = match args.wait {
-        true => wait(&client, global.timeout.unwrap_or(WAIT_TIMEOUT_DEFAULT)).await?,
-        false => attempt("ask for the cluster status", client.cluster_status().await)?,
+    let (check, status) = match args.wait {
+        true => wait(global, &client, global.timeout.unwrap_or(WAIT_TIMEOUT_DEFAULT)).await?,
+        false => attempt("ask for the cluster status", check(global, &client).await)?,
     };
-    let check = Check::new(&status);
     let refused = if args.check { check.refusal() } else { None };
     output::show(global.output, &check, |check| match &refused {
         // Standard error has the reasons.
@@ -41,20 +43,31 @@ pub(super) async fn run(global: &Global, args: &Upgrade) -> Result<(), Failure> 
     refused.map_or(Ok(()), |why| Err(Failure::UpgradeRefused { why }))
 }
 
+async fn check(global: &Global, client: &Client) -> Result<(Check, ClusterStatusResponse), Error> {
+    // First, because it makes the nodes read changed certificates. The status has their warnings.
+    let connections = contacts::check(global, client).await?;
+    let cluster = client.cluster_report().await?;
+    Ok((Check::new(&cluster, &connections), cluster.status))
+}
+
 /// Waits until the next node may be replaced.
-async fn wait(client: &Client, timeout: Duration) -> Result<ClusterStatusResponse, Failure> {
+async fn wait(
+    global: &Global,
+    client: &Client,
+    timeout: Duration,
+) -> Result<(Check, ClusterStatusResponse), Failure> {
     let deadline = Instant::now() + timeout;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
-        let client = client.with_timeout(PROBE_TIMEOUT.min(left.max(POLL_PAUSE)));
-        let missing = match client.cluster_status().await {
-            Ok(status) => match Check::new(&status).refusal() {
+        let client = client.with_timeout(left.clamp(PROBE_TIMEOUT, CHECK_TIMEOUT));
+        let missing = match check(global, &client).await {
+            Ok((check, status)) => match check.refusal() {
                 Some(why) => why,
-                None => return Ok(status),
+                None => return Ok((check, status)),
             },
             Err(error) => format!("no cluster status: {error}"),
         };
-        if left.is_zero() {
+        if Instant::now() >= deadline {
             return Err(Failure::NotReady { timeout_ms: timeout.as_millis(), missing });
         }
         tokio::time::sleep(POLL_PAUSE.min(left)).await;
@@ -66,6 +79,7 @@ async fn wait(client: &Client, timeout: Duration) -> Result<ClusterStatusRespons
 struct Check {
     may_replace: bool,
     obstacles: Vec<Obstacle>,
+    not_checked: Vec<String>,
     /// The version of this program.
     version: &'static str,
     /// The nodes that run another version. The leader is the last one, so that leadership changes only once.
@@ -75,7 +89,7 @@ struct Check {
     unfinished_upgrade: Option<UnfinishedUpgrade>,
 }
 
-/// What holds back the replacement of a node. The codes are those of the HTTP API.
+/// What holds back the replacement of a node. Where the HTTP API has a code for it, this is the same.
 #[derive(Debug, Serialize)]
 struct Obstacle {
     code: &'static str,
@@ -83,8 +97,9 @@ struct Obstacle {
 }
 
 impl Check {
-    fn new(status: &ClusterStatusResponse) -> Self {
-        let obstacles = obstacles(status, FEATURE_LEVEL);
+    fn new(cluster: &ClusterReport, connections: &ConnectionsResponse) -> Self {
+        let status = &cluster.status;
+        let obstacles = obstacles(cluster, connections, FEATURE_LEVEL);
         let others = status.members.iter().filter(|member| member.version.as_deref() != Some(VERSION));
         let (leader, mut other_versions): (Vec<_>, Vec<_>) =
             others.map(|member| member.node_id).partition(|node| Some(*node) == status.leader_id);
@@ -92,6 +107,7 @@ impl Check {
         Self {
             may_replace: obstacles.is_empty(),
             obstacles,
+            not_checked: contacts::not_checked(cluster, connections).into_iter().collect(),
             version: VERSION,
             other_versions,
             feature_level: status.feature_level,
@@ -107,7 +123,8 @@ impl Check {
 }
 
 /// `program_level` is the feature level of the program that is to replace that of the next node.
-fn obstacles(status: &ClusterStatusResponse, program_level: u64) -> Vec<Obstacle> {
+fn obstacles(cluster: &ClusterReport, connections: &ConnectionsResponse, program_level: u64) -> Vec<Obstacle> {
+    let status = &cluster.status;
     let mut found = Vec::new();
     let mut add = |code, detail| found.push(Obstacle { code, detail });
     let cluster_level = status.feature_level;
@@ -131,11 +148,23 @@ fn obstacles(status: &ClusterStatusResponse, program_level: u64) -> Vec<Obstacle
     for voter in &voters {
         let node = voter.node_id;
         match voter.lag_entries {
-            _ if !voter.reachable => add("node_unreachable", format!("node {node} does not answer: start it first")),
+            _ if !voter.reachable => add(
+                "node_unreachable",
+                format!("{}; {}", contacts::silence(cluster, node), contacts::advice(cluster, node)),
+            ),
             Some(lag) if lag > LAG_ENTRIES_MAX => {
                 add("not_caught_up", format!("node {node} is {lag} entries behind"))
             }
             _ => {}
+        }
+    }
+    for node in contacts::cut_off(cluster, connections) {
+        add("cannot_reconnect", format!("{}; {}", node.what, node.help));
+    }
+    for member in &status.members {
+        let warnings = member.warnings.iter().flatten();
+        for warning in warnings.filter(|warning| matches!(warning.name.as_str(), "tls_files" | "peer_tls_files")) {
+            add("cannot_restart", format!("{} would not start again: {}", cluster.named(member), warning.detail));
         }
     }
     let answering = voters.iter().filter(|voter| voter.reachable).count();
@@ -157,11 +186,10 @@ fn describe(check: &Check, status: &ClusterStatusResponse) -> String {
         [] => format!("every node runs version {VERSION}"),
         nodes => format!("this program is version {VERSION}; another one runs at node {}", nodes.join(", ")),
     };
-    output::fields(&[
-        ("upgrade", next),
-        ("versions", versions),
-        ("feature level", cluster_status::feature_level(status)),
-    ])
+    let mut fields =
+        vec![("upgrade", next), ("versions", versions), ("feature level", cluster_status::feature_level(status))];
+    fields.extend(check.not_checked.iter().map(|what| ("not checked", what.clone())));
+    output::fields(&fields)
 }
 
 async fn finish(global: &Global, client: &Client, dry_run: bool) -> Result<(), Failure> {
@@ -211,7 +239,10 @@ mod tests {
             parent.insert(name.to_owned(), value.clone());
         }
         let status = serde_json::from_value(status).expect("a status");
-        obstacles(&status, program_level).into_iter().map(|obstacle| obstacle.code).collect()
+        obstacles(&status, &ConnectionsResponse::default(), program_level)
+            .into_iter()
+            .map(|obstacle| obstacle.code)
+            .collect()
     }
 
     #[test]
@@ -223,6 +254,8 @@ mod tests {
         assert_eq!(codes(6, &[("/members/2/replaces", 1.into())]), ["change_in_progress"]);
         assert_eq!(codes(6, &[("/members/1/lag_entries", 5_000.into())]), ["not_caught_up"]);
         assert_eq!(codes(6, &[("/members/1/reachable", false.into())]), ["node_unreachable", "quorum_at_risk"]);
+        let warnings = json!([{"name": "slow_flush", "detail": ""}, {"name": "peer_tls_files", "detail": ""}]);
+        assert_eq!(codes(6, &[("/members/1/warnings", warnings)]), ["cannot_restart"]);
         // A learner that is down holds back nothing, but two voters need each other.
         let learner = [("/members/2/role", json!("learner")), ("/members/2/reachable", false.into())];
         assert_eq!(codes(6, &learner), ["quorum_at_risk"]);

@@ -12,7 +12,7 @@ use bytes::{Buf, Bytes};
 use futures_util::StreamExt;
 use parking_lot::Mutex;
 use rollcall_names::Resolver;
-use rollcall_replica::{ByteStream, Patience, PeerRoute, SentFlag, Transport, TransportError};
+use rollcall_replica::{ByteStream, Cause, Diagnosis, Patience, PeerRoute, SentFlag, Transport, TransportError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -22,6 +22,7 @@ use tokio_util::codec::FramedRead;
 use tokio_util::either::Either;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::explain::explained;
 use super::{PREAMBLE, Status, codec, decode_frame, encode_frame, send, set_socket_options, stall_timeout};
 use crate::address::split_address;
 use crate::tls::{self, PortTls, Reader, Stream, Writer};
@@ -247,29 +248,21 @@ impl Dialer {
                 return Ok(Either::Left(plain));
             };
             let (host, _) = split_address(address).ok_or(io::ErrorKind::InvalidInput)?;
-            let mut stream = secured.dial(host, plain).await.map_err(with_hint)?;
+            let mut stream = secured.dial(host, plain).await?;
             stream.write_all(PREAMBLE).await?;
             stream.flush().await?;
             let mut answer = [0; PREAMBLE.len()];
             stream.read_exact(&mut answer).await?;
             if answer == *PREAMBLE { Ok(stream) } else { Err(io::ErrorKind::InvalidData.into()) }
         };
-        tokio::time::timeout(self.patience.wait(HANDSHAKE_TIMEOUT, HANDSHAKE_ROUND_TRIPS), handshake).await?
+        tokio::time::timeout(self.patience.wait(HANDSHAKE_TIMEOUT, HANDSHAKE_ROUND_TRIPS), handshake)
+            .await?
+            .map_err(explained)
     }
 
     async fn connect(&self, address: &str) -> io::Result<TcpStream> {
         let (host, port) = split_address(address).ok_or(io::ErrorKind::InvalidInput)?;
         self.resolver.connect(host, port, self.patience.wait(CONNECT_TIMEOUT, CONNECT_ROUND_TRIPS)).await
-    }
-}
-
-/// Adds what an operator can do about a failed handshake, if the error does not say it.
-fn with_hint(error: io::Error) -> io::Error {
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-        Some(rustls::Error::InvalidMessage(_)) => {
-            io::Error::other("it speaks no TLS: give all nodes peer_tls_cert, peer_tls_key and peer_tls_ca, or none")
-        }
-        _ => error,
     }
 }
 
@@ -322,6 +315,22 @@ impl Transport for PeerClient {
             Err(CallError::NotSent(source)) => Err(unreachable_error(address, source)),
             Err(CallError::Lost(source)) => Err(lost_error(address, source)),
         }
+    }
+
+    async fn call_anew(
+        &self,
+        address: &str,
+        route: PeerRoute,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, TransportError> {
+        if let Some(secured) = self.dialer.secured.clone() {
+            // The node would read changed files only some seconds later. This fails only while the runtime ends.
+            let _ = tokio::task::spawn_blocking(move || secured.refresh(false)).await;
+        }
+        // A new client remembers neither connections nor the addresses of host names.
+        let client = Self::new(self.dialer.secured.clone(), self.dialer.patience);
+        client.call(address, route, body, timeout, &SentFlag::default()).await
     }
 
     async fn is_gone(&self, address: &str) -> bool {
@@ -377,8 +386,10 @@ fn into_result(address: &str, status: Status, body: Bytes) -> Result<Bytes, Tran
     match status {
         Status::Answered => Ok(body),
         Status::Refused => Err(TransportError::Refused { address: address.to_owned(), reason: reason() }),
-        Status::Unavailable => Err(lost_error(address, io::Error::other(reason()))),
-        Status::Starting => Err(unreachable_error(address, io::Error::other(reason()))),
+        Status::Unavailable => Err(lost_error(address, Diagnosis { cause: Cause::Refused, text: reason() }.into())),
+        Status::Starting => {
+            Err(unreachable_error(address, Diagnosis { cause: Cause::Starting, text: reason() }.into()))
+        }
     }
 }
 

@@ -9,10 +9,11 @@
 //! that the server has accepted its certificate, which a TLS 1.3 handshake alone does not.
 //!
 //! Modules: `dial` calls peers, and `serve` answers them. `receive` reads requests within a memory budget. `caller`
-//! checks that a request's sender has the certificate of that node.
+//! checks that a request's sender has the certificate of that node. `explain` says why a handshake failed.
 
 mod caller;
 mod dial;
+mod explain;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod receive;

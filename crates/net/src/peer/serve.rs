@@ -18,6 +18,7 @@ use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 use super::caller::Caller;
+use super::explain::explained;
 use super::receive::{Request, RequestReader};
 use super::{HEAD_BYTES, LENGTH_BYTES, PREAMBLE, Status, encode_frame, send, set_socket_options, stall_timeout};
 use crate::connections::Connections;
@@ -287,7 +288,7 @@ async fn connection<M: Member>(
         }
         Err(AcceptError::Handshake(error)) => {
             if let Some(untold) = warns() {
-                tracing::warn!(?from, %error, untold, "a TLS handshake on the peer port failed");
+                tracing::warn!(?from, error = %explained(error), untold, "a TLS handshake on the peer port failed");
             }
             return Ok(());
         }

@@ -120,6 +120,12 @@ impl StateHandle {
         f(&self.0.replicated.read().state)
     }
 
+    /// As [`Self::read`], and returns the index of the last entry in that state first.
+    pub fn read_with_index<T>(&self, f: impl FnOnce(&State) -> T) -> (u64, T) {
+        let replicated = self.0.replicated.read();
+        (replicated.applied.map_or(0, |applied| applied.index), f(&replicated.state))
+    }
+
     /// As [`Self::read`], but returns none while an entry is being applied.
     pub fn try_read<T>(&self, f: impl FnOnce(&State) -> T) -> Option<T> {
         self.0.replicated.try_read().map(|replicated| f(&replicated.state))

@@ -5,77 +5,109 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use jiff::Timestamp;
-use rollcall_client::{Error, with_sources};
+use rollcall_client::api::{ClusterReport, ConnectionsResponse};
+use rollcall_client::{Client, Error, with_sources};
 
 use super::facts::{Facts, Node};
 use super::metrics::Metrics;
 use crate::args::Global;
-use crate::command::{attempt, build, builder, client};
+use crate::command::{attempt, client, contacts};
 use crate::failure::Failure;
 
 /// How long one node may take for an answer.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What one endpoint said.
-struct Answer {
-    cluster_id: String,
-    node_id: u64,
-    node: Node,
-    /// What the node did not say, and why.
-    missing: Vec<String>,
+/// What one endpoint said about its cluster.
+struct View {
+    endpoint: String,
+    client: Client,
+    cluster: ClusterReport,
 }
 
 /// Also returns what could not be read, and why.
 pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Failure> {
     let client = client(global)?;
-    let status = attempt("ask for the cluster status", client.cluster_status().await)?;
     // The given endpoints come first: an address of the membership may not be reachable from this machine.
-    let is_secure = global.endpoints().any(|endpoint| endpoint.starts_with("https:"));
-    let scheme = if is_secure { "https://" } else { "" };
-    let given = global.endpoints().filter(|endpoint| !endpoint.starts_with("mdns:")).cloned();
-    let members = status.members.iter().map(|member| format!("{scheme}{}", member.api_address));
-    let mut endpoints: Vec<String> = Vec::new();
-    for endpoint in given.chain(members) {
-        if !endpoints.contains(&endpoint) {
-            endpoints.push(endpoint);
-        }
-    }
-    let answers = join_all(endpoints.iter().map(|endpoint| ask(global, endpoint))).await;
+    let given: Vec<_> = global.endpoints().filter(|endpoint| !endpoint.starts_with("mdns:")).cloned().collect();
+    let mut views = ask_all(global, &given).await;
+    // A node that founded a cluster by mistake is alone in it.
+    let cluster = match views.iter().rev().max_by_key(|view| view.cluster.status.members.len()) {
+        Some(view) => view.cluster.clone(),
+        None => attempt("ask for the cluster status", client.cluster_report().await)?,
+    };
+    let members = cluster.status.members.iter().map(|member| contacts::endpoint_of(global, &member.api_address));
+    let members: Vec<_> = members.filter(|endpoint| !given.contains(endpoint)).collect();
+    views.extend(ask_all(global, &members).await);
 
-    let mut nodes: BTreeMap<u64, Node> = BTreeMap::new();
-    let (mut strangers, mut missing) = (Vec::new(), Vec::new());
-    for (endpoint, answer) in endpoints.into_iter().zip(answers) {
-        match answer {
-            Ok(answer) if answer.cluster_id != status.cluster_id => strangers.push(endpoint),
-            Ok(answer) if !nodes.contains_key(&answer.node_id) => {
-                missing.extend(answer.missing);
-                nodes.insert(answer.node_id, answer.node);
-            }
-            // A member that does not answer is missing below.
-            Ok(_) | Err(_) => {}
+    let (mut own, mut strangers) = (BTreeMap::new(), BTreeMap::new());
+    for view in views {
+        let status = &view.cluster.status;
+        if status.cluster_id == cluster.status.cluster_id {
+            own.entry(status.node_id).or_insert(view);
+        } else {
+            strangers.entry((status.cluster_id.clone(), status.node_id)).or_insert(view.endpoint);
         }
     }
-    let unasked = status.members.iter().filter(|member| member.reachable && !nodes.contains_key(&member.node_id));
+    // A node that is cut off would blame all others, so the leader's view counts.
+    let best = own.values().max_by_key(|view| {
+        let status = &view.cluster.status;
+        (status.leader_id.is_some(), status.term, status.leader_id == Some(status.node_id))
+    });
+    let (client, cluster) = best.map_or((&client, cluster), |view| (&view.client, view.cluster.clone()));
+
+    let mut missing = Vec::new();
+    // Before the health, because it makes the nodes read changed certificates.
+    let connections = match contacts::check(global, client).await {
+        Ok(connections) => {
+            missing.extend(contacts::not_checked(&cluster, &connections));
+            connections
+        }
+        Err(error) => {
+            missing.push(format!("new connections: {}", with_sources(&error)));
+            ConnectionsResponse::default()
+        }
+    };
+    let mut nodes = BTreeMap::new();
+    for (id, (node, unread)) in own.keys().zip(join_all(own.values().map(examine)).await) {
+        nodes.insert(*id, node);
+        missing.extend(unread);
+    }
+    let unasked =
+        cluster.status.members.iter().filter(|member| member.reachable && !nodes.contains_key(&member.node_id));
     missing.extend(
         unasked.map(|member| {
             format!("node {}, which this machine cannot reach at {}", member.node_id, member.api_address)
         }),
     );
-    let tokens = match client.tokens().await {
+    let tokens = match client.token_list().await {
         Ok(answer) => answer.tokens,
         Err(error) => {
             missing.push(format!("the tokens: {}", with_sources(&error)));
             Vec::new()
         }
     };
-    let facts = Facts { status, nodes, strangers, tokens, config: None, now: Timestamp::now() };
+    let strangers = strangers.into_values().collect();
+    let facts = Facts { cluster, connections, nodes, strangers, tokens, config: None, now: Timestamp::now() };
     Ok((facts, missing))
 }
 
-async fn ask(global: &Global, endpoint: &str) -> Result<Answer, Failure> {
-    let client = build(builder(global, global.tenant.as_deref())?.only_endpoint(endpoint))?;
-    let client = client.with_timeout(NODE_TIMEOUT.min(client.timeout()));
-    let status = attempt("ask for the cluster status", client.cluster_status().await)?;
+fn impatient(client: &Client) -> Client {
+    client.with_timeout(NODE_TIMEOUT.min(client.timeout()))
+}
+
+/// Leaves out endpoints that do not answer.
+async fn ask_all(global: &Global, endpoints: &[String]) -> Vec<View> {
+    let asked = endpoints.iter().map(|endpoint| async move {
+        let client = contacts::client_of(global, endpoint)?;
+        let cluster = impatient(&client).cluster_report().await.ok()?;
+        Some(View { endpoint: endpoint.clone(), client, cluster })
+    });
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
+/// Also returns what the node did not say, and why.
+async fn examine(view: &View) -> (Node, Vec<String>) {
+    let (client, status) = (impatient(&view.client), &view.cluster.status);
     let (health, metrics) = tokio::join!(client.health(), client.metrics());
     let mut missing = Vec::new();
     let mut note = |what: &str, error: &Error| {
@@ -84,5 +116,5 @@ async fn ask(global: &Global, endpoint: &str) -> Result<Answer, Failure> {
     let health = health.inspect_err(|error| note("health", error)).unwrap_or_default();
     let metrics = metrics.inspect_err(|error| note("metrics", error)).unwrap_or_default();
     let node = Node { health, metrics: Metrics::parse(&metrics) };
-    Ok(Answer { cluster_id: status.cluster_id, node_id: status.node_id, node, missing })
+    (node, missing)
 }

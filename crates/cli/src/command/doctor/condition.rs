@@ -1,6 +1,6 @@
 //! Rules about single nodes, and about what the cluster does: its disks, certificates, backups, tokens and alerts.
 
-use rollcall_client::api::{ReadinessCheck, TokenInfo, TokenStatus};
+use rollcall_client::api::{ReadinessCheck, TokenInfo, TokenStatus, WithMoreVerbs};
 
 use super::facts::{Facts, Finding, Severity, group, name_nodes};
 use crate::command::format_duration;
@@ -41,7 +41,7 @@ fn unready_nodes(facts: &Facts) -> Vec<Finding> {
         Some((*id, check.detail.clone()))
     });
     // Without a leader, no node is ready.
-    let nodes = nodes.filter(|_| facts.status.leader_id.is_some());
+    let nodes = nodes.filter(|_| facts.cluster.status.leader_id.is_some());
     let finding = |(why, nodes): (String, Vec<u64>)| {
         let verb = if nodes.len() == 1 { "is" } else { "are" };
         let what = format!("{} {verb} not ready: {why}", name_nodes(&nodes));
@@ -63,8 +63,9 @@ fn remedy(warning: &str) -> (Severity, &'static str) {
             (Severity::Critical, "correct the certificate files; with these, the node would not start again")
         }
         "tls_expiry" | "peer_tls_expiry" => {
-            (Severity::Critical, "replace the certificate and its key; the node reads them again by itself")
+            (Severity::Critical, "renew it, as by `rollcall tls renew DIR`; the node reads new files by itself")
         }
+        "other_cluster" => (Severity::Critical, "run `rollcall cluster doctor` at a node of the other cluster too"),
         "slow_flush" => (Severity::Warning, "set `data_dir` to a directory on a faster disk"),
         "open_files" => {
             (Severity::Warning, "raise the limit: `LimitNOFILE=` of systemd, `ulimits:` of Compose, `ulimit -n`")
@@ -153,22 +154,25 @@ fn backups(facts: &Facts) -> Vec<Finding> {
 
 /// Tokens that clients use and that end soon. Leaves out tokens that were made for a short time.
 fn tokens(facts: &Facts) -> Vec<Finding> {
-    let ends_soon = |token: &&TokenInfo| {
+    let ends_soon = |token: &TokenInfo| {
         let made_at: Option<jiff::Timestamp> = token.created_at.parse().ok();
         let age_ms = made_at.map_or(0, |made_at| facts.now.as_millisecond() - made_at.as_millisecond());
         let left_ms = token.expires_in_ms.filter(|left_ms| *left_ms < TOKEN_ENDS_SOON_MS);
         let is_used = token.status == TokenStatus::Active && token.last_used_at.is_some();
         is_used && left_ms.is_some() && u64::try_from(age_ms).is_ok_and(|age_ms| age_ms > TOKEN_ENDS_SOON_MS)
     };
-    let finding = |token: &TokenInfo| {
+    let finding = |WithMoreVerbs { base: token, more_verbs, .. }: &WithMoreVerbs<TokenInfo>| {
         let left = format_duration(token.expires_in_ms.unwrap_or_default());
         let purpose = Some(&token.description).filter(|text| !text.is_empty()).map(|text| format!(" ({text})"));
         let what = format!("token {}{} ends in {left}", token.id, purpose.unwrap_or_default());
         let (role, tenant) = (word(&token.role), &token.tenant);
-        let help = format!("give its clients another: `rollcall token create --role {role} --tenant '{tenant}'`");
+        let verbs = token.verbs.iter().map(word).chain(more_verbs.iter().cloned());
+        let verbs = verbs.map(|verb| format!(" --verb {verb}")).collect::<Vec<_>>().concat();
+        let help =
+            format!("give its clients another: `rollcall token create --role {role} --tenant '{tenant}'{verbs}`");
         Finding::new(Severity::Warning, "token_expiry", what, help)
     };
-    facts.tokens.iter().filter(ends_soon).map(finding).collect()
+    facts.tokens.iter().filter(|token| ends_soon(&token.base)).map(finding).collect()
 }
 
 fn protection(facts: &Facts) -> Vec<Finding> {
@@ -215,5 +219,9 @@ fn configuration(facts: &Facts) -> Vec<Finding> {
     };
     let faults = config.faults.iter().map(|fault| finding(Severity::Critical, "configuration_faulty", fault));
     let unused = config.unused.iter().map(|setting| finding(Severity::Advice, "setting_unused", setting));
-    faults.chain(unused).collect()
+    let risks = config
+        .risks
+        .iter()
+        .map(|risk| Finding::new(Severity::Warning, risk.name, format!("{}: {}", config.file, risk.what), risk.help));
+    faults.chain(risks).chain(unused).collect()
 }

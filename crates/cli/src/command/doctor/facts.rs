@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use rollcall_client::Health;
-use rollcall_client::api::{ClusterStatusResponse, MemberInfo, Role, TokenInfo};
+use rollcall_client::api::{ClusterReport, ConnectionsResponse, MemberInfo, Role, TokenInfo, WithMoreVerbs};
 use serde::Serialize;
 
 use super::metrics::Metrics;
@@ -13,12 +13,13 @@ use crate::command::config::CheckedFile;
 /// The answers of a cluster.
 #[derive(Debug)]
 pub(super) struct Facts {
-    pub(super) status: ClusterStatusResponse,
+    pub(super) cluster: ClusterReport,
+    pub(super) connections: ConnectionsResponse,
     /// The nodes that answered, by number.
     pub(super) nodes: BTreeMap<u64, Node>,
     /// Given endpoints that belong to another cluster.
     pub(super) strangers: Vec<String>,
-    pub(super) tokens: Vec<TokenInfo>,
+    pub(super) tokens: Vec<WithMoreVerbs<TokenInfo>>,
     /// A node's configuration file, if the operator named one.
     pub(super) config: Option<CheckedFile>,
     pub(super) now: Timestamp,
@@ -77,7 +78,7 @@ impl Finding {
 
 impl Facts {
     pub(super) fn voters(&self) -> impl Iterator<Item = &MemberInfo> {
-        self.status.members.iter().filter(|member| member.role == Role::Voter)
+        self.cluster.status.members.iter().filter(|member| member.role == Role::Voter)
     }
 
     /// How many voters must agree.

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use rollcall_client::api::{MemberInfo, Role};
 
 use super::facts::{Facts, Finding, Severity, group, name_nodes};
-use crate::command::format_duration;
+use crate::command::{contacts, format_duration};
 
 /// A member that lacks so many log entries will need a snapshot.
 const LAG_ENTRIES_MAX: u64 = 10_000;
@@ -15,6 +15,7 @@ const LAG_ENTRIES_MAX: u64 = 10_000;
 pub(super) const RULES: &[fn(&Facts) -> Vec<Finding>] = &[
     leader,
     silent_members,
+    new_connections,
     number_of_voters,
     learners,
     lagging_members,
@@ -27,39 +28,43 @@ pub(super) const RULES: &[fn(&Facts) -> Vec<Finding>] = &[
 ];
 
 fn leader(facts: &Facts) -> Vec<Finding> {
-    let help = "start the missing voters; if too many are gone for good: `rollcall cluster recover`";
+    let help = "bring back the missing voters; if too many are gone for good: `rollcall cluster recover`";
     let what = "no leader is known, so nothing can be written";
     let finding = || Finding::new(Severity::Critical, "no_leader", what, help);
-    facts.status.leader_id.is_none().then(finding).into_iter().collect()
+    facts.cluster.status.leader_id.is_none().then(finding).into_iter().collect()
 }
 
+/// One finding for each node, because each may have another cause.
 fn silent_members(facts: &Facts) -> Vec<Finding> {
-    let finding = |severity: Severity, name: &str, nodes: Vec<u64>, effect: &str| {
-        let verb = if nodes.len() == 1 { "does" } else { "do" };
-        let what = format!("{} {verb} not answer; {effect}", name_nodes(&nodes));
-        let replace = format!("`rollcall cluster replace {} PEER_ADDRESS`", nodes[0]);
-        let help = format!("start the node again; if it is gone for good, start an empty one, and then {replace}");
-        Finding::new(severity, name, what, help).at(nodes)
+    let cluster = &facts.cluster;
+    // A node may answer questions and still take no entries from the leader.
+    let is_silent = |member: &&MemberInfo| {
+        let mut silent = cluster.status.autopilot.iter().flat_map(|autopilot| &autopilot.findings);
+        let id = member.node_id;
+        !member.reachable || (cluster.last_error(id).is_some() && silent.any(|node| node.node_id == id))
     };
-    let silent = |role: Role| -> Vec<u64> {
-        let members = facts.status.members.iter().filter(|member| member.role == role && !member.reachable);
-        members.map(|member| member.node_id).collect()
-    };
-    let (voters, learners) = (silent(Role::Voter), silent(Role::Learner));
-    let mut findings = Vec::new();
-    if !voters.is_empty() {
-        let (total, quorum) = (facts.voters().count(), facts.quorum());
-        let (severity, effect) = match total - voters.len() {
-            up if up < quorum => (Severity::Critical, "too few voters are left, so nothing can be written"),
-            up if up == quorum => (Severity::Critical, "if one more voter fails, nothing can be written"),
-            _ => (Severity::Warning, "the cluster survives fewer failures"),
+    let (up, quorum) = (facts.voters().filter(|voter| !is_silent(voter)).count(), facts.quorum());
+    let finding = |member: &MemberInfo| {
+        let (severity, effect) = match member.role {
+            Role::Learner => (Severity::Warning, "it serves no reads"),
+            Role::Voter if up < quorum => (Severity::Critical, "too few voters are left, so nothing can be written"),
+            Role::Voter if up == quorum => (Severity::Critical, "if one more voter fails, nothing can be written"),
+            Role::Voter => (Severity::Warning, "the cluster survives fewer failures"),
         };
-        findings.push(finding(severity, "voter_unreachable", voters, effect));
-    }
-    if !learners.is_empty() {
-        findings.push(finding(Severity::Warning, "learner_unreachable", learners, "it serves no reads"));
-    }
-    findings
+        let name = if member.role == Role::Voter { "voter_unreachable" } else { "learner_unreachable" };
+        let what = format!("{}; {effect}", contacts::silence(cluster, member.node_id));
+        Finding::new(severity, name, what, contacts::advice(cluster, member.node_id)).at(vec![member.node_id])
+    };
+    cluster.status.members.iter().filter(is_silent).map(finding).collect()
+}
+
+fn new_connections(facts: &Facts) -> Vec<Finding> {
+    let finding = |contacts::CutOff { node, what, help }| {
+        let votes = facts.voters().any(|voter| voter.node_id == node);
+        let severity = if votes { Severity::Critical } else { Severity::Warning };
+        Finding::new(severity, "cannot_reconnect", what, help).at(vec![node])
+    };
+    contacts::cut_off(&facts.cluster, &facts.connections).into_iter().map(finding).collect()
 }
 
 fn number_of_voters(facts: &Facts) -> Vec<Finding> {
@@ -82,12 +87,13 @@ fn number_of_voters(facts: &Facts) -> Vec<Finding> {
 
 /// A learner that could complete an odd number of voters, or that was to replace another node.
 fn learners(facts: &Facts) -> Vec<Finding> {
-    let is_member = |id: &u64| facts.status.members.iter().any(|member| member.node_id == *id);
+    let is_member = |id: &u64| facts.cluster.status.members.iter().any(|member| member.node_id == *id);
     let is_wanted = {
         let voters = facts.voters().count();
         voters == 1 || voters.is_multiple_of(2)
     };
-    let learners = facts.status.members.iter().filter(|member| member.role == Role::Learner && member.reachable);
+    let learners =
+        facts.cluster.status.members.iter().filter(|member| member.role == Role::Learner && member.reachable);
     let finding = |member: &MemberInfo| {
         let id = member.node_id;
         let (what, help) = match member.replaces.filter(is_member) {
@@ -95,9 +101,10 @@ fn learners(facts: &Facts) -> Vec<Finding> {
                 format!("node {id} has not taken the place of node {gone} yet"),
                 "it does so once it has caught up: `rollcall cluster status --watch`".to_owned(),
             ),
-            None if is_wanted => {
-                (format!("node {id} is a learner and has no vote"), format!("`rollcall cluster promote {id}`"))
-            }
+            None if is_wanted => (
+                format!("node {id} is a learner and has no vote"),
+                format!("`rollcall cluster promote {}`", contacts::argument(&facts.cluster, id)),
+            ),
             None => return None,
         };
         Some(Finding::new(Severity::Advice, "learner", what, help).at(vec![id]))
@@ -106,7 +113,7 @@ fn learners(facts: &Facts) -> Vec<Finding> {
 }
 
 fn lagging_members(facts: &Facts) -> Vec<Finding> {
-    let lagging = facts.status.members.iter().filter_map(|member| {
+    let lagging = facts.cluster.status.members.iter().filter_map(|member| {
         let lag = member.lag_entries.filter(|lag| *lag > LAG_ENTRIES_MAX)?;
         let what = format!("node {} is {lag} log entries behind", member.node_id);
         let help = "its disk, network or processor is too slow: see its `rollcall_log_flush_duration_seconds`";
@@ -170,7 +177,8 @@ fn describe_groups(groups: impl IntoIterator<Item = (String, Vec<u64>)>) -> Stri
 }
 
 fn versions(facts: &Facts) -> Vec<Finding> {
-    let versions = facts.status.members.iter().filter_map(|member| Some((member.node_id, member.version.clone()?)));
+    let versions =
+        facts.cluster.status.members.iter().filter_map(|member| Some((member.node_id, member.version.clone()?)));
     let versions = group(versions);
     if versions.len() < 2 {
         return Vec::new();
@@ -182,9 +190,9 @@ fn versions(facts: &Facts) -> Vec<Finding> {
 
 /// [`versions`] and [`silent_members`] find the nodes for which an upgrade still waits.
 fn unfinished_upgrade(facts: &Facts) -> Vec<Finding> {
-    let upgrade = facts.status.unfinished_upgrade.as_ref().filter(|upgrade| upgrade.waits_for.is_empty());
+    let upgrade = facts.cluster.status.unfinished_upgrade.as_ref().filter(|upgrade| upgrade.waits_for.is_empty());
     let Some(upgrade) = upgrade else { return Vec::new() };
-    let (old, new) = (facts.status.feature_level, upgrade.feature_level);
+    let (old, new) = (facts.cluster.status.feature_level, upgrade.feature_level);
     let since = uptime_ms(facts).map(|ms| format!(" (for {} at least)", format_duration(ms))).unwrap_or_default();
     let what = format!(
         "every node supports feature level {new}{since}, but the cluster is at {old}, and refuses what needs {new}"
@@ -195,14 +203,16 @@ fn unfinished_upgrade(facts: &Facts) -> Vec<Finding> {
 
 /// How long no member has restarted. None if one does not say when it started.
 fn uptime_ms(facts: &Facts) -> Option<u64> {
-    let starts = facts.status.members.iter().map(|member| member.started_at.as_ref()?.parse::<Timestamp>().ok());
+    let starts =
+        facts.cluster.status.members.iter().map(|member| member.started_at.as_ref()?.parse::<Timestamp>().ok());
     let last = starts.collect::<Option<Vec<_>>>()?.into_iter().max()?;
     u64::try_from(facts.now.as_millisecond() - last.as_millisecond()).ok()
 }
 
 /// Settings that should be the same at all nodes. Another version may have other settings or defaults.
 fn settings(facts: &Facts) -> Vec<Finding> {
-    let versions: BTreeSet<_> = facts.status.members.iter().filter_map(|member| member.version.as_ref()).collect();
+    let versions: BTreeSet<_> =
+        facts.cluster.status.members.iter().filter_map(|member| member.version.as_ref()).collect();
     if versions.len() > 1 {
         return Vec::new();
     }
@@ -224,9 +234,8 @@ fn settings(facts: &Facts) -> Vec<Finding> {
 
 fn strangers(facts: &Facts) -> Vec<Finding> {
     let finding = |endpoint: &String| {
-        let what = format!("{endpoint} is a node of another cluster than {}", facts.status.cluster_id);
-        let help =
-            "name nodes of one cluster in --endpoint; to move the node, start it on an empty directory with `join`";
+        let what = format!("{endpoint} is a node of another cluster than {}", facts.cluster.status.cluster_id);
+        let help = "name nodes of one cluster in --endpoint; if that cluster was founded by mistake, stop its node";
         Finding::new(Severity::Critical, "two_clusters", what, help)
     };
     facts.strangers.iter().map(finding).collect()

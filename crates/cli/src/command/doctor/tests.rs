@@ -1,7 +1,7 @@
 //! Each test changes a healthy cluster, and expects exactly the findings that follow.
 
 use rollcall_client::HealthWarning;
-use rollcall_client::api::{ReadinessCheck, Role, UnfinishedUpgrade};
+use rollcall_client::api::{ConnectionsResponse, PeerCause, PeerError, ReadinessCheck, Role, UnfinishedUpgrade};
 use serde_json::json;
 
 use super::facts::Severity::{self, Advice, Critical, Warning};
@@ -29,7 +29,7 @@ fn cluster(change: impl Fn(u64, String) -> String) -> Facts {
         json!({
             "node_id": id, "role": "voter", "api_address": format!("10.0.0.{id}:7900"),
             "peer_address": format!("10.0.0.{id}:7901"), "reachable": true, "applied_index": 7, "lag_entries": 0,
-            "version": "1.0.0", "feature_level": 6,
+            "version": "1.0.0", "feature_level": 6, "name": format!("n{id}"),
         })
     };
     let status = json!({
@@ -41,7 +41,8 @@ fn cluster(change: impl Fn(u64, String) -> String) -> Facts {
         (id, Node { metrics, ..Node::default() })
     };
     Facts {
-        status: serde_json::from_value(status).expect("a status"),
+        connections: ConnectionsResponse::default(),
+        cluster: serde_json::from_value(status).expect("a status"),
         nodes: (1..=3).map(node).collect(),
         strangers: Vec::new(),
         tokens: Vec::new(),
@@ -87,43 +88,59 @@ fn healthy_cluster_has_no_findings() {
 #[test]
 fn missing_leader_and_silent_nodes_are_urgent() {
     let mut facts = healthy();
-    facts.status.members[2].reachable = false;
+    facts.cluster.status.members[2].reachable = false;
     let findings = expect(&facts, &[(Critical, "voter_unreachable", &[3])]);
     assert!(findings[0].what.contains("if one more voter fails"), "{findings:?}");
-    assert!(findings[0].help.contains("rollcall cluster replace 3 "), "{findings:?}");
+    assert!(findings[0].help.contains("rollcall cluster replace n3`"), "{findings:?}");
 
-    facts.status.members[1].reachable = false;
-    facts.status.leader_id = None;
+    facts.cluster.status.members[1].reachable = false;
+    facts.cluster.status.leader_id = None;
     // The check of the leader says nothing new.
     let check = ReadinessCheck { name: "leader".to_owned(), ok: false, detail: "no leader is known".to_owned() };
     facts.nodes.entry(1).or_default().health.checks = vec![check];
-    expect(&facts, &[(Critical, "no_leader", &[]), (Critical, "voter_unreachable", &[2, 3])]);
+    expect(
+        &facts,
+        &[(Critical, "no_leader", &[]), (Critical, "voter_unreachable", &[2]), (Critical, "voter_unreachable", &[3])],
+    );
 
     let mut facts = healthy();
-    facts.status.members[2].role = Role::Learner;
-    facts.status.members[2].reachable = false;
+    facts.cluster.status.members[2].role = Role::Learner;
+    facts.cluster.status.members[2].reachable = false;
     expect(&facts, &[(Warning, "learner_unreachable", &[3]), (Advice, "even_voters", &[])]);
+}
+
+#[test]
+fn failed_connections_count_for_the_node_that_they_share() {
+    let failing = |pairs: &[(u64, u64)]| {
+        let failures =
+            pairs.iter().map(|(from, to)| PeerError::new(*from, *to, PeerCause::Network, "timed out".into()));
+        Facts { connections: ConnectionsResponse::new(vec![1, 2, 3], failures.collect()), ..healthy() }
+    };
+    for pairs in [&[(1, 2), (3, 2)][..], &[(2, 1), (2, 3)], &[(1, 2), (2, 1), (2, 3), (3, 2)], &[(3, 2)]] {
+        let findings = expect(&failing(pairs), &[(Critical, "cannot_reconnect", &[2])]);
+        assert!(findings[0].what.ends_with("timed out") && findings[0].help.contains("firewalls"), "{findings:?}");
+    }
 }
 
 #[test]
 fn number_of_voters_is_judged() {
     let mut facts = healthy();
-    facts.status.members[2].role = Role::Learner;
+    facts.cluster.status.members[2].role = Role::Learner;
     let findings = expect(&facts, &[(Advice, "even_voters", &[]), (Advice, "learner", &[3])]);
-    assert_eq!(findings[1].help, "`rollcall cluster promote 3`");
-    facts.status.members[2].replaces = Some(2);
+    assert_eq!(findings[1].help, "`rollcall cluster promote n3`");
+    facts.cluster.status.members[2].replaces = Some(2);
     let findings = expect(&facts, &[(Advice, "even_voters", &[]), (Advice, "learner", &[3])]);
     assert!(findings[1].what.contains("the place of node 2"), "{findings:?}");
-    facts.status.members.truncate(1);
+    facts.cluster.status.members.truncate(1);
     expect(&facts, &[(Advice, "one_voter", &[])]);
 
     // With three voters, a learner is there for its readers.
     let mut facts = healthy();
-    let mut learner = facts.status.members[0].clone();
+    let mut learner = facts.cluster.status.members[0].clone();
     (learner.node_id, learner.role) = (4, Role::Learner);
-    facts.status.members.push(learner);
+    facts.cluster.status.members.push(learner);
     expect(&facts, &[]);
-    facts.status.members[3].lag_entries = Some(20_000);
+    facts.cluster.status.members[3].lag_entries = Some(20_000);
     expect(&facts, &[(Warning, "member_lags", &[4])]);
 }
 
@@ -136,7 +153,7 @@ fn quorum_on_one_machine_or_in_one_zone_is_found() {
     let mut facts = healthy();
     facts.nodes.clear();
     expect(&facts, &[]);
-    for member in &mut facts.status.members {
+    for member in &mut facts.cluster.status.members {
         member.peer_address = format!("127.0.0.1:79{}1", member.node_id);
     }
     expect(&facts, &[(Advice, "quorum_on_one_machine", &[1, 2, 3])]);
@@ -147,7 +164,7 @@ fn differences_between_nodes_are_found() {
     let mut facts = with_metric(&[2], "{setting=\"auth\"} 7.0", "{setting=\"auth\"} 9.0");
     let findings = expect(&facts, &[(Warning, "settings_differ", &[])]);
     assert_eq!(findings[0].what, "`auth` has different values: at nodes 1 and 3; at node 2");
-    facts.status.members[0].version = Some("1.1.0".to_owned());
+    facts.cluster.status.members[0].version = Some("1.1.0".to_owned());
     let findings = expect(&facts, &[(Warning, "versions_differ", &[])]);
     assert!(findings[0].what.ends_with("1.0.0 (nodes 2 and 3), 1.1.0 (node 1)"), "{findings:?}");
 
@@ -159,11 +176,11 @@ fn differences_between_nodes_are_found() {
 #[test]
 fn upgrade_that_only_waits_for_the_operator_is_found() {
     let mut facts = healthy();
-    facts.status.feature_level = 5;
-    facts.status.unfinished_upgrade = Some(UnfinishedUpgrade { feature_level: 6, waits_for: vec![3] });
+    facts.cluster.status.feature_level = 5;
+    facts.cluster.status.unfinished_upgrade = Some(UnfinishedUpgrade { feature_level: 6, waits_for: vec![3] });
     expect(&facts, &[]);
-    facts.status.unfinished_upgrade = Some(UnfinishedUpgrade { feature_level: 6, waits_for: Vec::new() });
-    for (member, day) in facts.status.members.iter_mut().zip([20, 23, 21]) {
+    facts.cluster.status.unfinished_upgrade = Some(UnfinishedUpgrade { feature_level: 6, waits_for: Vec::new() });
+    for (member, day) in facts.cluster.status.members.iter_mut().zip([20, 23, 21]) {
         member.started_at = Some(format!("2026-11-{day}T11:30:00.123Z"));
     }
     let findings = expect(&facts, &[(Warning, "upgrade_unfinished", &[])]);
@@ -171,7 +188,7 @@ fn upgrade_that_only_waits_for_the_operator_is_found() {
     assert!(findings[0].what.starts_with(says), "{findings:?}");
     assert!(findings[0].help.starts_with("`rollcall cluster upgrade --finish`"), "{findings:?}");
     // Nodes of earlier versions do not say when they started.
-    facts.status.members[0].started_at = None;
+    facts.cluster.status.members[0].started_at = None;
     let findings = expect(&facts, &[(Warning, "upgrade_unfinished", &[])]);
     assert!(findings[0].what.starts_with("every node supports feature level 6, but "), "{findings:?}");
 }
@@ -254,7 +271,7 @@ fn token_that_clients_use_and_that_ends_soon_is_found() {
 #[test]
 fn faults_of_a_configuration_file_are_findings() {
     let (faults, unused) = (vec!["ttl: unknown key (line 2)".to_owned()], vec!["a: has no effect".to_owned()]);
-    let config = Some(CheckedFile { file: "node.toml".to_owned(), faults, unused });
+    let config = Some(CheckedFile { file: "node.toml".to_owned(), faults, risks: Vec::new(), unused });
     let facts = Facts { config, ..healthy() };
     let findings = expect(&facts, &[(Critical, "configuration_faulty", &[]), (Advice, "setting_unused", &[])]);
     assert_eq!(findings[0].what, "node.toml: ttl: unknown key (line 2)");

@@ -87,6 +87,7 @@ async fn nodes_of_different_authorities_refuse_each_other() {
     let client = PeerClient::new(Tls::load(None, Some(&files)).unwrap().peers, Patience::default());
     let refusal = refused(&client, &address).await;
     assert!(refusal.starts_with("cannot reach peer") && refusal.contains("alert"), "{refusal}");
+    assert!(refusal.contains("an authority that the peer's peer_tls_ca lacks"), "{refusal}");
     assert_eq!(echo.started.load(SeqCst), 0);
 }
 

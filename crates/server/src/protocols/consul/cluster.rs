@@ -76,7 +76,7 @@ pub(super) async fn this_agent(State(consul): State<Consul>, by: ConsulCaller) -
     responses((status = 200, description = "`[{Name, Addr, Port, Tags, Status}]`", body = Value)),
 )]
 pub(super) async fn members(State(consul): State<Consul>, _: ConsulCaller) -> Result<Response, Failure> {
-    let (cluster, _) = consul.node.status().await?;
+    let cluster = consul.node.status().await?;
     let members = cluster.members.iter().map(|node| {
         let address = &node.api_address;
         let (host, port) = split_address(address).unwrap_or((address, 0));

@@ -16,7 +16,7 @@ const CLUSTER_PREFIX_LENGTH: usize = 8;
 
 /// Announces the node until it drains. Then new clients must go to other nodes.
 pub(super) async fn run(node: Node, url: String) {
-    let (status, _) = match node.status().await {
+    let status = match node.status().await {
         Ok(status) => status,
         Err(error) => {
             return tracing::error!(%error, "the node is not announced, because it does not know its cluster");

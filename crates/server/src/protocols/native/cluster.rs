@@ -5,7 +5,10 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use rollcall_api::{ClusterStatusResponse, DigestResponse, Problem};
+use rollcall_api::node_name::name_of;
+use rollcall_api::{
+    ClusterReport, ClusterStatusResponse, ConnectionsResponse, DigestResponse, MemberDetails, Problem,
+};
 use rollcall_node::{Node, rfc3339};
 use tokio::time::Instant;
 
@@ -27,7 +30,13 @@ const DIGEST_TIMEOUT: Duration = Duration::from_secs(5);
 )]
 pub(super) async fn status(State(node): State<Node>, uri: Uri) -> Result<Response, Failure> {
     params::none(&uri)?;
-    let ((status, shown), mut health) = tokio::try_join!(node.status(), node.member_health())?;
+    let ((status, mut errors, shown), mut health) =
+        tokio::try_join!(node.status_with_errors(), node.member_health())?;
+    let details = status.members.iter().map(|member| {
+        let name = name_of(member.name.as_deref(), &member.peer_address);
+        (member.node_id, MemberDetails::new(name, errors.remove(&member.node_id).map(translate::peer_error)))
+    });
+    let details = details.collect();
     let mut status = translate::cluster_status(status);
     status.cluster_name = node.cluster_name().map(str::to_owned);
     for member in &mut status.members {
@@ -35,11 +44,29 @@ pub(super) async fn status(State(node): State<Node>, uri: Uri) -> Result<Respons
         (member.started_at, member.warnings) =
             health.map(|health| (rfc3339(health.started_at), health.warnings)).unzip();
     }
-    let response = json(StatusCode::OK, &status);
+    let response = json(StatusCode::OK, &ClusterReport::new(status, details));
     Ok(match shown {
         Some(shown) => with_read_headers(shown, response),
         None => response,
     })
+}
+
+/// Check whether the members could connect anew
+///
+/// Each member that answers this node opens a new connection to each other one, with the certificates that its files
+/// have now. This takes some seconds if a connection hangs.
+#[utoipa::path(
+    get, path = "/api/cluster/connections", tag = "cluster", operation_id = "clusterConnections",
+    responses(
+        (status = 200, description = "The connections that failed", body = ConnectionsResponse),
+        (status = 400, description = "The request is faulty. The response names every fault", body = Problem),
+    ),
+)]
+pub(super) async fn connections(State(node): State<Node>, uri: Uri) -> Result<Response, Failure> {
+    params::none(&uri)?;
+    let found = node.check_connections().await?;
+    let failures = found.failures.into_iter().map(translate::peer_error).collect();
+    Ok(json(StatusCode::OK, &ConnectionsResponse::new(found.checked, failures)))
 }
 
 /// Get a digest of the whole state

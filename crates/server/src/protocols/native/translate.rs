@@ -6,7 +6,9 @@ use rollcall_registry::{
     AlertForm, CheckScope, Order, Orders, Protection, ProtectionError, Quota, RankWeights, RankWeightsError,
     SignatureMode, Status, Trust, Usage,
 };
-use rollcall_replica::{AutopilotFinding, AutopilotReport, ClusterStatus, KeptBecause, MemberStatus};
+use rollcall_replica::{
+    AutopilotFinding, AutopilotReport, Cause, ClusterStatus, ContactError, KeptBecause, MemberStatus,
+};
 
 pub(crate) fn status_in(status: api::Status) -> Status {
     match status {
@@ -145,6 +147,23 @@ pub(crate) fn cluster_status(status: ClusterStatus) -> api::ClusterStatusRespons
         autopilot: status.autopilot.map(autopilot),
         members: status.members.into_iter().map(member).collect(),
     }
+}
+
+pub(crate) fn peer_error(error: ContactError) -> api::PeerError {
+    let cause = match error.cause {
+        Cause::Down => api::PeerCause::Down,
+        Cause::Network => api::PeerCause::Network,
+        Cause::Starting => api::PeerCause::Starting,
+        Cause::Empty => api::PeerCause::Empty,
+        Cause::OtherCluster => api::PeerCause::OtherCluster,
+        Cause::OtherNode => api::PeerCause::OtherNode,
+        Cause::TlsAuthority => api::PeerCause::TlsAuthority,
+        Cause::TlsValidity => api::PeerCause::TlsValidity,
+        Cause::TlsCertificate => api::PeerCause::TlsCertificate,
+        Cause::TlsMissing => api::PeerCause::TlsMissing,
+        Cause::Refused => api::PeerCause::Other,
+    };
+    api::PeerError::new(error.from, error.to, cause, error.detail)
 }
 
 fn autopilot(report: AutopilotReport) -> api::AutopilotInfo {

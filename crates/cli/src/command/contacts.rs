@@ -1,0 +1,166 @@
+//! What `status`, `doctor` and `upgrade` say about nodes that do not reach each other.
+
+use std::time::Duration;
+
+use rollcall_api::{ClusterReport, ConnectionsResponse, PeerCause, PeerError};
+use rollcall_client::{Client, Error};
+
+use super::{build, builder};
+use crate::args::Global;
+
+/// The feature level of the first programs that try new connections.
+const CONNECTIONS_LEVEL: u64 = 7;
+
+/// Enough for one node to give up on a connection that hangs.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The endpoint of a member's client port.
+pub(super) fn endpoint_of(global: &Global, api_address: &str) -> String {
+    let is_secure = global.endpoints().any(|endpoint| endpoint.starts_with("https:"));
+    format!("{}{api_address}", if is_secure { "https://" } else { "" })
+}
+
+/// A client that asks only this endpoint.
+pub(super) fn client_of(global: &Global, endpoint: &str) -> Option<Client> {
+    build(builder(global, global.tenant.as_deref()).ok()?.only_endpoint(endpoint)).ok()
+}
+
+/// Has the members try new connections. If the asked node is too old for that, asks one that was upgraded.
+pub(super) async fn check(global: &Global, client: &Client) -> Result<ConnectionsResponse, Error> {
+    let found = client.check_connections().await?;
+    if !found.checked.is_empty() {
+        return Ok(found);
+    }
+    let members = client.cluster_status().await?.members;
+    let newer = members.iter().find(|member| member.reachable && member.feature_level >= CONNECTIONS_LEVEL);
+    match newer.and_then(|member| client_of(global, &endpoint_of(global, &member.api_address))) {
+        // This machine may not reach the addresses of the membership.
+        Some(newer) => Ok(newer.with_timeout(CHECK_TIMEOUT).check_connections().await.unwrap_or(found)),
+        None => Ok(found),
+    }
+}
+
+/// `node 3 (n3 at 10.0.0.3:7901)`.
+pub(super) fn label(cluster: &ClusterReport, node: u64) -> String {
+    let member = cluster.status.members.iter().find(|member| member.node_id == node);
+    member.map_or_else(|| format!("node {node}"), |member| cluster.named(member).to_string())
+}
+
+/// What names a node in a command: its name, unless another node has the same one or a shell would expand it.
+pub(super) fn argument(cluster: &ClusterReport, node: u64) -> String {
+    let name = cluster.name(node);
+    let is_unique = cluster.nodes().iter().filter(|other| other.name.eq_ignore_ascii_case(&name)).count() == 1;
+    if is_unique && !name.contains('[') { name } else { node.to_string() }
+}
+
+/// An error, with the node that had it.
+pub(super) fn reported(cluster: &ClusterReport, error: &PeerError) -> String {
+    match cluster.status.leader_id == Some(error.from) {
+        true => format!("the leader reports: {}", error.detail),
+        false => format!("node {} reports: {}", error.from, error.detail),
+    }
+}
+
+/// Says that a node does not answer, and why.
+pub(super) fn silence(cluster: &ClusterReport, node: u64) -> String {
+    let why = cluster.last_error(node).map(|error| format!("; {}", reported(cluster, error)));
+    format!("{} does not answer{}", label(cluster, node), why.unwrap_or_default())
+}
+
+/// What brings back a node that does not answer.
+pub(super) fn advice(cluster: &ClusterReport, node: u64) -> String {
+    // Nodes before version 0.3 name no cause.
+    remedy(cluster.last_error(node).map_or(PeerCause::Down, |error| error.cause), &argument(cluster, node))
+}
+
+fn remedy(cause: PeerCause, node: &str) -> String {
+    let replace = format!("`rollcall cluster replace {node}`");
+    let if_gone = format!(
+        "if its data is lost, start an empty node (with `bootstrap_expect`, or with neither `bootstrap` nor `join`), \
+         and then {replace}; add the new peer address if it differs"
+    );
+    match cause {
+        PeerCause::Down => format!("start the node again; {if_gone}"),
+        PeerCause::Network => {
+            format!("check its machine, its host name, and the network to its peer port; {if_gone}")
+        }
+        PeerCause::Starting => "it is starting; if this lasts, its log says what it waits for".to_owned(),
+        PeerCause::Empty => format!("if its disk is only not mounted, mount it and restart the node; else {replace}"),
+        PeerCause::OtherCluster => format!(
+            "a node of another cluster has its address; if that was founded by mistake, stop it, remove `bootstrap` \
+             from its settings, start it on an empty data directory, and then {replace}"
+        ),
+        PeerCause::OtherNode => format!(
+            "another node has its address: start it at an address of its own; if it is gone for good and is not being \
+             replaced, `rollcall cluster remove {node}`"
+        ),
+        PeerCause::TlsAuthority => "give the node the `peer_tls_ca` of the others, and a certificate of that \
+            authority: `rollcall tls renew DIR`, in the directory that made their certificates"
+            .to_owned(),
+        PeerCause::TlsValidity => {
+            "check the clocks; renew an expired certificate with `rollcall tls renew DIR`, and copy it to its node"
+                .to_owned()
+        }
+        PeerCause::TlsCertificate => {
+            "give the node a `peer_tls_cert` for the host of its peer address, valid for servers and clients"
+                .to_owned()
+        }
+        PeerCause::TlsMissing => {
+            "give all nodes `peer_tls_cert`, `peer_tls_key` and `peer_tls_ca`, or none".to_owned()
+        }
+        _ => "the node runs: correct what the error names; its log may say more".to_owned(),
+    }
+}
+
+/// A node that only its open connections keep in the cluster.
+pub(super) struct CutOff {
+    pub(super) node: u64,
+    pub(super) what: String,
+    pub(super) help: String,
+}
+
+/// One node's fault fails its connections with all others. So each failure counts for the end that has more of them.
+pub(super) fn cut_off(cluster: &ClusterReport, connections: &ConnectionsResponse) -> Vec<CutOff> {
+    let mut left: Vec<&PeerError> = connections.failures.iter().collect();
+    let mut found = Vec::new();
+    loop {
+        let involves = |error: &PeerError, node: u64| error.from == node || error.to == node;
+        let ends = left.iter().flat_map(|error| [(error.from, *error), (error.to, *error)]);
+        let worst = ends.max_by_key(|(node, error)| {
+            let failures = left.iter().filter(|other| involves(other, *node)).count();
+            (
+                failures,
+                error.cause != PeerCause::Network,
+                error.to == *node,
+                cluster.status.leader_id == Some(error.from),
+            )
+        });
+        let Some((node, error)) = worst else { return found };
+        let own = left.extract_if(.., |other| involves(other, node));
+        let mut others: Vec<_> = own.map(|other| if other.to == node { other.from } else { other.to }).collect();
+        others.sort_unstable();
+        others.dedup();
+        let others: Vec<_> = others.into_iter().map(|other| cluster.name(other)).collect();
+        let what = format!(
+            "{} could not connect anew with {}, so a restart would cut it off; {}",
+            label(cluster, node),
+            others.join(", "),
+            reported(cluster, error)
+        );
+        let help = match error.cause {
+            PeerCause::Down | PeerCause::Network => {
+                "the node runs: check the host names, and the firewalls between the peer ports".to_owned()
+            }
+            cause => remedy(cause, &argument(cluster, node)),
+        };
+        found.push(CutOff { node, what, help });
+    }
+}
+
+/// Names the members that answer and tried no new connections.
+pub(super) fn not_checked(cluster: &ClusterReport, connections: &ConnectionsResponse) -> Option<String> {
+    let answering = cluster.status.members.iter().filter(|member| member.reachable).map(|member| member.node_id);
+    let names: Vec<_> =
+        answering.filter(|node| !connections.checked.contains(node)).map(|node| cluster.name(node)).collect();
+    (!names.is_empty()).then(|| format!("new connections from {} (this needs version 0.3)", names.join(", ")))
+}
