@@ -19,7 +19,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 /// The pause between two questions to the engine. Each starts a program.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// Removes everything that has the label of the Compose project `$1`, and the image of that name. The shell waits for
+/// Removes everything that has the label of the Compose project `$1`, and the images of that name. The shell waits for
 /// the end of its input first.
 const REMOVE: &str = r#"
     exec >/dev/null 2>&1
@@ -28,7 +28,7 @@ const REMOVE: &str = r#"
     docker ps -aq --filter "$mine" | xargs -r docker rm -f -v
     docker network ls -q --filter "$mine" | xargs -r docker network rm
     docker volume ls -q --filter "$mine" | xargs -r docker volume rm
-    docker image rm "$1"
+    docker image ls --format '{{.Repository}}:{{.Tag}}' "$1" | xargs -r docker image rm
 "#;
 
 /// The containers, networks and volumes of one test, and an image.
@@ -46,10 +46,16 @@ impl Docker {
     /// the test is skipped.
     pub fn start(test: &str) -> Option<Self> {
         let docker = Self::without_image(test)?;
-        let mut image = Command::new(workspace().join("scripts/image"));
-        image.env("ROLLCALL_BIN", binary_path("rollcall", "rollcall", "ROLLCALL_BIN"));
-        docker.expect(image.env("ROLLCALL_IMAGE", docker.image()));
+        docker.build_image(&binary_path("rollcall", "rollcall", "ROLLCALL_BIN"), "latest");
         Some(docker)
+    }
+
+    /// Builds an image of a program, and returns its name.
+    pub fn build_image(&self, program: &Path, tag: &str) -> String {
+        let image = format!("{}:{tag}", self.image());
+        let mut script = Command::new(workspace().join("scripts/image"));
+        self.expect(script.env("ROLLCALL_BIN", program).env("ROLLCALL_IMAGE", &image));
+        image
     }
 
     /// As [`Self::start`], but the test builds the image itself.
@@ -108,12 +114,9 @@ impl Docker {
         assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     }
 
-    /// Runs `docker compose` with the workspace's file and these variables.
-    pub fn compose(&self, variables: &[(&str, String)], arguments: &[&str]) -> String {
-        let mut command = Command::new(self.compose[0]);
-        command.args(&self.compose[1..]).args(["-p", &self.name, "-f"]).arg(workspace().join("docker-compose.yml"));
-        command.env("ROLLCALL_IMAGE", self.image()).envs(variables.iter().cloned());
-        self.expect(command.args(arguments))
+    /// The command line of Compose on this machine.
+    pub(crate) fn compose_program(&self) -> String {
+        self.compose.join(" ")
     }
 
     /// The container of a Compose service. Asks the engine, because the older `docker-compose` is a slow program.
@@ -164,7 +167,7 @@ impl Docker {
         left + &self.docker(&["image", "ls", "-q", self.image()])
     }
 
-    fn expect(&self, command: &mut Command) -> String {
+    pub(crate) fn expect(&self, command: &mut Command) -> String {
         let output = self.run(command);
         let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert!(output.status.success(), "{command:?}: {}\n{out}{err}", output.status);

@@ -18,7 +18,8 @@
 //! | [`Agents`], [`WebhookReceiver`], [`Collector`] | servers that nodes call: agents under check, receivers of alerts, a trace collector |
 //! | [`Proxy`], [`TcpLink`] | a load balancer, and a slow or broken network link |
 //! | [`mesh`] | three federated clusters |
-//! | [`Docker`] | nodes in containers |
+//! | [`Docker`], [`Compose`] | nodes in containers |
+//! | [`ControlPlane`] | Kubernetes without a kubelet |
 //! | [`consul`], [`etcd`], [`zookeeper`], [`generator`] | clusters of Rollcall's peers and load for them, for comparison |
 //! | [`faults`] | a cluster under random faults, and the check of every promise |
 
@@ -27,12 +28,14 @@ mod api;
 mod clients;
 mod cluster;
 mod collector;
+mod compose;
 pub mod consul;
 mod docker;
 pub mod etcd;
 mod events;
 pub mod faults;
 pub mod generator;
+mod kubernetes;
 mod local_network;
 pub mod mesh;
 mod node;
@@ -51,8 +54,10 @@ pub use api::{Answer, Api};
 pub use clients::{ClientStats, Clients};
 pub use cluster::Cluster;
 pub use collector::{Collector, Span, SpanKind};
+pub use compose::Compose;
 pub use docker::{Docker, base_image, workspace};
 pub use events::{Event, Events};
+pub use kubernetes::ControlPlane;
 pub use local_network::{LAN_IPV4, LAN_IPV6, enter_local_network};
 pub use node::{Node, clean_command, rollcall};
 pub use ports::Port;

@@ -1,132 +1,66 @@
-//! The Compose file: its cluster survives crashes, network cuts, lost volumes and removed nodes.
+//! The Compose files: their clusters survive crashes, network cuts, lost volumes and removed nodes, and the recipes of
+//! their page work.
 
 use std::fs;
 use std::time::Duration;
 
-use rollcall_tests::{Api, Docker, Port, wait_until};
-use tempfile::NamedTempFile;
+use rollcall_tests::{Api, Compose, Docker, wait_until, workspace};
 
-/// Containers start and change their health in seconds, but a loaded machine takes longer.
-const DEADLINE: Duration = Duration::from_secs(180);
+const DEADLINE: Duration = Compose::DEADLINE;
 
-/// Longer than the test runs.
+const NODES: [&str; 3] = Compose::NODES;
+
+/// Longer than a test runs.
 const TTL_MS: u64 = 600_000;
 
-const NODES: [&str; 3] = ["node1", "node2", "node3"];
-
-/// The variables with the published ports.
-const PORT_VARIABLES: [&str; 3] = ["ROLLCALL_NODE1_PORT", "ROLLCALL_NODE2_PORT", "ROLLCALL_NODE3_PORT"];
-
-/// All instances that the test registers.
+/// All instances that the test of faults registers.
 const ALL: [&str; 4] = ["at-node1", "while-crashed", "while-cut-off", "still-cut-off"];
 
-/// Shorter intervals of the health check than in the image. They save half of this test's time. The check itself and
-/// its number of retries do not change.
-const QUICK_HEALTH: &str = "{interval: 2s, start_period: 1s}";
-
-struct Fleet {
-    docker: Docker,
-    /// Overrides values of the workspace's file.
-    overrides: NamedTempFile,
-    ports: [Port; 3],
-    apis: [Api; 3],
+/// The block of shell lines in the manual that contains this text.
+fn recipe(text: &str) -> String {
+    let page = fs::read_to_string(workspace().join("docs/operate/containers.md")).expect("the page");
+    let mut blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
+    blocks.find(|block| block.contains(text)).unwrap_or_else(|| panic!("no recipe has `{text}`")).to_owned()
 }
 
-impl Fleet {
-    fn prepare() -> Option<Self> {
-        let docker = Docker::start("compose")?;
-        let ports = [Port::reserve(), Port::reserve(), Port::reserve()];
-        let apis = [0, 1, 2].map(|index: usize| Api::new(&ports[index].address()));
-        let overrides = tempfile::Builder::new().suffix(".yml").tempfile().expect("a temporary file");
-        Some(Self { docker, overrides, ports, apis })
-    }
+/// P17: creates all containers again, the first one with an empty volume and before the others.
+async fn lose_the_first_volume(fleet: &Compose, ids: &[&str]) {
+    let first = &fleet.apis[0];
+    let before = first.status().await.expect("a status");
+    fleet.run("docker compose down; docker volume rm rollcall_node1; docker compose up -d node1");
+    let container = fleet.container(0);
+    wait_until("node1 has asked the others in vain", DEADLINE, || async {
+        assert!(!first.is_ready().await, "node1 is ready alone");
+        fleet.docker.logs(&container).contains("cannot reach peer").then_some(())
+    })
+    .await;
+    assert_eq!(first.get("/api/services").await.status, 503);
 
-    /// Lets the engine check the health of these nodes only, in containers that are created from now on. Each check
-    /// starts a program, which takes processor time from the nodes.
-    fn check_health_of(&self, nodes: &[&str]) {
-        let service = |node: &str| {
-            let check = if nodes.contains(&node) { QUICK_HEALTH } else { "{disable: true}" };
-            format!("  {node}: {{healthcheck: {check}}}\n")
-        };
-        let services = NODES.map(service).concat();
-        fs::write(&self.overrides, format!("services:\n{services}")).expect("a file");
-    }
+    fleet.run("docker compose up -d");
+    wait_until("node1 is ready", DEADLINE, || async { first.is_ready().await.then_some(()) }).await;
+    let found = first.ids("").await.expect("a list");
+    assert!(ids.iter().all(|id| found.iter().any(|found| found == id)), "node1 is ready with {found:?}");
+    fleet.ready().await;
+    let after = first.status().await.expect("a status");
+    assert_eq!(after["cluster_id"], before["cluster_id"]);
+    assert_ne!(after["node_id"], before["node_id"], "an empty node votes under its old identity");
+}
 
-    fn compose(&self, arguments: &[&str]) -> String {
-        let number = |index: usize| self.ports[index].address().replace("127.0.0.1:", "");
-        let variables = [0, 1, 2].map(|index| (PORT_VARIABLES[index], number(index)));
-        let overrides = self.overrides.path().display().to_string();
-        self.docker.compose(&variables, &[&["-f", &overrides], arguments].concat())
-    }
-
-    fn container(&self, index: usize) -> String {
-        self.docker.container(NODES[index])
-    }
-
-    fn network(&self) -> String {
-        format!("{}_default", self.docker.name())
-    }
-
-    /// Waits until all three nodes are ready voters that reach each other.
-    async fn ready(&self) {
-        for api in &self.apis {
-            wait_until("three voters are ready and reach each other", DEADLINE, || async {
-                let status = api.status().await?;
-                let members = status["members"].as_array()?;
-                let is_reachable =
-                    |member: &&serde_json::Value| member["role"] == "voter" && member["reachable"] == true;
-                (members.iter().filter(is_reachable).count() == 3 && api.is_ready().await).then_some(())
-            })
-            .await;
-        }
-    }
-
-    async fn wait_for_health(&self, container: &str, health: &str) {
-        let has_it = || (self.docker.inspect(container, "{{.State.Health.Status}}") == health).then_some(());
-        Docker::wait_until(&format!("{container} is {health}"), DEADLINE, has_it).await;
-    }
-
-    async fn leader(&self) -> usize {
-        wait_until("a node is the leader", DEADLINE, || async {
-            for (index, api) in self.apis.iter().enumerate() {
-                let Some(status) = api.status().await else { continue };
-                if status["leader_id"].is_number() && status["leader_id"] == status["node_id"] {
-                    return Some(index);
-                }
-            }
-            None
-        })
-        .await
-    }
-
-    /// The id of the node in a container.
-    fn node_id(&self, container: &str) -> String {
-        let status = self.docker.docker(&["exec", container, "rollcall", "cluster", "status", "-o", "json"]);
-        let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
-        status["node_id"].to_string()
-    }
-
-    /// Asks a node from inside of its container.
-    fn is_ready_inside(&self, container: &str) -> bool {
-        let probe = ["exec", container, "rollcall", "cluster", "wait", "--ready", "--timeout", "1s"];
-        self.docker.try_docker(&probe).status.success()
-    }
-
-    async fn wait_for_instances(&self, index: usize, ids: &[&str]) {
-        wait_until(&format!("{} lists {ids:?}", NODES[index]), DEADLINE, || async {
-            let answer = self.apis[index].try_get("/api/services?limit=1000").await.ok()?;
-            let services = answer.body["services"].as_array()?;
-            ids.iter().all(|id| services.iter().any(|service| service["id"] == *id)).then_some(())
-        })
-        .await;
-    }
+/// Waits for a scheduled backup, and returns its name.
+async fn scheduled_backup(fleet: &Compose) -> String {
+    let container = fleet.container(0);
+    Docker::wait_until("a node has made a backup", DEADLINE, || {
+        let files = fleet.docker.docker(&["exec", &container, "ls", "/backups"]);
+        files.lines().find(|name| name.ends_with(".backup")).map(str::to_owned)
+    })
+    .await
 }
 
 #[tokio::test]
-async fn compose_cluster_survives_faults() {
-    let Some(fleet) = Fleet::prepare() else { return };
+async fn p17_compose_cluster_survives_faults() {
+    let Some(fleet) = Compose::prepare("compose", "docker-compose.yml") else { return };
     fleet.check_health_of(&NODES);
-    fleet.compose(&["up", "-d"]);
+    fleet.run("docker compose up -d");
     fleet.ready().await;
     fleet.apis[0].register("at-node1", TTL_MS).await;
     for index in 0..3 {
@@ -160,13 +94,18 @@ async fn compose_cluster_survives_faults() {
     fleet.wait_for_instances(cut, &ALL).await;
     fleet.wait_for_health(&container, "healthy").await;
 
-    // All containers are created again, with the old volumes. From here on, only the health of the last one matters.
-    fleet.compose(&["down"]);
+    // From here on, only the health of the last node matters.
     fleet.check_health_of(&NODES[2..]);
-    fleet.compose(&["up", "-d"]);
+    fleet.run(recipe(">>.env").lines().next().expect("the line that turns on backups"));
+    lose_the_first_volume(&fleet, &ALL).await;
+
+    let backup = scheduled_backup(&fleet).await;
+    fleet.apis[0].register("after-the-backup", TTL_MS).await;
+    fleet.run(&recipe("cluster restore").replace("FILE", &backup));
     fleet.ready().await;
     for index in 0..3 {
         fleet.wait_for_instances(index, &ALL).await;
+        assert_eq!(fleet.apis[index].ids("").await.expect("a list").len(), ALL.len());
     }
 
     let fourth = format!("{}-node4", fleet.docker.name());
@@ -183,28 +122,9 @@ async fn compose_cluster_survives_faults() {
     let found = inside(&["discover", "--consistency", "linearizable"]);
     assert!(ALL.iter().all(|id| found.contains(id)), "{found}");
 
-    // The first node loses its volume. It must not create a second cluster, and joins after its old membership is
-    // removed.
-    fleet.docker.change_members(&fourth, &["demote", &fleet.node_id(&fourth)]).await;
-    let cluster_id = fleet.apis[1].status().await.expect("a status")["cluster_id"].clone();
-    fleet.compose(&["rm", "-s", "-f", NODES[0]]);
-    fleet.docker.docker(&["volume", "rm", &format!("{}_{}", fleet.docker.name(), NODES[0])]);
-    fleet.compose(&["up", "-d", NODES[0]]);
-    let without_volume = fleet.container(0);
-    let is_advised = || {
-        let logs = fleet.docker.logs(&without_volume);
-        assert!(!logs.contains("founding a cluster"), "{logs}");
-        logs.contains("remove node 1 from the cluster first").then_some(())
-    };
-    Docker::wait_until("the log of node1 says what to do", DEADLINE, is_advised).await;
-    fleet.docker.change_members(&fourth, &["remove", "1"]).await;
-    fleet.ready().await;
-    assert_eq!(fleet.apis[0].status().await.expect("a status")["cluster_id"], cluster_id);
-    fleet.wait_for_instances(0, &ALL).await;
-
     // The engine must not restart a removed node again and again. Its container keeps running, and its log says why.
     let removed = fleet.container(2);
-    fleet.docker.change_members(&fourth, &["remove", &fleet.node_id(&removed)]).await;
+    fleet.docker.change_members(&fourth, &["remove", NODES[2]]).await;
     for starts in 1..=2 {
         if starts > 1 {
             fleet.docker.docker(&["restart", "--time", "30", &removed]);
@@ -221,4 +141,34 @@ async fn compose_cluster_survives_faults() {
         logs.lines().find(|line| line.contains("unknown environment variable") || line.contains("panicked"));
     assert!(warning.is_none(), "{warning:?}");
     assert_eq!(fleet.docker.remove(), "", "the engine still has resources of this test");
+}
+
+#[tokio::test]
+async fn p17_secure_compose_cluster_follows_the_manual() {
+    let Some(mut fleet) = Compose::prepare("secure", "cluster/compose/secure.yml") else { return };
+    fleet.check_health_of(&NODES[..1]);
+    let printed = fleet.run(&recipe("chmod"));
+    let token = fs::read_to_string(fleet.path("secure/first.token")).expect("the first token");
+    let (token, authority) = (token.trim(), fleet.path("secure/client-ca.pem"));
+    let stranger = Api::with_ca(&fleet.ports[0].address(), &authority);
+    fleet.apis = fleet.ports.each_ref().map(|port| Api::with_ca(&port.address(), &authority).with_token(token));
+    fleet.ready().await;
+    fleet.apis[0].register("web-1", TTL_MS).await;
+    assert_eq!(stranger.get("/api/services").await.status, 401);
+    fleet.wait_for_health(&fleet.container(0), "healthy").await;
+    scheduled_backup(&fleet).await;
+    let logs: String = (0..3).map(|index| fleet.docker.logs(&fleet.container(index))).collect();
+    assert!(!logs.contains(token) && !printed.contains(token), "the token is in a log");
+
+    // The next containers start with the renewed files.
+    let certificate = || fs::read(fleet.path("secure/node1/tls.pem")).expect("a certificate");
+    let before = certificate();
+    fleet.run(&recipe("tls renew"));
+    assert_ne!(certificate(), before);
+    fleet.check_health_of(&[]);
+    lose_the_first_volume(&fleet, &["web-1"]).await;
+
+    fleet.run(&recipe("cluster recover"));
+    fleet.ready().await;
+    fleet.wait_for_instances(0, &["web-1"]).await;
 }
