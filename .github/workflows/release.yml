@@ -49,8 +49,21 @@ jobs:
     permissions:
       contents: write
     steps:
+      - uses: actions/checkout@v5
       - uses: actions/download-artifact@v5
         with: {path: dist, merge-multiple: true}
+      # The repository's variable REGISTRY is HOST/PATH. Without it, the release has the images only as files.
+      - name: Push the image and the chart
+        if: vars.REGISTRY != ''
+        run: |
+          : "${REGISTRY_USER:?set this variable of the repository}" "${REGISTRY_PASSWORD:?set this secret of the repository}"
+          docker login "${REGISTRY%%/*}" --username "$REGISTRY_USER" --password-stdin <<<"$REGISTRY_PASSWORD"
+          helm registry login "${REGISTRY%%/*}" --username "$REGISTRY_USER" --password-stdin <<<"$REGISTRY_PASSWORD"
+          ./scripts/publish "$REGISTRY"
+        env:
+          REGISTRY: ${{ vars.REGISTRY }}
+          REGISTRY_USER: ${{ vars.REGISTRY_USER }}
+          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
       - run: |
           cd dist
           rm SHA256SUMS
