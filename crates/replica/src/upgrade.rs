@@ -124,6 +124,7 @@ mod tests {
     /// The members have the numbers from 1 on. None: the member does not answer.
     fn upgrade(cluster: u64, programs: &[Option<u64>]) -> Option<(u64, Vec<NodeId>)> {
         let member = |(node_id, program): (NodeId, &Option<u64>)| MemberStatus {
+            name: None,
             node_id,
             voter: true,
             api_address: String::new(),

@@ -170,6 +170,7 @@ impl Network {
             start,
             learner,
             feature_level: self.feature_levels.lock().get(name).copied().unwrap_or(FEATURE_LEVEL),
+            name: None,
             join_token_required: self.join_token_required,
             autopilot: self.autopilot,
             heartbeat_interval_ms: 100,
