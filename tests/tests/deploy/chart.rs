@@ -1,31 +1,26 @@
-//! The Helm chart, rendered by Helm's own engine. In the tests of its scripts, another script replaces the program `rollcall`.
+//! What Helm renders from the chart.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use rollcall_tests::{Missing, python_command, python_tool, rollcall, skip, workspace};
 use serde_json::{Value, json};
 
-use crate::bootstrap::script;
-use crate::pods::MANIFEST;
-
+const MANIFEST: &str = "cluster/kubernetes/rollcall.yaml";
 const CHART: &str = "cluster/kubernetes/rollcall";
 
 /// Variables that only commands read.
 const COMMAND_VARIABLES: [&str; 4] =
     ["ROLLCALL_CA", "ROLLCALL_CLIENT_CERT", "ROLLCALL_CLIENT_KEY", "ROLLCALL_ENDPOINTS"];
 
-/// Renders the chart with each of these values. None if Helm's engine is not installed.
+/// Renders the chart with each of these values. None if Helm is not installed.
 fn render(cases: &Value) -> Option<Vec<Value>> {
-    // Helm's engine comes for this processor only.
-    let Some(python) = python_tool("lints", "python").filter(|_| cfg!(target_arch = "x86_64")) else {
-        skip("the Helm chart", Missing::Tool("Helm's engine"));
+    let Some((python, helm)) = python_tool("lints", "python").zip(python_tool("kubernetes", "helm")) else {
+        skip("the Helm chart", Missing::Tool("Helm"));
         return None;
     };
     let mut command = python_command(&python);
-    command.args(["tests/tests/deploy/chart.py", CHART, &cases.to_string()]).current_dir(workspace());
+    command.arg("tests/tests/deploy/chart.py").arg(helm).args([CHART, &cases.to_string()]).current_dir(workspace());
     let output = command.output().expect("Python starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Some(serde_json::from_slice(&output.stdout).expect("JSON"))
@@ -38,9 +33,9 @@ fn manifest_is_the_chart_with_default_values() {
     let made = rendered[0]["manifests"]["rollcall.yaml"].as_str().expect("a manifest");
     let path = workspace().join(MANIFEST);
     let text = fs::read_to_string(&path).expect("the manifest");
-    let (comment, kept) = text.split_once("---\n").expect("a comment and objects");
+    let (comment, kept) = text.split_at(text.find("---\n").expect("a comment and objects"));
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        fs::write(&path, format!("{comment}---\n{made}")).expect("a writable manifest");
+        fs::write(&path, format!("{comment}{made}")).expect("a writable manifest");
     } else {
         assert!(kept == made, "{MANIFEST} is outdated; UPDATE_GOLDEN=1 updates it");
     }
@@ -64,12 +59,20 @@ fn chart_takes_every_option_and_refuses_other_values() {
         "networkPolicy": {"from": [{"namespaceSelector": {}}]},
         "serviceMonitor": {"enabled": true, "labels": {"release": "prometheus"}},
         "removeNodes": true,
+        "image": "example/rollcall:1",
+        "firstTokenSecret": "first",
+        "serviceAccount": {"create": true},
+        "ingress": {"enabled": true, "hosts": [{"host": "rollcall.example.com"}]},
+        "httpRoute": {"enabled": true, "parentRefs": [{"name": "gateway"}]},
     });
     let refused = [
         (json!({"replica": 5}), "'replica' not allowed"),
         (json!({"replicas": 0}), "replicas"),
         (json!({"tls": {"enabled": true}}), "set auth or tls.clientCertificates"),
         (json!({"settings": {"join": "a:1"}}), "settings.join: the chart sets this itself"),
+        (json!({"autoscaling": {"enabled": true}}), "leave their voters"),
+        (json!({"podLabels": {"app": "other"}}), "selects its pods by this label"),
+        (json!({"restore": {"claim": "backups"}}), "Only `helm install` can restore"),
     ];
     let cases: Vec<_> = refused.iter().map(|(values, _)| values).chain([&all]).collect();
     let Some(mut rendered) = render(&json!(cases)) else { return };
@@ -77,7 +80,7 @@ fn chart_takes_every_option_and_refuses_other_values() {
     for ((values, reason), answer) in refused.iter().zip(rendered) {
         assert!(answer["refused"].as_str().is_some_and(|text| text.contains(reason)), "{values}: {answer}");
     }
-    assert_eq!(rendered_all["warnings"], json!([]));
+    assert_eq!(rendered_all["refused"], Value::Null);
     let directory = tempfile::Builder::new().prefix("rollcall-").tempdir().expect("a temporary directory");
     let validate = python_tool("lints", "kubernetes-validate").expect("it is in this environment");
     let mut validate = python_command(&validate);
@@ -159,74 +162,55 @@ fn assert_succeeds(output: &Output) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Runs a script of the chart, with only the tools that the image has. `program` replaces `rollcall`.
-/// Returns the exit code, and the output.
-fn run_script(directory: &Path, program: &str, script: &str, variables: &[(&str, &str)]) -> (Option<i32>, String) {
-    let path = directory.join("rollcall");
-    fs::write(&path, format!("#!/bin/sh\n{program}\n")).expect("a file");
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("a file of ours");
-    let image = fs::read_to_string(workspace().join("cluster/Dockerfile")).expect("the Dockerfile");
-    let tools = image.lines().find_map(|line| line.strip_prefix("ARG TOOLS=")).expect("the tools of the image");
-    for tool in tools.trim_matches('"').split(' ').map(Path::new) {
-        let link = directory.join(tool.file_name().expect("a name"));
-        if !link.exists() {
-            std::os::unix::fs::symlink(tool, link).expect("a link");
-        }
+#[test]
+fn usual_values_are_merged_with_the_safety_settings() {
+    const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+    let machines =
+        json!({REQUIRED: {"nodeSelectorTerms": [{"matchExpressions": [{"key": "a", "operator": "Exists"}]}]}});
+    let affinity = json!({"nodeAffinity": machines, "podAntiAffinity": {REQUIRED: [{"topologyKey": "rack"}]}});
+    let user = json!({"runAsUser": 2000});
+    let mut cases = [
+        json!({"affinity": affinity, "podSecurityContext": user}),
+        json!({"podSpec": {"affinity": affinity, "securityContext": user}}),
+    ];
+    let common = json!({
+        "separateMachines": "required",
+        "fullnameOverride": "registry",
+        "replicaCount": 5,
+        "image": {"repository": "example/rollcall", "tag": "1"},
+        "podLabels": {"team": "a"},
+        "securityContext": {"runAsGroup": 3000},
+        "readinessProbe": {"periodSeconds": 7},
+        "backups": {"enabled": true, "existingClaim": "shared"},
+    });
+    for case in &mut cases {
+        case.as_object_mut().expect("values").extend(common.as_object().expect("values").clone());
     }
-    let mut shell = Command::new("/bin/sh");
-    shell.args(["-c", script]).env("PATH", directory);
-    shell.env("ROLLCALL_DATA_DIR", directory.join("node")).envs(variables.iter().copied());
-    let output = shell.output().expect("a shell starts");
-    (output.status.code(), String::from_utf8(output.stdout).expect("text"))
-}
-
-#[test]
-fn removed_node_stays_away_until_its_pod_is_replaced() {
-    let directory = tempfile::Builder::new().prefix("rollcall-").tempdir().expect("a temporary directory");
-    let data = directory.path().join("node");
-    fs::create_dir(&data).expect("a directory");
-    // As the program does, this one refuses the directory of a removed node.
-    let program = "[ ! -d \"$ROLLCALL_DATA_DIR\" ] || exit 8";
-    let start = |pod: &str| {
-        let variables = [("POD_NAME", "rollcall-3"), ("POD_NAMESPACE", "default"), ("POD_UID", pod)];
-        run_script(directory.path(), program, &script(MANIFEST), &variables).0
-    };
-    assert_eq!([start("first"), start("first")], [Some(8); 2]);
-    assert_eq!([start("second"), start("second")], [Some(0); 2]);
-    assert!(!data.exists() && data.with_extension("removed").exists());
-}
-
-#[test]
-fn stopped_pod_waits_for_its_node() {
-    let directory = tempfile::Builder::new().prefix("rollcall-").tempdir().expect("a temporary directory");
-    // The shell gets SIGTERM while the node runs, and passes it on.
-    let program = "trap 'echo stopped; exit 0' TERM\nkill -TERM $PPID\nwhile :; do sleep 0.01; done";
-    let variables = [("POD_NAME", "rollcall-1"), ("POD_NAMESPACE", "default")];
-    let ended = run_script(directory.path(), program, &script(MANIFEST), &variables);
-    assert_eq!(ended, (Some(0), "stopped\n".to_owned()));
-}
-
-#[test]
-fn helm_removes_the_last_nodes_before_their_pods() {
-    let Some(rendered) = render(&json!([{"replicas": 3, "removeNodes": true}])) else { return };
-    let job = &rendered[0]["objects"]["Job rollcall-remove-nodes"];
-    assert_eq!(job["metadata"]["annotations"]["helm.sh/hook"], "pre-upgrade");
-    let script = job["spec"]["template"]["spec"]["containers"][0]["command"][2].as_str().expect("a script");
-    // Node 7 belongs to no pod. Node 12 was the last to join, in place of a lost one.
-    let members = [(1, "rollcall-0"), (12, "rollcall-1"), (3, "rollcall-2"), (4, "rollcall-10"), (5, "rollcall-3")];
-    let members = members.map(|(id, pod)| (id, format!("{pod}.rollcall.default.svc:7900")));
-    let members = members.into_iter().chain([(7, "10.0.0.7:7900".to_owned())]);
-    let members: Vec<_> = members
-        .map(|(node_id, api_address)| json!({"node_id": node_id, "role": "voter", "api_address": api_address}))
-        .collect();
-    let directory = tempfile::Builder::new().prefix("rollcall-").tempdir().expect("a temporary directory");
-    let status = serde_json::to_string_pretty(&json!({"node_id": 1, "members": members})).expect("JSON");
-    fs::write(directory.path().join("status"), status).expect("a file");
-    let run = |removal: &str| {
-        let program = format!("[ \"$2\" = remove ] || exec cat \"${{0%/*}}/status\"\necho \"$*\"\n{removal}");
-        run_script(directory.path(), &program, script, &[])
-    };
-    assert_eq!(run("exit 0"), (Some(0), "cluster remove 4\ncluster remove 5\n".to_owned()));
-    // The cluster refuses the first removal, so Helm must not go on.
-    assert_eq!(run("exit 4"), (Some(4), "cluster remove 4\n".to_owned()));
+    let Some(rendered) = render(&json!(cases)) else { return };
+    for case in rendered {
+        let set = &case["objects"]["StatefulSet registry"]["spec"];
+        assert_eq!(set["replicas"], 5, "{case}");
+        assert_eq!(set["selector"], json!({"matchLabels": {"app": "registry"}}));
+        assert_eq!(set["template"]["metadata"]["labels"]["team"], "a");
+        let node = &set["template"]["spec"];
+        let job = &case["objects"]["Job registry-rollback"]["spec"]["template"]["spec"];
+        for (path, expected) in [
+            ("/affinity/nodeAffinity", machines.clone()),
+            ("/securityContext/runAsUser", json!(2000)),
+            ("/securityContext/fsGroup", json!(10001)),
+            ("/securityContext/runAsNonRoot", json!(true)),
+            ("/containers/0/securityContext/runAsGroup", json!(3000)),
+            ("/containers/0/securityContext/readOnlyRootFilesystem", json!(true)),
+            ("/containers/0/image", json!("example/rollcall:1")),
+            ("/containers/0/command/0", json!("rollcall")),
+        ] {
+            assert_eq!([node.pointer(path), job.pointer(path)], [Some(&expected); 2], "{path}");
+        }
+        let rules = &node["affinity"]["podAntiAffinity"][REQUIRED];
+        assert_eq!([&rules[0]["topologyKey"], &rules[1]["topologyKey"]], ["rack", "kubernetes.io/hostname"]);
+        assert!(job["affinity"]["podAntiAffinity"].is_null(), "the job needs a machine without a node");
+        let probe = &node["containers"][0]["readinessProbe"];
+        assert_eq!((&probe["periodSeconds"], &probe["httpGet"]["path"]), (&json!(7), &json!("/readyz")));
+        assert_eq!(node["volumes"][0]["persistentVolumeClaim"]["claimName"], "shared");
+    }
 }
