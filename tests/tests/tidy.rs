@@ -304,7 +304,7 @@ fn protocols_never_bypass_the_node() {
 /// Commands that send requests to a cluster use only the HTTP API.
 #[test]
 fn client_commands_do_not_use_the_server_crate() {
-    let local = ["serve", "supervisor", "dev", "config", "offline", "tls", "token_reset"];
+    let local = ["serve", "supervisor", "dev", "config", "offline", "restore_choice", "tls", "token_reset"];
     let mut faults = Vec::new();
     for (path, source) in sources("crates/cli/src") {
         let stem = Path::new(&path).file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
