@@ -203,7 +203,7 @@ impl Core {
             let alone = voters.next() == Some(&self.node_id) && voters.all(|voter| *voter == self.node_id);
             (metrics.state.is_leader(), alone)
         };
-        let leader = is_leader.then(|| self.raft.as_leader());
+        let leader = if is_leader { Some(self.raft.as_leader()) } else { None };
         let mut leadership_clock = self.leadership_clock.lock();
         let Some(Ok(leader)) = leader else {
             leadership_clock.end();

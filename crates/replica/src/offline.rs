@@ -3,10 +3,7 @@
 
 use std::io::Read;
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::future::join_all;
 use rollcall_registry::Options;
 pub use rollcall_registry::{Epoch, FEATURE_LEVEL};
 pub use rollcall_storage::{
@@ -15,15 +12,7 @@ pub use rollcall_storage::{
 };
 use rollcall_storage::{DataDir, Identity, OfflineOperation, Recovery as Directory};
 
-use crate::message::IdentifyResponse;
-use crate::network::{self, with_sources};
-use crate::patience::Patience;
-use crate::peer::{PeerRoute, SentFlag, Transport};
 use crate::replica::FOUNDER;
-
-/// For a new connection and one request.
-const OCCUPANT_TIMEOUT: Duration = Duration::from_secs(2);
-const OCCUPANT_ROUND_TRIPS: u32 = 8;
 
 /// A cluster that was restored from a backup.
 #[derive(Clone, Debug)]
@@ -60,29 +49,6 @@ pub fn has_node(path: &Path) -> Result<bool, RestoreError> {
         Err(DataDirError::Unfinished { unfinished: OfflineOperation::Restore, .. }) => Ok(false),
         Err(error) => Err(error.into()),
     }
-}
-
-/// What runs at a peer address.
-#[derive(Clone, Debug)]
-pub enum Occupant {
-    Empty,
-    Member(ClusterId),
-    /// With the reason.
-    Unknown(String),
-}
-
-/// Asks all addresses at once. A restore beside a running cluster would make a second one.
-pub async fn occupants(transport: impl Transport, patience: Patience, addresses: &[String]) -> Vec<Occupant> {
-    let (transport, timeout) = (&Arc::new(transport), patience.wait(OCCUPANT_TIMEOUT, OCCUPANT_ROUND_TRIPS));
-    let asked = addresses.iter().map(|address| async move {
-        match network::call(transport, address, PeerRoute::Identify, &(), timeout, SentFlag::default()).await {
-            Ok(IdentifyResponse { identity: Some((cluster, _)), .. }) => Occupant::Member(cluster),
-            Ok(node) if node.feature_level >= FEATURE_LEVEL => Occupant::Empty,
-            Ok(_) => Occupant::Unknown(format!("{address} runs an earlier version")),
-            Err(error) => Occupant::Unknown(with_sources(&error)),
-        }
-    });
-    join_all(asked).await
 }
 
 /// The directory of a stopped node, opened to turn it into a cluster of its own.

@@ -1,4 +1,4 @@
-# Three nodes. First load the image of a release (docs/INSTALL.md), or build one by ./scripts/image. Then: docker compose up -d
+# Three nodes. First load the image of a release, or build one by ./scripts/image. Then: docker compose up -d
 # Clients on this machine reach the nodes at 127.0.0.1:7900, 7910 and 7920. The image contains the health check.
 #
 # `insecure` lets nodes listen on other addresses than loopback without TLS or tokens. That is safe here only because

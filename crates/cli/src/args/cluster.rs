@@ -118,10 +118,6 @@ pub(crate) struct Restore {
     /// Succeed and change nothing if the directory belongs to a node already
     #[arg(long)]
     pub(crate) if_empty: bool,
-    /// As --if-empty, for a step before every start of every node: restore only at the first address of `join`, and only
-    /// once all its other addresses answer as empty. Waits for them up to --timeout [default: 60s]
-    #[arg(long)]
-    pub(crate) as_founder: bool,
     /// Epoch of the new cluster. Set a higher one if another cluster was restored from this backup before [default: the
     /// backup's + 1]
     #[arg(long)]

@@ -151,7 +151,7 @@ struct Restored {
 pub(super) async fn restore(global: &Global, args: &Restore) -> Result<(), Failure> {
     process::keep_private();
     let (data_dir, location) = config::locate(&args.node)?;
-    if let Some(why) = restore_choice::reason_to_skip(global, args, &data_dir).await? {
+    if let Some(why) = restore_choice::reason_to_skip(args, &data_dir)? {
         return output::show(global.output, &json!({ "skipped": why }), |_| format!("nothing was restored: {why}\n"));
     }
     let file = restore_choice::backup_at(&args.file)?;

@@ -333,39 +333,3 @@ fn offline_commands_take_the_settings_of_the_node() {
     let (code, _, err) = run(rollcall(&["token", "reset", "--timeout", "1ms"]).env("ROLLCALL_DATA_DIR", &data_dir));
     assert!(code == Some(7) && err.contains(text(&data_dir)), "{err}");
 }
-
-#[test]
-fn p17_a_founder_restores_only_if_all_others_are_empty() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let file = dir.path().join("roll.backup");
-    assert_eq!(Node::start(&dir.path().join("old")).run(&["cluster", "backup", text(&file)]).0, Some(0));
-    let [clients, peers] = [(); 2].map(|()| [(); 3].map(|()| reserve_address()));
-    let at = |node: usize, arguments: &[&str]| {
-        let mut command = rollcall(arguments);
-        command.env("ROLLCALL_DATA_DIR", dir.path().join(node.to_string()));
-        command.env("ROLLCALL_LISTEN", &clients[node].0).env("ROLLCALL_PEER_LISTEN", &peers[node].0);
-        command.env("ROLLCALL_BOOTSTRAP_EXPECT", "3");
-        command.env("ROLLCALL_JOIN", peers.each_ref().map(|(address, _)| address.as_str()).join(","));
-        command
-    };
-    let serve = |node| Running(at(node, &["serve"]).stderr(Stdio::null()).spawn().expect("the program starts"));
-    let restore = |node, timeout, expected, says| {
-        let (code, out, err) =
-            run(&mut at(node, &["cluster", "restore", text(&file), "--as-founder", "--timeout", timeout]));
-        assert!(code == Some(expected) && format!("{out}{err}").contains(says), "{code:?}: {out}{err}");
-    };
-    restore(1, "60s", 0, "only the first founder restores");
-    let _second = serve(1);
-    restore(0, "200ms", 7, "must answer as empty");
-    let _third = serve(2);
-    restore(0, "60s", 0, "3 instances");
-    restore(0, "60s", 0, "belongs to a node already");
-
-    let first = serve(0);
-    let ask = |arguments: &[&str]| run(rollcall(arguments).args(["--endpoint", &clients[2].0]));
-    assert_eq!(ask(&["cluster", "wait", "--ready", "--voters", "3"]).0, Some(0));
-    assert!(ask(&["discover"]).1.contains("3 of 3"));
-    drop(first);
-    fs::remove_dir_all(dir.path().join("0")).expect("a directory");
-    restore(0, "60s", 0, "is a node of cluster");
-}

@@ -3,10 +3,6 @@
 use std::path::PathBuf;
 
 use rollcall_net::address::{is_wildcard, split_address};
-use rollcall_net::peer::PeerClient;
-use rollcall_net::tls::{Tls, TlsError, TlsPort};
-use rollcall_replica::Patience;
-use rollcall_replica::offline::{Occupant, occupants};
 
 use super::{Config, ConfigError, Settings};
 use crate::settings::Source;
@@ -73,12 +69,5 @@ impl Config {
             help: "create or mount the directory, with free space, and let the node's user write to it",
         });
         bootstrap.into_iter().chain(backups).collect()
-    }
-
-    /// Asks what runs at these peer addresses, with the certificates of this node.
-    pub async fn occupants(&self, addresses: &[String]) -> Result<Vec<Occupant>, TlsError> {
-        let tls = Tls::load(None, self.tls(TlsPort::Peer).as_ref())?;
-        let patience = Patience::new(self.election_timeout_ms_min);
-        Ok(occupants(PeerClient::new(tls.peers, patience), patience, addresses).await)
     }
 }
