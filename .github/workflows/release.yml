@@ -71,6 +71,7 @@ jobs:
           # A version such as 0.3.0-rc.1 must not become the latest release, which users install.
           prerelease=false
           if [[ "${GITHUB_REF_NAME%%+*}" == *-* ]]; then prerelease=true; fi
-          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes --prerelease="$prerelease" -- *
+          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes \
+            --prerelease="$prerelease" -- *
         env:
           GH_TOKEN: ${{ github.token }}
