@@ -29,6 +29,7 @@ pub(crate) fn options(dir: &Path, name: &str, start: StartMode) -> Options {
         start,
         learner: false,
         feature_level: FEATURE_LEVEL,
+        name: None,
         join_token_required: false,
         autopilot: Autopilot::default(),
         heartbeat_interval_ms: 100,
