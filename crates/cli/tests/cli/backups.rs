@@ -10,7 +10,7 @@ use std::process::Stdio;
 use rustix::fs::{CWD, FlockOperation, Mode, flock, mkfifoat};
 use serde_json::{Value, json};
 
-use crate::support::{Reply, Running, Stub, problem, reserve_address, rollcall, run};
+use crate::support::{Reply, Running, Stub, problem, rollcall, run};
 
 /// A cluster of one node, with three registered instances.
 struct Node {

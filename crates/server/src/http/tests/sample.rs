@@ -25,7 +25,7 @@ pub(in crate::http) fn protocols() -> Vec<Protocol> {
         Endpoint(Access::HEARTBEAT, Heartbeat, route(&Post, "/api/heartbeats")),
         Endpoint(Access::READ, Read, route(&Get, "/api/services")),
         Endpoint(Access::WATCH, Read, route(&Get, "/api/services/watch")),
-        Endpoint(Access::ADMINISTER_CLUSTER, Read, route(&Get, "/api/cluster/backup")),
+        Endpoint(Access::BACKUP, Read, route(&Get, "/api/cluster/backup")),
         Endpoint(Access::Probe, Always, route(&Get, "/livez")),
         Endpoint(Access::READ_CLUSTER, Diagnostics, route(&Get, "/metrics")),
         Endpoint(Access::Open, Read, route(&Get, "/")),
