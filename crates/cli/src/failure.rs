@@ -351,6 +351,15 @@ impl Failure {
             Self::Tls { source: InitError::Exists { .. }, .. } => {
                 Some("nothing is overwritten: name only new nodes, or renew by `rollcall tls renew`".to_owned())
             }
+            Self::Tls { source: InitError::NoAuthority { path } | InitError::Incomplete { path, .. }, .. } => {
+                let folder = path.parent()?.canonicalize().ok()?;
+                let dir = folder.parent().filter(|dir| dir.join("peer-ca.key").exists())?;
+                let (dir, node) = (dir.display(), folder.file_name()?.display());
+                Some(format!("this is one node's folder; name the one above: `rollcall tls renew {dir} --node {node}`"))
+            }
+            Self::Tls { source: InitError::NothingToRenew { dir }, .. } if dir.join("peer.pem").exists() => {
+                Some("--replace-peer replaces peer files of another authority".to_owned())
+            }
             Self::TokenReset { .. } => {
                 Some("name the data directory of a running node, as a user who can write to it".to_owned())
             }
@@ -438,7 +447,10 @@ fn tls_next_step(trouble: TlsTrouble) -> Option<&'static str> {
         TlsTrouble::NotTls => {
             "the port speaks no TLS: is it the client port, and does the node have tls_cert and tls_key?"
         }
-        TlsTrouble::UnknownAuthority => "name the authority of its certificate with --ca or ROLLCALL_CA",
+        TlsTrouble::UnknownAuthority => {
+            "name the authority of its certificate: after `cluster init` or `tls init` that is client-ca.pem, not \
+             peer-ca.pem; check which file --ca, ROLLCALL_CA or the client configuration names"
+        }
         TlsTrouble::WrongName => {
             "use a name that is in the node's certificate, or give the node a certificate for this name"
         }
@@ -463,7 +475,7 @@ fn client_next_step(error: &ClientError) -> Option<String> {
         ClientError::Refused { problem, .. } => match problem.code.as_str() {
             // The node is not a member yet, so it has no cluster status.
             "not_ready" if problem.errors.iter().any(|check| check.field == "member") => {
-                "if the node waits to be added, run `rollcall cluster add` at a member, with the node's peer address"
+                "ask a member with --endpoint; `rollcall cluster doctor` says what each node waits for"
             }
             "no_leader" | "not_ready" => "see `rollcall cluster status` for the members that are missing",
             "lease_not_found" => "register the instance again",
@@ -574,12 +586,12 @@ mod tests {
     }
 
     #[test]
-    fn next_step_for_a_new_node_is_to_add_it() {
+    fn next_step_for_a_new_node_is_the_doctor() {
         let check = rollcall_api::Fault { field: "member".to_owned(), message: "starts".to_owned() };
         let problem = Problem { code: "not_ready".to_owned(), errors: vec![check], ..Problem::default() };
         let source = ClientError::Refused { status: 503, problem: Box::new(problem) };
         let report = Failure::Request { action: "ask for the cluster status".to_owned(), source }.report();
-        assert!(report.contains("rollcall cluster add") && !report.contains("cluster status`"), "{report}");
+        assert!(report.contains("rollcall cluster doctor") && !report.contains("cluster status`"), "{report}");
     }
 
     #[test]

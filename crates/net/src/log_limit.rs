@@ -9,6 +9,9 @@ const LINES_MAX: u32 = 10;
 
 const WINDOW: Duration = Duration::from_secs(1);
 
+const RARE_LINES_MAX: u32 = 3;
+const RARE_WINDOW: Duration = Duration::from_secs(60);
+
 /// Limits the rate of one kind of log line.
 #[derive(Debug, Default)]
 pub struct LogLimiter(Mutex<Window>);
@@ -24,11 +27,20 @@ struct Window {
 impl LogLimiter {
     /// Returns none if the line must not be written. Otherwise returns how many were suppressed since the last line.
     pub fn admit(&self, now: Instant) -> Option<u64> {
+        self.admit_up_to(LINES_MAX, WINDOW, now)
+    }
+
+    /// Like [`Self::admit`], for a fault that repeats until an operator mends it.
+    pub(crate) fn admit_rarely(&self, now: Instant) -> Option<u64> {
+        self.admit_up_to(RARE_LINES_MAX, RARE_WINDOW, now)
+    }
+
+    fn admit_up_to(&self, lines: u32, per: Duration, now: Instant) -> Option<u64> {
         let mut window = self.0.lock();
-        if window.begun_at.is_none_or(|begun_at| now.saturating_duration_since(begun_at) >= WINDOW) {
+        if window.begun_at.is_none_or(|begun_at| now.saturating_duration_since(begun_at) >= per) {
             (window.begun_at, window.lines) = (Some(now), 0);
         }
-        if window.lines == LINES_MAX {
+        if window.lines >= lines {
             window.suppressed += 1;
             return None;
         }
@@ -40,6 +52,13 @@ impl LogLimiter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lasting_fault_is_logged_three_times_a_minute() {
+        let (limiter, start) = (LogLimiter::default(), Instant::now());
+        let written = (0..=60).filter_map(|second| limiter.admit_rarely(start + Duration::from_secs(second)));
+        assert_eq!(written.collect::<Vec<_>>(), [0, 0, 0, 57]);
+    }
 
     #[test]
     fn log_limiter_suppresses_a_flood_and_counts_it() {

@@ -12,15 +12,16 @@ use rollcall_registry::{
 use rollcall_storage::{Identity, Member, NodeId};
 use tokio::time::Instant;
 
+use crate::contacts::cause_of_call;
 use crate::core::Core;
 use crate::failure::StartError;
 use crate::join_secret::JoinSecret;
 use crate::message::{AssignIdRequest, IdentifyResponse, JoinRequest, JoinResponse};
-use crate::network::{self, AnyTransport};
+use crate::network::{self, AnyTransport, with_sources};
 use crate::operate::{change_deadline, commit};
 use crate::operation::{Objection, OperateError, refused};
 use crate::patience::Patience;
-use crate::peer::{PeerRoute, SentFlag};
+use crate::peer::{Cause, PeerRoute, SentFlag};
 use crate::queue::Request;
 use crate::upgrade::cluster_feature_level;
 use crate::{membership_lock, node_ids};
@@ -201,10 +202,18 @@ pub(crate) async fn identify(core: &Core, peer_address: &str) -> Result<Identify
     let asked = network::call(transport, peer_address, PeerRoute::Identify, &(), timeout, SentFlag::default());
     let response: IdentifyResponse = asked.await.map_err(|error| {
         tracing::info!(%error, peer = peer_address, "the node to add does not answer");
-        let reason = format!(
-            "no node waits at {peer_address} to be added: start `rollcall serve` there on an empty directory, with \
-             neither --bootstrap nor --join, then try again"
-        );
+        let why = with_sources(&error);
+        let reason = match cause_of_call(&error) {
+            Cause::TlsAuthority | Cause::TlsValidity | Cause::TlsCertificate | Cause::TlsMissing => format!(
+                "TLS with {peer_address} fails: {why}; keep the node's data, and correct its peer certificates or \
+                 the address: a member then returns by itself, and `rollcall cluster doctor` says how"
+            ),
+            _ => format!(
+                "no node waits at {peer_address} to be added ({why}): a member that has its data only needs to run \
+                 and be reachable; for a new node, start `rollcall serve` there on an empty directory, with neither \
+                 --bootstrap nor --join, then try again"
+            ),
+        };
         refused(Objection::NodeUnreachable, reason)
     })?;
     match response.identity {

@@ -38,13 +38,16 @@ pub struct ContactError {
 
 impl ContactError {
     pub(crate) fn new(from: NodeId, to: NodeId, error: &CallError) -> Self {
-        let cause = match error {
-            CallError::Transport(
-                TransportError::Unreachable { source, .. } | TransportError::Lost { source, .. },
-            ) => source.downcast_ref().map_or(Cause::Network, cause_of),
-            CallError::Transport(TransportError::Refused { .. }) | CallError::Answer { .. } => Cause::Refused,
-        };
-        Self { from, to, cause, detail: with_sources(error) }
+        Self { from, to, cause: cause_of_call(error), detail: with_sources(error) }
+    }
+}
+
+pub(crate) fn cause_of_call(error: &CallError) -> Cause {
+    match error {
+        CallError::Transport(TransportError::Unreachable { source, .. } | TransportError::Lost { source, .. }) => {
+            source.downcast_ref().map_or(Cause::Network, cause_of)
+        }
+        CallError::Transport(TransportError::Refused { .. }) | CallError::Answer { .. } => Cause::Refused,
     }
 }
 

@@ -22,6 +22,7 @@ pub struct PendingNode(Arc<Inner>);
 struct Inner {
     /// Set while the node waits.
     responses: Mutex<Option<(IdentifyResponse, Standing)>>,
+    waits_for: Mutex<Option<String>>,
     other_cluster: OtherCluster,
     assignments: mpsc::Sender<IdAssignment>,
     receiver: tokio::sync::Mutex<mpsc::Receiver<IdAssignment>>,
@@ -48,8 +49,14 @@ impl IdentitySaved {
 impl Default for PendingNode {
     fn default() -> Self {
         let (assignments, receiver) = mpsc::channel(1);
-        let (responses, other_cluster) = Default::default();
-        Self(Arc::new(Inner { responses, other_cluster, assignments, receiver: tokio::sync::Mutex::new(receiver) }))
+        let (responses, waits_for, other_cluster) = Default::default();
+        Self(Arc::new(Inner {
+            responses,
+            waits_for,
+            other_cluster,
+            assignments,
+            receiver: tokio::sync::Mutex::new(receiver),
+        }))
     }
 }
 
@@ -62,6 +69,16 @@ impl PendingNode {
     /// The node has got an identity, and answers again once its member runs.
     pub(crate) fn close(&self) {
         *self.0.responses.lock() = None;
+        *self.0.waits_for.lock() = None;
+    }
+
+    /// What the node needs to become a member, and why it lacks that. For the operator.
+    pub fn waits_for(&self) -> Option<String> {
+        self.0.waits_for.lock().clone()
+    }
+
+    pub(crate) fn note_wait(&self, what: String) {
+        *self.0.waits_for.lock() = Some(what);
     }
 
     pub(crate) fn other_cluster(&self) -> &OtherCluster {

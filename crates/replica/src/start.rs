@@ -57,6 +57,7 @@ pub(crate) async fn new_identity(
                 "{path} belongs to no cluster yet: waiting for `rollcall cluster add {peer}` at a member; \
                  --bootstrap founds a cluster, --join joins one"
             );
+            pending.note_wait(format!("`rollcall cluster add {peer}` at a member, or for `replace` if it was one"));
             pending.show(node.description(), Standing::JoinsOnly);
             added_or(pending, std::future::pending()).await?
         }
@@ -97,15 +98,26 @@ enum NotJoined {
 
 /// The last reason for waiting, so that each is logged once.
 #[derive(Default)]
-struct Waiting(String);
+struct Waiting {
+    why: String,
+    shown_by: Option<PendingNode>,
+}
 
 impl Waiting {
-    fn is_new(&mut self, why: &str) -> bool {
-        std::mem::replace(&mut self.0, why.to_owned()) != why
+    fn of(search: &Search) -> Self {
+        Self { why: String::new(), shown_by: Some(search.pending.clone()) }
+    }
+
+    /// Returns whether the reason is new.
+    fn note(&mut self, what: &str, why: &str) -> bool {
+        if let Some(pending) = &self.shown_by {
+            pending.note_wait(format!("{what}: {why}"));
+        }
+        std::mem::replace(&mut self.why, why.to_owned()) != why
     }
 
     async fn pause(&mut self, what: &str, why: &str) {
-        if self.is_new(why) {
+        if self.note(what, why) {
             tracing::info!(why, "waiting for {what}");
         }
         tokio::time::sleep(ROUND_PAUSE).await;
@@ -196,7 +208,7 @@ impl NewNode<'_> {
             return Ok(self.finish_founding(search, disk, &agreement).await);
         }
         let route = if search.replaces_lost { PeerRoute::JoinInstead } else { PeerRoute::Join };
-        let (mut standing, mut waiting) = (self.first_standing(search)?, Waiting::default());
+        let (mut standing, mut waiting) = (self.first_standing(search)?, Waiting::of(search));
         loop {
             let (answers, members) = self.survey(&search.pending, &search.peers, &standing).await;
             if !members.is_empty() {
@@ -204,7 +216,7 @@ impl NewNode<'_> {
                     Ok(identity) => return Ok(identity),
                     Err(NotJoined::Unanswered(why)) => waiting.pause(A_MEMBER, &why).await,
                     Err(NotJoined::Refused(error)) => {
-                        if waiting.is_new(&error.to_string()) {
+                        if waiting.note(A_MEMBER, &error.to_string()) {
                             tracing::warn!("{error}; this node waits, and asks again");
                         }
                         tokio::time::sleep(REFUSED_PAUSE).await;
@@ -250,7 +262,7 @@ impl NewNode<'_> {
     async fn finish_founding(&self, search: &Search, disk: DiskId, agreement: &Agreement) -> Identity {
         // The settings may have changed since.
         let founders: Vec<_> = agreement.founders.iter().map(|founder| founder.peer_address.clone()).collect();
-        let (standing, mut waiting) = (Standing::Agreed(agreement.clone()), Waiting::default());
+        let (standing, mut waiting) = (Standing::Agreed(agreement.clone()), Waiting::of(search));
         loop {
             let (answers, _) = self.survey(&search.pending, &founders, &standing).await;
             let Err(why) = founding::may_start(agreement, &answers) else { break };

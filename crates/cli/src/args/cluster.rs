@@ -1,5 +1,6 @@
 //! `rollcall cluster …`.
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -169,7 +170,7 @@ pub(crate) struct Promote {
 #[derive(Args, Debug)]
 pub(crate) struct MemberChange {
     /// Name, address or number of the node, as `cluster status` shows it
-    #[arg(value_name = "NODE")]
+    #[arg(value_name = "NODE", value_parser = parse_node)]
     pub(crate) node: String,
     /// Begin the change even if too few of the remaining voters answer. Until they do, the cluster takes no writes
     #[arg(long)]
@@ -182,7 +183,7 @@ pub(crate) struct MemberChange {
 #[derive(Args, Debug)]
 pub(crate) struct Replace {
     /// Name, address or number of the node that leaves, as `cluster status` shows it
-    #[arg(value_name = "NODE")]
+    #[arg(value_name = "NODE", value_parser = parse_node)]
     pub(crate) node: String,
     /// HOST:PORT of its successor's peer port. The successor is a node that waits to be added, or a learner
     /// [default: the address of NODE, which has lost its disk]
@@ -201,7 +202,7 @@ pub(crate) struct Replace {
 #[derive(Args, Debug)]
 pub(crate) struct Relocate {
     /// Name, address or number of the node, as `cluster status` shows it
-    #[arg(value_name = "NODE")]
+    #[arg(value_name = "NODE", value_parser = parse_node)]
     pub(crate) node: String,
     /// HOST:PORT of its new peer port, where the node must already answer
     #[arg(value_name = "PEER_ADDRESS")]
@@ -217,7 +218,7 @@ pub(crate) struct Relocate {
 #[derive(Args, Debug)]
 pub(crate) struct Transfer {
     /// Name, address or number of the new leader [default: the voter with the longest log]
-    #[arg(value_name = "NODE")]
+    #[arg(value_name = "NODE", value_parser = parse_node)]
     pub(crate) node: Option<String>,
     /// Check everything and change nothing
     #[arg(long)]
@@ -237,13 +238,13 @@ pub(crate) struct ChangeFlags {
 #[derive(Args, Debug)]
 pub(crate) struct Keep {
     /// Names, addresses or numbers of the nodes that stay. If a node leaves, all of them must be members and answer
-    #[arg(value_name = "NODE", required = true, value_delimiter = ',')]
+    #[arg(value_name = "NODE", value_parser = parse_node, required = true, value_delimiter = ',')]
     pub(crate) nodes: Vec<String>,
     /// Consider only members whose host is NAME.DOMAIN, and leave the others alone
     #[arg(long, value_name = "DOMAIN")]
     pub(crate) domain: Option<String>,
     /// The nodes that were deployed until now. If all of them stay, a failure is only a note
-    #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
+    #[arg(long, value_name = "NODE,…", value_parser = parse_node, value_delimiter = ',')]
     pub(crate) before: Vec<String>,
     /// Check everything, show the result, and change nothing
     #[arg(long)]
@@ -260,9 +261,15 @@ pub(crate) struct Wait {
     #[arg(long, value_name = "N")]
     pub(crate) voters: Option<usize>,
     /// Wait until the voters are exactly these nodes, all reachable
-    #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
+    #[arg(long, value_name = "NODE,…", value_parser = parse_node, value_delimiter = ',')]
     pub(crate) exactly: Vec<String>,
     /// For --exactly, consider only members whose host is NAME.DOMAIN
     #[arg(long, value_name = "DOMAIN", requires = "exactly")]
     pub(crate) domain: Option<String>,
+}
+
+/// An endpoint names a node by its address.
+pub(super) fn parse_node(text: &str) -> Result<String, Infallible> {
+    let address = ["https://", "http://"].into_iter().find_map(|scheme| text.strip_prefix(scheme));
+    Ok(address.map_or(text, |address| address.trim_end_matches('/')).to_owned())
 }

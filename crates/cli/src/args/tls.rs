@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::PATH;
+use super::cluster::parse_node;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Tls {
@@ -36,9 +37,12 @@ pub(crate) struct TlsRenew {
     /// Directory that `cluster init` or `tls init` wrote
     #[arg(value_name = "DIR", value_parser = PATH)]
     pub(crate) dir: PathBuf,
-    /// Renew only for this node or client. Repeat it for several [default: all]
-    #[arg(long = "node", visible_alias = "client", value_name = "NAME")]
+    /// Renew only for this node or client, or for the nodes at this host. Repeat it for several [default: all]
+    #[arg(long = "node", visible_alias = "client", value_name = "NAME", value_parser = parse_node)]
     pub(crate) names: Vec<String>,
+    /// Also replace a node's peer.pem, peer.key and peer-ca.pem if they are of another authority
+    #[arg(long)]
+    pub(crate) replace_peer: bool,
     /// Number of days for which the new certificates are valid
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3_650))]
     pub(crate) days: u32,

@@ -73,6 +73,14 @@ pub(super) fn advice(cluster: &ClusterReport, node: u64) -> String {
     remedy(cluster.last_error(node).map_or(PeerCause::Down, |error| error.cause), &argument(cluster, node))
 }
 
+pub(super) fn authority_remedy() -> String {
+    String::from(
+        "keep its data, and give it the `peer_tls_ca` of the others and a certificate of that authority: `rollcall \
+         tls renew DIR --replace-peer`, with the directory that made their certificates; then copy \
+         peer.pem, peer.key and peer-ca.pem to the node",
+    )
+}
+
 fn remedy(cause: PeerCause, node: &str) -> String {
     let replace = format!("`rollcall cluster replace {node}`");
     let if_gone = format!(
@@ -94,9 +102,7 @@ fn remedy(cause: PeerCause, node: &str) -> String {
             "another node has its address: start it at an address of its own; if it is gone for good and is not being \
              replaced, `rollcall cluster remove {node}`"
         ),
-        PeerCause::TlsAuthority => "give the node the `peer_tls_ca` of the others, and a certificate of that \
-            authority: `rollcall tls renew DIR`, in the directory that made their certificates"
-            .to_owned(),
+        PeerCause::TlsAuthority => authority_remedy(),
         PeerCause::TlsValidity => {
             "check the clocks; renew an expired certificate with `rollcall tls renew DIR`, and copy it to its node"
                 .to_owned()

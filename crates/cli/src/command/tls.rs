@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
+use rollcall_api::node_name::host_and_port;
 use rollcall_server::tls::init::{
     CertificatePlan, ClientFiles, CreatedFiles, Hosts, NodeFiles, Renewed, init, renew,
 };
@@ -59,10 +60,20 @@ pub(super) fn run(command: Tls, format: Format) -> Result<(), Failure> {
     }
 }
 
-fn run_renew(TlsRenew { dir, names, days }: &TlsRenew, format: Format) -> Result<(), Failure> {
-    let renewal = renew(dir, names, *days).map_err(|source| Failure::Tls { action: "renew certificates", source })?;
+fn run_renew(TlsRenew { dir, names, replace_peer, days }: &TlsRenew, format: Format) -> Result<(), Failure> {
+    let names: Vec<_> = names.iter().map(|name| host_and_port(name).0.to_owned()).collect();
+    let renewal = renew(dir, &names, *days, *replace_peer)
+        .map_err(|source| Failure::Tls { action: "renew certificates", source })?;
+    // A client port may well have a public authority. A peer port with another one cuts its node off.
+    let is_peer = |path: &PathBuf| path.ends_with("peer.pem");
+    let count = renewal.foreign.iter().filter(|path| is_peer(path)).count();
     for path in &renewal.foreign {
-        output::note(&format!("{} was not renewed: another authority signed it", path.display()));
+        let remedy = if is_peer(path) {
+            "to give the node peer files of this directory's authority, repeat the command with --replace-peer"
+        } else {
+            "renew it there"
+        };
+        output::note(&format!("{} was not renewed: another authority signed it; {remedy}", path.display()));
     }
     let file = |Renewed { cert, key, hosts, last_day }| RenewedFile {
         cert,
@@ -78,7 +89,8 @@ fn run_renew(TlsRenew { dir, names, days }: &TlsRenew, format: Format) -> Result
         }
         table.render()
             + "The authorities were kept. Give each node its new certificates and keys; it needs no restart.\n"
-    })
+    })?;
+    if count == 0 { Ok(()) } else { Err(Failure::Findings { count }) }
 }
 
 fn run_init(TlsInit { dir, nodes, clients, days }: TlsInit, format: Format) -> Result<(), Failure> {

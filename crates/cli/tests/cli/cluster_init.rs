@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use crate::support::{rollcall, run};
+use crate::support::{Running, reserve_address, rollcall, run, wait_until};
 
 #[track_caller]
 fn expect(dir: &Path, line: &str, code: i32, text: &str) -> String {
@@ -118,4 +119,72 @@ fn renew_creates_no_authority_and_leaves_foreign_certificates() {
     expect(dir, "tls renew a", 0, "a/n1/tls.pem was not renewed");
     let foreign = dir.join("a/n1/tls.pem");
     assert_eq!(files(dir)[&foreign], before[&foreign]);
+}
+
+#[test]
+fn renew_takes_addresses_and_points_from_a_folder_to_its_directory() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let dir = directory.path();
+    expect(dir, "cluster init prod --node n1,127.0.0.1 --node n2,127.0.0.2", 0, "");
+    for node in ["127.0.0.1", "127.0.0.1:7901", "https://127.0.0.1:7900"] {
+        assert!(!expect(dir, &format!("tls renew prod --node {node}"), 0, "n1/peer.pem").contains("n2"));
+    }
+    expect(dir, "tls renew prod/n1", 1, "/prod --node n1`");
+}
+
+#[test]
+fn node_of_another_authority_is_explained_and_mended() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let dir = directory.path();
+    for name in ["prod", "other"] {
+        let nodes = "--node n0,127.0.0.1:7900 --node n1,127.0.0.1:7910 --node n2,127.0.0.1:7920";
+        expect(dir, &format!("cluster init {name} {nodes}"), 0, "");
+    }
+    let (clients, peers) = ([(); 3].map(|()| reserve_address()), [(); 3].map(|()| reserve_address()));
+    let join = peers.each_ref().map(|peer| peer.0.as_str()).join(",");
+    let start = |n: usize| {
+        let line = format!(
+            "serve --data-dir data --node-name n{n} --listen {} --peer-listen {} --bootstrap-expect 3 --join {join} \
+             --tls-cert tls.pem --tls-key tls.key --peer-tls-cert peer.pem --peer-tls-key peer.key \
+             --peer-tls-ca peer-ca.pem",
+            clients[n].0, peers[n].0
+        );
+        let mut command = rollcall(&line.split(' ').collect::<Vec<_>>());
+        command.current_dir(dir.join(format!("prod/n{n}"))).stdout(Stdio::null()).stderr(Stdio::null());
+        Running(command.spawn().expect("the program starts"))
+    };
+    let start_foreign = || {
+        for file in ["peer.pem", "peer.key", "peer-ca.pem"] {
+            fs::copy(dir.join("other/n2").join(file), dir.join("prod/n2").join(file)).expect("a file");
+        }
+        start(2)
+    };
+    let endpoint = format!("https://{}", clients[0].0);
+    let until = |command: &str, code: i32, texts: &[&str]| {
+        let line = format!("cluster {command} --endpoint {endpoint} --ca prod/client-ca.pem --timeout 1s");
+        wait_until(&format!("`{command}` says {texts:?}"), || {
+            let (found, out, err) = run(rollcall(&line.split(' ').collect::<Vec<_>>()).current_dir(dir));
+            println!("{out}{err}");
+            found == Some(code) && texts.iter().all(|text| out.contains(text) || err.contains(text))
+        });
+    };
+
+    let _first = start(0);
+    until("doctor", 9, &[&endpoint, "waiting for all founders", &peers[1].0, "start the nodes"]);
+    let (_second, third) = (start(1), start_foreign());
+    until("doctor", 9, &[&peers[2].0, "peer_tls_ca lacks", "--replace-peer"]);
+    let wrong = format!("cluster doctor --endpoint {endpoint} --ca prod/peer-ca.pem");
+    let (_, _, err) = run(rollcall(&wrong.split(' ').collect::<Vec<_>>()).current_dir(dir));
+    assert!(err.contains("client-ca.pem, not peer-ca.pem"), "{err}");
+
+    drop(third);
+    expect(dir, "tls renew prod --node n2", 9, "--replace-peer");
+    expect(dir, "tls renew prod --node n2 --replace-peer", 0, "n2/peer.pem");
+    let third = start(2);
+    until("wait --voters 3", 0, &[]);
+    until(&format!("transfer https://{}/", clients[1].0), 0, &["leads", &peers[1].0]);
+
+    drop(third);
+    let _third = start_foreign();
+    until(&format!("replace {}", peers[2].0), 4, &["peer_tls_ca lacks", "keep the node's data"]);
 }

@@ -95,6 +95,7 @@ pub struct PeerService<M = Replica> {
     budget: Arc<Semaphore>,
     /// Limits warnings about callers that are not peers: any host can connect.
     stranger_warnings: Arc<LogLimiter>,
+    tls_warnings: Arc<LogLimiter>,
     patience: Patience,
 }
 
@@ -112,8 +113,8 @@ impl<M> PeerService<M> {
 
     pub(super) fn with_budget(kib: usize) -> Self {
         let budget = Arc::new(Semaphore::new(kib));
-        let (member, stranger_warnings, patience) = Default::default();
-        Self { member, pending_node: PendingNode::default(), budget, stranger_warnings, patience }
+        let (member, stranger_warnings, tls_warnings, patience) = Default::default();
+        Self { member, pending_node: PendingNode::default(), budget, stranger_warnings, tls_warnings, patience }
     }
 
     pub(super) fn patience(&self) -> Patience {
@@ -277,7 +278,7 @@ async fn connection<M: Member>(
     let (preamble_timeout, stall) = (patience.wait(PREAMBLE_TIMEOUT, STRANGER_ROUND_TRIPS), stall_timeout(patience));
     set_socket_options(&stream, patience);
     let from = stream.peer_addr().ok();
-    let warns = || service.stranger_warnings.admit(Instant::now());
+    let warns = || service.tls_warnings.admit_rarely(Instant::now());
     let mut stream = match acceptor.accept(stream).await {
         Ok(stream) => stream,
         Err(AcceptError::NotTls(stream)) => {
@@ -297,7 +298,7 @@ async fn connection<M: Member>(
     let read = tokio::time::timeout(preamble_timeout, stream.read_exact(&mut received)).await;
     let Ok(Ok(_)) = read else { return Ok(()) };
     if received != *PREAMBLE {
-        if let Some(untold) = warns() {
+        if let Some(untold) = service.stranger_warnings.admit(Instant::now()) {
             tracing::warn!(?from, untold, "a caller on the peer port is not a node of this version");
         }
         return match stream {

@@ -28,7 +28,7 @@ struct View {
 pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Failure> {
     let client = client(global)?;
     // The given endpoints come first: an address of the membership may not be reachable from this machine.
-    let given: Vec<_> = global.endpoints().filter(|endpoint| !endpoint.starts_with("mdns:")).cloned().collect();
+    let given = given_endpoints(global);
     let mut views = ask_all(global, &given).await;
     // A node that founded a cluster by mistake is alone in it.
     let cluster = match views.iter().rev().max_by_key(|view| view.cluster.status.members.len()) {
@@ -91,7 +91,11 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
     Ok((facts, missing))
 }
 
-fn impatient(client: &Client) -> Client {
+pub(super) fn given_endpoints(global: &Global) -> Vec<String> {
+    global.endpoints().filter(|endpoint| !endpoint.starts_with("mdns:")).cloned().collect()
+}
+
+pub(super) fn impatient(client: &Client) -> Client {
     client.with_timeout(NODE_TIMEOUT.min(client.timeout()))
 }
 

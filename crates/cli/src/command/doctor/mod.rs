@@ -10,6 +10,7 @@ mod members;
 mod metrics;
 #[cfg(test)]
 mod tests;
+mod waiting;
 
 use serde::Serialize;
 
@@ -29,9 +30,17 @@ struct Report {
 }
 
 pub(super) async fn run(global: &Global, args: &Doctor) -> Result<(), Failure> {
-    let (mut facts, not_checked) = collect::collect(global).await?;
-    facts.config = args.config.as_deref().map(config::examine);
-    let report = Report { findings: judge(&facts), nodes: facts.nodes.keys().copied().collect(), not_checked };
+    let report = match collect::collect(global).await {
+        Ok((mut facts, not_checked)) => {
+            facts.config = args.config.as_deref().map(config::examine);
+            Report { findings: judge(&facts), nodes: facts.nodes.keys().copied().collect(), not_checked }
+        }
+        Err(failure) => {
+            let findings = waiting::findings(global).await.ok_or(failure)?;
+            let not_checked = vec!["all else, because no member answers".to_owned()];
+            Report { findings, nodes: Vec::new(), not_checked }
+        }
+    };
     output::show(global.output, &report, describe)?;
     match report.findings.len() {
         0 => Ok(()),

@@ -30,15 +30,17 @@ pub struct Renewed {
 }
 
 /// Renews the certificates of the named nodes and clients, or of all if there is no name. It writes all new files
-/// before it replaces the first old one.
-pub fn renew(dir: &Path, names: &[String], days: u32) -> Result<Renewal, InitError> {
+/// before it replaces the first old one. With `replace_peer`, it also replaces peer files of another authority.
+pub fn renew(dir: &Path, names: &[String], days: u32, replace_peer: bool) -> Result<Renewal, InitError> {
     let (authorities, mut files, mut renewal) = (Authorities::load(dir)?, Vec::new(), Renewal::default());
     for folder in folders(dir, names)? {
         let before = renewal.renewed.len();
         for usage in [Usage::ClientPort, Usage::PeerPort, Usage::Client] {
             let (path, authority) = (folder.join(usage.stem()).with_extension("pem"), authorities.of(usage));
             let Some(old) = Issued::read(&path)? else { continue };
-            if old.authority_id.as_ref() != Some(&authority.id) {
+            if replace_peer && matches!(usage, Usage::PeerPort) {
+                files.extend(peer_authority_copy(dir, &folder)?);
+            } else if old.authority_id.as_ref() != Some(&authority.id) {
                 renewal.foreign.push(path);
                 continue;
             }
@@ -56,8 +58,35 @@ pub fn renew(dir: &Path, names: &[String], days: u32) -> Result<Renewal, InitErr
     Ok(renewal)
 }
 
+/// A new copy of the peer authority, if the folder has one that lacks it.
+fn peer_authority_copy(dir: &Path, folder: &Path) -> Result<Option<NewFile>, InitError> {
+    let [own, copy] = [dir, folder].map(|dir| dir.join("peer-ca.pem"));
+    let text = fs::read_to_string(&own).map_err(|source| InitError::Read { path: own, source })?;
+    let is_foreign = copy.exists() && !fs::read_to_string(&copy).is_ok_and(|old| old.contains(text.trim()));
+    Ok(is_foreign.then(|| NewFile::public(copy, text)))
+}
+
+/// The folder of this name, or else those of the nodes at this host.
+fn folders_called(dir: &Path, name: &str) -> Result<Vec<PathBuf>, InitError> {
+    let (named, mut found) = (dir.join(directory_name(name)), Vec::new());
+    if !named.is_dir() {
+        let host = name.parse::<IpAddr>().map_or_else(|_| name.to_owned(), |address| address.to_string());
+        for folder in folders(dir, &[])? {
+            // Every certificate of a client port has the loopback addresses.
+            let peer = Issued::read(&folder.join(Usage::PeerPort.stem()).with_extension("pem"))?;
+            if peer.is_some_and(|peer| peer.hosts.iter().any(|own| own.eq_ignore_ascii_case(&host))) {
+                found.push(folder);
+            }
+        }
+    }
+    Ok(if found.is_empty() { vec![named] } else { found })
+}
+
 fn folders(dir: &Path, names: &[String]) -> Result<Vec<PathBuf>, InitError> {
-    let mut folders: Vec<PathBuf> = names.iter().map(|name| dir.join(directory_name(name))).collect();
+    let mut folders: Vec<PathBuf> = Vec::new();
+    for name in names {
+        folders.extend(folders_called(dir, name)?);
+    }
     if names.is_empty() {
         let listed = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
         folders = listed.map_err(|source| InitError::Read { path: dir.to_owned(), source })?;
