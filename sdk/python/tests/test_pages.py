@@ -48,6 +48,7 @@ PRINTED = {
     "register-2": "",
     "register-3": "",
     "report-1": "'load': 0.7",
+    "search-1": "translator-1 ('translate',) ",
     "several-1": "20 sensors are registered\n",
     "several-2": "printer-",
     "watch-1": "present translator-2\n",

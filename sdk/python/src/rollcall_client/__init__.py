@@ -30,7 +30,7 @@ from .errors import (
     UnavailableError,
 )
 from .registration import AsyncRegistration, Registration
-from .service import Change, ChangeKind, Service, Status
+from .service import Change, ChangeKind, SearchResult, Service, Status
 from .signals import exit_on_sigterm
 from .watch import AsyncWatch, Watch
 
@@ -57,6 +57,7 @@ __all__ = [
     "RefusedError",
     "Registration",
     "RollcallError",
+    "SearchResult",
     "Service",
     "SettingsError",
     "Status",

@@ -86,6 +86,8 @@ def check_names(function: str, given: Mapping[str, object], known: type[Fields] 
     """Raises `TypeError` for an argument that does not exist, as Python does for its own."""
     names = known.__annotations__
     for name in given:
+        if name == "task":
+            raise TypeError(f"{function}() has no argument 'task'; only search(), find() and pick() have")
         if name not in names:
             similar = get_close_matches(name, names, n=1, cutoff=0.5)
             hint = f"; did you mean '{similar[0]}'?" if similar else ""
@@ -119,6 +121,14 @@ def document(function: str, name: str, url: str, fields: Fields) -> dict[str, An
     return copy({"name": name, "url": url, **present})
 
 
+def source(mcp: str | None, a2a: str | None, name: str | None, fields: Fields) -> dict[str, Any]:
+    """Returns a registration by address."""
+    if (mcp is None) == (a2a is None):
+        raise TypeError("register_by_address() needs either 'mcp' or 'a2a'")
+    members = {"mcp": mcp, "a2a": a2a, "name": name, **registration("register_by_address", fields)}
+    return copy({member: value for member, value in members.items() if value is not None})
+
+
 def check_text(rule: str, value: object) -> None:
     """Raises `TypeError` for a value that is no text."""
     if not isinstance(value, str):
@@ -136,10 +146,14 @@ def new_id(name: str) -> str:
     return f"{name.encode()[:NAME_BYTES_MAX].decode(errors='ignore')}-{secrets.token_hex(6)}"
 
 
-def query(function: str, filters: Filters) -> Params:
+def query(function: str, filters: Filters, task: str | None = None) -> Params:
     """Returns the parameters of a search."""
     check_names(function, filters, Filters)
-    return tuple((name, text) for name, value in filters.items() for text in _texts(function, name, value))
+    params = tuple((name, text) for name, value in filters.items() for text in _texts(function, name, value))
+    if task is None:
+        return params
+    check_text(f"{function}() needs a text as 'task'", task)
+    return (*params, ("task", task))
 
 
 def milliseconds(function: str, name: str, seconds: object) -> int:

@@ -13,7 +13,7 @@ from ._core.mirror import Mirror
 from .arguments import Fields, Filters
 from .directory import AsyncDirectory
 from .registration import AsyncRegistration
-from .service import Service
+from .service import SearchResult, Service
 from .watch import AsyncWatch
 
 T = TypeVar("T", bound=AsyncClosing)
@@ -72,6 +72,7 @@ class AsyncClient(BaseClient, AsyncClosing):
     async def find(
         self,
         *,
+        task: str | None = None,
         limit: int | None = None,
         sort: Literal["id", "rank", "lease"] | None = None,
         timeout: float | None = None,
@@ -79,8 +80,21 @@ class AsyncClient(BaseClient, AsyncClosing):
         **filters: Unpack[Filters],
     ) -> list[Service]:
         """Does as `Client.find`: `await client.find(capabilities="translate")`."""
-        query = arguments.query("find", filters)
+        query = arguments.query("find", filters, task)
         return await self._core.join(calls.find(self._core.nodes, query, limit, sort, consistency, timeout))
+
+    async def search(
+        self,
+        task: str,
+        *,
+        limit: int = 10,
+        timeout: float | None = None,
+        consistency: Literal["local", "linearizable"] | None = None,
+        **filters: Unpack[Filters],
+    ) -> SearchResult:
+        """Does as `Client.search`: `await client.search("translate a letter")`."""
+        query = arguments.query("search", filters, task)
+        return await self._core.join(calls.search(self._core.nodes, query, limit, consistency, timeout))
 
     async def get(self, id: str, *, timeout: float | None = None) -> Service:
         """Does as `Client.get`: `await client.get("translator-1")`."""
@@ -89,13 +103,14 @@ class AsyncClient(BaseClient, AsyncClosing):
     async def pick(
         self,
         *,
+        task: str | None = None,
         strategy: Literal["rank", "weighted", "round_robin", "least_loaded"] | None = None,
         wait: float = 0.0,
         timeout: float | None = None,
         **filters: Unpack[Filters],
     ) -> Service:
         """Does as `Client.pick`: `await client.pick(capabilities="translate", wait=30)`."""
-        query = arguments.query("pick", filters)
+        query = arguments.query("pick", filters, task)
         return await self._core.join(waiting.pick(self._core.nodes, query, strategy, wait, timeout))
 
     def directory(self, **filters: Unpack[Filters]) -> Opening[AsyncDirectory]:
@@ -112,6 +127,19 @@ class AsyncClient(BaseClient, AsyncClosing):
         """Does as `Client.register_once`: `await client.register_once("printer", url, ttl=86400)`."""
         document = arguments.document("register_once", name, url, fields)
         return await self._core.join(self._core.registrar.register_once(document, timeout))
+
+    async def register_by_address(
+        self,
+        *,
+        mcp: str | None = None,
+        a2a: str | None = None,
+        name: str | None = None,
+        timeout: float | None = None,
+        **fields: Unpack[Fields],
+    ) -> Service:
+        """Does as `Client.register_by_address`: `await client.register_by_address(mcp=url)`."""
+        source = arguments.source(mcp, a2a, name, fields)
+        return await self._core.join(calls.register_by_address(self._core.nodes, source, timeout))
 
     async def deregister(self, id: str, *, timeout: float | None = None) -> None:
         """Does as `Client.deregister`: `await client.deregister("translator-1")`."""

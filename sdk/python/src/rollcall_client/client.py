@@ -11,7 +11,7 @@ from ._core.lease import LeaseState
 from .arguments import Fields, Filters
 from .directory import Directory
 from .registration import Registration
-from .service import Service
+from .service import SearchResult, Service
 from .watch import Watch
 
 
@@ -56,6 +56,7 @@ class Client(BaseClient, Closing):
     def find(
         self,
         *,
+        task: str | None = None,
         limit: int | None = None,
         sort: Literal["id", "rank", "lease"] | None = None,
         timeout: float | None = None,
@@ -64,11 +65,30 @@ class Client(BaseClient, Closing):
     ) -> list[Service]:
         """Returns all matching instances, or the first `limit` ones. Without `status`, `offline` ones do not count.
 
+        With `task`, they are the matches of `search`, the best first.
+
         >>> [service.url for service in client.find(capabilities=["translate"], type="agent")]
         ['http://10.0.0.7:8080']
         """
-        query = arguments.query("find", filters)
+        query = arguments.query("find", filters, task)
         return self._core.wait(calls.find(self._core.nodes, query, limit, sort, consistency, timeout))
+
+    def search(
+        self,
+        task: str,
+        *,
+        limit: int = 10,
+        timeout: float | None = None,
+        consistency: Literal["local", "linearizable"] | None = None,
+        **filters: Unpack[Filters],
+    ) -> SearchResult:
+        """Returns the instances that fit a task best. Without `status`, only `active` and `degraded` ones count.
+
+        >>> [(service.name, service.matched_skills) for service in client.search("translate a letter")]
+        [('translator', ('translate',))]
+        """
+        query = arguments.query("search", filters, task)
+        return self._core.wait(calls.search(self._core.nodes, query, limit, consistency, timeout))
 
     def get(self, id: str, *, timeout: float | None = None) -> Service:
         """Returns one instance. Raises `NotFoundError` if the id is not registered.
@@ -81,6 +101,7 @@ class Client(BaseClient, Closing):
     def pick(
         self,
         *,
+        task: str | None = None,
         strategy: Literal["rank", "weighted", "round_robin", "least_loaded"] | None = None,
         wait: float = 0.0,
         timeout: float | None = None,
@@ -88,12 +109,14 @@ class Client(BaseClient, Closing):
     ) -> Service:
         """Lets the cluster choose one matching instance. Waits up to `wait` seconds for one.
 
+        With `task`, it chooses among the instances that fit the task best.
+
         Raises `NobodyFitsError` if there is none. Programs that call others often use a `directory`.
 
         >>> client.pick(capabilities="translate", wait=30).url
         'http://10.0.0.7:8080'
         """
-        query = arguments.query("pick", filters)
+        query = arguments.query("pick", filters, task)
         return self._core.wait(waiting.pick(self._core.nodes, query, strategy, wait, timeout))
 
     def directory(self, **filters: Unpack[Filters]) -> Directory:
@@ -127,6 +150,23 @@ class Client(BaseClient, Closing):
         """
         document = arguments.document("register_once", name, url, fields)
         return self._core.wait(self._core.registrar.register_once(document, timeout))
+
+    def register_by_address(
+        self,
+        *,
+        mcp: str | None = None,
+        a2a: str | None = None,
+        name: str | None = None,
+        timeout: float | None = None,
+        **fields: Unpack[Fields],
+    ) -> Service:
+        """Registers an MCP server or an A2A agent. The nodes read its tools or its card, and keep them current.
+
+        >>> client.register_by_address(mcp="http://10.0.0.9:8000/mcp", name="office").type
+        'tool'
+        """
+        source = arguments.source(mcp, a2a, name, fields)
+        return self._core.wait(calls.register_by_address(self._core.nodes, source, timeout))
 
     def deregister(self, id: str, *, timeout: float | None = None) -> None:
         """Deregisters any instance, also one of another client.

@@ -1,6 +1,6 @@
 """Instances and their changes, as the registry shows them."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, Self
 
@@ -41,6 +41,21 @@ class Service:
     lease_id: int
     raw: Mapping[str, Any] = field(repr=False, compare=False)
 
+    @property
+    def score(self) -> int | None:
+        """How well the instance fits the task by which it was found, from 1 to 100. None without a task."""
+        return self.raw.get("score")
+
+    @property
+    def weak(self) -> bool:
+        """Whether the score is so low that the instance may not be able to do the task."""
+        return bool(self.raw.get("weak"))
+
+    @property
+    def matched_skills(self) -> tuple[str, ...]:
+        """The capabilities that fit the task, the best first."""
+        return tuple(self.raw.get("matched_skills", ()))
+
     @classmethod
     def from_raw(cls, raw: Mapping[str, Any]) -> Self:
         """Reads the service object of an answer, such as one from `Client.request`."""
@@ -62,6 +77,30 @@ class Service:
             lease_id=raw["lease"]["id"],
             raw=raw,
         )
+
+
+@dataclass(frozen=True)
+class SearchResult:
+    """The instances that fit a task, the best first. Programs iterate over it, or use an index."""
+
+    services: tuple[Service, ...]
+    total: int
+    """All matches, also those beyond the limit."""
+    by: str
+    """`words`, or `meaning` if a model took part too."""
+    reason: str | None
+    """Why the search went by words alone, such as `no_model` or `unreachable`."""
+    detail: str | None
+    """The reason, for people."""
+
+    def __iter__(self) -> Iterator[Service]:
+        return iter(self.services)
+
+    def __len__(self) -> int:
+        return len(self.services)
+
+    def __getitem__(self, index: int) -> Service:
+        return self.services[index]
 
 
 def capability_name(capability: str | Mapping[str, Any]) -> str:

@@ -10,13 +10,14 @@ from urllib.parse import quote
 
 from ..arguments import Params, check_text
 from ..errors import HistoryGoneError, InvalidRequestError
-from ..service import Service
+from ..service import SearchResult, Service
 from . import answers
 from .granting_cluster import GrantingCluster
 from .nodes import Nodes, Request
 from .transport import compression_headers
 
 SERVICES = "/api/services"
+SOURCES = "/api/sources"
 HEARTBEATS = "/api/heartbeats"
 DEREGISTRATIONS = "/api/deregistrations"
 
@@ -76,14 +77,32 @@ async def _all_pages(
     cursor: Params = ()
     while limit is None or len(found) < limit:
         size = PAGE_MAX if limit is None else min(limit - len(found), PAGE_MAX)
-        request = read_request(SERVICES, (*filters, ("limit", str(size)), *cursor), consistency)
-        request = replace(request, headers=compression_headers())
-        page = answers.parse(await nodes.send(request, time_left(deadline)), "services")
+        page = await _page(nodes, (*filters, ("limit", str(size)), *cursor), consistency, time_left(deadline))
         found += map(Service.from_raw, page["services"])
         if not page.get("next_cursor"):
             break
         cursor = (("cursor", page["next_cursor"]),)
     return found
+
+
+async def _page(nodes: Nodes, params: Params, consistency: str | None, timeout: float | None) -> Any:
+    request = replace(read_request(SERVICES, params, consistency), headers=compression_headers())
+    return answers.parse(await nodes.send(request, timeout), "services", *_search_members(params))
+
+
+def _search_members(params: Params) -> tuple[str, ...]:
+    """What an answer must have if there is a task, so that a plain list never passes for a search."""
+    return ("search",) if "task" in dict(params) else ()
+
+
+async def search(
+    nodes: Nodes, query: Params, limit: int, consistency: str | None, timeout: float | None
+) -> SearchResult:
+    """Returns the instances that fit the task of a query best."""
+    check_text("search() needs a text as 'task'", dict(query).get("task"))
+    page = await _page(nodes, (*query, ("limit", str(limit))), consistency, timeout)
+    services, method = tuple(map(Service.from_raw, page["services"])), page["search"]
+    return SearchResult(services, page["total_count"], method["by"], method.get("reason"), method.get("detail"))
 
 
 async def get(nodes: Nodes, id: str, timeout: float | None) -> Service:
@@ -96,6 +115,14 @@ async def pick(nodes: Nodes, filters: Params, strategy: str | None, timeout: flo
     if strategy is not None:
         filters = (*filters, ("strategy", strategy))
     answer = await nodes.send(read_request(f"{SERVICES}/pick", filters), timeout)
+    members = _search_members(filters)
+    picked = answers.parse(answer, "service", *members)
+    return Service.from_raw(picked["service"] | {member: picked[member] for member in members})
+
+
+async def register_by_address(nodes: Nodes, source: Mapping[str, Any], timeout: float | None) -> Service:
+    """Lets the nodes read and follow an address. One node gets all the time, because it waits for that address."""
+    answer = await nodes.send(Request("POST", SOURCES, body=encode(source), lane="other_routes"), timeout)
     return Service.from_raw(answers.parse(answer, "service")["service"])
 
 

@@ -73,7 +73,8 @@ async def pick(nodes: Nodes, filters: Params, strategy: str | None, wait: float,
         if wait <= 0:
             raise
         last: RollcallError = error
-    with _listen(nodes, filters) as (arrived, following):
+    watched = tuple((name, text) for name, text in filters if name != "task")
+    with _listen(nodes, watched) as (arrived, following):
         try:
             async with asyncio.timeout_at(until):
                 while True:
@@ -85,6 +86,10 @@ async def pick(nodes: Nodes, filters: Params, strategy: str | None, wait: float,
                         return await calls.pick(nodes, filters, strategy, timeout)
                     except NobodyFitsError as error:
                         last = error
+                        if watched != filters:
+                            # An instance may fit a task only once the node has its vectors, which is no change.
+                            arrived.set()
+                            await asyncio.sleep(RETRY_PAUSE)
                     except UnavailableError as error:
                         # There may be an instance all the same, and no change need follow.
                         last = error

@@ -16,12 +16,14 @@ from .instance import Instance
 from .matching import Matches, matcher, number
 from .problem import ProblemError
 from .registry import Registry
+from .search import METHOD, search
 
 WATCH = frozenset({"consistency", "min_revision", "epoch", "max_staleness_ms"})
-PAGE = WATCH | {"limit", "cursor", "sort"}
-PICK = WATCH | {"strategy"}
+PAGE = WATCH | {"limit", "cursor", "sort", "task"}
+PICK = WATCH | {"strategy", "task"}
 
 BOOKMARK_EVERY = 8.0
+DAY_MS = 86_400_000
 
 Params = Sequence[tuple[str, str]]
 Answer = tuple[int, dict[str, Any]]
@@ -56,6 +58,12 @@ class Node(httpx2.AsyncBaseTransport):
         match method, *path.strip("/").split("/"):
             case "POST", "api", "services", "register":
                 return self._register(tenant, body)
+            case "POST", "api", "sources":
+                # Nothing leaves the process, so the instance has no skills. It lasts as if it always answered.
+                kind, url = ("tool", body.pop("mcp")) if "mcp" in body else ("agent", body.pop("a2a", None))
+                return self._register(
+                    tenant, {"id": url, "name": kind, "type": kind, "url": url, **body, "ttl_ms": DAY_MS}
+                )
             case "GET", "api", "services":
                 return 200, self._find(tenant, params)
             case "GET", "api", "services", "pick":
@@ -92,12 +100,14 @@ class Node(httpx2.AsyncBaseTransport):
         elif given.get("sort") == "rank":
             found.sort(key=lambda instance: instance.status != "active")
         start = int(given.get("cursor", 0))
-        page = {"services": [instance.shown() for instance in found[start : start + limit]]}
-        more = {"next_cursor": str(start + limit)} if start + limit < len(found) else {}
-        return {**page, "total_count": len(found), "revision": self._registry.revision, **more}
+        shown, method = _searched(found, given)
+        page = {"services": shown[start : start + limit]}
+        more = {"next_cursor": str(start + limit)} if start + limit < len(shown) else {}
+        return {**page, "total_count": len(shown), "revision": self._registry.revision, **more, **method}
 
     def _pick(self, tenant: str, params: Params) -> dict[str, Any]:
-        found = [Service.from_raw(match.shown()) for match in self._matching(tenant, matcher(params, PICK))]
+        shown, method = _searched(self._matching(tenant, matcher(params, PICK)), dict(params))
+        found = [Service.from_raw(match) for match in shown if match.get("score") == shown[0].get("score")]
         candidates = selectable(found, any_status="status" in dict(params))
         if not candidates:
             raise ProblemError(404, "nobody_fits", "no instance can be picked")
@@ -105,7 +115,7 @@ class Node(httpx2.AsyncBaseTransport):
             candidates = least_loaded(candidates)
         weights = [candidate.weight for candidate in candidates]
         picked = random.choices(candidates, weights if any(weights) else None)[0]
-        return {"service": picked.raw, "candidates": len(candidates), "revision": self._registry.revision}
+        return {"service": picked.raw, "candidates": len(candidates), "revision": self._registry.revision, **method}
 
     def _watch(self, tenant: str, params: Params, last_event_id: str | None) -> httpx2.Response:
         matches = matcher(params, WATCH)
@@ -168,6 +178,14 @@ class _Events(httpx2.AsyncByteStream):
 def _event(kind: str, revision: int | None, data: dict[str, Any]) -> bytes:
     id = "" if revision is None else f"id: 0-{revision}\n"
     return f"event: {kind}\n{id}data: {json.dumps(data)}\n\n".encode()
+
+
+def _searched(found: list[Instance], given: dict[str, str]) -> tuple[list[dict[str, Any]], dict[str, Any]]:
+    """Applies the task, if there is one. Returns the instances, and the members that the answer gains."""
+    if "task" not in given:
+        return [instance.shown() for instance in found], {}
+    available = (each.shown() for each in found if "status" in given or each.status in ("active", "degraded"))
+    return search(given["task"], available), {"search": METHOD}
 
 
 def _lease(instance: Instance) -> dict[str, Any]:
