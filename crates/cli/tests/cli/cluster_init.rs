@@ -164,7 +164,6 @@ fn node_of_another_authority_is_explained_and_mended() {
         let line = format!("cluster {command} --endpoint {endpoint} --ca prod/client-ca.pem --timeout 1s");
         wait_until(&format!("`{command}` says {texts:?}"), || {
             let (found, out, err) = run(rollcall(&line.split(' ').collect::<Vec<_>>()).current_dir(dir));
-            println!("{out}{err}");
             found == Some(code) && texts.iter().all(|text| out.contains(text) || err.contains(text))
         });
     };

@@ -1,7 +1,7 @@
 //! Findings if no member answers: nodes without a cluster say what they wait for.
 
 use futures_util::future::join_all;
-use rollcall_client::with_sources;
+use rollcall_client::{Error, with_sources};
 
 use super::collect::{given_endpoints, impatient};
 use super::facts::{Finding, Severity};
@@ -19,9 +19,10 @@ pub(super) async fn findings(global: &Global) -> Option<Vec<Finding>> {
 }
 
 async fn examine(global: &Global, endpoint: &str) -> Option<Finding> {
-    let (name, what, help) = match impatient(&contacts::client_of(global, endpoint)?).health().await {
-        Ok(health) => {
-            let why = health.checks.into_iter().find(|check| check.name == "member" && !check.ok)?.detail;
+    let (name, what, help) = match impatient(&contacts::client_of(global, endpoint)?).cluster_status().await {
+        Ok(_) => return None,
+        Err(Error::Refused { problem, .. }) => {
+            let why = problem.errors.into_iter().find(|fault| fault.field == "member")?.message;
             (NO_MEMBER, format!("{endpoint} serves no cluster yet: {why}"), remedy(&why))
         }
         Err(error) => {
