@@ -33,6 +33,7 @@ pub mod problem;
 pub mod protection;
 pub mod quota;
 pub mod ranking;
+pub mod search;
 pub mod segment;
 pub mod selection;
 pub mod service;
@@ -83,6 +84,7 @@ pub use ranking::{
     PickResponse, PickStrategy, RankInfo, RankWeights, RankingRequest, RankingResponse, Strategy, TrustInfo,
     TrustRequest, TrustsResponse,
 };
+pub use search::{Match, PickedMatch, Relevance, SearchMethod, SearchResponse};
 pub use service::{
     Auth, AuthType, Capability, CapabilityDetail, DeregisterRequest, DeregisterResponse, Endpoint, Kind, Locality,
     Method, Protocol, RegisterRequest, RegisterResponse, ServiceObject, Status, Visibility,

@@ -149,7 +149,7 @@ pub(crate) enum Command {
     Deregister(Deregister),
     /// Show one instance
     Get(Get),
-    /// List the instances that match filters
+    /// List the instances that match filters, or search by task
     Discover(Box<Discover>),
     /// Choose one instance among those that match filters
     Pick(Box<Pick>),
@@ -361,6 +361,9 @@ impl From<FilterFlags> for Filters {
 
 #[derive(Args, Debug)]
 pub(crate) struct Discover {
+    /// Search for the instances that can do this, such as "refund an invoice". The best match comes first
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) task: Option<String>,
     #[command(flatten)]
     filters: FilterFlags,
     /// Maximum number of results, 1 to 1,000 [default: 50]

@@ -51,7 +51,7 @@ impl Client {
         self.send_pick(query, query.parameters_by(Some(strategy.as_str()))).await
     }
 
-    async fn send_pick<T: DeserializeOwned>(
+    pub(crate) async fn send_pick<T: DeserializeOwned>(
         &self,
         query: &PickQuery,
         parameters: Vec<(&'static str, String)>,

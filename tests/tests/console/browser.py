@@ -92,6 +92,22 @@ def filters_are_in_the_url(page: Page) -> None:
 
 
 @scenario
+def task_finds_instances_by_their_skills(page: Page) -> None:
+    register("office-1", "office", capabilities=["archive", "refund_invoice"], metadata={"description": MARKUP})
+    show(page, "?view=services")
+    field = page.get_by_role("searchbox", name="Search by task")
+    field.fill("refund an invoice")
+    field.press("Enter")
+    expect(row(page, "Matches", "office-1")).to_contain_text(re.compile(rf"\d\drefund_invoice.*{re.escape(MARKUP)}"))
+    page.reload()
+    expect(page.get_by_text("1 instance, searched by words")).to_be_visible()
+    call("DELETE", "/api/services/office-1")
+    expect(page.get_by_text("No instance fits this task")).to_be_visible()
+    field.fill("")
+    expect(row(page, "Services", "mailer")).to_be_visible()
+
+
+@scenario
 def service_shows_the_bad_version_and_takes_orders(page: Page) -> None:
     show(page, "?view=service&name=payments")
     heading(page, "payments")

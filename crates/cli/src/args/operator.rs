@@ -210,6 +210,9 @@ impl From<RankFlags> for RankBy {
 
 #[derive(Args, Debug)]
 pub(crate) struct Pick {
+    /// Choose among the instances that fit this task best, such as "refund an invoice"
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) task: Option<String>,
     #[command(flatten)]
     filters: FilterFlags,
     /// How to choose: rank, weighted, round_robin or least_loaded

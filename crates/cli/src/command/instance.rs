@@ -1,11 +1,11 @@
 //! `rollcall heartbeat | deregister | get | discover`, which send one request each.
 
-use rollcall_api::{CheckResult, HeartbeatRequest, OrderInfo, ServiceObject};
+use rollcall_api::{CheckResult, FederatedSource, HeartbeatRequest, OrderInfo, ServiceObject};
 use rollcall_client::{Consistency, DiscoverQuery, Federated};
 use serde_json::Value;
 
 use super::operator::rank;
-use super::{attempt, client, sign};
+use super::{attempt, client, search, sign};
 use crate::args::{Deregister, Discover, Get, Global, Heartbeat};
 use crate::failure::Failure;
 use crate::output::{self, Table};
@@ -38,44 +38,60 @@ pub(super) async fn get(global: &Global, args: &Get) -> Result<(), Failure> {
     output::show(global.output, &service, describe)
 }
 
-pub(super) async fn discover(global: &Global, args: Discover) -> Result<(), Failure> {
-    let found = client(global)?.discover(&DiscoverQuery::from(args)).await;
-    let found = attempt("discover", found)?;
+pub(super) async fn discover(global: &Global, mut args: Discover) -> Result<(), Failure> {
+    let (task, query) = (args.task.take(), DiscoverQuery::from(args));
+    if let Some(task) = task {
+        return search::discover(global, &task, &query).await;
+    }
+    let found = attempt("discover", client(global)?.discover(&query).await)?;
     output::show(global.output, &found, |found| {
-        let explained = found.services.iter().any(|service| service.rank.is_some());
-        let federated = found.services.iter().any(|service| service.origin.is_some());
-        let mut head = vec!["ID", "NAME", "TYPE", "STATUS", "URL", "CAPABILITIES", "LEASE LEFT"];
-        head.extend(federated.then_some("ORIGIN"));
-        head.extend(explained.then_some("RANK"));
-        let mut table = Table::new(&head);
-        for service in &found.services {
-            let mut row = vec![
-                service.id.clone(),
-                service.name.clone(),
-                service.kind.to_string(),
-                service.status.to_string(),
-                service.url.clone(),
-                capabilities(service),
-                seconds(service.lease.expires_in_ms),
-            ];
-            row.extend(federated.then(|| origin(service)));
-            row.extend(service.rank.as_ref().map(rank));
-            table.row(row);
-        }
-        let mut text = table.render();
-        text.push_str(&format!("{} of {} at revision {}", found.services.len(), found.total_count, found.revision));
-        let copies = found.federated_sources.iter().flatten();
-        let copies = copies.filter_map(|source| Some(format!("{} ({})", source.peer, source.reason.as_ref()?)));
-        let copies: Vec<_> = copies.collect();
-        if !copies.is_empty() {
-            text.push_str(&format!("; not live: {}", copies.join(", ")));
-        }
-        if let Some(cursor) = &found.next_cursor {
-            text.push_str(&format!("; the next page: --cursor {cursor}"));
-        }
-        text.push('\n');
-        text
+        let rows = found
+            .services
+            .iter()
+            .map(|service| (service, [capabilities(service), seconds(service.lease.expires_in_ms)]));
+        let table = table(["CAPABILITIES", "LEASE LEFT"], rows.collect());
+        let notes = page_notes(found.federated_sources.as_deref(), found.next_cursor.as_deref());
+        format!("{table}{} of {} at revision {}{notes}\n", found.services.len(), found.total_count, found.revision)
     })
+}
+
+/// Formats instances, each with its cells for two further columns.
+pub(super) fn table(columns: [&str; 2], rows: Vec<(&ServiceObject, [String; 2])>) -> String {
+    let explained = rows.iter().any(|(service, _)| service.rank.is_some());
+    let federated = rows.iter().any(|(service, _)| service.origin.is_some());
+    let mut head = vec!["ID", "NAME", "TYPE", "STATUS", "URL"];
+    head.extend(columns);
+    head.extend(federated.then_some("ORIGIN"));
+    head.extend(explained.then_some("RANK"));
+    let mut table = Table::new(&head);
+    for (service, cells) in rows {
+        let mut row = vec![
+            service.id.clone(),
+            service.name.clone(),
+            service.kind.to_string(),
+            service.status.to_string(),
+            service.url.clone(),
+        ];
+        row.extend(cells);
+        row.extend(federated.then(|| origin(service)));
+        row.extend(service.rank.as_ref().map(rank));
+        table.row(row);
+    }
+    table.render()
+}
+
+/// Says which other clusters did not answer, and how to get the next page.
+pub(super) fn page_notes(sources: Option<&[FederatedSource]>, next_cursor: Option<&str>) -> String {
+    let copies = sources.unwrap_or_default().iter();
+    let copies = copies.filter_map(|source| Some(format!("{} ({})", source.peer, source.reason.as_ref()?)));
+    let (copies, mut text) = (copies.collect::<Vec<_>>(), String::new());
+    if !copies.is_empty() {
+        text.push_str(&format!("; not live: {}", copies.join(", ")));
+    }
+    if let Some(cursor) = next_cursor {
+        text.push_str(&format!("; the next page: --cursor {cursor}"));
+    }
+    text
 }
 
 /// Returns the other cluster to which an instance belongs, if any.

@@ -24,6 +24,7 @@ mod operator;
 mod owner_key;
 mod register;
 mod restore_choice;
+mod search;
 mod serve;
 mod sign;
 mod sync;

@@ -2,13 +2,14 @@
 
 use rollcall_api::{
     AlertTargetRequest, AlertTargetsResponse, CheckScope, ChecksRequest, ChecksResponse, OperatorOrders,
-    OrderResponse, OrdersResponse, ProtectionRequest, ProtectionResponse, QuotaResponse, RankInfo, RankingResponse,
-    RemoveAlertTargetResponse, SetAlertTargetResponse, TestAlertResponse, TrustsResponse,
+    OrderResponse, OrdersResponse, PickStrategy, ProtectionRequest, ProtectionResponse, QuotaResponse, RankInfo,
+    RankingResponse, RemoveAlertTargetResponse, ServiceObject, SetAlertTargetResponse, TestAlertResponse,
+    TrustsResponse,
 };
 use rollcall_client::{Consistency, Order, PickQuery};
 use rollcall_text_file as text_file;
 
-use super::{attempt, client, instance, read_text};
+use super::{attempt, client, instance, read_text, search};
 use crate::args::{Alerts, Checks, Drain, Global, Maintenance, Pick, Protection, Quota, Ranking, Tenant, Trust};
 use crate::failure::Failure;
 use crate::output::{self, Table};
@@ -287,18 +288,26 @@ fn alert_table(answer: &AlertTargetsResponse) -> String {
     table.render()
 }
 
-pub(super) async fn pick(global: &Global, args: Pick) -> Result<(), Failure> {
-    let (strategy, query) = (args.strategy, PickQuery::from(args));
+pub(super) async fn pick(global: &Global, mut args: Pick) -> Result<(), Failure> {
+    let (task, strategy, query) = (args.task.take(), args.strategy, PickQuery::from(args));
+    if let Some(task) = task {
+        return search::pick(global, &task, strategy, &query).await;
+    }
     let picked = attempt("pick an instance", client(global)?.pick_by(strategy, &query).await)?;
     output::show(global.output, &picked, |picked| {
-        let range = picked.version_range.as_ref().map(|range| format!(" in {range}")).unwrap_or_default();
-        let strategy = picked.strategy;
-        format!(
-            "{}picked by {strategy} from {} candidates{range}\n",
-            instance::describe(&picked.service),
-            picked.candidates
-        )
+        choice(&picked.service, picked.strategy, picked.candidates, picked.version_range.as_deref())
     })
+}
+
+/// Formats a picked instance, and how it was picked.
+pub(super) fn choice(
+    service: &ServiceObject,
+    strategy: PickStrategy,
+    candidates: u64,
+    range: Option<&str>,
+) -> String {
+    let range = range.map(|range| format!(" in {range}")).unwrap_or_default();
+    format!("{}picked by {strategy} from {candidates} candidates{range}\n", instance::describe(service))
 }
 
 pub(super) fn rank(rank: &RankInfo) -> String {

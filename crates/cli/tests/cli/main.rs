@@ -14,6 +14,7 @@ mod settings;
 mod sign;
 mod supervised;
 mod support;
+mod task;
 mod template;
 mod tls;
 mod watch;

@@ -8,6 +8,7 @@
 //! types can gain no field, so they lack `checks` and the `by` of an order.
 
 mod registered;
+pub(crate) mod search;
 #[cfg(test)]
 mod tests;
 

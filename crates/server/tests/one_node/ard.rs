@@ -149,10 +149,16 @@ async fn search_finds_agents_by_what_they_can_do() {
     let found = node.search(json!({"text": "who can translate a letter into English?"})).await;
     let results = &found.body["results"];
     // `letter` and `translate` are rare here, and no agent knows `English`.
-    assert_eq!(members(results, "displayName"), ["Hans", "lingua", "weather"]);
+    let mut names = members(results, "displayName");
+    // The others have one of the two words each.
+    names[1..].sort_unstable();
+    assert_eq!(names, ["Hans", "lingua", "weather"]);
     let scores: Vec<_> = results.as_array().unwrap().iter().map(|entry| entry["score"].as_u64().unwrap()).collect();
     assert!(scores.is_sorted_by(|a, b| a >= b) && (1..100).contains(&scores[0]), "{scores:?}");
     let hans = &results[0];
+    assert_eq!(hans["metadata"]["rollcall.matched_skills"], "translate");
+    assert_eq!(hans["metadata"]["rollcall.search"], "words; reason=no_model");
+    assert_eq!(found.header("rollcall-search"), "words; reason=no_model");
     assert_eq!(hans["source"], format!("{}/ard/", node.base));
     assert_eq!((&hans["capabilities"], &hans["tags"]), (&json!(["translate"]), &json!(["language"])));
     assert_eq!((hans.get("representativeQueries"), &hans["metadata"]["rollcall.rank"]), (None, &json!(0.85)));

@@ -1,7 +1,7 @@
 //! Instances as entries of a catalog.
 
-use rollcall_node::{Caller, Moment, Node, rfc3339};
-use rollcall_registry::{Instance, InstanceView, MetadataValue, Score};
+use rollcall_node::{Caller, Moment, Node, Relevant, rfc3339};
+use rollcall_registry::{Instance, InstanceView, MetadataValue};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -80,6 +80,12 @@ struct Metadata<'a> {
     expires_in_ms: u64,
     #[serde(rename = "rollcall.rank", skip_serializing_if = "Option::is_none")]
     rank: Option<f64>,
+    /// The capabilities that matched a search, the best first, with commas between them.
+    #[serde(rename = "rollcall.matched_skills", skip_serializing_if = "String::is_empty")]
+    matched_skills: String,
+    /// Whether the search went by words or by meaning.
+    #[serde(rename = "rollcall.search", skip_serializing_if = "Option::is_none")]
+    search: Option<&'a str>,
 }
 
 /// What only results of a search have.
@@ -126,6 +132,8 @@ impl<'r> Entries<'r> {
             ttl_ms: registration.ttl_ms,
             expires_in_ms: self.moment.cluster_time.ms_until(view.deadline),
             rank: None,
+            matched_skills: String::new(),
+            search: None,
         };
         Entry {
             identifier: self.publisher.identifier(registration.id),
@@ -146,13 +154,15 @@ impl<'r> Entries<'r> {
     }
 
     /// The entry of a search result.
-    pub(super) fn result<'e>(&'e self, view: &'e InstanceView, relevance: u8, score: Score) -> Entry<'e> {
-        let mut entry = self.entry(view);
+    pub(super) fn result<'e>(&'e self, found: &'e Relevant, method: &'e str) -> Entry<'e> {
+        let mut entry = self.entry(&found.view);
         if let Some(details) = &mut entry.details {
             details.representative_queries.clear();
-            details.metadata.rank = Some(f64::from(score.total) / 1e6);
+            details.metadata.rank = Some(f64::from(found.score.total) / 1e6);
+            details.metadata.matched_skills = found.skills.join(",");
+            details.metadata.search = Some(method);
         }
-        Entry { relevance: Some(Relevance { score: relevance, source: &self.registry_url }), ..entry }
+        Entry { relevance: Some(Relevance { score: found.relevance, source: &self.registry_url }), ..entry }
     }
 
     fn artifact(&self, instance: &Instance) -> Artifact {

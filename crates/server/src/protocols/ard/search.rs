@@ -2,9 +2,11 @@
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::response::Response;
-use rollcall_node::{Error, ReadPoint, Relevant};
-use rollcall_registry::{InstanceView, Revision, Sort};
+use axum::response::{IntoResponse, Response};
+use rollcall_api::SearchMethod;
+use rollcall_node::relevance::{INSTANCES_MAX, TASK_BYTES_MAX};
+use rollcall_node::{Error, ReadPoint, Task, TaskResult};
+use rollcall_registry::{Instance, InstanceView, Revision, Sort};
 use rollcall_replica::Consistency;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -16,14 +18,13 @@ use super::{Ard, ArdError};
 use crate::http::{
     Failure, Faults, Fields, NodeUrl, RequestCaller, body_missing, json as answer, parse_body, with_read_headers,
 };
+use crate::render::search::{fingerprint, method};
 
 const PAGE_SIZE: usize = 10;
 pub(super) const PAGE_SIZE_MAX: usize = 100;
 
 /// The results of all pages together. No client reads more, and each page repeats the search.
 const RESULTS_MAX: usize = 1_000;
-
-const TEXT_BYTES_MAX: usize = 1 << 10;
 
 const FEDERATION: [&str; 3] = ["auto", "referrals", "none"];
 
@@ -48,17 +49,19 @@ struct SearchPosition {
     offset: usize,
     /// Identifies what else the order depends on.
     ranked_by: u64,
+    /// The [`fingerprint`] of the earlier pages. Nodes of version 0.2 write none, and have another order.
+    shown: Option<u64>,
 }
 
 impl Query {
     /// Parses the query, which may lack everything. Later versions of ARD may have more members.
     pub(super) fn parse(mut fields: Fields<'_>) -> Self {
         let text = fields.checked("text", |text| {
-            let is_short = text.len() <= TEXT_BYTES_MAX;
+            let is_short = text.len() <= TASK_BYTES_MAX;
             if is_short {
                 Ok(())
             } else {
-                Err(format!("is {} bytes long, at most {TEXT_BYTES_MAX} are allowed", text.len()))
+                Err(format!("is {} bytes long, at most {TASK_BYTES_MAX} are allowed", text.len()))
             }
         });
         let filter = fields.object("filter").map(|members| EntryFilter::parse(members, fields.faults));
@@ -98,14 +101,14 @@ fn parse(body: Value) -> Result<SearchRequest, Faults> {
 
 /// Search for agents, tools and services
 ///
-/// Finds entries that have words of `query.text`, the most relevant first. Of each field in `query.filter`, an entry
+/// Finds entries that fit `query.text`, the most relevant first. Of each field in `query.filter`, an entry
 /// must have one of the values. The result has only instances that are registered at this moment.
 #[utoipa::path(
     post, path = "/ard/search", tag = "ard", operation_id = "ardSearch",
     request_body(content = Value, description = "`{\"query\": {\"text\", \"filter\"?}, \"federation\"?, \"pageSize\"?, \"pageToken\"?}`"),
     responses(
         (status = 200, description = "`{\"results\": […], \"pageToken\"?}`. `score` is the relevance, from 1 to 100", body = Value),
-        (status = 400, description = "The request is faulty, or more than 100000 instances pass the filter", body = ArdError),
+        (status = 400, description = "The request is faulty", body = ArdError),
         (status = 410, description = "`CURSOR_EXPIRED`: begin again without `pageToken`", body = ArdError),
         (status = 503, description = "This node has not caught up yet, or has too much to do", body = ArdError),
     ),
@@ -131,32 +134,39 @@ pub(super) async fn search(
     if token.as_ref().is_some_and(|token| token.epoch != epoch || token.place.ranked_by != ranked_by) {
         return Err(expired());
     }
-    let (text, revision) = (query.text.as_deref().unwrap_or_default(), token.as_ref().map(|token| token.revision));
-    let fits = |instance: &_| query.filter.matches(instance, &publisher);
-    let found = node.find_relevant(&by, search.sorted(Sort::Id), text, revision, fits).await;
-    let (mut found, revision) = found.map_err(|error| match error {
+    let (text, at) = (query.text.as_deref().unwrap_or_default(), token.as_ref().map(|token| token.revision));
+    let offset = token.as_ref().map_or(0, |token| token.place.offset).min(RESULTS_MAX);
+    // One more result shows whether there is a next page.
+    let limit = (offset + page_size + 1).min(RESULTS_MAX);
+    let fits = |instance: &Instance| query.filter.matches(instance, &publisher);
+    let task = Task { at, count_max: 0, fits: Some(&fits), ..Task::new(text, limit) };
+    let result = node.find_relevant(&by, &search, task).await.map_err(|error| match error {
         Error::Compacted(_) => expired(),
         error => error.into(),
     })?;
+    let (found, revision) = (&result.found, result.revision);
+    let earlier = found.get(..offset).ok_or_else(expired)?;
+    if token.is_some_and(|token| token.place.shown != Some(fingerprint(earlier))) {
+        return Err(expired());
+    }
 
-    found.truncate(RESULTS_MAX);
-    let offset = token.map_or(0, |token| token.place.offset).min(found.len());
     let end = (offset + page_size).min(found.len());
+    // ARD allows no further member in the response. So each result names the method, and a header does if there is none.
+    let SearchMethod { by: searched_by, reason, .. } = method(&result);
+    let method = reason.map(|reason| format!("{searched_by}; reason={reason}")).unwrap_or(searched_by);
     let entries = ard.entries(&url, &by, moment);
-    let results: Vec<Entry<'_>> = found[offset..end]
-        .iter()
-        .map(|Relevant { view, relevance, score }| entries.result(view, *relevance, *score))
-        .collect();
+    let results: Vec<Entry<'_>> = found[offset..end].iter().map(|found| entries.result(found, &method)).collect();
     let mut body = json!({ "results": results });
     if wants_referrals {
         body["referrals"] = json!([]);
     }
     if end < found.len() {
-        let place = SearchPosition { offset: end, ranked_by };
+        let place = SearchPosition { offset: end, ranked_by, shown: Some(fingerprint(&found[..end])) };
         let token = PageToken::new(epoch, revision, &(by.tenant().as_str(), &query), place);
         body["pageToken"] = token.encode().into();
     }
-    Ok(with_read_headers(ReadPoint { revision, freshness }, answer(StatusCode::OK, &body)))
+    let response = ([("rollcall-search", method.as_str())], answer(StatusCode::OK, &body)).into_response();
+    Ok(with_read_headers(ReadPoint { revision, freshness }, response))
 }
 
 /// Waits until this node has the revision of an earlier page, which another node may have returned.
@@ -173,14 +183,18 @@ pub(super) async fn find_all(
     query: &Query,
 ) -> Result<(Vec<InstanceView>, Revision), Failure> {
     let (publisher, search) = (ard.publisher(by), by.search(query.filter.indexed()));
-    let fits = |instance: &_| query.filter.matches(instance, &publisher);
+    let fits = |instance: &Instance| query.filter.matches(instance, &publisher);
+    let instances_max = INSTANCES_MAX;
     match &query.text {
         Some(text) => {
-            let (found, revision) = ard.node.find_relevant(by, search, text, None, fits).await?;
+            let task = Task { fits: Some(&fits), ..Task::new(text, instances_max) };
+            let TaskResult { found, total, revision, .. } = ard.node.find_relevant(by, &search, task).await?;
+            if total > instances_max {
+                return Err(Error::SearchTooBroad { instances_max }.into());
+            }
             Ok((found.into_iter().map(|relevant| relevant.view).collect(), revision))
         }
         None => {
-            let instances_max = rollcall_node::relevance::INSTANCES_MAX;
             let found = ard.node.find_all(by, search, instances_max, fits).await;
             Ok(found.ok_or(Error::SearchTooBroad { instances_max })?)
         }

@@ -2,11 +2,14 @@
 
 use std::borrow::Cow;
 
+use rollcall_api::Relevance;
+use rollcall_node::Relevant;
 use rollcall_registry::{ClusterTime, Instance, InstanceView};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::registration::agent::{AgentProtocol, a2a_url, key, text};
+use crate::render::search::relevance;
 
 /// A description in a list, in characters. A model reads several at once.
 const SUMMARY_CHARS_MAX: usize = 160;
@@ -18,7 +21,10 @@ const DESCRIPTION_CHARS_MAX: usize = 500;
 const SKILLS_MAX: usize = 32;
 const TAGS_MAX: usize = 16;
 
-/// The schemas of all skills together. Beyond this, models get none.
+/// The description of a skill that a model has asked for by name. Those of MCP tools say how to call them.
+const SKILL_DESCRIPTION_CHARS_MAX: usize = 4_000;
+
+/// The schemas of several skills together. A model gets the others one at a time.
 const SCHEMAS_BYTES_MAX: usize = 8 << 10;
 
 /// Invisible characters besides control characters, such as tags and marks for the direction of text. With them, a
@@ -45,6 +51,12 @@ fn is_plain(name: &str) -> bool {
     name.chars().all(is_visible) && name.chars().nth(NAME_CHARS_MAX).is_none()
 }
 
+/// The names of the skills that a model can read and repeat.
+pub(super) fn skill_names(instance: &Instance) -> impl Iterator<Item = &str> {
+    let names = instance.registration().capabilities.map(|capability| capability.name);
+    names.filter(|name| name.chars().all(is_visible))
+}
+
 /// Whether a model can use an instance.
 pub(super) fn is_shown(instance: &Instance) -> bool {
     instance.id().chars().chain(instance.registration().url.chars()).all(is_visible)
@@ -68,18 +80,26 @@ pub(super) struct Agent<'a, S> {
     description: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     skills: Vec<S>,
+    /// How many skills are left out, if any are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    more_skills: Option<usize>,
     speaks: &'static str,
     #[serde(skip_serializing_if = "str::is_empty")]
     url: Cow<'a, str>,
     /// How many instances do the same, if there are several.
     #[serde(skip_serializing_if = "Option::is_none")]
     instances: Option<usize>,
+    #[serde(flatten)]
+    relevance: Option<Relevance>,
 }
 
 #[derive(Debug, Serialize)]
 pub(super) struct AgentDetails<'a> {
     #[serde(flatten)]
     agent: Agent<'a, Skill<'a>>,
+    /// The names of the skills that are left out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    other_skills: Vec<&'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tags: Vec<&'a str>,
     status: &'static str,
@@ -93,6 +113,10 @@ struct Skill<'a> {
     description: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     input_schema: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    output_schema: Option<Value>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    schema_left_out: bool,
 }
 
 /// The members of a capability that a skill has too. Other protocols may store other members there.
@@ -103,6 +127,23 @@ struct Detail {
     #[serde(default)]
     #[serde(deserialize_with = "rollcall_api::json::literal")]
     input_schema: Option<Value>,
+    #[serde(default, deserialize_with = "rollcall_api::json::literal")]
+    output_schema: Option<Value>,
+}
+
+impl<'a> Skill<'a> {
+    fn find(instance: &'a Instance, name: &str, description_chars_max: usize) -> Option<Self> {
+        let capability = instance.registration().capabilities.find(|capability| capability.name == name)?;
+        let detail: Option<Detail> = capability.detail.and_then(|json| serde_json::from_str(json).ok());
+        let Detail { description, input_schema, output_schema } = detail.unwrap_or_default();
+        Some(Self {
+            name: capability.name,
+            description: clean(&description.unwrap_or_default(), description_chars_max),
+            input_schema: input_schema.filter(Value::is_object).map(cleaned),
+            output_schema: output_schema.filter(Value::is_object).map(cleaned),
+            schema_left_out: false,
+        })
+    }
 }
 
 impl<'a, S> Agent<'a, S> {
@@ -117,44 +158,65 @@ impl<'a, S> Agent<'a, S> {
             id: instance.id(),
             name: clean(registration.name, NAME_CHARS_MAX),
             description: clean(text(instance, key::DESCRIPTION).unwrap_or_default(), description_chars_max),
+            more_skills: skill_names(instance).count().checked_sub(skills.len()).filter(|count| *count > 0),
             skills,
             speaks,
             url,
             instances: None,
+            relevance: None,
         }
     }
 }
 
 impl<'a> Agent<'a, &'a str> {
-    pub(super) fn listed(instance: &'a Instance, node_url: &str, instances: usize) -> Self {
-        let names = instance.registration().capabilities.map(|capability| capability.name);
-        let skills = names.filter(|name| is_plain(name)).take(SKILLS_LISTED_MAX).collect();
+    /// The skills in `first` come first, in that order.
+    pub(super) fn listed(instance: &'a Instance, node_url: &str, instances: usize, first: &[Box<str>]) -> Self {
+        let mut skills: Vec<_> = skill_names(instance).collect();
+        skills.sort_by_cached_key(|name| first.iter().position(|wanted| **wanted == **name).unwrap_or(first.len()));
+        skills.truncate(SKILLS_LISTED_MAX);
         let instances = Some(instances).filter(|count| *count > 1);
         Self { instances, ..Self::new(instance, node_url, SUMMARY_CHARS_MAX, skills) }
+    }
+
+    /// A result of a search by task.
+    pub(super) fn found(found: &'a Relevant, node_url: &str) -> Self {
+        let mut relevance = relevance(found);
+        relevance.matched_skills.retain(|name| name.chars().all(is_visible));
+        Self {
+            relevance: Some(relevance),
+            ..Self::listed(&found.view.instance, node_url, found.replicas, &found.skills)
+        }
     }
 }
 
 impl<'a> AgentDetails<'a> {
+    /// With the first skills, as many of their input schemas as there is room for, and the names of the other skills.
     pub(super) fn new(view: &'a InstanceView, node_url: &str, now: ClusterTime) -> Self {
-        let registration = view.instance.registration();
-        let shown = registration.capabilities.filter(|capability| is_plain(capability.name)).take(SKILLS_MAX);
-        let mut skills: Vec<Skill<'a>> = shown
-            .map(|capability| {
-                let detail: Option<Detail> = capability.detail.and_then(|json| serde_json::from_str(json).ok());
-                let Detail { description, input_schema } = detail.unwrap_or_default();
-                Skill {
-                    name: capability.name,
-                    description: clean(&description.unwrap_or_default(), DESCRIPTION_CHARS_MAX),
-                    input_schema: input_schema.filter(Value::is_object).map(cleaned),
-                }
-            })
-            .collect();
-        let schemas = skills.iter().filter_map(|skill| skill.input_schema.as_ref());
-        if schemas.map(|schema| schema.to_string().len()).sum::<usize>() > SCHEMAS_BYTES_MAX {
-            skills.iter_mut().for_each(|skill| skill.input_schema = None);
+        let (mut names, mut room) = (skill_names(&view.instance), SCHEMAS_BYTES_MAX);
+        let shown = names.by_ref().take(SKILLS_MAX);
+        let mut skills: Vec<_> =
+            shown.filter_map(|name| Skill::find(&view.instance, name, DESCRIPTION_CHARS_MAX)).collect();
+        for skill in &mut skills {
+            skill.output_schema = None;
+            match room.checked_sub(skill.input_schema.as_ref().map_or(0, |schema| schema.to_string().len())) {
+                Some(left) => room = left,
+                None => (skill.input_schema, skill.schema_left_out) = (None, true),
+            }
         }
+        Self { other_skills: names.collect(), ..Self::with_skills(view, node_url, now, skills) }
+    }
+
+    /// With one skill and its whole schemas, if the agent has it.
+    pub(super) fn of_skill(view: &'a InstanceView, node_url: &str, now: ClusterTime, name: &str) -> Option<Self> {
+        let skill = Skill::find(&view.instance, name, SKILL_DESCRIPTION_CHARS_MAX)?;
+        Some(Self::with_skills(view, node_url, now, vec![skill]))
+    }
+
+    fn with_skills(view: &'a InstanceView, node_url: &str, now: ClusterTime, skills: Vec<Skill<'a>>) -> Self {
+        let registration = view.instance.registration();
         Self {
             agent: Agent::new(&view.instance, node_url, DESCRIPTION_CHARS_MAX, skills),
+            other_skills: Vec::new(),
             tags: registration.tags.filter(|tag| is_plain(tag)).take(TAGS_MAX).collect(),
             status: view.instance.status().as_str(),
             expires_in_ms: now.ms_until(view.deadline),

@@ -15,8 +15,8 @@ use rmcp::model::{
 };
 use rmcp::service::RequestContext;
 use rmcp::{ErrorData, RoleServer, ServerHandler};
-use rollcall_node::relevance::{INSTANCES_MAX, has_words};
-use rollcall_node::{Caller, Error, Node, Search, Urgency, WorkKind, pause};
+use rollcall_node::relevance::{INSTANCES_MAX, TASK_BYTES_MAX, has_words};
+use rollcall_node::{Caller, Error, Node, Search, Task, Urgency, WorkKind, pause};
 use rollcall_registry::query::LIMIT_MAX as PAGE_MAX;
 use rollcall_registry::selector::{Requirement, Selector};
 use rollcall_registry::{Filter, Instance, InstanceId, InstanceView, PickStrategy};
@@ -25,15 +25,16 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::agent::{Agent, AgentDetails, clean, is_shown, speaks};
+use super::agent::{Agent, AgentDetails, clean, is_shown, skill_names, speaks};
 use super::definitions::{self, FIND, GET, INSTRUCTIONS, LIMIT_DEFAULT, LIMIT_MAX, PICK, SPEAKS};
 use crate::http::{Failure, Fields, object};
 use crate::protocols::AVAILABLE;
 use crate::registration::agent::{A2A_BINDINGS, MCP_TRANSPORTS, key, speaking_a2a, text};
 use crate::registration::name_rule;
+use crate::render::search::method;
 
-/// A task in a few words.
-const TASK_BYTES_MAX: usize = 1 << 10;
+/// How many matches a search counts. A larger number tells a model nothing more.
+const COUNT_MAX: usize = 1_000;
 
 /// More than the largest agents have.
 const SKILLS_MAX: usize = 256;
@@ -65,8 +66,15 @@ struct Find {
     limit: usize,
 }
 
+/// The arguments of `get_agent`.
+struct Get {
+    id: String,
+    skill: Option<String>,
+}
+
 /// The arguments of `pick_agent`.
 struct Pick {
+    task: Option<String>,
     skills: Vec<String>,
     speaks: Option<&'static str>,
 }
@@ -76,12 +84,12 @@ impl Tools {
         Self { node, definitions: definitions::tools().into() }
     }
 
-    async fn call(&self, name: &str, arguments: Value, caller: &ToolCaller) -> Result<Value, Failure> {
+    async fn call(&self, tool: &Tool, given: Value, caller: &ToolCaller) -> Result<Value, Failure> {
         self.node.wait_for_latest_or_local(&caller.by).await?;
-        match name {
-            FIND => self.find(object(arguments, find_arguments).map_err(Failure::from_faults)?, caller).await,
-            GET => self.get(&object(arguments, get_arguments).map_err(Failure::from_faults)?, caller),
-            _ => self.pick(object(arguments, pick_arguments).map_err(Failure::from_faults)?, caller),
+        match &*tool.name {
+            FIND => self.find(arguments(tool, given, find_arguments)?, caller).await,
+            GET => self.get(&arguments(tool, given, get_arguments)?, caller),
+            _ => self.pick(arguments(tool, given, pick_arguments)?, caller).await,
         }
     }
 
@@ -90,22 +98,25 @@ impl Tools {
         let fits = |instance: &Instance| {
             is_shown(instance) && wanted.speaks.is_none_or(|protocol| speaks(instance) == protocol)
         };
-        // A task like "which agents are there?" has no words to search for.
-        let found: Vec<InstanceView> = match wanted.task.filter(|task| has_words(task)) {
-            Some(task) => {
-                let (found, _) = self.node.find_relevant(by, search, &task, None, fits).await?;
-                found.into_iter().map(|relevant| relevant.view).collect()
+        if let Some(text) = &wanted.task {
+            let task = Task {
+                count_max: COUNT_MAX,
+                groups_replicas: true,
+                fits: Some(&fits),
+                ..Task::new(text, wanted.limit)
+            };
+            let result = self.node.find_relevant(by, &search, task).await?;
+            // A task like "which agents are there?" has no words to search for, unless it is an agent's name.
+            if !result.found.is_empty() || has_words(text) {
+                let mut list = list(result.found.iter().map(|found| Agent::found(found, node_url)), result.total);
+                list["search"] = to_value(&method(&result));
+                return Ok(list);
             }
-            None => self.find_all(by, search, fits).await?,
-        };
+        }
+        let found = self.find_all(by, search, fits).await?;
         let groups = replicas(&found).await;
         let shown = groups.iter().take(wanted.limit);
-        let agents: Vec<_> = shown.map(|(best, count)| Agent::listed(&best.instance, node_url, *count)).collect();
-        let mut result = json!({ "agents": agents });
-        if groups.len() > agents.len() {
-            result["more"] = json!(groups.len() - agents.len());
-        }
-        Ok(result)
+        Ok(list(shown.map(|(best, count)| Agent::listed(&best.instance, node_url, *count, &[])), groups.len()))
     }
 
     /// All matches, the best by rank first.
@@ -129,26 +140,51 @@ impl Tools {
         Ok(ranked.into_values().flatten().collect())
     }
 
-    fn get(&self, id: &str, ToolCaller { by, node_url, .. }: &ToolCaller) -> Result<Value, Failure> {
+    fn get(&self, Get { id, skill }: &Get, ToolCaller { by, node_url, .. }: &ToolCaller) -> Result<Value, Failure> {
         let known = InstanceId::parse(id).ok();
         let (found, moment) = self.node.read(by, |view| (known.and_then(|id| view.get(&id)), view.moment()));
         let is_available = |instance: &Instance| AVAILABLE.contains(&instance.status()) && is_shown(instance);
         let found = found.filter(|view| is_available(&view.instance)).ok_or_else(|| {
             sentence(format!("{} is not here (any more). Ask {FIND} which agents are.", clean(id, 80)))
         })?;
-        Ok(to_value(&AgentDetails::new(&found, node_url, moment.cluster_time)))
+        let Some(skill) = skill else {
+            return Ok(to_value(&AgentDetails::new(&found, node_url, moment.cluster_time)));
+        };
+        let details = AgentDetails::of_skill(&found, node_url, moment.cluster_time, skill).ok_or_else(|| {
+            let names = skill_names(&found.instance).collect::<Vec<_>>().join(", ");
+            let names = if names.is_empty() { "none" } else { &names };
+            sentence(format!("{id} has no skill {}. It has {names}.", clean(skill, 80)))
+        })?;
+        Ok(to_value(&details))
     }
 
-    fn pick(&self, wanted: Pick, ToolCaller { by, node_url, .. }: &ToolCaller) -> Result<Value, Failure> {
-        let capabilities = wanted.skills.into_iter().map(Into::into).collect();
-        let search = by.search(Filter { capabilities, statuses: Vec::new(), ..filter(wanted.speaks) });
+    async fn pick(&self, wanted: Pick, ToolCaller { by, node_url, .. }: &ToolCaller) -> Result<Value, Failure> {
+        let skills: Vec<Box<str>> = wanted.skills.into_iter().map(Into::into).collect();
+        let search =
+            by.search(Filter { capabilities: skills.clone(), statuses: Vec::new(), ..filter(wanted.speaks) });
+        let Some(text) = &wanted.task else {
+            let picked = self.least_loaded(by, search).ok_or_else(|| {
+                sentence(format!("No running agent has all these skills. Ask {FIND} which skills there are."))
+            })?;
+            return Ok(to_value(&Agent::listed(&picked.instance, node_url, 1, &skills)));
+        };
+        let task = Task { fits: Some(&is_shown), ..Task::new(text, 1) };
+        let (search, best) = self.node.narrow_to_task(by, search, task).await?;
+        let picked = self.least_loaded(by, search);
+        let found = picked
+            .and_then(|picked| best.found.iter().find(|found| found.view.instance.id() == picked.instance.id()));
+        let found = found.ok_or_else(|| {
+            sentence(format!("No running agent fits this task. Ask {FIND} which agents there are."))
+        })?;
+        let mut agent = to_value(&Agent::found(found, node_url));
+        agent["search"] = to_value(&method(&best));
+        Ok(agent)
+    }
+
+    fn least_loaded(&self, by: &Caller, search: Search) -> Option<InstanceView> {
         let draw = PickStrategy::LeastLoaded(self.node.next_turn(&search));
         let choice = self.node.read(by, |view| view.choose(search, &[], rand::random(), draw));
-        let picked = choice.map(|choice| choice.picked.view).filter(|view| is_shown(&view.instance));
-        let picked = picked.ok_or_else(|| {
-            sentence(format!("No running agent has all these skills. Ask {FIND} which skills there are."))
-        })?;
-        Ok(to_value(&Agent::listed(&picked.instance, node_url, 1)))
+        choice.map(|choice| choice.picked.view).filter(|view| is_shown(&view.instance))
     }
 }
 
@@ -177,18 +213,18 @@ impl ServerHandler for Tools {
         request: CallToolRequestParams,
         context: RequestContext<RoleServer>,
     ) -> Result<CallToolResponse, ErrorData> {
-        if self.get_tool(&request.name).is_none() {
+        let Some(tool) = self.get_tool(&request.name) else {
             let known = [FIND, GET, PICK].join(", ");
             let detail = format!("unknown tool `{}`: there are {known}", clean(&request.name, 80));
             return Err(ErrorData::invalid_params(detail, None));
-        }
+        };
         let caller = context.extensions.get::<Parts>().and_then(|parts| parts.extensions.get::<ToolCaller>());
         let caller = caller.cloned().expect("each request carries its caller");
         let arguments = Value::Object(request.arguments.unwrap_or_default());
         // `rmcp` calls this on a task of its own, which outlives the request.
         let (tools, share, has_left) = (self.clone(), self.node.share_of(&caller.by), caller.has_left.clone());
         let urgency = Urgency::read_within(caller.by.deadline().duration_since(tokio::time::Instant::now()));
-        let call = Box::pin(async move { tools.call(&request.name, arguments, &caller).await });
+        let call = Box::pin(async move { tools.call(&tool, arguments, &caller).await });
         let called = has_left.run_until_cancelled(self.node.run(&CALLS, urgency, || share.clone(), call)).await;
         let called = called.ok_or_else(|| ErrorData::internal_error("the client has left", None))?;
         let result = match called.map_err(Failure::from).flatten() {
@@ -199,27 +235,43 @@ impl ServerHandler for Tools {
     }
 }
 
-fn find_arguments(fields: &mut Fields<'_>) -> Option<Find> {
+/// Parses the arguments of a call. The error names every fault, and the arguments that the tool has.
+fn arguments<T>(tool: &Tool, given: Value, take: fn(&mut Fields<'_>) -> Option<T>) -> Result<T, Failure> {
+    object(given, take).map_err(|faults| {
+        let valid = tool.input_schema["properties"].as_object().into_iter().flatten();
+        let valid = valid.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");
+        sentence(format!("{}. The arguments of {} are {valid}.", Failure::from_faults(faults).detail(), tool.name))
+    })
+}
+
+/// Models send an empty text for an argument that they do not need.
+fn task_argument(fields: &mut Fields<'_>) -> Option<String> {
     let task = fields.checked("task", |task| match task.len() {
         0..=TASK_BYTES_MAX => Ok(()),
         bytes => Err(format!("has {bytes} bytes, at most {TASK_BYTES_MAX} are allowed: use a few words")),
     });
-    let speaks = speaks_argument(fields);
+    task.filter(|task| !task.trim().is_empty())
+}
+
+fn find_arguments(fields: &mut Fields<'_>) -> Option<Find> {
+    let (task, speaks) = (task_argument(fields), speaks_argument(fields));
     let limit = fields.number("limit", 1, LIMIT_MAX).unwrap_or(LIMIT_DEFAULT);
     Some(Find { task, speaks, limit: usize::try_from(limit).expect("at most 20") })
 }
 
-fn get_arguments(fields: &mut Fields<'_>) -> Option<String> {
-    fields.required("id", |_| Ok::<(), String>(()))
+fn get_arguments(fields: &mut Fields<'_>) -> Option<Get> {
+    let id = fields.required("id", |_| Ok::<(), String>(()));
+    let skill = fields.text("skill").filter(|skill| !skill.is_empty());
+    Some(Get { id: id?, skill })
 }
 
 fn pick_arguments(fields: &mut Fields<'_>) -> Option<Pick> {
-    let skills = fields.texts("skills", SKILLS_MAX, name_rule);
-    if skills.as_ref().is_none_or(Vec::is_empty) && fields.faults.is_empty() {
-        fields.fault("skills", "must be a list with at least one name of a skill");
+    let skills = fields.texts("skills", SKILLS_MAX, name_rule).unwrap_or_default();
+    let task = task_argument(fields);
+    if skills.is_empty() && task.is_none() && fields.faults.is_empty() {
+        fields.fault("skills", "must be a list with at least one name of a skill, unless there is a task");
     }
-    let speaks = speaks_argument(fields);
-    Some(Pick { skills: skills?, speaks })
+    Some(Pick { task, skills, speaks: speaks_argument(fields) })
 }
 
 fn speaks_argument(fields: &mut Fields<'_>) -> Option<&'static str> {
@@ -273,6 +325,16 @@ fn hash(seed: u64, instance: &Instance) -> u64 {
         registration.capabilities.as_packed(),
     ];
     texts.into_iter().fold(seed, |seed, text| xxh3_64_with_seed(text.as_bytes(), seed))
+}
+
+/// The result of `find_agents`: the first of `total` agents.
+fn list<'a>(agents: impl Iterator<Item = Agent<'a, &'a str>>, total: usize) -> Value {
+    let agents: Vec<_> = agents.collect();
+    let mut result = json!({ "agents": agents });
+    if total > agents.len() {
+        result["more"] = json!(total - agents.len());
+    }
+    result
 }
 
 /// An error that the model reads as it is.

@@ -42,12 +42,12 @@ pub(crate) struct CursorQuery<'a> {
 pub(crate) enum CursorError {
     #[error("is not a cursor of this cluster")]
     Invalid,
-    #[error("belongs to another tenant, filter, sort or rank")]
+    #[error("belongs to another tenant, task, filter, sort or rank")]
     OtherQuery,
 }
 
 impl CursorQuery<'_> {
-    fn hash(self) -> u64 {
+    pub(super) fn hash(self) -> u64 {
         let Self { tenant, filter, sort, rank, federated } = self;
         let query = (tenant, filter, sort, rank, federated);
         xxh3_64(&serde_json::to_vec(&query).expect("a filter has no failing serializer"))

@@ -5,9 +5,9 @@ use std::time::Instant;
 use axum::extract::{Extension, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use rollcall_api::{DiscoverResponse, Problem};
+use rollcall_api::{Problem, SearchResponse};
 use rollcall_node::watch::{Changes, Start, WatchEvent, WatchRequest};
-use rollcall_node::{Error, ReadPoint, Search, SharedPage, mark_refreshed};
+use rollcall_node::{Error, Node, ReadPoint, RefreshResult, Search, SharedPage, mark_refreshed};
 use rollcall_registry::{Epoch, FederatedPage, Filter, Revision};
 use rollcall_replica::Consistency;
 
@@ -20,7 +20,7 @@ use crate::http::{
 use crate::render::{self, OtherClusters};
 
 /// A page ends early at about this size. A thousand of the largest registrations would take 64 MiB.
-const PAGE_BYTES_MAX: usize = 16 << 20;
+pub(super) const PAGE_BYTES_MAX: usize = 16 << 20;
 
 /// Find instances
 ///
@@ -31,6 +31,7 @@ const PAGE_BYTES_MAX: usize = 16 << 20;
 #[utoipa::path(
     get, path = "/api/services", tag = "services", operation_id = "discover",
     params(
+        ("task" = Option<String>, Query, description = "What an instance must be able to do, such as `refund an invoice`; at most 1024 bytes. The best match comes first. Without `status`, only `active` and `degraded` instances match"),
         Filters,
         params::RankParameters,
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Size of the page, default 50"),
@@ -45,7 +46,7 @@ const PAGE_BYTES_MAX: usize = 16 << 20;
     ),
     responses(
         ReadRefusals,
-        (status = 200, description = "A page of matching instances", body = DiscoverResponse),
+        (status = 200, description = "A page of matching instances", body = SearchResponse),
         (status = 400, description = "The request is faulty. The response names every fault. `bad_cursor`: the cursor is invalid, or belongs to another query", body = Problem),
         (status = 429, description = "`too_many_watchers`: this node has no room for another long poll; try another node", body = Problem),
         (status = 410, description = "`cursor_expired`: the node no longer keeps the revision of these pages, or the ranking has changed; `revision_compacted`: the registry was restored since `epoch`", body = Problem),
@@ -58,14 +59,14 @@ pub(super) async fn discover(
     accepted: PageCoding,
     uri: Uri,
 ) -> Result<Response, Failure> {
-    let DiscoveryQuery { filter, sort, rank, explain, limit, cursor, poll, mut consistency, federated } =
-        params::discovery(&uri)?;
+    let mut wanted = params::discovery(&uri)?;
     let node = &native.node;
     let coding = if native.compresses_lookups { accepted } else { PageCoding::Identity };
-    if let Some(poll) = poll {
+    if let Some(poll) = wanted.poll {
+        let DiscoveryQuery { filter, consistency, .. } = &mut wanted;
         // A waiting request does not count as one in progress.
         work.release_slot();
-        let waited = wait_for_change(&native, &by, &filter, poll, consistency.epoch).await?;
+        let waited = wait_for_change(&native, &by, filter, poll, consistency.epoch).await?;
         work.reclaim_slot()?;
         if consistency.min_revision.is_none() {
             // The answer has the current instances, whichever epoch `after_revision` is of.
@@ -74,6 +75,11 @@ pub(super) async fn discover(
         consistency.min_revision = consistency.min_revision.max(waited);
         by.0.reset_deadline();
     }
+    if let Some(task) = wanted.task.take() {
+        // In a box, so that plain lookups do not carry the state of a search.
+        return Box::pin(super::search::search(&native, &work, &by, &task, wanted, coding)).await;
+    }
+    let DiscoveryQuery { filter, sort, rank, explain, limit, cursor, mut consistency, federated, .. } = wanted;
     let begun = Instant::now();
     let mut search = by.search(filter).sorted(sort).federated(federated.is_included());
     let cursor =
@@ -85,15 +91,7 @@ pub(super) async fn discover(
             return Err(cursor_expired());
         }
     }
-    let sources = match federated {
-        Federated::Live(_) => {
-            work.release_slot();
-            let sources = refresh_peers(node, &by, federated).await;
-            work.reclaim_slot()?;
-            sources
-        }
-        Federated::No | Federated::Copy => None,
-    };
+    let sources = ask_peers(node, &work, &by, federated).await?;
     let freshness = node.wait_for(&by, consistency).await?;
 
     search = search.page(cursor.as_ref().map(|cursor| cursor.position.clone()), limit);
@@ -133,6 +131,22 @@ pub(super) async fn discover(
     Ok(respond(page.revision, node.share_page(format, search, &page, moment, text, |text| coding.encode(text))))
 }
 
+/// Asks other clusters for their latest changes, if the client wants that. Meanwhile the request is not in progress.
+pub(super) async fn ask_peers(
+    node: &Node,
+    work: &ActiveRequest,
+    by: &RequestCaller,
+    federated: Federated,
+) -> Result<Option<Vec<RefreshResult>>, Failure> {
+    if !matches!(federated, Federated::Live(_)) {
+        return Ok(None);
+    }
+    work.release_slot();
+    let sources = refresh_peers(node, by, federated).await;
+    work.reclaim_slot()?;
+    Ok(sources)
+}
+
 /// Names a page among those that clients share. Only pages without ranks are shared, and their text has one form.
 fn page_format(coding: PageCoding) -> &'static str {
     match coding {
@@ -141,7 +155,7 @@ fn page_format(coding: PageCoding) -> &'static str {
     }
 }
 
-fn cursor_query<'a>(search: &'a Search, rank: &'a RankQuery) -> CursorQuery<'a> {
+pub(super) fn cursor_query<'a>(search: &'a Search, rank: &'a RankQuery) -> CursorQuery<'a> {
     let (tenant, filter, sort) = (search.tenant(), search.filter(), search.sort());
     CursorQuery { tenant, filter, sort, rank, federated: search.is_federated() }
 }

@@ -32,11 +32,13 @@ mod pick;
 mod protection;
 mod quota;
 mod ranking;
+mod search;
 mod services;
 mod setting;
 mod signatures;
 mod signing;
 mod socket;
+mod sources;
 mod tenants;
 pub(crate) mod translate;
 mod trust;
@@ -111,6 +113,7 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
     let metrics = if context.common.metrics_open { Access::Open } else { Access::READ_CLUSTER };
     let endpoints = vec![
         Endpoint(Access::REGISTER, Write, with(&native, routes!(services::register))),
+        Endpoint(Access::REGISTER, Write, with(&native, routes!(sources::register))),
         Endpoint(Access::READ, Read, with(&native, routes!(services::get))),
         Endpoint(Access::DEREGISTER, Write, routes!(services::deregister)),
         Endpoint(Access::DEREGISTER, Write, with(&native, routes!(deregistrations::deregister))),
@@ -187,8 +190,13 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
     ];
     Protocol {
         path_prefixes: &["/"],
-        // ARD refers to instances by the first path. Agents that know only a URL renew their leases by the second.
-        paths_in_namespaces: &["/api/services/{id}", "/api/services/{id}/heartbeat"],
+        // ARD refers to instances by the first path. Agents that know only a URL register and renew by the others.
+        paths_in_namespaces: &[
+            "/api/services/{id}",
+            "/api/services/{id}/heartbeat",
+            "/api/services/register",
+            "/api/sources",
+        ],
         endpoints,
         ..Protocol::default()
     }

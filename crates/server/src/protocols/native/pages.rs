@@ -47,8 +47,8 @@ const PARTS: &[File] = &files! {
         "access.js" "alerts.js" "api.js" "attention.js" "changes.js" "checks.js" "clusters.js" "common.js"
         "connection.js" "console.js" "dialog.js" "docs.js" "dom.js" "early.js" "filters.js" "goto.js" "identity.js"
         "instance.js" "log.js" "marks.js" "members.js" "nodes.js" "orders.js" "overview.js" "parts.js" "quorum.js"
-        "rail.js" "registration.js" "schema.js" "service.js" "services.js" "session.js" "signin.js" "stream.js"
-        "try.js" "url.js" "visible.js" "why.js" "words.js";
+        "rail.js" "registration.js" "schema.js" "search.js" "service.js" "services.js" "session.js" "signin.js"
+        "stream.js" "try.js" "url.js" "visible.js" "why.js" "words.js";
 };
 
 /// The module that has the files which it exports. Otherwise a browser would ask for each of them.

@@ -3,8 +3,8 @@
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use rollcall_api::{PickResponse, PickStrategy, Problem};
-use rollcall_node::{Choice, ReadPoint, mark_refreshed};
+use rollcall_api::{PickStrategy, PickedMatch, Problem};
+use rollcall_node::{Choice, ReadPoint, Task, TaskResult, mark_refreshed};
 use rollcall_registry::{PickStrategy as Draw, Picked};
 
 use super::params::{self, PickQuery};
@@ -20,6 +20,7 @@ use crate::render;
 #[utoipa::path(
     get, path = "/api/services/pick", tag = "services", operation_id = "pick",
     params(
+        ("task" = Option<String>, Query, description = "Pick among the instances that fit this task best, such as `refund an invoice`; at most 1024 bytes"),
         Filters,
         params::RankParameters,
         ("strategy" = Option<PickStrategy>, Query, description = "`rank` (default): the best instance; `weighted`: at random, by the instances' `weight`; `round_robin`: each in turn, as this node counts; `least_loaded`: the instance with the lowest `load` in its metadata"),
@@ -31,17 +32,22 @@ use crate::render;
     ),
     responses(
         ReadRefusals,
-        (status = 200, description = "The instance", body = PickResponse),
+        (status = 200, description = "The instance", body = PickedMatch),
         (status = 404, description = "`nobody_fits`: no instance can be picked", body = Problem),
         (status = 410, description = "`revision_compacted`: the registry was restored since `epoch`", body = Problem),
     ),
 )]
 pub(super) async fn pick(State(native): State<Native>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
-    let PickQuery { filter, rank, strategy, split, explain, consistency, federated } = params::pick(&uri)?;
+    let PickQuery { task, filter, rank, strategy, split, explain, consistency, federated } = params::pick(&uri)?;
     let node = &native.node;
     let sources = refresh_peers(node, &by, federated).await;
     let freshness = node.wait_for(&by, consistency).await?;
     let mut search = by.search(filter).federated(federated.is_included());
+    let mut best = None;
+    if let Some(task) = &task {
+        let (narrowed, result) = Box::pin(node.narrow_to_task(&by, search, Task::new(task, 1))).await?;
+        (search, best) = (narrowed, Some(result));
+    }
     let draw = match strategy {
         PickStrategy::Rank => Draw::Best,
         PickStrategy::Weighted => Draw::Weighted(rand::random()),
@@ -53,7 +59,8 @@ pub(super) async fn pick(State(native): State<Native>, by: RequestCaller, uri: U
         (view.choose(search, &split, rand::random(), draw), view.revision(), view.moment())
     });
     let shown = ReadPoint { revision, freshness };
-    let Choice { picked, mut origin, range } = chosen.ok_or_else(|| no_match().with_read_headers(shown))?;
+    let nobody = || no_match(best.as_ref()).with_read_headers(shown);
+    let Choice { picked, mut origin, range } = chosen.ok_or_else(nobody)?;
     let Picked { view, score, candidates } = picked;
     if let Some(origin) = &mut origin {
         mark_refreshed(origin, sources.as_deref().unwrap_or_default());
@@ -61,6 +68,10 @@ pub(super) async fn pick(State(native): State<Native>, by: RequestCaller, uri: U
 
     let mut text = br#"{"service":"#.to_vec();
     native.renderer.at(moment).write_instance(&view, origin.as_ref(), explain.then_some(&score), &mut text);
+    if let Some(best) = &best {
+        let found = best.found.iter().find(|found| found.view.instance.id() == view.instance.id());
+        render::search::add_relevance(found.ok_or_else(nobody)?, &mut text);
+    }
     let mut rest = format!(r#","strategy":"{strategy}","candidates":{candidates}"#);
     if let Some(range) = range {
         let range = serde_json::to_string(&String::from(range)).expect("text has no failing serializer");
@@ -70,10 +81,18 @@ pub(super) async fn pick(State(native): State<Native>, by: RequestCaller, uri: U
     text.extend_from_slice(rest.as_bytes());
     render::write_sources(&mut text, sources.as_deref());
     text.push(b'}');
+    if let Some(best) = &best {
+        render::search::add_method(best, &mut text);
+    }
     Ok(with_read_headers(shown, json_text(StatusCode::OK, text)))
 }
 
-fn no_match() -> Failure {
+fn no_match(searched: Option<&TaskResult>) -> Failure {
     let detail = "no instance can be picked: `GET /api/services` with the same filters shows the registered ones";
+    let detail = match searched.map(|result| result.words_only) {
+        None => detail.to_owned(),
+        Some(None) => "no instance that can be picked fits the task".to_owned(),
+        Some(Some(why)) => format!("no instance that can be picked fits the task; searched by words: {why}"),
+    };
     Failure::new(StatusCode::NOT_FOUND, "nobody_fits", detail)
 }

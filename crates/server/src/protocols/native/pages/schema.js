@@ -12,7 +12,7 @@ export function typeOf(schema = {}) {
   const name = refName(schema);
   if (name) return link(`#schema-${name}`, name);
   const parts = choices(schema);
-  if (parts) return parts.map((part, at) => [at > 0 && " or ", typeOf(part)]);
+  if (parts) return parts.map((part, at) => [at > 0 && (schema.allOf ? " and " : " or "), typeOf(part)]);
   if (schema.enum) return schema.enum.join(" | ");
   if (types(schema).includes("array")) return ["list of ", typeOf(schema.items)];
   const { minimum, maximum } = schema;

@@ -3,6 +3,7 @@
 import {
   age, count, counts, filters, first, h, here, link, many, noMatch, number, rest, rowsOf, shown, state, strip, table, to, toolbar,
 } from "./common.js";
+import { loadMatches, matches, taskField, taskOf } from "./search.js";
 
 const PARTS_MAX = 3;
 const SORTS = { Service: "name", Instances: "size", Status: "worst", Changed: "changed" };
@@ -12,6 +13,7 @@ export default {
   watch: filters,
 
   load({ params, state, signal }) {
+    if (taskOf(params)) return loadMatches(params, state.limit, signal);
     const search = filters(params);
     search.set("sort", params.get("sort") ?? "worst");
     search.set("limit", state.limit);
@@ -20,8 +22,9 @@ export default {
 
   draw: ({ params, data, state: view, redraw, reload }) => [
     h("div.head", h("h1", "Services"),
-      data.instances && h("span.soft", `${count(data.total_count, "service")}, ${count(Object.values(data.instances).reduce((sum, each) => sum + each), "instance")}`)),
-    h("div.stack.close", toolbar(params, view, redraw, data.services), shown(data, ({ groups, total_count }) => [
+      data.instances && h("span.soft", `${count(data.total_count, "service")}, ${count(Object.values(data.instances).reduce((sum, each) => sum + each), "instance")}`),
+      h("div.tools.push", taskField(params))),
+    h("div.stack.close", toolbar(params, view, redraw, data.groups && data.services), data.search ? matches(data, view, reload) : shown(data, ({ groups, total_count }) => [
       groups.length ? table("Services.long", "Service|Instances.num.wide|One mark per instance, up to 40.wide.broad|Status.broad|Versions.wide.soft.short|Zones.wide.soft.short|Changed.num.soft", rowsOf(view, "Services", groups, versionOf, row), heads(params))
         : [...filters(params)].length ? noMatch(params, "services") : first(),
       rest(groups.length, total_count, "service", view, reload),

@@ -7,6 +7,7 @@ mod ranking;
 use std::time::Duration;
 
 use axum::http::Uri;
+use rollcall_node::relevance::TASK_BYTES_MAX;
 use rollcall_registry::ids::{NAME_BYTES_MAX, check_name};
 use rollcall_registry::query::LIMIT_MAX;
 use rollcall_registry::{Epoch, Filter, Revision, Sort};
@@ -16,6 +17,7 @@ use serde_json::{Map, Value};
 
 use crate::http::{Failure, Faults, Params, canonical_name};
 use crate::limits::{POLL_MS_MAX, QUERY_BYTES_MAX};
+use crate::protocols::AVAILABLE;
 
 pub(crate) use documented::{ChangeTerms, ForcibleChangeTerms, Freshness, RankParameters};
 pub(crate) use overviews::{GroupsQuery, change_minutes, changes, groups, tenants};
@@ -35,6 +37,24 @@ pub(crate) fn query_too_long() -> String {
 }
 
 impl Params<'_> {
+    fn task(&mut self) -> Option<String> {
+        let task = self.single("task")?;
+        if task.trim().is_empty() {
+            self.faults.push("task", "must not be empty: say in a few words what an instance must be able to do");
+        } else if task.len() > TASK_BYTES_MAX {
+            self.faults.push("task", format!("has {} bytes, at most {TASK_BYTES_MAX} are allowed", task.len()));
+        }
+        Some(task)
+    }
+
+    /// The filter of a watch or an overview. These cannot search, because a score depends on all other instances.
+    fn filter_without_task(&mut self) -> Filter {
+        if !self.given.take("task").is_empty() {
+            self.faults.push("task", "works only with GET /api/services and GET /api/services/pick");
+        }
+        self.filter()
+    }
+
     fn consistency(&mut self) -> Consistency {
         self.consistency_beside(false)
     }
@@ -96,6 +116,7 @@ impl Params<'_> {
 /// The parameters of discovery. The cursor is still text, because it can be decoded only together with the query.
 #[derive(Clone, Debug)]
 pub(crate) struct DiscoveryQuery {
+    pub(crate) task: Option<String>,
     pub(crate) filter: Filter,
     pub(crate) sort: Sort,
     /// The default unless the results are sorted by rank.
@@ -146,7 +167,7 @@ pub(crate) struct WatchQuery {
 
 pub(crate) fn watch(uri: &Uri) -> Result<WatchQuery, Failure> {
     let mut params = Params::parse(uri);
-    let filter = params.filter();
+    let filter = params.filter_without_task();
     params.check_length(uri);
     let from_revision = params.number("from_revision", 0, u64::MAX);
     let consistency = params.consistency_beside(from_revision.is_some());
@@ -177,7 +198,7 @@ pub(crate) fn parse_filter(path: &str, members: &Map<String, Value>, faults: &mu
             }
         }
     }
-    let filter = params.filter();
+    let filter = params.filter_without_task();
     params.check_requester();
     for fault in params.finished().into_vec() {
         faults.push(format!("{path}.{}", fault.field), fault.message);
@@ -187,9 +208,17 @@ pub(crate) fn parse_filter(path: &str, members: &Map<String, Value>, faults: &mu
 
 pub(crate) fn discovery(uri: &Uri) -> Result<DiscoveryQuery, Failure> {
     let mut params = Params::parse(uri);
-    let filter = params.filter();
+    let (task, mut filter) = (params.task(), params.filter());
+    if task.is_some() && filter.statuses.is_empty() {
+        filter.statuses = AVAILABLE.to_vec();
+    }
     let sorts = [("id", Sort::Id), ("rank", Sort::Rank), ("lease", Sort::Lease), ("worst", Sort::Worst)];
-    let sort = params.one_of("sort", &sorts).unwrap_or_default();
+    let sort = params.one_of("sort", &sorts).unwrap_or(if task.is_some() { Sort::Rank } else { Sort::default() });
+    if task.is_some() && sort != Sort::Rank {
+        params
+            .faults
+            .push("sort", "must be rank or absent with task: the best match comes first, and equal ones by rank");
+    }
     if sort != Sort::Rank {
         params.refuse_rank_parameters();
     }
@@ -205,7 +234,7 @@ pub(crate) fn discovery(uri: &Uri) -> Result<DiscoveryQuery, Failure> {
     let federated = params.federation();
     params.finish()?;
     let limit = limit.unwrap_or(LIMIT_DEFAULT);
-    Ok(DiscoveryQuery { filter, sort, rank, explain, limit, cursor, poll, consistency, federated })
+    Ok(DiscoveryQuery { task, filter, sort, rank, explain, limit, cursor, poll, consistency, federated })
 }
 
 fn poll(params: &mut Params<'_>, has_cursor: bool) -> Option<LongPoll> {

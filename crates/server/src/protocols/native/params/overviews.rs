@@ -23,7 +23,7 @@ pub(crate) fn groups(uri: &Uri) -> Result<GroupsQuery, Failure> {
     let mut params = Params::parse(uri);
     // Here it is the beginning of a service's name only, so the filter must not read it.
     let prefix = params.beginning().unwrap_or_default();
-    let filter = params.filter();
+    let filter = params.filter_without_task();
     let sorts = [
         ("worst", GroupSort::Worst),
         ("name", GroupSort::Name),
@@ -40,7 +40,7 @@ pub(crate) fn groups(uri: &Uri) -> Result<GroupsQuery, Failure> {
 
 pub(crate) fn changes(uri: &Uri) -> Result<(ChangeSearch, Consistency), Failure> {
     let mut params = Params::parse(uri);
-    let filter = params.filter();
+    let filter = params.filter_without_task();
     let id = params.parsed("id", |text| InstanceId::parse(text).map_err(|error| error.to_string()));
     let since = params.parsed("since", |text| {
         parse_rfc3339(text).ok_or_else(|| "must be a time in RFC 3339, such as 2026-01-31T08:00:00Z".to_owned())
@@ -54,7 +54,7 @@ pub(crate) fn changes(uri: &Uri) -> Result<(ChangeSearch, Consistency), Failure>
 
 pub(crate) fn change_minutes(uri: &Uri) -> Result<(Filter, Consistency), Failure> {
     let mut params = Params::parse(uri);
-    let (filter, consistency) = (params.filter(), params.consistency());
+    let (filter, consistency) = (params.filter_without_task(), params.consistency());
     params.finish().map(|()| (filter, consistency))
 }
 

@@ -47,6 +47,7 @@ impl RankQuery {
 /// The parameters of `pick`.
 #[derive(Clone, Debug)]
 pub(crate) struct PickQuery {
+    pub(crate) task: Option<String>,
     pub(crate) filter: Filter,
     pub(crate) rank: RankQuery,
     pub(crate) strategy: PickStrategy,
@@ -59,7 +60,7 @@ pub(crate) struct PickQuery {
 
 pub(crate) fn pick(uri: &Uri) -> Result<PickQuery, Failure> {
     let mut params = Params::parse(uri);
-    let filter = params.filter();
+    let (task, filter) = (params.task(), params.filter());
     let rank = params.rank();
     let strategies: Vec<_> = PickStrategy::ALL.iter().map(|strategy| (strategy.as_str(), *strategy)).collect();
     let strategy = params.one_of("strategy", &strategies).unwrap_or(PickStrategy::Rank);
@@ -68,7 +69,7 @@ pub(crate) fn pick(uri: &Uri) -> Result<PickQuery, Failure> {
     let consistency = params.consistency();
     let federated = params.federation();
     params.finish()?;
-    Ok(PickQuery { filter, rank, strategy, split, explain, consistency, federated })
+    Ok(PickQuery { task, filter, rank, strategy, split, explain, consistency, federated })
 }
 
 impl Params<'_> {
