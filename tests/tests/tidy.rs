@@ -12,6 +12,7 @@ const CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("rollcall-api", &[]),
     ("rollcall-signature", &[]),
     ("rollcall-names", &[]),
+    ("rollcall-agents", &[]),
     ("rollcall-mdns", &[]),
     ("rollcall-text-file", &[]),
     ("rollcall-net", &["rollcall-names", "rollcall-replica", "rollcall-text-file"]),
@@ -29,6 +30,7 @@ const CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "rollcall-server",
         &[
+            "rollcall-agents",
             "rollcall-api",
             "rollcall-mdns",
             "rollcall-names",
@@ -43,7 +45,7 @@ const CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("rollcall-client", &["rollcall-api", "rollcall-mdns", "rollcall-names", "rollcall-signature"]),
     ("rollcall-template", &["rollcall-client", "rollcall-text-file"]),
     ("rollcall-sync", &["rollcall-client"]),
-    ("rollcall-bench", &["rollcall-api"]),
+    ("rollcall-bench", &["rollcall-api", "rollcall-text-file"]),
     ("rollcall-sim", &["rollcall-registry", "rollcall-replica"]),
     (
         "rollcall",
@@ -72,7 +74,7 @@ const RESTRICTED_LIBRARIES: &[(&str, &[&str])] = &[
     ("openraft", &["rollcall-storage", "rollcall-replica"]),
     ("axum", &["rollcall-server"]),
     ("mdns-sd", &["rollcall-mdns"]),
-    ("rmcp", &["rollcall-server"]),
+    ("rmcp", &["rollcall-agents", "rollcall-server"]),
     ("utoipa", &["rollcall-api", "rollcall-server"]),
     ("tonic", &["rollcall-node", "rollcall-server", "rollcall-tests"]),
     ("prometheus-client", &["rollcall-net", "rollcall-node", "rollcall-server"]),

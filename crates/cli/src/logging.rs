@@ -79,11 +79,15 @@ fn has_colours(is_terminal: bool, no_color: Option<&OsStr>) -> bool {
 
 /// `info` and `warn` are for operators. They leave out the Raft library's warnings, because the node itself reports the
 /// lasting problems. They leave out warnings about requests of models too, which concern only the client. They also
-/// leave out audit events, which belong in the audit file.
+/// leave out audit events, which belong in the audit file, and failed requests to MCP servers, which checks show.
 fn filter(level: &LogLevel) -> EnvFilter {
     let level = level.as_str();
     let is_for_operators = ["info", "warn"].contains(&level);
-    let others = if is_for_operators { ",openraft=error,rmcp=error,audit=warn" } else { "" };
+    let others = if is_for_operators {
+        ",openraft=error,rmcp=error,rmcp::transport::worker=off,rmcp::transport::streamable_http_client=off,audit=warn"
+    } else {
+        ""
+    };
     EnvFilter::new(format!("{level}{others}"))
 }
 

@@ -18,6 +18,9 @@ pub const CHECK_ID_BYTES_MAX: usize = 512;
 /// Longest notes, specification or secret of a check.
 pub const CHECK_TEXT_BYTES_MAX: usize = 8 << 10;
 
+/// The id of the check by which the nodes keep a registration equal to its source. It ends with that registration.
+pub const SOURCE_CHECK: &str = "rollcall:source";
+
 pub const OUTPUT_BYTES_MAX: usize = 4 << 10;
 
 text_enum! {

@@ -35,6 +35,7 @@ use crate::limits::{self, DRAIN_TIMEOUT};
 use crate::metrics::{Exposition, Metrics};
 use crate::probe::Probe;
 use crate::protocols::{self, ProtocolContext};
+use crate::registration::source;
 use crate::telemetry;
 
 /// A leader hands over its role within one or two elections. A broken replica would never stop.
@@ -265,6 +266,7 @@ impl Server {
     async fn serve_until(self, mut shutdown: Shutdown<'_>) -> Result<(), RunError> {
         let patience = Patience::new(self.config.election_timeout_ms_min);
         let peer_service = PeerService::new(patience);
+        self.node.set_pending(peer_service.pending_node());
         let mut options = options(&self.config, self.client_address, self.peer_address, peer_service.pending_node());
         options.trace = self.traced.then_some(telemetry::LINK);
         let node = self.node.clone();
@@ -333,6 +335,7 @@ impl Server {
                 peer_service.set_member(replica.clone());
                 let show = self.show_token.filter(|_| self.config.generates_first_token(replica.node_id()));
                 node.start(replica.clone(), self.given_token.or_else(|| show.map(FirstToken::generated)));
+                node.follow_sources(Box::new(source::Reader(self.config.common().registrations)));
                 for task in background_tasks {
                     running_tasks.spawn(task(node.clone(), stop_peers.clone()));
                 }
@@ -459,7 +462,9 @@ fn node_config(config: &Config) -> NodeConfig {
         },
         alert_allow: config.alert_allow.clone(),
         watchers: WatcherLimits { node_max: config.watchers_max, tenant_max: config.tenant_watchers_max },
+        documents: crate::registration::texts::document_texts,
         backups: config.backups(),
+        embeddings: config.embeddings(&mut |_, _| {}),
     }
 }
 

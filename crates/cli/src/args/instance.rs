@@ -3,16 +3,25 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use serde_json::value::RawValue;
 
 use super::SignKey;
 
 #[derive(Args, Debug)]
+#[command(group(ArgGroup::new("address").conflicts_with_all([
+    "url", "kind", "capabilities", "health_check", "status", "if_absent", "if_revision", "keep_alive", "command",
+])))]
 pub(crate) struct Register {
     /// Registration as JSON; `-` reads standard input. Flags override the file
-    #[arg(value_name = "FILE", required_unless_present_all = ["name", "url"])]
+    #[arg(value_name = "FILE", required_unless_present_all = ["name", "url"], required_unless_present_any = ["mcp", "a2a"])]
     pub(crate) file: Option<PathBuf>,
+    /// Register the MCP server at this URL with its tools. The nodes keep the entry current, without heartbeats
+    #[arg(long, value_name = "URL", group = "address")]
+    pub(crate) mcp: Option<String>,
+    /// Register the A2A agent at this URL with its card. The nodes keep the entry current, without heartbeats
+    #[arg(long, value_name = "URL", group = "address")]
+    pub(crate) a2a: Option<String>,
     #[command(flatten)]
     pub(crate) fields: RegistrationFields,
     #[command(flatten)]

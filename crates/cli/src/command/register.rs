@@ -21,7 +21,20 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> {
     let client = sign::client(global, &args.key)?;
-    let document = document(args.file.as_deref(), args.fields)?;
+    let mut document = document(args.file.as_deref(), args.fields)?;
+    if let Some((member, url)) = args.mcp.map(|url| ("mcp", url)).or(args.a2a.map(|url| ("a2a", url))) {
+        if args.key.sign_key.is_some() {
+            tracing::warn!("the registration is not signed, because the nodes write it");
+        }
+        document[member] = url.into();
+        let answer = attempt("register", client.register_by_address(&document).await)?;
+        output::show(global.output, &answer, |answer| {
+            let (id, count) = (output::printable(&answer.registration_id), answer.service.capabilities.len());
+            let (noun, plural) = (if member == "mcp" { "tool" } else { "skill" }, if count == 1 { "" } else { "s" });
+            format!("registered {id} at revision {}, with {count} {noun}{plural}\n", answer.revision)
+        })?;
+        return Ok(0);
+    }
     if !args.keep_alive {
         let condition = match args.if_revision {
             Some(revision) => Some(Condition::Revision(revision)),

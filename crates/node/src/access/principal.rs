@@ -106,6 +106,11 @@ impl Principal {
         Actor { principal: self.id.clone(), scope }
     }
 
+    /// None for a JSON Web Token.
+    pub(crate) fn token(&self) -> Option<AccessTokenId> {
+        if let Credential::Token { id, .. } = self.credential { Some(id) } else { None }
+    }
+
     /// Limits which tokens the caller may administer.
     pub(crate) fn grant(&self) -> Grant {
         Grant { reach: self.reach.clone(), scopes: self.scopes.clone() }

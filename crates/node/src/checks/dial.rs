@@ -1,6 +1,7 @@
 //! Connects to the servers that a node checks. A name is resolved once, and the node connects only to an allowed
 //! address.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -54,25 +55,25 @@ pub(super) struct Dialer {
     /// Trusted in addition to the authorities of this machine.
     ca: Option<PathBuf>,
     roots: OnceCell<Arc<RootCertStore>>,
-    lookups: Lookups,
+    lookups: Permits,
 }
 
-/// Limits the name look-ups in progress.
-struct Lookups {
+/// Limits slow work in progress, such as name look-ups, for the node and for each tenant.
+pub(super) struct Permits {
     all: Arc<Semaphore>,
     /// Contains the tenants that use or wait for a permit.
     by_tenant: Mutex<HashMap<TenantId, Weak<Semaphore>>>,
 }
 
-impl Default for Lookups {
+impl Default for Permits {
     fn default() -> Self {
         Self { all: Arc::new(Semaphore::new(LOOKUPS_MAX)), by_tenant: Mutex::default() }
     }
 }
 
-impl Lookups {
+impl Permits {
     /// Waits first for a permit of the tenant, then for one of the node.
-    async fn acquire(&self, tenant: &TenantId) -> [OwnedSemaphorePermit; 2] {
+    pub(super) async fn acquire(&self, tenant: &TenantId) -> [OwnedSemaphorePermit; 2] {
         let permit = self.tenant_permits(tenant).acquire_owned().await.expect("the semaphore is never closed");
         [permit, self.all.clone().acquire_owned().await.expect("the semaphore is never closed")]
     }
@@ -91,7 +92,7 @@ impl Lookups {
 
 impl Dialer {
     pub(super) fn new(allowed: &[Network], ca: Option<PathBuf>) -> Self {
-        Self { allowed: allowed.into(), ca, roots: OnceCell::new(), lookups: Lookups::default() }
+        Self { allowed: allowed.into(), ca, roots: OnceCell::new(), lookups: Permits::default() }
     }
 
     /// Does everything that a check needs before it can connect. `timeout_ms` limits the look-up of the name.
@@ -109,6 +110,7 @@ impl Dialer {
             return Err(Obstacle::NotNamed);
         }
         let roots = if target.tls && !options.tls_skip_verify { Some(self.roots().await?) } else { None };
+        let (target, options) = (Cow::Borrowed(target), Cow::Borrowed(options));
         Ok(ResolvedTarget { target, options, addresses, roots, client_auth: Arc::default() })
     }
 
@@ -177,8 +179,8 @@ impl Dialer {
 
 /// Where to connect for a check, and whom to trust.
 pub(super) struct ResolvedTarget<'p> {
-    target: &'p Target,
-    options: &'p Options,
+    target: Cow<'p, Target>,
+    options: Cow<'p, Options>,
     addresses: Addresses,
     /// None if no certificate must be verified.
     roots: Option<Arc<RootCertStore>>,
@@ -186,6 +188,12 @@ pub(super) struct ResolvedTarget<'p> {
 }
 
 impl ResolvedTarget<'_> {
+    pub(super) fn into_owned(self) -> ResolvedTarget<'static> {
+        let Self { target, options, addresses, roots, client_auth } = self;
+        let (target, options) = (Cow::Owned(target.into_owned()), Cow::Owned(options.into_owned()));
+        ResolvedTarget { target, options, addresses, roots, client_auth }
+    }
+
     /// Opens a new connection, with TLS if the target needs it.
     pub(super) async fn connect(&self, protocol: &[u8]) -> Result<Connection, Failure> {
         let stream = self.connect_tcp().await?;
@@ -357,7 +365,7 @@ mod tests {
 
     #[test]
     fn p10_names_that_hang_hold_up_no_other_tenant() {
-        let lookups = Lookups::default();
+        let lookups = Permits::default();
         let acquire = |tenant: &str| lookups.acquire(&TenantId::parse(tenant).unwrap()).now_or_never();
         let mut hanging: Vec<_> = (0..TENANT_LOOKUPS_MAX).filter_map(|_| acquire("a")).collect();
         assert_eq!(hanging.len(), TENANT_LOOKUPS_MAX);

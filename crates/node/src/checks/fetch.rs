@@ -1,28 +1,31 @@
-//! Fetches documents that clients refer to. The node connects as for a check: only to an allowed address, without a
+//! Requests to servers that clients refer to. The node connects as for a check: only to an allowed address, without a
 //! proxy, and without following redirects.
 
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1;
-use hyper::header::{ACCEPT, HOST, USER_AGENT};
-use hyper::{Request, StatusCode};
+use hyper::header::{HOST, HeaderValue, USER_AGENT};
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use rollcall_registry::TenantId;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::Shared;
 use super::dial::ResolvedTarget;
 use super::finding::{Failure, Fault};
+use super::http::ms;
 use super::plan::{Options, Target, TargetError, plain_target};
 use crate::caller::Caller;
 use crate::node::Node;
 
-/// For the whole request, from the look-up of the name to the end of the document.
-const TIMEOUT_MS: u32 = 5_000;
-
 const AGENT: &str = concat!("rollcall/", env!("CARGO_PKG_VERSION"));
 
-/// Why a document was not fetched. Its text contains nothing from the other server, and no address.
+/// Why a server was not read. Its text contains nothing from that server, and no address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FetchError {
     #[error("the URL {0}")]
@@ -32,29 +35,103 @@ pub enum FetchError {
     /// The node's log has the reason. A client must not learn which names and addresses exist in private networks.
     #[error("the nodes cannot connect to this URL")]
     NotConnected,
-    /// The answer was unusable. The text is that of a health check.
-    #[error("{0}")]
-    Faulty(String),
+    #[error(transparent)]
+    Faulty(#[from] RequestError),
+}
+
+/// A request got no usable answer. The text is that of a health check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestError(pub(super) Failure);
+
+impl RequestError {
+    pub const NO_ANSWER: Self = Self(Failure::Fault(Fault::NoAnswer));
+    pub const TOO_LARGE: Self = Self(Failure::Fault(Fault::TooLarge));
+    pub const UNUSABLE: Self = Self(Failure::Fault(Fault::Unusable));
+
+    pub fn http_code(code: u16) -> Self {
+        Self(Fault::HttpCode(code).into())
+    }
+}
+
+impl fmt::Display for RequestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Failure::Fault(fault @ Fault::HttpCode(300..=399)) => write!(f, "{fault}, and nodes follow no redirect"),
+            Failure::Fault(fault @ Fault::HttpCode(401)) => write!(f, "{fault}, and nodes send no credentials"),
+            Failure::Fault(fault) => write!(f, "{fault}"),
+            Failure::Obstacle(obstacle) => write!(f, "{}", Fault::Blocked(obstacle.verdict())),
+        }
+    }
+}
+
+impl std::error::Error for RequestError {}
+
+/// Reaches one server, at addresses that the node has resolved and judged once.
+pub struct Connector {
+    pub(super) resolved: ResolvedTarget<'static>,
+    authority: HeaderValue,
+}
+
+impl Connector {
+    /// Sends a request on a new connection. The caller must limit how much of the body it reads.
+    pub async fn send(
+        &self,
+        mut request: Request<Bytes>,
+    ) -> Result<Response<BoxStream<'static, io::Result<Bytes>>>, RequestError> {
+        let stream = self.resolved.connect(b"http/1.1").await.map_err(RequestError)?;
+        let handshake = http1::handshake(TokioIo::new(stream)).await;
+        let (mut sender, connection) = handshake.map_err(|_| RequestError::NO_ANSWER)?;
+        let connection = AbortOnDropHandle::new(tokio::spawn(connection));
+        request.headers_mut().insert(HOST, self.authority.clone());
+        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
+        let response = sender.send_request(request.map(Full::new)).await.map_err(|_| RequestError::NO_ANSWER)?;
+        let read = move |chunk: hyper::Result<Bytes>| {
+            let _lives_as_long_as_the_body = &connection;
+            chunk.map_err(io::Error::other)
+        };
+        Ok(response.map(|body| body.into_data_stream().map(read).boxed()))
+    }
+}
+
+impl Shared {
+    pub(super) async fn connector(
+        &self,
+        tenant: &TenantId,
+        to: &Target,
+        timeout_ms: u32,
+    ) -> Result<Connector, Failure> {
+        let options = Options::default();
+        let resolved = self.dialer.prepare(tenant, to, &options, timeout_ms).await?.into_owned();
+        Ok(Connector { resolved, authority: to.authority.parse().map_err(|_| Fault::Unreachable)? })
+    }
 }
 
 impl Node {
-    /// Fetches a document of at most `bytes_max` by `http` or `https`. Only the status 200 counts.
-    pub async fn fetch(&self, by: &Caller, url: &str, bytes_max: usize) -> Result<Bytes, FetchError> {
+    /// Lets `read` send requests to the server of an `http` or `https` URL. It ends after `timeout`, or earlier if
+    /// the caller would have no time left for a write.
+    pub async fn fetch<F: Future>(
+        &self,
+        by: &Caller,
+        url: &str,
+        timeout: Duration,
+        read: impl FnOnce(Connector) -> F,
+    ) -> Result<F::Output, FetchError> {
         let target = plain_target(url)?;
         let checker = &*self.running(by).checker.0;
         if !checker.enabled {
             return Err(FetchError::Off);
         }
+        let timeout = timeout.min(by.deadline.into_std().saturating_duration_since(Instant::now()) * 3 / 4);
+        let timeout_ms = ms(timeout);
         let fetch = async {
             let _permit = checker.fetches.acquire().await.expect("the semaphore is never closed");
-            let options = Options::default();
-            let resolved = checker.dialer.prepare(&by.tenant, &target, &options, TIMEOUT_MS).await?;
-            get(&resolved, &target, bytes_max).await
+            let connector = checker.connector(&by.tenant, &target, timeout_ms).await?;
+            Ok::<_, Failure>(read(connector).await)
         };
-        let fetched = tokio::time::timeout(Duration::from_millis(TIMEOUT_MS.into()), fetch).await;
-        let fetched = fetched.unwrap_or_else(|_| Err(Fault::TimedOut { timeout_ms: TIMEOUT_MS }.into()));
+        let fetched = tokio::time::timeout(timeout, fetch).await;
+        let fetched = fetched.unwrap_or_else(|_| Err(Fault::TimedOut { timeout_ms }.into()));
         fetched.map_err(|failure| match failure {
-            Failure::Fault(fault) => FetchError::Faulty(fault.to_string()),
+            Failure::Fault(_) => RequestError(failure).into(),
             Failure::Obstacle(obstacle) => {
                 if let Some(untold) = checker.fetch_log.admit(Instant::now()) {
                     let (tenant, host, reason) = (&by.tenant, &target.host, obstacle.reason());
@@ -63,27 +140,5 @@ impl Node {
                 FetchError::NotConnected
             }
         })
-    }
-}
-
-async fn get(resolved: &ResolvedTarget<'_>, target: &Target, bytes_max: usize) -> Result<Bytes, Failure> {
-    let stream = resolved.connect(b"http/1.1").await?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|_| Fault::NoAnswer)?;
-    let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-    let request = Request::get(&*target.path)
-        .header(HOST, &*target.authority)
-        .header(USER_AGENT, AGENT)
-        .header(ACCEPT, "application/json")
-        .body(Empty::<Bytes>::new())
-        .map_err(|_| Fault::NoAnswer)?;
-    let response = sender.send_request(request).await;
-    let response = response.map_err(|error| if error.is_parse() { Fault::OtherProtocol } else { Fault::NoAnswer })?;
-    if response.status() != StatusCode::OK {
-        return Err(Fault::HttpCode(response.status().as_u16()).into());
-    }
-    match Limited::new(response.into_body(), bytes_max).collect().await {
-        Ok(body) => Ok(body.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => Err(Fault::TooLarge.into()),
-        Err(_) => Err(Fault::NoAnswer.into()),
     }
 }

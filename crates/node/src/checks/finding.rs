@@ -99,6 +99,11 @@ pub(super) enum Fault {
     Redirects,
     /// Only for documents. A check reads no body.
     TooLarge,
+    Unusable,
+    /// This and the next two say why the change of a source was not registered.
+    OverQuota,
+    NotAllowed,
+    NewUrlUnreachable,
     GrpcStatus(u32),
     NotServing,
     /// A strict check met this obstacle.
@@ -116,6 +121,10 @@ impl fmt::Display for Fault {
             Self::HttpCode(code) => write!(f, "HTTP code {code}"),
             Self::Redirects => f.write_str("too many redirects"),
             Self::TooLarge => f.write_str("the document is too large"),
+            Self::Unusable => f.write_str("the answer has no valid card or list of tools"),
+            Self::OverQuota => f.write_str("the agent has changed, but the tenant's quota has no room for that"),
+            Self::NotAllowed => f.write_str("the agent has changed, but its registrant may not register that"),
+            Self::NewUrlUnreachable => f.write_str("the card has changed, but the nodes cannot connect to its URL"),
             Self::GrpcStatus(status) => write!(f, "gRPC status {status}"),
             Self::NotServing => f.write_str("not serving"),
             Self::Blocked(verdict) => f.write_str(explain(*verdict).unwrap_or_default()),

@@ -18,7 +18,8 @@
 //!
 //! One check needs no node: [`plan`], [`probe`], [`attempt`], [`dial`], [`finding`], [`http`], [`tcp`], [`grpc`],
 //! [`verdict`]. Then read [`share`], [`schedule`], [`follow`], [`named`], [`overdue`], [`guard`]. Protocols use the
-//! same rules to read documents ([`fetch`]) and to resolve names ([`hosts`]).
+//! same rules to read documents ([`fetch`]) and to resolve names ([`hosts`]). One named check also keeps a
+//! registration current: [`source`].
 
 mod attempt;
 mod dial;
@@ -36,13 +37,14 @@ mod plan;
 mod probe;
 mod schedule;
 mod share;
+mod source;
 mod tcp;
 mod verdict;
 
 use std::collections::{HashSet, VecDeque};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -64,8 +66,8 @@ use crate::history::HistoryCursor;
 use crate::metrics::{CheckLabels, CheckMetrics};
 use crate::node::Node;
 use crate::time::{rfc3339, wall};
-use dial::Dialer;
-pub use fetch::FetchError;
+use dial::{Dialer, Permits};
+pub use fetch::{Connector, FetchError, RequestError};
 use finding::{Finding, Obstacle};
 use guard::Guard;
 pub use headers::{HeaderError, ProbeHeaders};
@@ -78,6 +80,8 @@ pub use plan::{
 pub use probe::{Probe, ProbeMethod, check_server_name};
 use schedule::{Job, Origin, Schedule, TICK_MS};
 use share::{ProberTracker, Probers};
+use source::Follower;
+pub use source::{Source, SourceReader};
 
 /// Each check has one or two connections. If all of them hang until the default timeout, 100 checks still end every
 /// second.
@@ -148,6 +152,9 @@ struct Shared {
     /// For documents that clients ask the node to fetch.
     fetches: Semaphore,
     fetch_log: LogLimiter,
+    follower: OnceLock<Follower>,
+    /// Each read of a source holds its answers in memory.
+    source_reads: Permits,
     metrics: CheckMetrics,
     /// Whether some obsolete verdicts are left.
     must_retry_removals: AtomicBool,
@@ -202,6 +209,8 @@ impl Checker {
             permits: Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX)),
             fetches: Semaphore::new(CONCURRENT_FETCHES_MAX),
             fetch_log: LogLimiter::default(),
+            follower: OnceLock::new(),
+            source_reads: Permits::default(),
             metrics,
             must_retry_removals: AtomicBool::new(false),
             started_at: Instant::now(),
@@ -371,7 +380,10 @@ impl Shared {
 
     /// Runs one check and counts it.
     async fn perform(&self, tenant: &TenantId, plan: &Plan) -> Result<Finding, Obstacle> {
-        let found = attempt::run(&self.dialer, tenant, plan).await;
+        self.count(plan, attempt::run(&self.dialer, tenant, plan).await)
+    }
+
+    fn count(&self, plan: &Plan, found: Result<Finding, Obstacle>) -> Result<Finding, Obstacle> {
         let result = found.as_ref().map_or(Verdict::Error, |finding| finding.result);
         // In metrics, `error` has always meant that a check could not run.
         let label = if found.is_ok() && result == Verdict::Error { "failed" } else { result.as_str() };
@@ -386,7 +398,11 @@ impl Shared {
             self.metrics.late.inc();
         }
         self.metrics.in_work.inc();
-        let found = self.perform(&job.key.0, &job.plan).await;
+        let found = match self.source_of(&job) {
+            // Boxed, because the tasks of all other checks would reserve space for it too.
+            Some((instance, spec)) => self.count(&job.plan, Box::pin(self.follow_source(&instance, spec)).await),
+            None => self.perform(&job.key.0, &job.plan).await,
+        };
         self.metrics.in_work.dec();
         drop(permit);
         let result = found.as_ref().map_or(Verdict::Error, |finding| finding.result);

@@ -35,7 +35,7 @@ fn to_verdict(state: CheckState) -> Option<Verdict> {
 }
 
 fn output(plan: &Plan, finding: &Finding) -> String {
-    match finding.faults().next() {
+    match finding.faults().next().filter(|_| finding.result != Verdict::Healthy) {
         None => format!("{} check by the nodes passed", plan.check_type),
         Some((_, fault)) => format!("{} check by the nodes failed: {fault}", plan.check_type),
     }
@@ -114,7 +114,7 @@ impl Shared {
             Some(Verdict::Healthy) => CheckState::Passing,
             Some(Verdict::Degraded) => CheckState::Warning,
             Some(_) => CheckState::Critical,
-            None if has_other_cause => check.state,
+            None if has_other_cause && check.state != CheckState::Passing => check.state,
             None => return,
         };
         if self.submit(observe(&job.key, &check, state, &output)).await.is_ok() && state != check.state {

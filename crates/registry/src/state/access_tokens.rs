@@ -154,6 +154,11 @@ impl State {
         self.tables.access_tokens.rows.values()
     }
 
+    /// Whether a token was neither revoked nor expired at the time of the last entry.
+    pub fn is_token_valid(&self, id: AccessTokenId) -> bool {
+        self.tables.access_tokens.rows.get(&id).is_some_and(|it| it.revoked_at.is_none() && !it.is_over(self.now))
+    }
+
     /// Changes whenever an access token changes.
     pub fn access_tokens_fingerprint(&self) -> u128 {
         self.tables.access_tokens.fingerprint()

@@ -205,6 +205,10 @@ impl State {
         if is_other_service {
             (health.orders.client, health.order_label) = (None, None);
         }
+        // A source must not overwrite a registration without it, and its failures say nothing about a new one.
+        let has_source =
+            given.is_some_and(|it| it.checks.iter().any(|new| &*new.definition.id == checks::SOURCE_CHECK));
+        health.checks.retain(|it| it.id() != checks::SOURCE_CHECK || has_source && it.state == CheckState::Passing);
         let Some(given) = given else {
             // The client of a plain registration would not report to checks that took the place of a lease.
             if is_other_service || health.lifetime != Lifetime::Lease || health.machine.is_some() {

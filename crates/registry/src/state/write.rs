@@ -102,6 +102,19 @@ impl State {
         Ok(self.registered(slot, false))
     }
 
+    /// Whether the tenant's quota and the rules for signatures would let this registration replace that of its id.
+    pub fn check_replacement(
+        &self,
+        tenant: &TenantId,
+        registration: &PackedRegistration,
+        signing: Option<Signing>,
+    ) -> Result<(), Refusal> {
+        let slot = self.slot(tenant, registration.id()).ok_or(Refusal::NotRegistered)?;
+        self.check_signed_registration(tenant, &registration.view(), Some(slot), signing)?;
+        let bytes = registration_bytes(registration, None) + self.instance(slot).rare.health().quota_bytes();
+        self.check_quota(tenant, Some(slot), bytes)
+    }
+
     fn register_new(
         &mut self,
         tenant: &TenantId,

@@ -26,6 +26,8 @@ pub(crate) struct Protocol {
     /// Paths that clients of this protocol use and that the node does not support, each with the reason. Without an
     /// endpoint, every request to them and below them gets 501 and this reason. They count as `path_prefixes` too.
     pub(crate) unsupported: &'static [(&'static str, &'static str)],
+    /// The error for a path without an endpoint, if the protocol knows the mistake. It comes before `unsupported`.
+    pub(crate) explain_path: fn(&str) -> Option<Failure>,
     /// Whether each endpoint also exists below `/ns/{tenant}`, for clients that can configure only a URL.
     pub(crate) in_namespaces: bool,
     /// Paths that exist below `/ns/{tenant}` although the others do not, for URLs in the responses of other
@@ -64,6 +66,7 @@ impl Default for Protocol {
         Self {
             path_prefixes: &[],
             unsupported: &[],
+            explain_path: |_| None,
             in_namespaces: false,
             paths_in_namespaces: &[],
             endpoints: Vec::new(),

@@ -47,6 +47,7 @@ struct Operation {
 pub(crate) struct ProtocolRules {
     path_prefixes: &'static [&'static str],
     unsupported: &'static [(&'static str, &'static str)],
+    explain_path: fn(&str) -> Option<Failure>,
     in_namespaces: bool,
     pub(crate) credential: fn(&HeaderMap, &Uri) -> Option<Zeroizing<String>>,
     pub(crate) secret_params: &'static [&'static str],
@@ -132,6 +133,7 @@ impl EndpointTable {
             table.protocols.push(ProtocolRules {
                 path_prefixes: protocol.path_prefixes,
                 unsupported: protocol.unsupported,
+                explain_path: protocol.explain_path,
                 in_namespaces: protocol.in_namespaces,
                 credential: protocol.credential,
                 secret_params: protocol.secret_params,
@@ -225,8 +227,10 @@ impl EndpointTable {
         if let Some(name) = self.missing_parameter(path) {
             return Failure::no_parameter(name);
         }
-        let reason = self.protocols[self.protocol_at(path)].unsupported_reason(path);
-        reason.map_or_else(|| Failure::no_route(path), Failure::unsupported)
+        let protocol = &self.protocols[self.protocol_at(path)];
+        (protocol.explain_path)(protocol.path_in_protocol(path))
+            .or_else(|| protocol.unsupported_reason(path).map(Failure::unsupported))
+            .unwrap_or_else(|| Failure::no_route(path))
     }
 
     /// The name of the parameter that is missing at the end of a path. The edge has removed the last slash.

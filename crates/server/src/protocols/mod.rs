@@ -21,6 +21,7 @@ use crate::http::Protocol;
 use crate::metrics::{Exposition, Metrics};
 use crate::registration::RegistrationLimits;
 use crate::registration::agent::A2A_CARD;
+use crate::registration::source::ADDRESS;
 use crate::settings::{SettingGroup, settings};
 
 macro_rules! protocols {
@@ -74,7 +75,19 @@ protocols! {
 /// The keys by which protocols find instances, besides ids and filters. The registry indexes them from its start.
 pub(crate) static KEY_SOURCES: &[&KeySource] = {
     use consul::keys::{CALLER, CHECK_ID, CHECK_STATUS, HOST, NODE, SERVICE_ID, TAG};
-    &[&HOST, &NODE, &CALLER, &SERVICE_ID, &CHECK_ID, &CHECK_STATUS, &TAG, &eureka::CLIENT_ID, &ard::HASHED_NAME, &A2A_CARD]
+    &[
+        &HOST,
+        &NODE,
+        &CALLER,
+        &SERVICE_ID,
+        &CHECK_ID,
+        &CHECK_STATUS,
+        &TAG,
+        &eureka::CLIENT_ID,
+        &ard::HASHED_NAME,
+        &A2A_CARD,
+        &ADDRESS,
+    ]
 };
 
 /// The address of a machine in Consul's catalog, which DNS shows too. `name` is in lower case.

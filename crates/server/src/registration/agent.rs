@@ -5,7 +5,6 @@ use std::fmt;
 
 use axum::http::StatusCode;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::Url;
 use rollcall_registry::registration::Capability;
 use rollcall_registry::{Instance, InstanceId, KeySource, Lookup, MetadataValue, PackedRegistration, Registration};
 use sha2::{Digest, Sha256};
@@ -16,6 +15,8 @@ use crate::limits::CARD_PACKED_BYTES_MAX;
 /// Metadata keys of agents.
 pub(crate) mod key {
     pub(crate) const DESCRIPTION: &str = "description";
+    /// A name for people.
+    pub(crate) const TITLE: &str = "title";
     /// Examples of what users ask the agent: a list of texts.
     pub(crate) const QUERIES: &str = "representative_queries";
     /// How the agent speaks A2A: one of [`A2A_BINDINGS`](super::A2A_BINDINGS).
@@ -23,6 +24,8 @@ pub(crate) mod key {
     pub(crate) const A2A_VERSION: &str = "a2a.version";
     /// How the agent speaks MCP: one of [`MCP_TRANSPORTS`](super::MCP_TRANSPORTS).
     pub(crate) const MCP_TRANSPORT: &str = "mcp.transport";
+    /// How many tools of a server its registration lacks, and how many have no schemas there.
+    pub(crate) const MCP_LEFT_OUT: [&str; 2] = ["mcp.tools_left_out", "mcp.schemas_left_out"];
 
     /// A member of a card's `capabilities`.
     pub(crate) fn setting(name: &str) -> String {
@@ -125,14 +128,6 @@ pub(crate) fn a2a_card_url(base: &str, id: &str) -> String {
     a2a_url(base, id) + CARD_PATH
 }
 
-/// The URL of an agent's card if only the agent's own URL is known.
-pub(crate) fn own_card_url(mut url: Url) -> Url {
-    if matches!(url.path(), "" | "/") && url.query().is_none() {
-        url.set_path(CARD_PATH);
-    }
-    url
-}
-
 /// Removes capabilities whose name an earlier one has. A card can have a skill twice, and the registry allows each
 /// capability once.
 pub(crate) fn distinct_capabilities(capabilities: impl IntoIterator<Item = Capability>) -> Box<[Capability]> {
@@ -162,14 +157,6 @@ mod tests {
     fn card_is_at_its_well_known_path() {
         let url = a2a_card_url("http://roll/ns/a", "http://a/b c");
         assert_eq!(url, "http://roll/ns/a/a2a/agents/http%3A%2F%2Fa%2Fb%20c/.well-known/agent-card.json");
-        for (given, card) in [
-            ("https://agent.example", "https://agent.example/.well-known/agent-card.json"),
-            ("http://a:1/", "http://a:1/.well-known/agent-card.json"),
-            ("http://a/card", "http://a/card"),
-            ("http://a/?card", "http://a/?card"),
-        ] {
-            assert_eq!(own_card_url(given.parse().unwrap()).as_str(), card);
-        }
     }
 
     #[test]

@@ -4,11 +4,17 @@
 //! registration.
 
 pub(crate) mod agent;
+pub(crate) mod card;
+mod card_types;
 mod check;
 mod json_writer;
 mod locality;
 mod render;
 mod server_name;
+pub(crate) mod source;
+pub(crate) mod terms;
+pub(crate) mod texts;
+mod tools;
 mod translate;
 mod url;
 
@@ -270,6 +276,16 @@ fn capabilities(fields: &mut Fields<'_>, count_max: usize) -> Option<Vec<Capabil
                     continue;
                 }
                 (Capability::Name(name.clone()), name, "")
+            }
+            // A tool as an MCP server lists it.
+            Value::Object(ref tool) if tool.contains_key("inputSchema") && !tool.contains_key("capability_name") => {
+                let Some(detail) = tools::capability(item) else {
+                    let rule = format!("must be a string of 1 to {NAME_BYTES_MAX} bytes without control characters");
+                    fields.fault(&member(".name"), rule);
+                    continue;
+                };
+                let name = detail.capability_name.clone();
+                (Capability::Detail(Box::new(detail)), name, ".name")
             }
             Value::Object(_) => {
                 let inner = Fields::open(fields.path(&member("")), item, fields.faults);

@@ -188,7 +188,8 @@ async fn agent_registered_by_url_stays_as_long_as_it_answers() {
 
     let refused = by_url("", &agent.url()).await;
     assert_eq!((refused.status, refused.code()), (400, "card_not_fetched"), "{refused:?}");
-    assert_eq!(refused.body["errors"][0]["message"], "leads to no card: HTTP code 404");
+    let tried = format!("{0}/{CARD_PATH}, {0}/.well-known/agent.json", agent.url());
+    assert_eq!(refused.body["errors"][0]["message"], format!("leads to no card: HTTP code 404 (tried {tried})"));
     assert!(agent.requests()[0].starts_with(&format!("GET /{CARD_PATH} HTTP/1.1\r\n")), "{:?}", agent.requests());
     let other = Agent::start(Behavior::Document(card.clone())).await;
     for behavior in [
@@ -211,7 +212,7 @@ async fn agent_registered_by_url_stays_as_long_as_it_answers() {
 
     agent.set(Behavior::Document(card.clone()));
     assert_eq!(by_url("?ttl_ms=1000", &agent.url()).await.faults(), ["ttl_ms"]);
-    let registered = by_url("?ttl_ms=3000&id=far", &format!("{}/my/card", agent.url())).await;
+    let registered = by_url("?ttl_ms=3000&reap_after_ms=0&id=far", &format!("{}/my/card", agent.url())).await;
     assert_eq!(registered.status, 201, "{registered:?}");
     assert!(agent.requests().last().unwrap().starts_with("GET /my/card "), "{:?}", agent.requests());
     assert_eq!(registered.body["service"]["health_check"], json!({"type": "tcp", "renews": true}));

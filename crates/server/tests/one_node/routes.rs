@@ -21,7 +21,13 @@ async fn request_needs_the_rights_of_its_endpoint_and_counts_to_it() {
         ("GET", "/api/services/a-1", "/api/services/{id}", "GET", READ),
         ("DELETE", "/api/services/a-1", "/api/services/{id}", "DELETE", "`agent` with the verb `deregister`"),
         ("GET", "/api/services/watch", "/api/services/watch", "GET", "`reader` with the verb `watch`"),
-        ("GET", BACKUP, BACKUP, "GET", "`admin` over all tenants with the verb `administer`"),
+        (
+            "GET",
+            BACKUP,
+            BACKUP,
+            "GET",
+            "`operator` over all tenants with the verb `backup`, which the token must name, or `admin`",
+        ),
         ("HEAD", BACKUP, BACKUP, "other", "the same, but the response has no body"),
         ("POST", "/ns/a/agents", "/agents", "POST", "`agent` with the verb `register`"),
         ("GET", "/ns/a/api/services/a-1", "/api/services/{id}", "GET", READ),
@@ -78,6 +84,6 @@ async fn protocols_answer_only_at_their_paths() {
         assert_eq!((missing.status, missing.code()), (404, "no_such_route"), "{path}");
     }
     // Without the tenant, this is an endpoint. It needs other rights than those that exist below `/ns/`.
-    let register = answer(node.request(Method::POST, "/ns/a/api/services/register").json(&json!({}))).await;
-    assert_eq!((register.status, register.header("allow")), (405, "GET,HEAD,DELETE"), "{register:?}");
+    let watch = answer(node.request(Method::POST, "/ns/a/api/services/watch").json(&json!({}))).await;
+    assert_eq!((watch.status, watch.header("allow")), (405, "GET,HEAD,DELETE"), "{watch:?}");
 }

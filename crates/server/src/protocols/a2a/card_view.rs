@@ -8,8 +8,8 @@ use rollcall_registry::{Instance, MetadataValue};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::card::SETTINGS;
 use crate::registration::agent::{A2A_BINDINGS, key, text};
+use crate::registration::card::SETTINGS;
 
 /// What an instance of another protocol certainly understands.
 const MODES: [&str; 1] = ["text/plain"];

@@ -3,37 +3,32 @@
 //! The node returns a card byte for byte, because its signatures cover every member. `docs/protocols/A2A.md`
 //! describes how cards and registrations correspond. ARD and MCP find the agents.
 //!
-//! Read in this order: `params`, `card_types`, `card`, `card_view`.
+//! `registration::card` translates cards, and `card_view` makes them for other instances.
 
-mod card;
-mod card_types;
 mod card_view;
-mod params;
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::extract::{FromRef, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
 use reqwest::Url;
-use rollcall_api::{CheckType, HealthCheck, Problem, RegisterResponse};
-use rollcall_net::log_limit::LogLimiter;
-use rollcall_node::{Caller, Load, Node, ReadPoint, checks};
-use rollcall_registry::{InstanceId, Registration, Revision};
+use rollcall_api::{Problem, RegisterResponse};
+use rollcall_node::{Load, Node, ReadPoint};
+use rollcall_registry::{InstanceId, Revision};
 use serde_json::Value;
 
-use self::card::Card;
-use self::params::Terms;
 use super::{AVAILABLE, NoSettings, ProtocolContext};
 use crate::http::{
     Access, Endpoint, Failure, LEVELS_MAX, NodeUrl, PathParam, Protocol, RequestCaller, WriteRefusals, body_missing,
     json_text, parse_json, read_text_body, routes, set_entity_tag, with, with_read_headers,
 };
 use crate::limits::CARD_BYTES_MAX;
-use crate::registration::agent::{a2a_card, a2a_card_url, own_card_url, pack_card};
-use crate::registration::{JsonWriter, RegistrationLimits, json_text as stored_json};
+use crate::registration::agent::{a2a_card, a2a_card_url, pack_card};
+use crate::registration::card::{Card, UNSPECIFIED_HOST, has_unspecified_host};
+use crate::registration::source::{ByAddress, Content, Recipe};
+use crate::registration::terms::Terms;
+use crate::registration::{JsonWriter, RegistrationLimits};
 use crate::render::{Renderer, registered_response};
 
 pub(crate) type Settings = NoSettings;
@@ -41,16 +36,12 @@ pub(crate) type Settings = NoSettings;
 /// The only member of a body that refers to a card.
 const CARD_URL: &str = "card_url";
 
-const NOT_FETCHED: &str = "card_not_fetched";
-
 /// The state that the protocol's handlers share.
 #[derive(Clone)]
 struct A2a {
     node: Node,
     limits: RegistrationLimits,
     renderer: Arc<Renderer>,
-    /// For log lines that clients cause.
-    log_limiter: Arc<LogLimiter>,
 }
 
 impl FromRef<A2a> for Node {
@@ -63,7 +54,7 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
     // The responses to registrations are never repeated, so a cache is of no use.
     let renderer = Arc::new(Renderer::with_cache_bytes(0));
     let (node, limits) = (context.node.clone(), context.common.registrations);
-    let a2a = A2a { node, limits, renderer, log_limiter: Arc::default() };
+    let a2a = A2a { node, limits, renderer };
     Protocol {
         path_prefixes: &["/a2a"],
         in_namespaces: true,
@@ -77,9 +68,9 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
 
 /// Register an agent with its A2A card
 ///
-/// The body is the agent's card, unchanged, of either generation of A2A. Or it is `{"card_url": URL}`: then the node
-/// fetches the card once, and the agent stays registered as long as its URL accepts connections. The query has what a
-/// card has no member for.
+/// The body is the agent's card, unchanged, of either generation of A2A. Or it is `{"card_url": URL}`: then the nodes
+/// fetch the card, follow its changes, and hide the agent while it does not answer. The query has what a card has no
+/// member for.
 ///
 /// The same card again renews the lease. The agent sends heartbeats and deregisters as after
 /// `POST /api/services/register`.
@@ -88,7 +79,7 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
     params(
         ("id" = Option<String>, Query, description = "The instance's id. Default: the name and a hash of the URL"),
         ("ttl_ms" = Option<u32>, Query, description = "How long the lease is valid after a heartbeat"),
-        ("reap_after_ms" = Option<u32>, Query, description = "How long the agent stays registered as `offline` after its lease has expired"),
+        ("reap_after_ms" = Option<u32>, Query, description = "How long the agent stays registered as `offline` after its lease has expired. Default: 0, and 3 days with `card_url`"),
         ("visibility" = Option<String>, Query, description = "`public` (default), internal, restricted, private"),
         ("weight" = Option<u32>, Query, description = "The share of requests in weighted picks, default 1"),
         ("region" = Option<String>, Query, description = "Where the agent runs"),
@@ -110,27 +101,25 @@ async fn register(
     url: NodeUrl,
     request: Request,
 ) -> Result<Response, Failure> {
-    let A2a { node, limits, renderer, .. } = &a2a;
+    let A2a { node, limits, renderer } = &a2a;
     let terms = Terms::parse(request.uri(), *limits)?;
-    let registration = {
-        let body = read_text_body(request, CARD_BYTES_MAX, by.deadline()).await?.ok_or_else(body_missing)?;
-        let value = parse_json(&body.text, LEVELS_MAX)?;
-        match card_reference(&value)? {
-            Some(card_url) => {
-                let text = fetch_card(node, &by, card_url).await?;
-                // Other servers may have documents that the client must not read, so it learns no details.
-                let card =
-                    Card::parse(&text, *limits).map_err(|_| not_fetched("the document is no valid A2A card"))?;
-                a2a.checked_by_nodes(&by, card.registration(&terms, *limits))?
-            }
-            None => Card::check(&body.text, value, *limits)?.registration(&terms, *limits),
-        }
+    let body = read_text_body(request, CARD_BYTES_MAX, by.deadline()).await?.ok_or_else(body_missing)?;
+    let value = parse_json(&body.text, LEVELS_MAX)?;
+    let (registration, registered) = if let Some(url) = card_reference(&value)? {
+        let request = ByAddress { member: CARD_URL, url, recipe: Recipe::new(Content::Card), terms };
+        request.register(node, &by, *limits).await?
+    } else {
+        let registration = pack_card(&Card::check(&body.text, value, *limits)?.registration(&terms, *limits))?;
+        drop(body);
+        (registration.clone(), node.register(&by, registration).await?)
     };
-    let registration = pack_card(&registration)?;
-    let registered = node.register(&by, registration.clone()).await?;
+    let is_unusable = has_unspecified_host(registration.view().url);
     let card_url = a2a_card_url(&url.of_tenant(by.tenant()), registration.id());
     let mut text = renderer.registered(node, &by, registration, registered, None);
     assert_eq!(text.pop(), Some(b'}'), "the response is an object");
+    if is_unusable {
+        JsonWriter(&mut text).raw(r#","warning":"#).text(&format!("the card's URL {UNSPECIFIED_HOST}"));
+    }
     JsonWriter(&mut text).raw(r#","card_url":"#).text(&card_url).raw("}");
     Ok(registered_response(text, registered))
 }
@@ -145,39 +134,6 @@ fn card_reference(body: &Value) -> Result<Option<Url>, Failure> {
             Err(_) => Err(Failure::fault(CARD_URL, "must be an http:// or https:// URL")),
         },
         Some(_) => Err(Failure::fault(CARD_URL, "must be a string")),
-    }
-}
-
-async fn fetch_card(node: &Node, by: &Caller, card_url: Url) -> Result<Bytes, Failure> {
-    let text = node.fetch(by, own_card_url(card_url).as_str(), CARD_BYTES_MAX).await;
-    text.map_err(|error| not_fetched(&error.to_string()))
-}
-
-fn not_fetched(detail: &str) -> Failure {
-    Failure::coded_fault(NOT_FETCHED, CARD_URL, format!("leads to no card: {detail}"))
-}
-
-impl A2a {
-    /// Lets the nodes renew the lease as long as the agent accepts connections, because it sends no heartbeats.
-    fn checked_by_nodes(&self, by: &Caller, mut registration: Registration) -> Result<Registration, Failure> {
-        // An endpoint of A2A answers `HEAD` with 405, so a check by HTTP would find it degraded.
-        let check = HealthCheck { check_type: Some(CheckType::Tcp), renews: Some(true), ..HealthCheck::default() };
-        if let Some(reason) = self.node.check_obstacle(&check, &registration.url) {
-            // The reason names the agent's URL, which is a part of the fetched document.
-            if let Some(untold) = self.log_limiter.admit(Instant::now()) {
-                let tenant = by.tenant();
-                tracing::info!(%tenant, reason, untold, "did not register an agent by the URL of its card");
-            }
-            let detail = "leads to an agent that the nodes cannot check, so its lease would expire";
-            return Err(Failure::coded_fault(NOT_FETCHED, CARD_URL, detail));
-        }
-        let interval_ms = checks::interval_ms(None, None, registration.ttl_ms, true);
-        if interval_ms > registration.ttl_ms / 2 {
-            let rule = format!("must be at least {}, because the nodes renew the lease", 2 * interval_ms);
-            return Err(Failure::fault("ttl_ms", rule));
-        }
-        registration.extras.health_check = Some(stored_json(&check));
-        Ok(registration)
     }
 }
 

@@ -190,7 +190,7 @@ pub(super) fn source(namespace: Arc<Namespace>) -> CatalogSource {
 }
 
 /// The server to which an instance belongs. None if clients could not read it.
-fn key_of(namespace: &Namespace, instance: &Instance) -> Option<ServerKey> {
+pub(super) fn key_of(namespace: &Namespace, instance: &Instance) -> Option<ServerKey> {
     let registration = instance.registration();
     let (url, version) = (registration.url, registration.version.unwrap_or(VERSION_DEFAULT));
     let is_web = url.starts_with("http://") || url.starts_with("https://");

@@ -3,7 +3,6 @@
 use std::sync::LazyLock;
 
 use jsonschema::Validator;
-use rollcall_api::{CheckType, HealthCheck};
 use rollcall_registry::ids::check_name;
 use rollcall_registry::registration::Extras;
 use rollcall_registry::{Instance, Kind, Metadata, MetadataValue, Registration, ServiceName, Visibility};
@@ -12,9 +11,9 @@ use serde_json::{Map, Value};
 use super::query::LATEST;
 use crate::http::Faults;
 use crate::registration::agent::{id_from, key};
-use crate::registration::{Namespace, RegistrationLimits, check_url, json_text, protocol_of_url};
+use crate::registration::{Namespace, RegistrationLimits, check_url, json_text, protocol_of_url, source};
 
-/// How long a published server stays listed after it stopped to answer.
+/// How long a published server stays listed after it stopped to answer, at most.
 const TTL_MS: u32 = 30_000;
 
 /// Marks a stored document as a `server.json`, because other protocols store theirs in the same field.
@@ -84,11 +83,6 @@ impl ServerDocument {
         Ok(Self { name, version, url, service, description, transport, members, ttl_ms })
     }
 
-    /// The contract has no heartbeats, so the server is registered as long as it answers.
-    pub(super) fn health_check() -> HealthCheck {
-        HealthCheck { check_type: Some(CheckType::Tcp), renews: Some(true), ..HealthCheck::default() }
-    }
-
     pub(super) fn registration(self) -> Registration {
         let own_name = self.name.rsplit('/').next().unwrap_or_default();
         let id = id_from(own_name, &self.url);
@@ -102,7 +96,7 @@ impl ServerDocument {
             metadata: Metadata::new(metadata.map(|(key, value)| (key, MetadataValue::Text(value)))),
             extras: Extras {
                 document: Some(document.into()),
-                health_check: Some(json_text(&Self::health_check())),
+                health_check: Some(json_text(&source::health_check())),
                 ..Extras::default()
             },
             ..Registration::new(id, self.service, &self.url, self.ttl_ms)

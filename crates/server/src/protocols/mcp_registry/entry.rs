@@ -1,5 +1,7 @@
 //! Servers as clients read them.
 
+use std::collections::HashSet;
+
 use rollcall_node::rfc3339;
 use rollcall_registry::{ClusterTime, Instance, InstanceView, WallTime};
 use serde_json::{Map, Value, json};
@@ -18,7 +20,7 @@ pub(super) const INSTANCES_MAX: usize = 16;
 const OFFICIAL: &str = "io.modelcontextprotocol.registry/official";
 
 /// What only this registry knows.
-const LIVE: &str = "rollcall/live";
+pub(super) const LIVE: &str = "rollcall/live";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Status {
@@ -75,22 +77,34 @@ pub(super) fn former(key: &ServerKey, last: &Instance, official: Official) -> Va
 fn server((name, version): &ServerKey, ranked: &[&Instance]) -> Value {
     let best = ranked[0];
     let mut server = published(best).unwrap_or_else(|| {
-        let title = ("title".to_owned(), json!(cut(name)));
+        let title = ("title".to_owned(), json!(cut(text(best, key::TITLE).unwrap_or(name))));
         Map::from_iter([("name".to_owned(), json!(name)), title])
     });
     server.insert("name".to_owned(), json!(name));
     server.insert("description".to_owned(), json!(cut(text(best, key::DESCRIPTION).unwrap_or(name))));
     server.insert("version".to_owned(), json!(version));
-    server.insert("remotes".to_owned(), ranked.iter().map(|instance| remote(instance)).collect());
+    server.insert("remotes".to_owned(), remotes(ranked).into());
     server.into()
 }
 
+/// The endpoint of each instance, and then the further ones that their publishers named.
+fn remotes(ranked: &[&Instance]) -> Vec<Value> {
+    let (mut checked, mut further) = (Vec::new(), Vec::new());
+    for instance in ranked {
+        let mut named = match published(instance).and_then(|mut server| server.remove("remotes")) {
+            Some(Value::Array(remotes)) => remotes.into_iter(),
+            _ => Vec::new().into_iter(),
+        };
+        checked.push(remote(instance, named.next()));
+        further.extend(named);
+    }
+    let mut seen: HashSet<_> = checked.iter().map(Value::to_string).collect();
+    checked.extend(further.into_iter().filter(|remote| seen.insert(remote.to_string())));
+    checked
+}
+
 /// The endpoint of an instance, with the headers and variables that its publisher named.
-fn remote(instance: &Instance) -> Value {
-    let published = published(instance).and_then(|mut server| match server.remove("remotes")? {
-        Value::Array(remotes) => remotes.into_iter().next(),
-        _ => None,
-    });
+fn remote(instance: &Instance, published: Option<Value>) -> Value {
     let mut remote = match published {
         Some(Value::Object(remote)) => remote,
         _ => Map::new(),

@@ -18,24 +18,28 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use futures_util::future::join_all;
 use rollcall_node::{Caller, CatalogSource, Load, Node, ReadPoint, pause};
-use rollcall_registry::{Condition, InstanceId};
+use rollcall_registry::{Condition, Filter, Instance, Registration, Status};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{AVAILABLE, NoSettings, ProtocolContext};
 use crate::http::{
-    Access, Endpoint, ErrorBody, Failure, Protocol, RequestCaller, body_missing, json as answer, parse_body,
+    Access, Endpoint, ErrorBody, Failure, Params, Protocol, RequestCaller, body_missing, json as answer, parse_body,
     path_param, routes, with, with_read_headers,
 };
-use crate::registration::{Namespace, RegistrationLimits};
-use catalog::{Catalog, History};
+use crate::registration::{Namespace, REAP_AFTER_MS_MAX, RegistrationLimits, source};
+use catalog::{Catalog, History, ServerKey};
 use document::ServerDocument;
+use entry::Official;
 use query::{Cursor, LATEST, ListQuery, include_deleted};
 
 pub(crate) type Settings = NoSettings;
 
 const SELF_DESCRIBED: &str = "a server describes itself: it changes its entry when it registers again, and its \
     status when it comes and goes";
+
+/// How many instances a deregistration reads under one lock.
+const PAGE_INSTANCES: usize = 1_000;
 
 /// The state that the protocol's handlers share.
 #[derive(Clone)]
@@ -70,11 +74,19 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
         path_prefixes: &["/v0.1", "/v0"],
         // Clients change the status at several paths below these.
         unsupported: &[("/v0.1/servers", SELF_DESCRIBED), ("/v0/servers", SELF_DESCRIBED)],
+        explain_path,
         in_namespaces: true,
         endpoints: endpoints.into_iter().flat_map(|row| row.at_both_paths(("/v0.1", "/v0"), "V0")).collect(),
         refuse: |failure| Some(ErrorBody::json(json!({ "error": failure.detail() }))),
         ..Protocol::default()
     }
+}
+
+fn explain_path(path: &str) -> Option<Failure> {
+    let segments: Vec<_> = path.split('/').skip(2).collect();
+    let detail = "Server not found: write the slash of its name as %2F, as in com.example%2Fweather";
+    matches!(segments[..], ["servers", _, _, "versions"] | ["servers", _, _, "versions", _])
+        .then(|| Failure::new(StatusCode::NOT_FOUND, "not_found", detail))
 }
 
 /// The names in a path. A server's name contains a slash, which clients write as `%2F`.
@@ -213,15 +225,17 @@ async fn version(
     path: ServerPath,
     uri: Uri,
 ) -> Result<Response, Failure> {
-    registry.server(&by, path, include_deleted(&uri)?).await
+    let (shown, entry) = registry.server(&by, path, include_deleted(&uri)?).await?;
+    Ok(with_read_headers(shown, answer(StatusCode::OK, &entry.ok_or_else(not_found)?)))
 }
 
 /// Publish an MCP server
 ///
-/// The body is a `server.json` with at least one entry in `remotes`. The server stays registered as long as it answers
-/// the nodes' checks.
+/// The body is a `server.json` with at least one entry in `remotes`. The nodes read the tools of the first one, follow
+/// their changes, and hide the server while it does not answer.
 #[utoipa::path(
     post, path = "/v0.1/publish", tag = "mcp", operation_id = "mcpPublish",
+    params(("reap_after_ms" = Option<u32>, Query, description = "How long the nodes wait for a server that is down, default 3 days")),
     request_body = serde_json::Value,
     responses(
         (status = 200, description = "`server` and `_meta`", body = serde_json::Value),
@@ -236,14 +250,31 @@ async fn publish(
     by: RequestCaller,
     request: Request,
 ) -> Result<Response, Failure> {
+    let reap_after_ms = reap_after_ms(request.uri())?;
     let parse = |body| ServerDocument::parse(body, &registry.namespace, registry.limits);
     let document = parse_body(request, by.deadline(), parse).await?.ok_or_else(body_missing)?;
-    if let Some(obstacle) = registry.node.check_obstacle(&ServerDocument::health_check(), &document.url) {
+    if let Some(obstacle) = registry.node.check_obstacle(&source::health_check(), &document.url) {
         return Err(Failure::fault("", obstacle));
     }
     let path = ServerPath { name: document.name.clone(), version: document.version.clone() };
-    registry.node.register(&by, document.registration().pack()).await?;
-    registry.server(&by, path, false).await
+    let registration = Registration { reap_after_ms, ..document.registration() };
+    let unread = source::publish(&registry.node, &by, registration, registry.limits).await?;
+    let (shown, entry) = registry.server(&by, path, false).await?;
+    let mut entry = entry.ok_or_else(not_found)?;
+    if let Some(cause) = unread {
+        entry["_meta"][entry::LIVE]["warning"] = format!("the tools were not read: {cause}").into();
+    }
+    Ok(with_read_headers(shown, answer(StatusCode::OK, &entry)))
+}
+
+/// Other parameters are ignored, as everywhere in this API.
+fn reap_after_ms(uri: &Uri) -> Result<u32, Failure> {
+    let mut params = Params::parse(uri);
+    let given = params.number("reap_after_ms", 0, REAP_AFTER_MS_MAX.into()).and_then(|ms| u32::try_from(ms).ok());
+    match params.faults.is_empty() {
+        true => Ok(given.unwrap_or(source::REAP_AFTER_MS)),
+        false => Err(Failure::from_faults(params.faults)),
+    }
 }
 
 /// Deregister a version of an MCP server
@@ -267,8 +298,17 @@ async fn delete(
     by: RequestCaller,
     path: ServerPath,
 ) -> Result<Response, Failure> {
-    registry.deregister(&by, &path).await?;
-    registry.server(&by, path, true).await
+    let key = (path.name.clone(), path.version.clone());
+    let last = registry.deregister(&by, &key).await?;
+    let (shown, entry) = registry.server(&by, path, true).await?;
+    // The history may have forgotten a server that was down for long.
+    let entry = entry.unwrap_or_else(|| {
+        let (status, now) = (entry::Status::Deleted, registry.node.read(&by, |view| view.wall()));
+        let official =
+            Official { status, published: last.registered_at, updated: now, status_changed: now, is_latest: false };
+        entry::former(&key, &last, official)
+    });
+    Ok(with_read_headers(shown, answer(StatusCode::OK, &entry)))
 }
 
 /// Change an MCP server
@@ -287,8 +327,13 @@ async fn update() -> Failure {
 }
 
 impl McpRegistry {
-    /// The response with one server.
-    async fn server(&self, by: &Caller, path: ServerPath, include_deleted: bool) -> Result<Response, Failure> {
+    /// One server as clients read it.
+    async fn server(
+        &self,
+        by: &Caller,
+        path: ServerPath,
+        include_deleted: bool,
+    ) -> Result<(ReadPoint, Option<Value>), Failure> {
         let ServerPath { name, version } = path;
         let freshness = self.node.wait_for_latest_or_local(by).await?;
         let history = if include_deleted { History::Known } else { History::Nothing };
@@ -297,24 +342,36 @@ impl McpRegistry {
         let key = latest.filter(|_| version == LATEST).cloned().unwrap_or((name, version));
         let server = catalog.server(&key, latest).await?;
         let shown = ReadPoint { revision: catalog.point.revision, freshness };
-        let entry = catalog.into_entries(Vec::from_iter(server)).await.pop().ok_or_else(not_found)?;
-        Ok(with_read_headers(shown, answer(StatusCode::OK, &entry)))
+        Ok((shown, catalog.into_entries(Vec::from_iter(server)).await.pop()))
     }
 
-    /// Deregisters all instances of a server that the caller may deregister. Fails if there are none.
-    async fn deregister(&self, by: &Caller, ServerPath { name, version }: &ServerPath) -> Result<(), Failure> {
+    /// The instances of a server, also those that are down and could return.
+    async fn instances(&self, by: &Caller, key: &ServerKey) -> Vec<Arc<Instance>> {
+        let Some(name) = self.namespace.service_name(&key.0) else { return Vec::new() };
+        let filter =
+            Filter { names: vec![name.into()], statuses: Status::ALL.to_vec(), ..self.source.filter.clone() };
+        let (mut instances, mut after) = (Vec::new(), None);
+        loop {
+            let search = by.search(filter.clone()).page(after, PAGE_INSTANCES);
+            let page = self.node.read(by, |view| view.page(&search, None)).expect("the present is known").page;
+            let found = page.found.into_iter().map(|view| view.instance);
+            instances.extend(found.filter(|it| catalog::key_of(&self.namespace, it).as_ref() == Some(key)));
+            after = page.next;
+            if after.is_none() {
+                return instances;
+            }
+            pause().await;
+        }
+    }
+
+    /// Deregisters all instances of a server that the caller may deregister. Fails if there are none. Returns one of
+    /// the server's instances.
+    async fn deregister(&self, by: &Caller, key: &ServerKey) -> Result<Arc<Instance>, Failure> {
         self.node.wait_for_latest_or_local(by).await?;
-        let catalog = Catalog::open(self, by, None, History::Nothing).await?;
-        let instances =
-            catalog.instances(&(name.clone(), version.clone()), usize::MAX).await?.ok_or_else(not_found)?.best;
-        drop(catalog);
-        let removals: Vec<_> = instances
-            .iter()
-            .map(|view| {
-                let id = InstanceId::parse(view.instance.id()).expect("a registered instance has a valid id");
-                self.node.deregister(by, id, None, Condition::None, None)
-            })
-            .collect();
+        let instances = self.instances(by, key).await;
+        let last = instances.last().cloned().ok_or_else(not_found)?;
+        let removals: Vec<_> =
+            instances.iter().map(|it| self.node.deregister(by, it.key().1, None, Condition::None, None)).collect();
         let (mut is_any_gone, mut refusal) = (false, None);
         for removal in join_all(removals).await {
             match removal.map_err(Failure::from) {
@@ -325,7 +382,7 @@ impl McpRegistry {
                 Err(failure) => return Err(failure),
             }
         }
-        refusal.filter(|_| !is_any_gone).map_or(Ok(()), Err)
+        refusal.filter(|_| !is_any_gone).map_or(Ok(last), Err)
     }
 }
 

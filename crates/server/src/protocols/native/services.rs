@@ -89,7 +89,7 @@ pub(super) fn not_found(id: &InstanceId) -> Failure {
     Failure::new(StatusCode::NOT_FOUND, "not_found", format!("Service not found: {id}"))
 }
 
-fn new_id() -> InstanceId {
+pub(super) fn new_id() -> InstanceId {
     InstanceId::parse(&Uuid::new_v4().to_string()).expect("a UUID is a valid id")
 }
 

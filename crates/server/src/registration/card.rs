@@ -9,14 +9,13 @@ use rollcall_registry::registration::{Capability, Extras};
 use rollcall_registry::{Kind, Metadata, MetadataValue, Protocol, Registration, ServiceName};
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use url::{Host, Url};
 
+use super::agent::{a2a_document, distinct_capabilities, key};
 use super::card_types;
-use super::params::Terms;
+use super::terms::Terms;
+use super::{CAPABILITIES_MAX, RegistrationLimits, URL_BYTES_MAX, check_url, distinct, json_text, name_rule};
 use crate::http::{Failure, Faults, LEVELS_MAX, parse_json, strip_bom};
-use crate::registration::agent::{a2a_document, distinct_capabilities, id_from, key};
-use crate::registration::{
-    CAPABILITIES_MAX, RegistrationLimits, URL_BYTES_MAX, check_url, distinct, json_text, name_rule, protocol_of_url,
-};
 
 /// The interface of a card that does not name it.
 const BINDING: &str = "JSONRPC";
@@ -25,13 +24,16 @@ const GRPC: &str = "GRPC";
 const VERSION: &str = "1.0";
 const FORMER_VERSION: &str = "0.3.0";
 
+pub(crate) const UNSPECIFIED_HOST: &str = "has the host 0.0.0.0 or [::], which no other machine can use, and which \
+    gives all replicas one id: let the agent name the address at which clients reach it";
+
 /// Fewer examples say little about an agent, and readers of ARD want no more.
 const QUERIES_MIN: usize = 2;
 const QUERIES_MAX: usize = 5;
 
 /// The members of a card's `capabilities` that become labels, with the names that the labels of all protocols have.
 /// What the registry calls capabilities are a card's skills.
-pub(super) const SETTINGS: [(&str, &str); 4] = [
+pub(crate) const SETTINGS: [(&str, &str); 4] = [
     ("streaming", "streaming"),
     ("pushNotifications", "push_notifications"),
     ("stateTransitionHistory", "state_transition_history"),
@@ -86,7 +88,7 @@ struct Endpoint {
 
 /// A checked card.
 #[derive(Debug)]
-pub(super) struct Card<'t> {
+pub(crate) struct Card<'t> {
     text: &'t str,
     name: ServiceName,
     endpoint: Endpoint,
@@ -94,13 +96,13 @@ pub(super) struct Card<'t> {
 }
 
 impl<'t> Card<'t> {
-    pub(super) fn parse(text: &'t [u8], limits: RegistrationLimits) -> Result<Self, Failure> {
+    pub(crate) fn parse(text: &'t [u8], limits: RegistrationLimits) -> Result<Self, Failure> {
         let text = strip_bom(text);
         Self::check(text, parse_json(text, LEVELS_MAX)?, limits)
     }
 
     /// Checks a card whose text was parsed already.
-    pub(super) fn check(text: &'t [u8], mut value: Value, limits: RegistrationLimits) -> Result<Self, Failure> {
+    pub(crate) fn check(text: &'t [u8], mut value: Value, limits: RegistrationLimits) -> Result<Self, Failure> {
         let (mut wrong_types, mut faults) = (Faults::default(), Faults::default());
         card_types::check(&mut value, &mut wrong_types);
         let document: Document = serde_json::from_value(value).expect("the types of all members were checked");
@@ -125,31 +127,23 @@ impl<'t> Card<'t> {
     }
 
     /// Converts the card into a registration with terms for which a card has no member.
-    pub(super) fn registration(&self, terms: &Terms, limits: RegistrationLimits) -> Registration {
+    pub(crate) fn registration(&self, terms: &Terms, limits: RegistrationLimits) -> Registration {
         let Self { text, name, endpoint, document } = self;
         let skills = document.skills.as_deref().unwrap_or_default();
         let tags = skills.iter().flat_map(|skill| skill.tags.iter().flatten());
         // The card keeps tags that the registry cannot have.
         let tags = distinct(tags.filter(|tag| name_rule(tag).is_ok()).cloned().collect());
         let version = document.version.as_deref().filter(|version| !version.is_empty());
-        let id = terms.id.clone().unwrap_or_else(|| id_from(name.as_str(), &endpoint.url));
+        let plain = terms.registration(name.clone(), &endpoint.url);
         Registration {
             kind: Kind::Agent,
-            protocol: if endpoint.binding == GRPC { Protocol::Grpc } else { protocol_of_url(&endpoint.url) },
-            visibility: terms.visibility,
-            weight: terms.weight,
-            reap_after_ms: terms.reap_after_ms,
+            protocol: if endpoint.binding == GRPC { Protocol::Grpc } else { plain.protocol },
             version: version.map(Into::into),
             tags: tags.into_iter().take(limits.tags_max).map(Into::into).collect(),
             capabilities: distinct_capabilities(skills.iter().map(|skill| skill.capability(document))),
             metadata: self.metadata(skills),
-            extras: Extras {
-                document: Some(a2a_document(text)),
-                region: terms.region.clone(),
-                zone: terms.zone.clone(),
-                ..Extras::default()
-            },
-            ..Registration::new(id, name.clone(), &endpoint.url, terms.ttl_ms)
+            extras: Extras { document: Some(a2a_document(text)), ..plain.extras },
+            ..plain
         }
     }
 
@@ -190,6 +184,15 @@ impl Skill {
             ..CapabilityDetail::default()
         };
         Capability { name: id.into(), detail: Some(json_text(&detail)) }
+    }
+}
+
+/// Many agents write the address that they listen on into their card.
+pub(crate) fn has_unspecified_host(url: &str) -> bool {
+    match Url::parse(url).ok().and_then(|url| Host::parse(url.host_str()?).ok()) {
+        Some(Host::Ipv4(address)) => address.is_unspecified(),
+        Some(Host::Ipv6(address)) => address.is_unspecified(),
+        Some(Host::Domain(_)) | None => false,
     }
 }
 

@@ -1,0 +1,93 @@
+//! Finds the card of an A2A agent, by the URL of either.
+
+use http::{Method, StatusCode};
+use serde_json::Value;
+use url::Url;
+
+use crate::{Http, ReadError, collect, request};
+
+/// The second one is that of A2A before 0.3.
+const CARD_PATHS: [&str; 2] = ["/.well-known/agent-card.json", "/.well-known/agent.json"];
+
+/// A JSON object with a name and a URL. Nothing else was checked.
+#[derive(Debug)]
+pub struct FoundCard {
+    pub url: Url,
+    pub text: Vec<u8>,
+}
+
+#[derive(Debug)]
+pub struct NoCard {
+    pub cause: ReadError,
+    pub tried: Vec<Url>,
+}
+
+/// The URL without a well-known path. It stays the same if an agent moves its card from one of them to the other.
+pub fn agent_address(url: &Url) -> Url {
+    let path = CARD_PATHS.iter().find_map(|known| url.path().strip_suffix(known)).unwrap_or(url.path());
+    let mut address = url.clone();
+    address.set_path(path.trim_end_matches('/'));
+    address.set_fragment(None);
+    address
+}
+
+/// Tries the URL itself, the well-known paths below it, and those of its host.
+pub async fn read_card(http: &dyn Http, url: &Url, bytes_max: usize) -> Result<FoundCard, NoCard> {
+    let address = agent_address(url);
+    let own_path = address.path().trim_end_matches('/');
+    let below = |path: &str| {
+        CARD_PATHS.map(|known| {
+            let mut place = address.clone();
+            place.set_path(&format!("{path}{known}"));
+            place
+        })
+    };
+    let mut places = Vec::from_iter((url.path() != "/" || url.query().is_some()).then(|| url.clone()));
+    places.extend(below(own_path));
+    let own_count = places.len();
+    places.extend(below(""));
+    let (mut cause, mut tried) = (ReadError::Status(404), Vec::new());
+    for (n, place) in places.into_iter().enumerate() {
+        if tried.contains(&place) {
+            continue;
+        }
+        tried.push(place.clone());
+        let error = match get(http, &place, bytes_max).await {
+            Ok(text) => match endpoints(&text) {
+                // The host's card may be that of another agent.
+                Some(urls) if n >= own_count && !urls.iter().any(|url| has_path(url, own_path)) => continue,
+                Some(_) => return Ok(FoundCard { url: place, text }),
+                None => ReadError::Unusable,
+            },
+            Err(cause @ ReadError::Connection(_)) => return Err(NoCard { cause, tried }),
+            // An agent's endpoint takes only `POST`.
+            Err(ReadError::Status(405)) => continue,
+            Err(error) => error,
+        };
+        if matches!(cause, ReadError::Status(404)) {
+            cause = error;
+        }
+    }
+    Err(NoCard { cause, tried })
+}
+
+async fn get(http: &dyn Http, url: &Url, bytes_max: usize) -> Result<Vec<u8>, ReadError> {
+    let request = request(Method::GET, url, "application/json")?;
+    let response = http.send(request).await.map_err(ReadError::Connection)?;
+    match response.status() {
+        StatusCode::OK => collect(response.into_body(), bytes_max).await,
+        status => Err(ReadError::Status(status.as_u16())),
+    }
+}
+
+/// The URLs of the agent. None if the text is no card.
+fn endpoints(text: &[u8]) -> Option<Vec<String>> {
+    let card: Value = serde_json::from_slice(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)).ok()?;
+    let interfaces = card["supportedInterfaces"].as_array().into_iter().flatten().chain([&card]);
+    let urls: Vec<_> = interfaces.filter_map(|interface| interface["url"].as_str().map(str::to_owned)).collect();
+    (card["name"].is_string() && !urls.is_empty()).then_some(urls)
+}
+
+fn has_path(url: &str, path: &str) -> bool {
+    Url::parse(url).is_ok_and(|url| url.path().trim_end_matches('/') == path)
+}

@@ -1,0 +1,250 @@
+//! Keeps a registration equal to what its source says: the URL at which an agent describes itself.
+//!
+//! The source is stored as a named check. So one node reads it in each interval, and another one after that node has
+//! failed. A [`SourceReader`] knows the protocols.
+//!
+//! - A node writes only a registration that differs, and only over the revision that it began with. So it neither
+//!   undoes a client's change nor brings back a deregistered instance.
+//! - It writes with the rights of the client that registered the instance.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use rollcall_api::CheckType;
+use rollcall_registry::checks::SOURCE_CHECK;
+use rollcall_registry::{
+    AccessTokenId, Actor, CheckDefinition, CheckScope, CheckSource, CheckState, Command, Condition, Instance,
+    InstanceId, Key, NewCheck, PackedRegistration, Refusal, Registered, RegisteredChecks, RegisteredStatus,
+    SignatureMode, Signing, State, Status, Subject, Verdict, WriteScope,
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::attempt::with_timeout;
+use super::fetch::{Connector, RequestError};
+use super::finding::{Failure, Fault, Finding, Obstacle, PartKind};
+use super::plan::{self, INTERVAL_MS_MIN, Plan, TIMEOUT_MS_MAX, Target};
+use super::schedule::{Job, Origin};
+use super::{Probe, ProbeHeaders, SUBMIT_TIMEOUT, Shared, http};
+use crate::audit::{self, AuditRecord};
+use crate::caller::Caller;
+use crate::error::Error;
+use crate::node::Node;
+
+const INTERVAL_MS_MAX: u32 = 10_000;
+
+/// One lost answer hides no agent.
+const FAILURES_NEEDED: u32 = 2;
+
+/// How many instances with one source to search for the caller's own.
+const NAMESAKES_MAX: usize = 64;
+
+/// Where an instance describes itself. Its JSON is stored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    pub url: String,
+    /// Tells the [`SourceReader`] how to read and translate.
+    pub recipe: String,
+    /// Whether it has ever given a usable answer. Until then its failures prove nothing: it may need credentials.
+    pub was_read: bool,
+}
+
+impl Source {
+    pub fn of(instance: &Instance) -> Option<Self> {
+        Spec::of(instance).map(|spec| spec.source)
+    }
+}
+
+pub trait SourceReader: Send + Sync {
+    /// The registration that the instance should have now, with the same id.
+    fn read<'a>(
+        &'a self,
+        connector: Connector,
+        source: &'a Source,
+        instance: &'a Instance,
+    ) -> BoxFuture<'a, Result<PackedRegistration, RequestError>>;
+}
+
+/// What a node needs to follow sources.
+pub(super) struct Follower {
+    reader: Box<dyn SourceReader>,
+    signatures: SignatureMode,
+}
+
+/// The stored specification of the check. It also reads as a [`Probe`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Spec {
+    #[serde(flatten)]
+    probe: Probe,
+    source: Source,
+    /// The registrant's access token, and the beginnings of the names that it may use. Empty means all.
+    token: Option<AccessTokenId>,
+    services: Box<[Box<str>]>,
+}
+
+impl Spec {
+    fn of(instance: &Instance) -> Option<Self> {
+        let check = instance.rare.checks().iter().find(|check| check.id() == SOURCE_CHECK)?;
+        serde_json::from_str(check.definition.spec()?).ok()
+    }
+
+    fn checks(&self, registration: &PackedRegistration) -> RegisteredChecks {
+        let spec = serde_json::to_string(self).expect("a source has no failing serializer").into();
+        let definition = CheckDefinition {
+            id: SOURCE_CHECK.into(),
+            name: SOURCE_CHECK.into(),
+            notes: "".into(),
+            source: CheckSource::Nodes { spec },
+            // The lease does not expire while a proxy accepts the connections.
+            remove_after_ms: Some(registration.ttl_ms().saturating_add(registration.reap_after_ms())),
+        };
+        let check = NewCheck { definition, secret: None, first: CheckState::Passing, output: "".into() };
+        RegisteredChecks { checks: vec![check], ..RegisteredChecks::default() }
+    }
+
+    /// Whether the registrant could still register this name.
+    fn allows(&self, state: &State, name: &str) -> bool {
+        let is_in_scope = self.services.is_empty() || self.services.iter().any(|prefix| name.starts_with(&**prefix));
+        is_in_scope && self.token.is_none_or(|token| state.is_token_valid(token))
+    }
+}
+
+impl Node {
+    /// Must be called once, right after [`Self::start`].
+    pub fn follow_sources(&self, reader: Box<dyn SourceReader>) {
+        let checker = &self.try_running().expect("the node has started").checker.0;
+        let follower = Follower { reader, signatures: self.config().signatures };
+        assert!(checker.follower.set(follower).is_ok(), "a node has one reader of sources");
+    }
+
+    /// Registers an instance that follows its source. It does not follow if the cluster has no named checks yet, or if
+    /// the tenant allows no checks.
+    pub async fn register_with_source(
+        &self,
+        by: &Caller,
+        registration: PackedRegistration,
+        source: Source,
+    ) -> Result<Registered, Error> {
+        let may_check = self.read(by, |view| view.checks()).is_none_or(|checks| checks.scope != CheckScope::Nobody);
+        let probe = Probe::new(&source.url, &mut ProbeHeaders::default()).ok();
+        let Some(probe) = probe.filter(|_| may_check && self.has_named_checks(by)) else {
+            return self.register(by, registration).await;
+        };
+        let probe = Probe {
+            follows_redirects: false,
+            interval_ms: (registration.ttl_ms() / 3).clamp(INTERVAL_MS_MIN, INTERVAL_MS_MAX),
+            timeout_ms: TIMEOUT_MS_MAX,
+            failures_needed: FAILURES_NEEDED,
+            ..probe
+        };
+        let token = by.principal().and_then(|principal| principal.token());
+        let checks = Spec { probe, source, token, services: by.grant().scopes.services }.checks(&registration);
+        self.register_with_checks(by, registration.into(), checks).await
+    }
+
+    /// The id of an instance with this key that the caller may replace.
+    pub fn replaceable_with_key(&self, by: &Caller, key: &Key) -> Option<InstanceId> {
+        let (found, actor) = (self.read(by, |view| view.with_keys(&[key], NAMESAKES_MAX)), by.actor());
+        let own = found.iter().filter(|instance| actor.as_ref().is_none_or(|actor| actor.may_change(instance)));
+        own.min_by_key(|instance| instance.created_revision).map(|instance| instance.key().1)
+    }
+}
+
+impl Shared {
+    /// None if the job is another check.
+    pub(super) fn source_of(&self, job: &Job) -> Option<(Arc<Instance>, Spec)> {
+        let ((tenant, Subject::Instance(id)), Origin::Named { id: check, .. }) = (&*job.key, &job.origin) else {
+            return None;
+        };
+        if &**check != SOURCE_CHECK {
+            return None;
+        }
+        let instance = self.replica.registry().read(|state| state.get(tenant, id))?.instance;
+        Spec::of(&instance).map(|spec| (instance, spec))
+    }
+
+    /// Reads a source, registers what has changed, and judges the instance by the answer.
+    pub(super) async fn follow_source(&self, instance: &Instance, spec: Spec) -> Result<Finding, Obstacle> {
+        let follower = self.follower.get().ok_or(Obstacle::Exhausted)?;
+        // The plan of the job may be that of an earlier registration.
+        let plan = spec.probe.plan(ProbeHeaders::default()).map_err(|_| Obstacle::Unresolved)?;
+        let _permits = self.source_reads.acquire(&instance.tenant).await;
+        let started_at = Instant::now();
+        let read = with_timeout(&plan, async {
+            let connector = self.connector(&instance.tenant, &plan.target, plan.timeout_ms).await?;
+            follower.reader.read(connector, &spec.source, instance).await.map_err(|error| error.0)
+        });
+        let read = read.await;
+        let response_ms = read.is_ok().then(|| http::ms(started_at.elapsed()));
+        let speaks_for_instance = spec.source.was_read && is_same_server(&plan.target, instance.registration().url);
+        let failed = |result, fault| (if speaks_for_instance { result } else { Verdict::Healthy }, Err(fault));
+        let (result, outcome) = match read {
+            Ok(new) if new == instance.registration && spec.source.was_read => (Verdict::Healthy, Ok(())),
+            Ok(new) => match self.replace(instance, new, spec, &plan, follower.signatures).await {
+                Ok(()) => (Verdict::Healthy, Ok(())),
+                Err(fault) => (Verdict::Degraded, Err(fault)),
+            },
+            Err(Failure::Obstacle(Obstacle::Exhausted)) => return Err(Obstacle::Exhausted),
+            Err(Failure::Obstacle(obstacle)) => failed(Verdict::Error, Fault::Blocked(obstacle.verdict())),
+            // The server runs, and may well serve its clients.
+            Err(Failure::Fault(fault @ (Fault::Unusable | Fault::TooLarge | Fault::HttpCode(300..404 | 429)))) => {
+                failed(Verdict::Degraded, fault)
+            }
+            Err(Failure::Fault(fault)) => failed(Verdict::Error, fault),
+        };
+        let mut finding = Finding::new(&[(PartKind::Endpoint, outcome)], response_ms);
+        finding.result = result;
+        Ok(finding)
+    }
+
+    /// If the write fails or comes too late, the next check repeats it.
+    async fn replace(
+        &self,
+        instance: &Instance,
+        new: PackedRegistration,
+        mut spec: Spec,
+        plan: &Plan,
+        mode: SignatureMode,
+    ) -> Result<(), Fault> {
+        let (tenant, url) = (&instance.tenant, new.view().url);
+        if !is_same_server(&plan.target, url) {
+            // A registration renews the lease, and a card at another server does not show that its agent runs (P16).
+            let target = tcp_target(url).ok_or(Fault::NewUrlUnreachable)?;
+            let connect =
+                async { self.connector(tenant, &target, plan.timeout_ms).await?.resolved.connect(b"").await };
+            with_timeout(plan, connect).await.map_err(|_| Fault::NewUrlUnreachable)?;
+        }
+        let signing = (mode != SignatureMode::Accepted).then_some(Signing { mode, key: None });
+        // A refused command would take room in the log, again in each interval.
+        self.replica.registry().read(|state| match state.check_replacement(tenant, &new, signing) {
+            Err(Refusal::QuotaExceeded { .. }) => Err(Fault::OverQuota),
+            Ok(()) if spec.allows(state, new.view().name) => Ok(()),
+            _ => Err(Fault::NotAllowed),
+        })?;
+        spec.source.was_read = true;
+        let registrant = instance.rare.registered_by().cloned();
+        let command = Command::Register {
+            tenant: tenant.clone(),
+            checks: Some(Box::new(spec.checks(&new))),
+            registration: new,
+            condition: Condition::Unchanged(instance.revision),
+            by: registrant.map(|principal| Actor { principal, scope: WriteScope::Own }),
+            signing,
+            status: Some(RegisteredStatus::IfNew(Status::Active)),
+        };
+        let record = AuditRecord::for_command(&command, instance.revision).filter(|_| audit::is_enabled());
+        let submitted = self.replica.submit(command, Instant::now() + SUBMIT_TIMEOUT).await;
+        if let Some(record) = record {
+            record.finish(None, &submitted);
+        }
+        Ok(())
+    }
+}
+
+fn tcp_target(url: &str) -> Option<Target> {
+    Target::parse(&plan::parse(url).ok()?, CheckType::Tcp).ok()
+}
+
+fn is_same_server(source: &Target, url: &str) -> bool {
+    tcp_target(url).is_some_and(|own| own.host == source.host && own.port == source.port)
+}

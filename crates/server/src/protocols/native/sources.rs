@@ -1,0 +1,104 @@
+//! Registration of an MCP server or an A2A agent by its address.
+
+use axum::extract::{Request, State};
+use axum::response::Response;
+use reqwest::Url;
+use rollcall_api::{Problem, RegisterResponse, Visibility};
+use serde_json::{Map, Value};
+
+use super::services::new_id;
+use super::{Native, params};
+use crate::http::{Failure, Faults, RequestCaller, WriteRefusals, body_missing, object, parse_body};
+use crate::registration::source::{self, ByAddress, Content, Recipe};
+use crate::registration::terms::Terms;
+use crate::registration::{self, RegistrationLimits, URL_BYTES_MAX};
+use crate::render::registered_response;
+
+/// The members of a registration that a client can add to an address.
+const MEMBERS: [&str; 11] = [
+    "id",
+    "name",
+    "version",
+    "owner",
+    "visibility",
+    "tags",
+    "metadata",
+    "locality",
+    "weight",
+    "ttl_ms",
+    "reap_after_ms",
+];
+
+/// Register an MCP server or an A2A agent by its address
+///
+/// The body is `{"mcp": URL}` or `{"a2a": URL}`. The nodes read the tools or the card, follow their changes, and hide
+/// the instance while it does not answer. It needs no heartbeats. The body can also have these members of a
+/// registration: `id`, `name`, `version`, `owner`, `visibility`, `tags`, `metadata`, `locality`, `weight`, `ttl_ms` and
+/// `reap_after_ms`.
+#[utoipa::path(
+    post, path = "/api/sources", tag = "services", operation_id = "registerByAddress",
+    request_body = Value,
+    responses(
+        WriteRefusals,
+        (status = 201, description = "Created", body = RegisterResponse),
+        (status = 200, description = "Replaced or renewed", body = RegisterResponse),
+        (status = 400, description = "The request is faulty. `tools_not_read`, `card_not_fetched`: the address gave no usable answer", body = Problem),
+        (status = 403, description = "`signature_required`, `owner_mismatch`: the tenant or the owner requires signatures", body = Problem),
+        (status = 413, description = "`body_too_large`, `card_too_large`", body = Problem),
+        (status = 415, description = "`unsupported_media_type`: not JSON", body = Problem),
+    ),
+)]
+pub(super) async fn register(
+    State(native): State<Native>,
+    by: RequestCaller,
+    request: Request,
+) -> Result<Response, Failure> {
+    params::none(request.uri())?;
+    let (node, limits) = (&native.node, native.limits);
+    let visibility = if by.is_authenticated() { Visibility::Internal } else { Visibility::Public };
+    let parsed = parse_body(request, by.deadline(), |body| parse(body, visibility, limits)).await?;
+    let request = parsed.ok_or_else(body_missing)?;
+    if let Some(obstacle) = node.check_obstacle(&source::health_check(), request.url.as_str()) {
+        return Err(Failure::fault(request.member, format!("cannot be read: {obstacle}")));
+    }
+    let (registration, registered) = request.register(node, &by, limits).await?;
+    Ok(registered_response(native.renderer.registered(node, &by, registration, registered, None), registered))
+}
+
+fn parse(body: Value, visibility: Visibility, limits: RegistrationLimits) -> Result<ByAddress, Faults> {
+    let (member, content, url, mut members) = object(body, |fields| {
+        let members: Map<_, _> =
+            MEMBERS.iter().filter_map(|name| Some(((*name).to_owned(), fields.take(name)?))).collect();
+        let (member, content, url) = match (fields.take("mcp"), fields.take("a2a")) {
+            (Some(url), None) => ("mcp", Content::Server, url),
+            (None, Some(url)) => ("a2a", Content::Card, url),
+            _ => {
+                fields.fault("mcp", "or `a2a` is required, but not both");
+                return None;
+            }
+        };
+        let url = url.as_str().and_then(|url| Url::parse(url).ok());
+        let url = url.filter(|url| matches!(url.scheme(), "http" | "https") && url.as_str().len() <= URL_BYTES_MAX);
+        if url.is_none() {
+            fields.fault(member, format!("must be an http:// or https:// URL of at most {URL_BYTES_MAX} bytes"));
+        }
+        Some((member, content, url?, members))
+    })?;
+    // The rules are those of any registration, which needs a name and a URL.
+    let [has_id, has_name] = ["id", "name"].map(|name| members.contains_key(name));
+    members.entry("name").or_insert(member.into());
+    members.insert("url".to_owned(), url.as_str().into());
+    let mut request = registration::parse(members.into(), limits)?;
+    request.visibility.get_or_insert(visibility);
+    request.reap_after_ms.get_or_insert(source::REAP_AFTER_MS);
+    request.metadata.iter_mut().for_each(Map::sort_keys);
+    let recipe = Recipe {
+        content,
+        name: has_name.then(|| request.name.clone()),
+        version: request.version.take(),
+        tags: request.tags.take().unwrap_or_default(),
+        metadata: request.metadata.take(),
+    };
+    let terms = Terms::of(&registration::to_registry(request, limits, new_id));
+    Ok(ByAddress { member, url, recipe, terms: Terms { id: terms.id.filter(|_| has_id), ..terms } })
+}

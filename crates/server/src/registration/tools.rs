@@ -1,0 +1,106 @@
+//! Translates an MCP server and its tools into a registration.
+
+use reqwest::Url;
+use rollcall_agents::McpServer;
+use rollcall_api::CapabilityDetail;
+use rollcall_registry::registration::Capability;
+use rollcall_registry::{Kind, Metadata, MetadataValue, Registration, ServiceName};
+use serde_json::Value;
+
+use super::agent::key;
+use super::terms::Terms;
+use super::{RegistrationLimits, json_text, name_rule};
+use crate::http::{LEVELS_MAX, parse_json};
+use crate::limits::CARD_PACKED_BYTES_MAX;
+
+/// Instructions can be pages long, and lists show the description.
+const TEXT_BYTES_MAX: usize = 2_048;
+
+/// Leaves room for a namespace within the 200 characters of a server's name.
+const NAME_BYTES_MAX: usize = 100;
+
+/// The lengths before the texts of a packed capability take no more.
+const LENGTHS_BYTES: usize = 8;
+
+/// Room for the labels that count what was left out.
+const LABELS_BYTES: usize = 256;
+
+/// A tool as `tools/list` has it. None without a valid name.
+pub(super) fn capability(mut tool: Value) -> Option<CapabilityDetail> {
+    let capability_name = tool["name"].as_str().filter(|name| name_rule(name).is_ok())?.to_owned();
+    let title = tool["title"].as_str().or(tool["annotations"]["title"].as_str());
+    let mut texts: Vec<_> = title.into_iter().chain(tool["description"].as_str()).map(str::trim).collect();
+    texts.retain(|text| !text.is_empty());
+    texts.dedup();
+    let description = (!texts.is_empty()).then(|| texts.join(" — "));
+    tool.sort_all_objects();
+    let [input_schema, output_schema] =
+        ["inputSchema", "outputSchema"].map(|member| Some(tool[member].take()).filter(|schema| !schema.is_null()));
+    Some(CapabilityDetail { capability_name, description, input_schema, output_schema, ..Default::default() })
+}
+
+/// The registration of a server, without its tools.
+pub(super) fn registration(server: &McpServer, url: &Url, terms: &Terms, limits: RegistrationLimits) -> Registration {
+    let names = [server.name.as_str(), url.host_str().unwrap_or_default(), "mcp"];
+    let name = names.into_iter().find_map(|name| listable_name(name, limits)).expect("the last one is a name");
+    let title = if server.title.is_empty() && server.name != name.as_str() { &server.name } else { &server.title };
+    let texts = [
+        (key::MCP_TRANSPORT, server.transport.as_str()),
+        (key::TITLE, title.trim()),
+        (key::DESCRIPTION, server.description.trim()),
+    ];
+    let texts = texts.into_iter().filter(|(_, text)| !text.is_empty());
+    let labels =
+        texts.map(|(key, text)| (key, MetadataValue::Text(&text[..text.floor_char_boundary(TEXT_BYTES_MAX)])));
+    Registration {
+        kind: Kind::Tool,
+        version: name_rule(&server.version).is_ok().then(|| server.version.as_str().into()),
+        metadata: Metadata::new(labels),
+        ..terms.registration(name, url.as_str())
+    }
+}
+
+/// The MCP registry lists only names of a few characters, and servers call themselves `Back Office`.
+fn listable_name(text: &str, limits: RegistrationLimits) -> Option<ServiceName> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c));
+    let mut name = match super::server_name::is_server_name(text) {
+        true => text.to_owned(),
+        false => words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-"),
+    };
+    name.truncate(NAME_BYTES_MAX.min(limits.name_bytes_max));
+    ServiceName::parse(&name).ok()
+}
+
+/// Replaces the capabilities by as many tools as fit, and then adds as many schemas as fit. Labels count the rest.
+pub(super) fn set_tools(registration: &mut Registration, tools: &[String], limits: RegistrationLimits) {
+    let own = registration.metadata.pairs().filter(|(name, _)| !key::MCP_LEFT_OUT.contains(name));
+    (registration.metadata, registration.capabilities) = (Metadata::new(own), Box::default());
+    // In a registration, a capability is two levels deep.
+    let details = tools.iter().filter_map(|tool| capability(parse_json(tool.as_bytes(), LEVELS_MAX - 2).ok()?));
+    let mut forms: Vec<_> = details
+        .map(|mut detail| {
+            let whole = json_text(&detail);
+            (detail.input_schema, detail.output_schema) = (None, None);
+            let short = json_text(&detail);
+            (detail.capability_name, short, whole)
+        })
+        .collect();
+    // Some servers list their tools in another order each time.
+    forms.sort_by(|a, b| a.0.cmp(&b.0));
+    forms.dedup_by(|a, b| a.0 == b.0);
+    forms.truncate(limits.capabilities_max);
+    let mut room = CARD_PACKED_BYTES_MAX.saturating_sub(registration.pack().bytes() + LABELS_BYTES);
+    let mut fits = |bytes: usize| room.checked_sub(bytes).inspect(|left| room = *left).is_some();
+    forms.retain(|(name, short, _)| fits(name.len() + short.0.len() + LENGTHS_BYTES));
+    let (tools_left_out, mut schemas_left_out) = (tools.len() - forms.len(), 0);
+    let capabilities = forms.into_iter().map(|(name, short, whole)| {
+        let has_room = fits(whole.0.len() - short.0.len());
+        schemas_left_out += usize::from(!has_room);
+        Capability { name: name.into(), detail: Some(if has_room { whole } else { short }) }
+    });
+    registration.capabilities = capabilities.collect();
+    let counts = [tools_left_out, schemas_left_out].map(|count| count.to_string());
+    let counts = key::MCP_LEFT_OUT.into_iter().zip(&counts).filter(|(_, count)| *count != "0");
+    let labels = Metadata::new(counts.map(|(key, count)| (key, MetadataValue::Json(count))));
+    registration.metadata = registration.metadata.merged(&labels);
+}
