@@ -17,7 +17,7 @@
 //! Read in this order: `error`, `access`, `caller`, `node`, `view` and `pick`, `read`, [`relevance`], `changes`,
 //! `history` and `cache`, `groups` and `service_names`, `write` and `leases`, `audit`, `quotas` and `tenants`, `watch`,
 //! `answers`. Then `checks`, `alerts`, `members`, `clusters` (for the protocol between clusters), `backups`,
-//! `environment` and `metrics`.
+//! `embeddings`, `environment` and `metrics`.
 
 mod access;
 mod alerts;
@@ -31,6 +31,7 @@ mod catalog;
 mod changes;
 pub mod checks;
 mod clusters;
+mod embeddings;
 mod environment;
 mod error;
 mod groups;
@@ -70,6 +71,7 @@ pub use caller::{Caller, RequestContext, RequestTrace};
 pub use catalog::{Catalog, CatalogEntry, CatalogKey, CatalogSource};
 pub use changes::{ChangeSearch, LatestChanges, ListedChange, RecentChange};
 pub use clusters::{Clusters, PeerTermsId, PeerUsage, Refresh, RefreshResult, mark_refreshed};
+pub use embeddings::{EmbeddingsConfig, WordsOnly};
 pub use error::{Compacted, Error};
 pub use groups::{ChangeMinute, Group, GroupKey, GroupPage, GroupSearch, GroupShare, GroupSort, StatusCounts};
 pub use leases::{HandledLeases, LeaseReport};
@@ -79,7 +81,7 @@ pub use node::{Node, NodeConfig};
 pub use pick::Choice;
 pub use read::{BackupStream, ReadPoint};
 pub use readers::{Share, Urgency, WorkKind, pause};
-pub use relevance::Relevant;
+pub use relevance::{Relevant, Task, TaskResult};
 pub use secret::Secret;
 pub use service_names::ServiceNames;
 pub use tenants::{TenantOverview, TenantPage};

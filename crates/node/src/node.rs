@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt};
 use http::HeaderMap;
 use rollcall_net::Warning;
 use rollcall_net::outbound::Network;
 use rollcall_net::tls::Tls;
 use rollcall_registry::{Epoch, SignatureMode, State, TenantId, Viewer, WallTime};
-use rollcall_replica::{Check, NodeId, Replica};
+use rollcall_replica::{Check, NodeId, PendingNode, Replica};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -26,6 +26,7 @@ use crate::caller::{Caller, RequestContext, TENANT_DEFAULT};
 use crate::catalog::Catalogs;
 use crate::checks::{CheckConfig, Checker};
 use crate::clusters::Refresh;
+use crate::embeddings::{Embeddings, EmbeddingsConfig};
 use crate::environment;
 use crate::error::Error;
 use crate::groups::GroupCache;
@@ -34,6 +35,7 @@ use crate::metrics::Counters;
 use crate::pick::RoundRobin;
 use crate::quotas::{Quotas, RequestKind};
 use crate::readers::Pool;
+use crate::relevance::{DocumentReader, DocumentTexts, TextIndexes};
 use crate::service_names::ServiceLists;
 use crate::time::wall;
 use crate::view::Search;
@@ -61,8 +63,11 @@ pub struct NodeConfig {
     /// Networks to which the node may send alerts, apart from the public internet.
     pub alert_allow: Vec<Network>,
     pub watchers: WatcherLimits,
+    pub documents: DocumentReader,
     /// None if the node makes no backups by itself.
     pub backups: Option<BackupConfig>,
+    /// None if the node searches only by words.
+    pub embeddings: Option<EmbeddingsConfig>,
 }
 
 impl Default for NodeConfig {
@@ -77,7 +82,9 @@ impl Default for NodeConfig {
             checks: CheckConfig { enabled: true, allowed: Vec::new(), ca: None },
             alert_allow: Vec::new(),
             watchers: WatcherLimits { node_max: usize::MAX, tenant_max: usize::MAX },
+            documents: |_| DocumentTexts::default(),
             backups: None,
+            embeddings: None,
         }
     }
 }
@@ -90,6 +97,7 @@ pub struct Node(Arc<Shared>);
 struct Shared {
     config: NodeConfig,
     auth: Auth,
+    pending: OnceLock<PendingNode>,
     webhook_client: WebhookClient,
     counters: Counters,
     readers: Arc<Pool>,
@@ -98,7 +106,9 @@ struct Shared {
     stream_guards: StreamGuards,
     round_robin: RoundRobin,
     catalogs: Catalogs,
+    text_indexes: TextIndexes,
     service_lists: ServiceLists,
+    embeddings: Option<Embeddings>,
     backups: Backups,
     backup_permits: Arc<Semaphore>,
     /// Set by the protocol that refreshes copies of other clusters.
@@ -149,6 +159,7 @@ impl Node {
             auth,
             webhook_client: WebhookClient::new(&config.alert_allow),
             backups: Backups::new(config.backups.clone(), counters.backups.clone()),
+            embeddings: config.embeddings.clone().map(|config| Embeddings::new(config, counters.embeddings.clone())),
             readers: Arc::new(Pool::new(cores, counters.readers.clone())),
             config,
             counters,
@@ -157,8 +168,10 @@ impl Node {
             stream_guards: StreamGuards::default(),
             round_robin: RoundRobin::default(),
             catalogs: Catalogs::default(),
+            text_indexes: TextIndexes::default(),
             service_lists: ServiceLists::default(),
             backup_permits: Arc::new(Semaphore::new(BACKUPS_MAX)),
+            pending: OnceLock::new(),
             refresh: OnceLock::new(),
             warnings: OnceLock::new(),
             certificates: OnceLock::new(),
@@ -205,7 +218,8 @@ impl Node {
         let (backups, permits) = (self.0.backups.clone(), self.0.backup_permits.clone());
         let (webhook_client, alert_counters) = (webhook_client.clone(), counters.alerts.clone());
         // Of one type, because tokio generates the code of a task for each type of future.
-        let background_tasks: [BoxFuture<'static, ()>; 6] = [
+        let background_tasks: [BoxFuture<'static, ()>; 7] = [
+            Box::pin(self.clone().keep_text_indexes(replica.clone())),
             Box::pin(self.clone().keep_catalogs(replica.clone())),
             Box::pin(backups.run(replica.clone(), permits, config.data_dir.clone(), draining.clone())),
             Box::pin(alerts::run(replica, webhook_client, alert_counters, deliveries, draining.clone())),
@@ -213,7 +227,8 @@ impl Node {
             Box::pin(checker.clone().guard_leases(ending.clone())),
             Box::pin(checker.run(draining.clone())),
         ];
-        for task in background_tasks {
+        let embeddings = self.0.embeddings.clone().map(|embeddings| embeddings.run(draining.clone()).boxed());
+        for task in background_tasks.into_iter().chain(embeddings) {
             tasks.spawn(task);
         }
         let node = self.clone();
@@ -284,7 +299,7 @@ impl Node {
     /// The checks that must pass before a load balancer sends requests to this node.
     pub fn readiness(&self) -> Vec<Check> {
         let Some(Running { replica, first_token, .. }) = self.0.running.get() else {
-            return vec![Check { name: "member", ok: false, detail: STARTING.to_owned() }];
+            return vec![Check { name: "member", ok: false, detail: self.why_no_member() }];
         };
         let shutting_down = self.0.draining.is_cancelled();
         let detail = if shutting_down { SHUTTING_DOWN } else { "the node is not shutting down" }.to_owned();
@@ -311,6 +326,7 @@ impl Node {
         let space = environment::disk_space(data_dir).and_then(environment::low_disk_space);
         let now =
             space.into_iter().chain(member_warnings.into_iter().flatten().flatten()).chain(self.0.backups.warning());
+        let now = now.chain(self.embeddings().and_then(Embeddings::warning));
         let certificates = self.0.certificates.get().map(Tls::warnings);
         let certificates = certificates.into_iter().flatten();
         now.chain(self.0.warnings.get().into_iter().flatten().cloned()).chain(certificates).collect()
@@ -399,9 +415,19 @@ impl Node {
         if self.lacks_token(identity) { RequestKind::Anonymous } else { RequestKind::Other }
     }
 
+    /// Lets the node say what it waits for until it is a member. Only the first call counts.
+    pub fn set_pending(&self, pending: PendingNode) {
+        let _ = self.0.pending.set(pending);
+    }
+
+    fn why_no_member(&self) -> String {
+        let waits_for = self.0.pending.get().and_then(PendingNode::waits_for);
+        waits_for.map_or_else(|| STARTING.to_owned(), |what| format!("the node is waiting for {what}"))
+    }
+
     /// Fails before the replica runs.
     pub(crate) fn try_running(&self) -> Result<&Running, Error> {
-        self.0.running.get().ok_or_else(|| Error::NotReady(vec![("member", STARTING.to_owned())]))
+        self.0.running.get().ok_or_else(|| Error::NotReady(vec![("member", self.why_no_member())]))
     }
 
     /// Never fails, because callers exist only once the replica runs.
@@ -419,6 +445,14 @@ impl Node {
 
     pub(crate) fn catalogs(&self) -> &Catalogs {
         &self.0.catalogs
+    }
+
+    pub(crate) fn embeddings(&self) -> Option<&Embeddings> {
+        self.0.embeddings.as_ref()
+    }
+
+    pub(crate) fn text_indexes(&self) -> &TextIndexes {
+        &self.0.text_indexes
     }
 
     pub(crate) fn counters(&self) -> &Counters {

@@ -25,6 +25,7 @@ pub(crate) struct Counters {
     pub(crate) checks: CheckMetrics,
     pub(crate) alerts: AlertMetrics,
     pub(crate) backups: BackupMetrics,
+    pub(crate) embeddings: EmbeddingMetrics,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -83,11 +84,20 @@ pub(crate) struct BackupMetrics {
     pub(crate) failures: Counter,
 }
 
+#[derive(Clone, Debug, Default)]
+pub(crate) struct EmbeddingMetrics {
+    pub(crate) missing: Gauge,
+    pub(crate) vectors: Gauge,
+    pub(crate) failing: Gauge,
+    pub(crate) failures: Counter,
+    pub(crate) fallbacks: Counter,
+}
+
 impl Node {
     /// Registers all metrics of the node. `with_tenants` adds those that name tenants, for readers that may know all
     /// tenants.
     pub fn register_metrics(&self, registry: &mut Registry, with_tenants: bool) {
-        let Counters { watch, answers, readers, checks, alerts, backups } = self.counters().clone();
+        let Counters { watch, answers, readers, checks, alerts, backups, embeddings } = self.counters().clone();
         let WatchMetrics { watchers, feeds, events, refused, resyncs } = watch;
         registry.register(
             "watchers",
@@ -145,6 +155,12 @@ impl Node {
         let BackupMetrics { made, failures } = backups;
         registry.register("backups", "Backups that this node made by itself and verified", made);
         registry.register("backup_failures", "Backups that this node could not complete", failures);
+        let EmbeddingMetrics { missing, vectors, failing, failures, fallbacks } = embeddings;
+        registry.register("embeddings_missing", "Distinct texts of instances that have no vector", missing);
+        registry.register("embeddings_cached", "Distinct texts of instances that have a vector", vectors);
+        registry.register("embeddings_failing", "1 while searches do not ask the embeddings endpoint", failing);
+        registry.register("embeddings_failures", "Failed attempts to get vectors from the endpoint", failures);
+        registry.register("embeddings_fallbacks", "Searches by words because the task got no vector", fallbacks);
         if with_tenants {
             registry.register_collector(Box::new(tenants::Collected(self.clone())));
         }

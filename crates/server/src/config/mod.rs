@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use rollcall_api::node_name::name_of_host;
 use rollcall_net::address::{is_loopback, is_wildcard, split_address};
 use rollcall_net::tls::{self, TlsPort};
-use rollcall_node::{BackupConfig, JwtConfig};
+use rollcall_node::{BackupConfig, EmbeddingsConfig, JwtConfig};
 
 use crate::protocols::{CommonSettings, OPEN_TO_CLIENTS};
 use crate::registration::RegistrationLimits;
@@ -94,6 +94,7 @@ impl Config {
             let source = std::error::Error::source(&error).map(|source| format!(": {source}"));
             fault("check_ca", &format!("{error}{}", source.unwrap_or_default()));
         }
+        self.embeddings(fault);
         for (key, message) in self.jwt().faults().into_iter().chain(self.protocols.faults(&self.common())) {
             fault(key, &message);
         }
@@ -111,6 +112,8 @@ impl Config {
             ("voters_min", "dead_node_removal_ms", self.dead_node_removal_ms == 0),
             ("check_allow", "checks", self.checks == Checks::Off),
             ("check_ca", "checks", self.checks == Checks::Off),
+            ("embeddings_model", "embeddings_url", self.embeddings_url.is_none()),
+            ("embeddings_key_file", "embeddings_url", self.embeddings_url.is_none()),
             ("backup_every", "backup_dir", self.backup_dir.is_none()),
             ("backups_kept", "backup_dir", self.backup_dir.is_none()),
         ];
@@ -174,6 +177,12 @@ impl Config {
     pub(crate) fn backups(&self) -> Option<BackupConfig> {
         let dir = absolute(self.backup_dir.as_deref()?);
         Some(BackupConfig { dir, interval: self.backup_every, kept: self.backups_kept })
+    }
+
+    /// The model for the search by meaning. None if the node has none.
+    pub(crate) fn embeddings(&self, fault: &mut impl FnMut(&str, &str)) -> Option<EmbeddingsConfig> {
+        let (model, key_file) = (self.embeddings_model.as_deref(), self.embeddings_key_file.as_deref());
+        EmbeddingsConfig::from_settings(self.embeddings_url.as_deref()?, model, key_file, fault)
     }
 
     /// The certificates of a port, or none if it has no TLS.

@@ -181,6 +181,13 @@ settings! {
         jwt_role_default: AccessRole, "ROLE" ("reader");
         /// Private networks to which the node may send alerts, such as 10.1.0.0/16.
         alert_allow: Vec<Network> = "", "NETWORK,…" ("none"), shared;
+        /// An OpenAI-compatible endpoint for the search by meaning, such as `http://127.0.0.1:11434/v1/embeddings`. It
+        /// gets the names and descriptions of instances and skills, and the tasks of callers.
+        embeddings_url: String, "URL" ("search by words");
+        /// The name of the model at embeddings_url.
+        embeddings_model: String, "MODEL", shared;
+        /// A file with the API key for embeddings_url. The node reads it for each request.
+        embeddings_key_file: PathBuf, "FILE";
         /// The domain name that identifies this registry's entries to clients of ARD and MCP.
         ard_publisher: String = "rollcall.localhost", "DOMAIN" in domain(), shared;
         /// The audit log: one JSON object for each change, with the caller, the time and the request. `-` is standard
