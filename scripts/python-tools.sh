@@ -39,8 +39,11 @@ check_python_sdk() (
     return
   fi
   cd sdk/python
-  "$home/bin/ruff" format --check . ../../examples/python ../../tests/{consul,kubernetes}
-  "$home/bin/ruff" check . ../../examples/python ../../tests/{consul,kubernetes}
+  "$home/bin/ruff" format --check . ../../examples/{python,search} ../../tests/{consul,kubernetes}
+  "$home/bin/ruff" check . ../../examples/{python,search} ../../tests/{consul,kubernetes}
+  if [[ -r "$home/../search/installed" ]]; then
+    "$home/bin/mypy" --cache-dir "$home/../search/mypy" --python-executable "$home/../search/bin/python" ../../examples/search
+  fi
   # They run side by side, because each uses one processor. What mypy found out about the packages also holds for the next checkout.
   "$home/bin/mypy" --cache-dir "$home/mypy" && "$home/bin/mypy" --cache-dir "$home/mypy" ../../tests/{consul,kubernetes} &
   "$home/bin/basedpyright" --pythonpath "$home/bin/python" || { wait "$!" || true; exit 1; }
@@ -179,6 +182,20 @@ want_protolink_sdk() {
 # The unmodified SDKs for MCP, in both generations, and for the API of its registry.
 want_mcp_sdk() {
   want_python_tools mcp "for tests and examples" "the tests with the SDK for MCP will be skipped" mcp==2.4.0
+}
+
+# What examples/search runs on, and its model.
+want_search_model() {
+  local home="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/search" without="the test of the search with a model will be skipped"
+  want_python_tools search "for tests and examples" "$without" \
+    mcp==2.4.0 onnxruntime==1.32.0 tokenizers==1.0.1 huggingface-hub==2.8.0
+  [[ -r "$home/installed" && ! -e "$home/has-model" ]] || return 0
+  say "Downloading the model Xenova/all-MiniLM-L6-v2 (90 MB) from Hugging Face."
+  if HF_HUB_CACHE="$home/models" "$home/bin/python" "$(dirname "${BASH_SOURCE[0]}")/../examples/search/model.py" --fetch; then
+    touch "$home/has-model"
+  else
+    say "The download failed; $without."
+  fi
 }
 
 want_other_mcp_sdks() {

@@ -30,6 +30,7 @@ mod protection;
 mod quotas;
 mod reads;
 mod restart;
+mod search_model;
 mod secured;
 mod signed;
 mod soorma;
