@@ -82,7 +82,7 @@ impl View<'_> {
 }
 
 /// Groups of statuses, the best first. Without statuses, they are those of [`rollcall_api::selection::STATUSES`].
-fn status_groups(statuses: Vec<Status>) -> Vec<Vec<Status>> {
+pub(crate) fn status_groups(statuses: Vec<Status>) -> Vec<Vec<Status>> {
     if statuses.is_empty() { vec![vec![Status::Active], vec![Status::Degraded]] } else { vec![statuses] }
 }
 

@@ -49,7 +49,7 @@ pub struct Filter {
     /// Whether protection keeps the instance although its lease has run out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspect: Option<bool>,
-    /// Not for searches that include other clusters' instances, whose keys have no index.
+    /// Among other clusters' instances, only ids are found without a scan.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     pub lookup: Option<Lookup>,
     /// Instances that this viewer may not see do not match.

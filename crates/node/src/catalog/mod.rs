@@ -166,7 +166,7 @@ async fn first<K>(
 }
 
 /// Searches the history only for a version that has been replaced.
-fn view_of(state: &State, instance: &Arc<Instance>) -> InstanceView {
+pub(crate) fn view_of(state: &State, instance: &Arc<Instance>) -> InstanceView {
     let current = state.get_by_lease(instance.lease).filter(|view| Arc::ptr_eq(&view.instance, instance));
     current.unwrap_or_else(|| state.view_of_past(instance))
 }

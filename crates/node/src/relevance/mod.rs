@@ -1,342 +1,147 @@
-//! Search by text: finds the instances whose words a text has, the most relevant first.
+//! Search by task: finds the instances that can do what a text says, the best first.
 //!
-//! The node keeps no index for this. A search goes through the texts of all instances that pass its filter. It does
-//! not split them into words, but reads only where a searched word can begin. Rare words count more than frequent ones.
-//! All numbers are integers, so every node sorts equal results in the same order.
+//! Each tenant has an index of its distinct texts, which follows the history outside the state machine. A search first
+//! brings it up to date, so it sees what a list would. A score depends only on texts that the caller may see (P10), and
+//! not on the filter or on the number of replicas.
 //!
-//! Read in this order: `words`, `query`.
+//! Read in this order: `words`, `texts`, `index`, `fit`, `results`, `follow`, `kept`.
 
-mod query;
+mod fit;
+mod follow;
+mod index;
+mod kept;
+mod results;
+mod texts;
 mod words;
 
-use std::cmp::Reverse;
+use std::sync::Arc;
 
 use rollcall_registry::query::LIMIT_MAX;
-use rollcall_registry::{Instance, InstanceView, Revision, Score};
+use rollcall_registry::{ForeignOrigin, Instance, InstanceView, Lookup, Revision, Score};
 
 use crate::caller::Caller;
-use crate::error::{Compacted, Error};
+use crate::embeddings::WordsOnly;
+use crate::error::Error;
 use crate::node::Node;
-use crate::readers::pause;
+use crate::pick::status_groups;
+use crate::readers::assert_measured;
 use crate::view::Search;
-use query::{Found, Reader, TextQuery, Texts, WordSet};
+use fit::Fits;
+pub(crate) use kept::TextIndexes;
+use results::{Purpose, Results};
+pub use texts::{DocumentReader, DocumentTexts, SkillTexts};
 
-/// How many instances one search reads. This takes some tenths of a second if all of them have different texts.
+/// A few sentences. Each word costs a walk through its postings.
+pub const TASK_BYTES_MAX: usize = 1_024;
+
+/// How many instances one search returns.
 pub const INSTANCES_MAX: usize = 100_000;
 
-/// What a word counts for in a name, a tag or the name of a capability, and elsewhere.
-const STRONG: u64 = 10;
-const WEAK: u64 = 6;
+/// A relevance below this is a poor match.
+pub const WEAK_BELOW: u8 = 30;
 
-/// An instance that a search by text found.
+/// What to search for, and which results are wanted.
+#[derive(Clone, Copy)]
+pub struct Task<'a> {
+    pub text: &'a str,
+    pub limit: usize,
+    /// Counting ends here, or at `limit` if that is more.
+    pub count_max: usize,
+    /// Repeats an earlier search, for its next page. The result is the same unless vectors, other clusters' instances
+    /// or the tenant's settings for ranks have changed.
+    pub at: Option<Revision>,
+    /// Gives one result for instances with the same name, version, description, protocol and capabilities.
+    pub groups_replicas: bool,
+    /// A condition that no filter can express.
+    pub fits: Option<&'a (dyn Fn(&Instance) -> bool + Sync)>,
+}
+
+impl<'a> Task<'a> {
+    pub fn new(text: &'a str, limit: usize) -> Self {
+        Self { text, limit, count_max: usize::MAX, at: None, groups_replicas: false, fits: None }
+    }
+}
+
+/// An instance that fits a task.
 #[derive(Clone, Debug)]
 pub struct Relevant {
     pub view: InstanceView,
-    /// How much of the text the instance covers, from 1 to 100.
+    /// Set if the instance belongs to another cluster.
+    pub origin: Option<ForeignOrigin>,
+    /// From 1 to 100. Only an exact name has 100.
     pub relevance: u8,
-    /// The instance's rank, which does not depend on the text.
+    /// The instance's rank, which does not depend on the task.
     pub score: Score,
+    /// The capabilities that fit, the best first.
+    pub skills: Arc<[Box<str>]>,
+    /// How many instances this result stands for.
+    pub replicas: usize,
+}
+
+#[derive(Clone, Debug)]
+pub struct TaskResult {
+    /// The best first. Equal ones are in the order of their ranks, then of their ids. Suspects come last.
+    pub found: Vec<Relevant>,
+    /// The number of all results, and of those among them that belong to other clusters.
+    pub total: usize,
+    pub foreign: usize,
+    pub revision: Revision,
+    /// None if the search went by meaning too.
+    pub words_only: Option<WordsOnly>,
 }
 
 impl Node {
-    /// Finds the instances that have words of a text, and for which `fits` returns true. The most relevant come
-    /// first. Equally relevant ones are in the order of their ranks, then of their ids. Suspects come last.
-    ///
-    /// `revision` repeats an earlier search, for the next page of its result. The result is the same unless the
-    /// tenant's settings for ranks have changed.
-    pub async fn find_relevant(
-        &self,
-        by: &Caller,
-        search: Search,
-        text: &str,
-        revision: Option<Revision>,
-        fits: impl Fn(&Instance) -> bool,
-    ) -> Result<(Vec<Relevant>, Revision), Error> {
-        let found = self.find_all_at(by, search.clone(), revision, INSTANCES_MAX, fits).await;
-        let found = found.map_err(|_| {
-            let oldest_known = self.running(by).replica.registry().read(|state| state.oldest_known());
-            Error::Compacted(Compacted::Forgotten { oldest_known })
-        })?;
-        let (found, revision) = found.ok_or(Error::SearchTooBroad { instances_max: INSTANCES_MAX })?;
-        Ok((self.rank_by_text(by, &search, text, found).await, revision))
+    /// Finds the instances of a search that fit a task. The search's order and page do not count.
+    pub async fn find_relevant(&self, by: &Caller, search: &Search, task: Task<'_>) -> Result<TaskResult, Error> {
+        self.search_by_task(by, search, task, Purpose::List).await
     }
 
-    async fn rank_by_text(
+    /// Narrows a search to the selectable instances that share the best fit, for [`View::choose`](crate::View::choose).
+    /// Returns these instances too.
+    pub async fn narrow_to_task(
+        &self,
+        by: &Caller,
+        mut search: Search,
+        task: Task<'_>,
+    ) -> Result<(Search, TaskResult), Error> {
+        let mut selectable = search.clone();
+        selectable.query.filter.statuses = status_groups(search.filter().statuses.clone()).concat();
+        let task = Task { limit: LIMIT_MAX, groups_replicas: false, ..task };
+        let result = self.search_by_task(by, &selectable, task, Purpose::Pick).await?;
+        let mut ids: Vec<_> = result.found.iter().map(|one| Lookup::Id(one.view.instance.id().into())).collect();
+        // Round robin counts by the filter, which must not change with the ranks.
+        ids.sort_unstable();
+        search.query.filter.lookup = Some(Lookup::Any(ids));
+        Ok((search, result))
+    }
+
+    async fn search_by_task(
         &self,
         by: &Caller,
         search: &Search,
-        text: &str,
-        found: Vec<InstanceView>,
-    ) -> Vec<Relevant> {
-        let relevant = relevant(text, found).await;
-        let mut scores = Vec::with_capacity(relevant.len());
-        for part in relevant.chunks(LIMIT_MAX) {
-            scores.extend(self.read(by, |view| view.scores(search, part.iter().map(|(view, _)| &*view.instance))));
-            pause().await;
-        }
-        let ranked = relevant.into_iter().zip(scores);
-        let mut ranked: Vec<_> =
-            ranked.map(|((view, relevance), score)| Relevant { view, relevance, score }).collect();
-        // Equal ones stay in the order of their ids.
-        ranked.sort_by_key(|one| (one.score.suspect, Reverse(one.relevance), Reverse(one.score.total)));
-        ranked
+        task: Task<'_>,
+        purpose: Purpose,
+    ) -> Result<TaskResult, Error> {
+        assert_measured();
+        let vector = match self.embeddings() {
+            // To a model, "which agents are there?" is close to some agents by chance.
+            Some(_) if !has_words(task.text) => Ok(None),
+            Some(model) => model.task(&by.tenant, task.text).await.map(Some),
+            None => Err(WordsOnly::NoModel),
+        };
+        let (failure, vector) = (vector.as_ref().err().copied(), vector.ok().flatten());
+        let mut follower = self.lock_index(by).await?;
+        let revision = follower.seek(&self.running(by).replica, task.at).await?;
+        let fits = Fits::new(&follower.index, search, task.text, vector.as_ref()).await;
+        let task = Task { limit: task.limit.min(INSTANCES_MAX), ..task };
+        let mut results = Results::new(&follower.index, search, task, purpose);
+        let found = results.collect(self, by, &fits).await;
+        let words_only = failure.or((vector.is_some() && fits.lacks_vectors).then_some(WordsOnly::VectorsMissing));
+        Ok(TaskResult { found, total: results.total, foreign: results.foreign, revision, words_only })
     }
 }
 
 /// Whether a text has words to search for. Some questions consist of words that say nothing about an agent.
 pub fn has_words(text: &str) -> bool {
-    TextQuery::new(text).count > 0
-}
-
-/// Returns the instances that have words of the text, with their relevance.
-pub async fn relevant(text: &str, instances: Vec<InstanceView>) -> Vec<(InstanceView, u8)> {
-    let query = TextQuery::new(text);
-    let mut reader = Reader::new(&query, rand::random());
-    let (mut found, mut last) = (Vec::with_capacity(instances.len()), None::<(Texts<'_>, Found)>);
-    for view in &instances {
-        let texts = Texts::from_instance(&view.instance);
-        let words = match last {
-            // Replicas have the same texts, and follow each other if they have similar ids.
-            Some((same, words)) if same == texts => words,
-            _ => reader.read(&texts),
-        };
-        last = Some((texts, words));
-        found.push(words);
-        pause().await;
-    }
-    let weights = weights(query.count, &found);
-    let all: u64 = weights.iter().sum();
-    let relevance = |found: Found| {
-        let covered = STRONG * sum(&weights, found.strong) + WEAK * sum(&weights, found.weak);
-        // A text is covered completely only if no word is missing, so this rounds down.
-        u8::try_from(covered * 100 / (STRONG * all).max(1)).expect("at most 100 percent").max(1)
-    };
-    let found = instances.into_iter().zip(found).filter(|(_, found)| found.strong | found.weak != 0);
-    found.map(|(view, found)| (view, relevance(found))).collect()
-}
-
-/// The weight of each word: the fewer instances have it, the more it says about them. With `n` of `N` instances, it
-/// is the logarithm of 1 + (N − n + 0.5) / (n + 0.5).
-fn weights(count: usize, found: &[Found]) -> Vec<u64> {
-    let mut having = vec![0; count];
-    for Found { strong, weak } in found {
-        numbers(strong | weak).for_each(|word| having[word] += 1);
-    }
-    let all = logarithm(2 * found.len() as u64 + 2);
-    having.into_iter().map(|having| all - logarithm(2 * having + 1)).collect()
-}
-
-fn sum(weights: &[u64], set: WordSet) -> u64 {
-    numbers(set).map(|word| weights[word]).sum()
-}
-
-/// The numbers of the words in a set.
-fn numbers(mut set: WordSet) -> impl Iterator<Item = usize> {
-    std::iter::from_fn(move || {
-        let lowest = set.trailing_zeros();
-        set &= set.checked_sub(1)?;
-        Some(lowest as usize)
-    })
-}
-
-/// The binary logarithm in units of 2⁻³². Floating-point logarithms differ between machines.
-fn logarithm(number: u64) -> u64 {
-    const FRACTION_BITS: u32 = 32;
-    let whole = number.ilog2();
-    // From 1 to 2, in units of 2⁻⁶³.
-    let mut rest = u128::from(number << (u64::BITS - 1 - whole));
-    let mut result = u64::from(whole);
-    for _ in 0..FRACTION_BITS {
-        rest = (rest * rest) >> 63;
-        let bit = rest >> 64;
-        rest >>= bit;
-        result = result << 1 | bit as u64;
-    }
-    result
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
-    use std::ops::Range;
-
-    use futures_util::FutureExt;
-    use proptest::collection::vec;
-    use proptest::prelude::*;
-    use proptest::sample::select;
-    use rollcall_registry::registration::{Capability, JsonText};
-    use rollcall_registry::{
-        ClusterTime, InstanceId, LeaseId, Metadata, MetadataValue, Presence, RareFields, Registration, ServiceName,
-        Status, TenantId, WallTime,
-    };
-
-    use super::words::stem;
-    use super::*;
-
-    fn instance(id: &str, name: &str, capabilities: &[&str], description: &str) -> InstanceView {
-        let names = (InstanceId::parse(id).unwrap(), ServiceName::parse(name).unwrap());
-        view(&Registration {
-            capabilities: capabilities.iter().map(|name| Capability { name: (*name).into(), detail: None }).collect(),
-            metadata: Metadata::new([("description", MetadataValue::Text(description))]),
-            ..Registration::new(names.0, names.1, "http://a", 1_000)
-        })
-    }
-
-    fn view(registration: &Registration) -> InstanceView {
-        let instance = Instance {
-            tenant: TenantId::parse("t").unwrap(),
-            registration: registration.pack(),
-            rare: RareFields::default(),
-            reported_status: Status::Active,
-            presence: Presence::Present,
-            lease: LeaseId(1),
-            revision: Revision(1),
-            created_revision: Revision(1),
-            registered_at: WallTime(0),
-        };
-        InstanceView { instance: instance.into(), deadline: ClusterTime(0), status_since: None }
-    }
-
-    fn search(text: &str, instances: &[InstanceView]) -> Vec<(String, u8)> {
-        let found = relevant(text, instances.to_vec()).now_or_never().unwrap();
-        found.into_iter().map(|(view, relevance)| (view.instance.id().to_owned(), relevance)).collect()
-    }
-
-    #[test]
-    fn relevance_is_the_covered_share_of_the_text() {
-        let all = [
-            instance("strong", "Hans", &["translate"], "For letters"),
-            instance("weak", "Lingua", &["x"], "Translates anything"),
-            instance("same", "Lingua", &["x"], "Translates anything"),
-            instance("none", "scale", &["weigh"], "Weighs parcels"),
-        ];
-        let found = |text: &str| search(text, &all);
-        let of = |pairs: &[(&str, u8)]| pairs.iter().map(|(id, n)| ((*id).to_owned(), *n)).collect::<Vec<_>>();
-        assert_eq!(found("who can translate?"), of(&[("strong", 100), ("weak", 60), ("same", 60)]));
-        assert_eq!(found("parcels"), of(&[("none", 60)]));
-        assert!(found("agents").is_empty());
-        // ln(10/7) of ln(10/7) + ln(10/3): three of four instances translate, one knows parcels.
-        assert_eq!(found("translate parcels"), of(&[("strong", 22), ("weak", 13), ("same", 13), ("none", 46)]));
-        assert_eq!(found("translate nonsense")[0].1, 13, "a word that no instance has counts too");
-    }
-
-    #[test]
-    fn logarithm_is_exact_to_few_units() {
-        for number in [1, 2, 3, 7, 10, 1_000, 200_002, u64::from(u32::MAX), 1 << 40] {
-            let expected = (number as f64).log2() * (1_u64 << 32) as f64;
-            assert!((logarithm(number) as f64 - expected).abs() <= 8.0, "{number}");
-        }
-    }
-
-    /// Words that match others in different ways, and some that only begin alike.
-    #[rustfmt::skip]
-    const WORDS: &[&str] = &[
-        "translate", "Translations", "TRANSLATING", "transport", "getWeather", "weather", "GitHub", "github", "aging",
-        "age", "dying", "die", "skies", "sky", "try", "tries", "AI", "a", "the", "for", "3D", "Überweisung",
-        "überweist", "für", "FÜR", "café", "перевод", "Перевод", "翻訳", "\u{212a}ubernetes", "kubernetes", "İstanbul",
-    ];
-
-    /// What is between words. Some of it has another form in JSON.
-    const BETWEEN: &[&str] = &[" ", " ", " ", "", "-", "_", "—", "’", ", ", "\n", "\"", "\\"];
-
-    fn text(words: Range<usize>) -> impl Strategy<Value = String> {
-        let pieces = vec((select(BETWEEN), select(WORDS)), words);
-        pieces.prop_map(|pieces| pieces.into_iter().flat_map(|(between, word)| [between, word]).collect())
-    }
-
-    /// A registration with its strong and its weak texts.
-    fn registration() -> impl Strategy<Value = (Registration, [String; 2])> {
-        let capabilities = vec((text(1..3), text(0..8)), 0..3);
-        let texts = (vec(text(1..3), 0..3), capabilities, text(0..12), vec(text(0..6), 0..4));
-        (select(WORDS), texts).prop_map(|(name, (tags, capabilities, description, queries))| {
-            let capability = |(name, description): &(String, String)| {
-                let detail = serde_json::json!({ "description": description }).to_string();
-                Capability { name: name.as_str().into(), detail: Some(JsonText(detail.into())) }
-            };
-            let json = serde_json::json!(queries).to_string();
-            let pairs = [
-                ("description", MetadataValue::Text(&description)),
-                ("representative_queries", MetadataValue::Json(&json)),
-            ];
-            let registration = Registration {
-                tags: tags.iter().map(|tag| tag.as_str().into()).collect(),
-                capabilities: capabilities.iter().map(capability).collect(),
-                metadata: Metadata::new(pairs),
-                ..Registration::new(
-                    InstanceId::parse("a").unwrap(),
-                    ServiceName::parse(name).unwrap(),
-                    "http://a",
-                    1_000,
-                )
-            };
-            let (names, descriptions): (Vec<_>, Vec<_>) = capabilities.into_iter().unzip();
-            let strong = [vec![name.to_owned()], tags, names].concat().join("\n");
-            (registration, [strong, [vec![description], descriptions, queries].concat().join("\n")])
-        })
-    }
-
-    fn words_of(text: &str) -> impl Iterator<Item = &str> {
-        text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty())
-    }
-
-    /// Puts a blank where `getWeather` changes case.
-    fn spaced(text: &str) -> String {
-        text.chars().fold(String::new(), |mut spaced, c| {
-            if c.is_uppercase() && spaced.ends_with(char::is_lowercase) {
-                spaced.push(' ');
-            }
-            spaced.push(c);
-            spaced
-        })
-    }
-
-    /// How much of a text each instance covers, in hundredths. This is the formula, without any shortcut.
-    fn covered(text: &str, instances: &[[String; 2]]) -> Vec<f64> {
-        // A compound word stands for each of its parts.
-        let mut searched = BTreeMap::<String, BTreeSet<String>>::new();
-        for word in words_of(text) {
-            for part in words_of(&spaced(word)).filter_map(stem) {
-                searched.entry(part.clone()).or_default().extend([Some(part), stem(word)].into_iter().flatten());
-            }
-        }
-        let stems = |text: &String| -> BTreeSet<String> {
-            words_of(text).chain(words_of(&spaced(text))).filter_map(stem).collect()
-        };
-        let instances: Vec<_> = instances.iter().map(|texts| texts.each_ref().map(stems)).collect();
-        let weight = |forms: &BTreeSet<String>| {
-            let having = instances.iter().filter(|texts| texts.iter().any(|own| !own.is_disjoint(forms))).count();
-            let (all, having) = (instances.len() as f64, having as f64);
-            (1.0 + (all - having + 0.5) / (having + 0.5)).ln()
-        };
-        let share = |[strong, weak]: &[BTreeSet<String>; 2]| {
-            let part = |forms: &BTreeSet<String>| match (strong.is_disjoint(forms), weak.is_disjoint(forms)) {
-                (false, _) => 1.0,
-                (true, false) => 0.6,
-                (true, true) => 0.0,
-            };
-            let covered: f64 = searched.values().map(|forms| part(forms) * weight(forms)).sum();
-            100.0 * covered / searched.values().map(weight).sum::<f64>()
-        };
-        instances.iter().map(share).collect()
-    }
-
-    proptest! {
-        #[test]
-        fn relevance_is_that_of_the_plain_formula(query in text(1..6), all in vec(registration(), 1..6)) {
-            let (mut registrations, texts): (Vec<_>, Vec<_>) = all.into_iter().unzip();
-            for (n, registration) in registrations.iter_mut().enumerate() {
-                registration.id = InstanceId::parse(&n.to_string()).unwrap();
-            }
-            let found = search(&query, &registrations.iter().map(view).collect::<Vec<_>>());
-            let covered = covered(&query, &texts).into_iter().enumerate().filter(|(_, covered)| *covered > 0.0);
-            let covered: Vec<_> = covered.map(|(n, covered)| (n.to_string(), covered)).collect();
-            prop_assert_eq!(found.len(), covered.len(), "{:?} {:?}", found, covered);
-            for ((id, relevance), (expected, covered)) in found.iter().zip(&covered) {
-                prop_assert_eq!(id, expected);
-                // Both round a little differently.
-                let possible = [covered - 0.001, covered + 0.001].map(|covered| covered.max(1.0) as u8);
-                prop_assert!(possible.contains(relevance), "{}: {} {}", id, relevance, covered);
-            }
-        }
-    }
+    !words::terms(text, words::Side::Task).is_empty()
 }

@@ -1,9 +1,12 @@
-//! Splits texts into words, and reduces words to their stems.
-
-use std::borrow::Cow;
-use std::ops::Range;
+//! Splits texts of any script into the terms that the index compares.
 
 use frostem::{Algorithm, Stemmer};
+use icu_properties::props::{DefaultIgnorableCodePoint, Script};
+use icu_properties::{CodePointMapData, CodePointSetData};
+use unicase::UniCase;
+use unicode_normalization::UnicodeNormalization;
+use unicode_normalization::char::is_combining_mark;
+use unicode_segmentation::UnicodeSegmentation;
 
 /// Words that say nothing about an agent: common English words, the parts of contractions such as "don't", and words
 /// that nearly all agents have. Sorted.
@@ -22,173 +25,171 @@ const STOP_WORDS: &[&str] = &[
     "with", "won", "would", "wouldn", "you", "your", "yours", "yourself", "yourselves",
 ];
 
-/// What a character means for the end of a word.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Class {
-    /// Neither a letter nor a digit.
-    Separator,
-    LowerCase,
-    UpperCase,
-    /// A digit, or a letter without case.
-    Other,
+/// These scripts put no blanks between words, or none before their particles. Pairs of characters stand for words.
+const UNSPACED: [Script; 8] = [
+    Script::Han,
+    Script::Hiragana,
+    Script::Katakana,
+    Script::Hangul,
+    Script::Thai,
+    Script::Lao,
+    Script::Khmer,
+    Script::Myanmar,
+];
+
+/// No word is longer, and a stemmer can take quadratic time.
+const STEMMED_BYTES_MAX: usize = 64;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Side {
+    Index,
+    Task,
 }
 
-impl Class {
-    const ASCII: [Self; 128] = {
-        let mut classes = [Self::Separator; 128];
-        let mut byte = 0;
-        while byte < 128 {
-            classes[byte] = match byte as u8 {
-                b'a'..=b'z' => Self::LowerCase,
-                b'A'..=b'Z' => Self::UpperCase,
-                b'0'..=b'9' => Self::Other,
-                _ => Self::Separator,
-            };
-            byte += 1;
+/// A letter or digit with its marks.
+#[derive(Clone, Copy)]
+struct Letter<'t> {
+    text: &'t str,
+    base: char,
+    script: Script,
+}
+
+fn script_of(c: char) -> Script {
+    if c.is_ascii() { Script::Latin } else { CodePointMapData::<Script>::new().get(c) }
+}
+
+/// Without invisible characters, and with one form for each of the others.
+fn normalized(text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_owned();
+    }
+    let invisible = CodePointSetData::new::<DefaultIgnorableCodePoint>();
+    // A symbol ends a word, also if it is made of letters, as ™ is.
+    let spaced = |c: char| if c.is_alphanumeric() || is_combining_mark(c) { c } else { ' ' };
+    text.chars().filter(|c| !invisible.contains(*c)).map(spaced).nfkc().collect()
+}
+
+/// Calls `each` with the runs of letters and digits of one script. Unspaced scripts count as one.
+fn for_each_run<'t>(text: &'t str, mut each: impl FnMut(&[Letter<'t>])) {
+    let mut run = Vec::<Letter<'t>>::new();
+    let mut take = |text: &'t str| {
+        let (base, before) = (text.chars().next().unwrap_or(' '), run.last().map(|last| last.script));
+        let script = match script_of(base) {
+            Script::Common | Script::Inherited => before.unwrap_or(Script::Latin),
+            script => script,
+        };
+        let goes_on = |before| before == script || UNSPACED.contains(&before) && UNSPACED.contains(&script);
+        if before.is_some_and(|before| !base.is_alphanumeric() || !goes_on(before)) {
+            each(&run);
+            run.clear();
         }
-        classes
+        if base.is_alphanumeric() {
+            run.push(Letter { text, base, script });
+        }
     };
-
-    /// The class of the character at a position, and its bytes. None at the end of the text.
-    #[inline]
-    fn at(text: &str, position: usize) -> Option<(Self, usize)> {
-        let byte = *text.as_bytes().get(position)?;
-        match Self::ASCII.get(usize::from(byte)) {
-            Some(class) => Some((*class, 1)),
-            None => text[position..].chars().next().map(|c| (Self::from_char(c), c.len_utf8())),
-        }
+    if text.is_ascii() {
+        (0..text.len()).for_each(|at| take(&text[at..=at]));
+    } else {
+        text.graphemes(true).for_each(&mut take);
     }
-
-    fn from_char(c: char) -> Self {
-        if c.is_uppercase() {
-            Self::UpperCase
-        } else if c.is_lowercase() {
-            Self::LowerCase
-        } else if c.is_alphanumeric() {
-            Self::Other
-        } else {
-            Self::Separator
-        }
-    }
+    take(" ");
 }
 
-/// A run of letters and digits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Word<'t> {
-    pub(super) text: &'t str,
-    /// Whether an upper-case letter follows a lower-case one, as in `getWeather`.
-    pub(super) is_compound: bool,
-}
-
-impl<'t> Word<'t> {
-    /// Splits a compound word: `get` and `Weather`. Any other word has one part.
-    pub(super) fn parts(self) -> impl Iterator<Item = &'t str> {
-        let mut rest = self.text;
-        std::iter::from_fn(move || {
-            let (mut end, mut before) = (0, Class::Separator);
-            while let Some((class, bytes)) = Class::at(rest, end) {
-                if before == Class::LowerCase && class == Class::UpperCase {
-                    break;
-                }
-                (end, before) = (end + bytes, class);
+/// The parts of `getWeather`, `SQLRunner` and `S3Upload`. `PDFs` has only one.
+fn parts(run: &[Letter<'_>]) -> Vec<String> {
+    let is_lower = |at: usize| run.get(at).is_some_and(|letter| letter.base.is_lowercase());
+    let begins_word = |at: usize| is_lower(at + 1) && (run[at + 1].base != 's' || is_lower(at + 2));
+    let mut parts = Vec::<String>::new();
+    for (at, letter) in run.iter().enumerate() {
+        match parts.last_mut() {
+            Some(part) if !(letter.base.is_uppercase() && (is_lower(at - 1) || begins_word(at))) => {
+                part.push_str(letter.text);
             }
-            let (part, others) = rest.split_at(end);
-            rest = others;
-            (!part.is_empty()).then_some(part)
-        })
+            _ => parts.push(letter.text.to_owned()),
+        }
+    }
+    parts
+}
+
+/// Without case and accents. The marks of Indic scripts and of kana make other letters, so they stay.
+fn folded(word: &str) -> String {
+    if word.is_ascii() {
+        return word.to_ascii_lowercase();
+    }
+    let (mut folded, mut script) = (String::new(), Script::Latin);
+    for c in UniCase::new(word).to_folded_case().nfd() {
+        if !is_combining_mark(c) {
+            script = script_of(c);
+        } else if [Script::Latin, Script::Greek, Script::Cyrillic, Script::Arabic, Script::Hebrew].contains(&script) {
+            continue;
+        }
+        // Unicode does not decompose these.
+        match c {
+            'æ' => folded.push_str("ae"),
+            'œ' => folded.push_str("oe"),
+            'đ' => folded.push('d'),
+            'ı' => folded.push('i'),
+            'ł' => folded.push('l'),
+            'ø' => folded.push('o'),
+            c => folded.push(c),
+        }
+    }
+    folded
+}
+
+/// What a word shares with its other forms, in the most common language of its script.
+fn stem(word: &str, script: Script) -> String {
+    let by = |algorithm, word: &str| Stemmer::new(algorithm).stem(word).into_owned();
+    match script {
+        _ if word.len() > STEMMED_BYTES_MAX => folded(word),
+        Script::Latin => by(Algorithm::English, &folded(word)),
+        Script::Cyrillic => folded(&by(Algorithm::Russian, &word.to_lowercase())),
+        Script::Arabic => by(Algorithm::Arabic, &folded(word)),
+        _ => folded(word),
     }
 }
 
-pub(super) fn words(text: &str) -> impl Iterator<Item = Word<'_>> {
-    let mut position = 0;
-    std::iter::from_fn(move || {
-        let (mut before, mut bytes) = Class::at(text, position)?;
-        while before == Class::Separator {
-            position += bytes;
-            (before, bytes) = Class::at(text, position)?;
-        }
-        let (start, mut is_compound) = (position, false);
-        position += bytes;
-        while let Some((class, bytes)) = Class::at(text, position).filter(|(class, _)| *class != Class::Separator) {
-            is_compound |= before == Class::LowerCase && class == Class::UpperCase;
-            (position, before) = (position + bytes, class);
-        }
-        Some(Word { text: &text[start..position], is_compound })
-    })
-}
-
-/// How many bytes [`for_each_start`] reads before it reports their starts: one for each bit of a number.
-const BLOCK_BYTES: usize = 64;
-
-/// The highest bit of eight bytes. It marks a byte, because in ASCII it is free.
-const MARKS: u64 = each(0x80);
-
-/// Eight times the same byte.
-const fn each(byte: u8) -> u64 {
-    u64::from_ne_bytes([byte; 8])
-}
-
-/// Marks the bytes from `first` on. All bytes must be ASCII, so that no sum reaches the next byte.
-const fn at_least(bytes: u64, first: u8) -> u64 {
-    bytes + each(0x80 - first)
-}
-
-/// Calls `each_start` with the positions in a text where a word or a part of one can begin, in order. It skips
-/// lower-case letters that follow another one, and most of what is between words. It skips no byte outside ASCII,
-/// because only a decoder knows what that is.
-///
-/// Unlike [`words`], this reads eight bytes at once, and needs no branch for each character.
-pub(super) fn for_each_start(text: &str, mut each_start: impl FnMut(usize)) {
-    // Marks which of the last eight bytes are lower-case letters.
-    let mut lower_case: u64 = 0;
-    // Bit `n` of the result stands for byte `n`.
-    let mut read = |bytes: [u8; 8]| {
-        let bytes = u64::from_le_bytes(bytes);
-        let (ascii, before) = (bytes & !MARKS, lower_case >> 56);
-        lower_case = at_least(ascii, b'a') & !at_least(ascii, b'z' + 1) & MARKS;
-        let within_words = lower_case & ((lower_case << 8) | before);
-        let starts = ((at_least(ascii, b'0') & !within_words) | bytes) & MARKS;
-        // The product has the eight marks side by side in its highest byte.
-        (starts >> 7).wrapping_mul(0x0102_0408_1020_4080) >> 56
+/// The terms of a text, in order and with repetitions.
+pub(super) fn terms(text: &str, side: Side) -> Vec<String> {
+    let (text, mut terms) = (normalized(text), Vec::new());
+    let is_shouted = text.contains(' ') && !text.contains(char::is_lowercase);
+    let counts = |word: &String| {
+        // As in "IT support".
+        let is_acronym = !is_shouted && word.len() > 1 && !word.contains(char::is_lowercase);
+        is_acronym || STOP_WORDS.binary_search(&word.to_ascii_lowercase().as_str()).is_err()
     };
-    for (n, block) in text.as_bytes().chunks(BLOCK_BYTES).enumerate() {
-        let (whole, rest) = block.as_chunks::<8>();
-        let mut starts: u64 = 0;
-        for (k, bytes) in whole.iter().enumerate() {
-            starts |= read(*bytes) << (8 * k);
+    for_each_run(&text, |run| {
+        if UNSPACED.contains(&run[0].script) {
+            terms.extend(run.windows(2).map(|pair| [pair[0].text, pair[1].text].concat()));
+            // One character can be a word. A task means it so only if it stands alone.
+            for same in run.chunk_by(|a, b| a.script == b.script) {
+                let has_words = [Script::Han, Script::Hangul].contains(&same[0].script);
+                if run.len() == 1 || has_words && (side == Side::Index || same.len() == 1) {
+                    terms.extend(same.iter().map(|letter| letter.text.to_owned()));
+                }
+            }
+        } else {
+            let mut words = parts(run);
+            // Other texts have `github` for `GitHub`.
+            if words.len() > 1 {
+                words.push(words.concat());
+            }
+            terms.extend(words.into_iter().filter(counts).map(|word| stem(&word, run[0].script)));
         }
-        if !rest.is_empty() {
-            let mut padded = [0; 8];
-            padded[..rest.len()].copy_from_slice(rest);
-            starts |= read(padded) << (8 * whole.len());
-        }
-        while starts != 0 {
-            each_start(BLOCK_BYTES * n + starts.trailing_zeros() as usize);
-            starts &= starts - 1;
-        }
-    }
+    });
+    terms
 }
 
-/// The letters, digits and bytes outside ASCII around a position, up to the next other characters. All words in it are
-/// whole.
-pub(super) fn run_around(text: &str, position: usize) -> Range<usize> {
-    let is_between = |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphanumeric();
-    let (before, after) = text.as_bytes().split_at(position);
-    let start = before.iter().rposition(is_between).map_or(0, |last| last + 1);
-    let end = after.iter().position(is_between).map_or(text.len(), |length| position + length);
-    start..end
+/// A name with blanks between its words, as a model reads it best.
+pub(super) fn spaced(name: &str) -> String {
+    let mut words = Vec::new();
+    for_each_run(&normalized(name), |run| words.extend(parts(run)));
+    if words.is_empty() { name.to_owned() } else { words.join(" ") }
 }
 
-/// The stem that a word shares with its other forms. None for a stop word.
-pub(super) fn stem(word: &str) -> Option<String> {
-    let word = word.to_lowercase();
-    if STOP_WORDS.binary_search(&word.as_str()).is_ok() {
-        return None;
-    }
-    Some(match Stemmer::new(Algorithm::English).stem(&word) {
-        Cow::Borrowed(_) => word,
-        Cow::Owned(stem) => stem,
-    })
+/// What the spellings of a name have in common: `get_order`, `getOrder` and "Get order".
+pub(super) fn plain_name(name: &str) -> String {
+    folded(&spaced(name).replace(' ', ""))
 }
 
 #[cfg(test)]
@@ -196,40 +197,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_split_at_everything_but_letters_and_digits() {
-        let split = |text| -> Vec<_> { words(text).flat_map(Word::parts).collect() };
-        assert_eq!(split("Weather, for any city (v2)!"), ["Weather", "for", "any", "city", "v2"]);
-        assert_eq!(split("get_weather/getWeather-HTTPServer"), ["get", "weather", "get", "Weather", "HTTPServer"]);
-        assert_eq!(split("Übersetzt Briefe — schnellÜber"), ["Übersetzt", "Briefe", "schnell", "Über"]);
-        assert_eq!(split(" \u{2014}\n"), [""; 0]);
-        let compounds: Vec<_> = words("getWeather Weather").map(|word| (word.text, word.is_compound)).collect();
-        assert_eq!(compounds, [("getWeather", true), ("Weather", false)]);
+    fn names_are_split_into_words() {
+        assert_eq!(spaced("get_weather/getWeather-HTTPServer.v2"), "get weather get Weather HTTP Server v2");
+        assert_eq!(spaced("listPDFs S3Upload 解析PDF文件"), "list PDFs S3 Upload 解析 PDF 文件");
+        assert_eq!(plain_name("Get Örder"), plain_name("get_order"));
     }
 
     #[test]
-    fn starts_include_those_of_words_and_parts() {
-        let starts = |text: &str| {
-            let mut starts = Vec::new();
-            for_each_start(text, |start| starts.push(start));
-            starts
-        };
-        assert_eq!(starts("get weather, (v)"), [0, 4, 14]);
-        assert_eq!(starts("getWeather 3d"), [0, 3, 4, 11, 12]);
-        assert_eq!(starts("a—b é"), [0, 1, 2, 3, 4, 6, 7]);
-        assert_eq!(starts(&"word ".repeat(40)), (0..40).map(|n| 5 * n).collect::<Vec<usize>>());
-        assert_eq!(starts(""), [0_usize; 0]);
-        assert_eq!(run_around("a getWeather b", 5), 2..12);
-        assert_eq!(run_around("schön", 3), 0..6);
-    }
-
-    #[test]
-    fn forms_of_a_word_share_a_stem() {
-        for (one, other) in [("translate", "Translations"), ("running", "RUNS"), ("city", "cities")] {
-            assert!(stem(one).is_some() && stem(one) == stem(other), "{one} {other}");
-        }
-        for word in ["the", "Who", "AGENTS", "tool", "find"] {
-            assert_eq!(stem(word), None, "{word}");
-        }
+    fn stop_words_are_no_terms() {
+        assert!(terms("Find the agents that can do it", Side::Task).is_empty());
+        assert_eq!(terms("the IT agent", Side::Task), ["it"]);
         assert!(STOP_WORDS.is_sorted(), "they are searched by halves");
     }
 }

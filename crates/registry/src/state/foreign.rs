@@ -5,10 +5,10 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use smallvec::SmallVec;
 
-use super::State;
 use super::peer_changes::{PeerChangeRecord, PeerChanges};
 use super::tables::{Row, RowFormat, Table, TrackedTable};
 use super::tenant_settings::change_kind;
+use super::{Lookup, State};
 use crate::digest::{self, DigestFields};
 use crate::federation::{
     FOREIGN_BYTES_MAX, FOREIGN_BYTES_MAX_OF_PEER, FOREIGN_MAX, FOREIGN_MAX_OF_PEER, ForeignInstance, ForeignKey,
@@ -111,7 +111,26 @@ impl ForeignEntries {
 
     /// A tenant's instances that match a filter.
     pub(crate) fn matches(&self, tenant: &TenantId, filter: &Filter) -> Matches<'_> {
-        self.tenants.get(tenant).map(|own| filter.find(&own.index, &own.ids)).unwrap_or_default()
+        let found = self.tenants.get(tenant).map(|own| filter.find(&own.index, &own.ids)).unwrap_or_default();
+        let Some(lookup) = &filter.lookup else { return found };
+        let mut slots = Slots::default();
+        self.look_up(tenant, lookup, &found, &mut slots);
+        found.within(slots)
+    }
+
+    /// Adds the slots that meet a condition. For anything but ids, it reads all instances in `among`.
+    fn look_up(&self, tenant: &TenantId, lookup: &Lookup, among: &Matches<'_>, slots: &mut Slots) {
+        let meets = |instance: &Instance| lookup.matches(instance, &instance.registration());
+        let found: Vec<Slot> = match lookup {
+            Lookup::Any(parts) => return parts.iter().for_each(|part| self.look_up(tenant, part, among, slots)),
+            Lookup::Id(id) => self.slots_with_id(tenant, id).collect(),
+            _ => among.slots().iter().filter(|slot| meets(&self.at(*slot).instance)).collect(),
+        };
+        for slot in found {
+            if !slots.contains(slot) {
+                slots.insert(slot);
+            }
+        }
     }
 
     /// The instances of all peers with this id.
