@@ -239,3 +239,26 @@ async fn transfer_measures_the_gap_of_each_handover(cluster: &Cluster) {
     assert!(number(&extra["gap_max_ms"]) >= number(&extra["gap_p50_ms"]), "{report:#}");
     assert_eq!(extra["acknowledged_and_lost"], 0);
 }
+
+#[tokio::test]
+async fn search_measures_recall_from_files_as_people_save_them() {
+    let (cluster, dir) = (Cluster::start(1).await, tempfile::tempdir().unwrap());
+    let file = |name: &str, text: &str| {
+        std::fs::write(dir.path().join(name), text).unwrap();
+        dir.path().join(name).display().to_string()
+    };
+    let agents = file("agents.tsv", "name\tdescription\tteam\nSkye\tWeather\tall\nLedger\tPays invoices\tall\n");
+    let table = file("a.csv", "\u{feff}Task;Agent\r\n\"weather; now\";Skye\r\npay the weather invoice;Skye\r\n;\r\n");
+    let lines =
+        file("a.jsonl", "{\"task\": \"invoice\", \"tool\": \"Ledger\"}\n\n{\"task\": \"x\", \"tool\": [\"Skye\"]}");
+    for (arguments, expected) in
+        [(&["--tasks", &table][..], [50.0, 100.0, 81.5]), (&["--tasks", &lines, "--group-by", "team"], [50.0; 3])]
+    {
+        let report = bench_without_errors(&cluster, "search", &[arguments, &["--agents", &agents]].concat()).await;
+        let figures = ["recall_at_1_percent", "recall_at_5_percent", "ndcg_at_5_percent"];
+        assert_eq!(figures.map(|name| number(&report["extra"][name])), expected, "{report:#}");
+        assert!(cluster.nodes[0].api.ids("").await.is_ok_and(|ids| ids.is_empty()));
+    }
+    let refused = run(&cluster, "search", &["--tasks", &file("b.csv", "task,agent\r\na,b\r\nc,\r\n")]).await;
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("line 3 has no text in `agent`"), "{refused:?}");
+}

@@ -31,6 +31,11 @@ async fn p15_no_lease_expires_while_readers_overload_the_nodes_and_a_follower_di
 
     let had_to_wait = |reader: &Value| reader["refused"] != 0 || reader["latency_p90_us"].as_u64() > Some(1_000_000);
     assert!(extra["readers"].as_object().unwrap().values().any(had_to_wait), "no overload: {report:#}");
+    for searcher in ["native_search", "native_pick_by_task", "mcp_find", "ard_search"] {
+        let asked =
+            ["answered", "refused", "unanswered"].map(|how| extra["readers"][searcher][how].as_u64().unwrap());
+        assert!(asked.iter().sum::<u64>() > 1, "{searcher} had no part in the overload: {report:#}");
+    }
     let killed = cluster.nodes.iter_mut().find(|node| extra["killed_address"] == node.client_address());
     assert!(killed.expect("a killed node").exit_status().is_some());
 }

@@ -13,6 +13,7 @@ mod mixed;
 mod other_writes;
 mod query;
 mod register;
+mod search;
 mod transfer;
 mod waiting;
 mod watch;
@@ -51,6 +52,8 @@ pub enum Workload {
     Dns(WithCommon<dns::Args>),
     /// Query by capability, tag and label, for the few instances that have all three
     Query(WithCommon<query::Args>),
+    /// Search by labelled tasks, and measure how often the right agent is found
+    Search(WithCommon<search::Args>),
     /// Mix heartbeats, lookups, queries and registrations by weight
     Mixed(Box<WithCommon<mixed::Args>>),
     /// Register many instances as fast as possible, and measure their memory
@@ -98,6 +101,7 @@ impl Workload {
             Self::Lookup(args) => args.run(access),
             Self::Dns(args) => args.run(access),
             Self::Query(args) => args.run(access),
+            Self::Search(args) => args.run(access),
             Self::Mixed(args) => args.run(access),
             Self::Fill(args) => args.run(access),
             Self::Hold(args) => args.run(access),

@@ -47,6 +47,8 @@ pub(super) const QUESTIONS: &[Question] = {
         ask("native_pick", 1_000, 10, Native("/api/services/pick?name=SERVICE&strategy=weighted")),
         ask("native_pick_of_all", 10, 10, Native("/api/services/pick?capabilities=SKILL&strategy=least_loaded")),
         ask("native_rank", 10, 10, Native("/api/services?capabilities=SKILL&sort=rank&requester_zone=a&limit=5")),
+        ask("native_search", 100, 60, Native("/api/services?task=WORDS&limit=5")),
+        ask("native_pick_by_task", 100, 60, Native("/api/services/pick?task=WORDS&strategy=least_loaded")),
         ask("consul_services", 10, 15, Get("/v1/catalog/services")),
         ask("consul_health", 200, 15, Get("/v1/health/service/SERVICE?stale&filter=Service.Meta.pod!=pNUMBER")),
         ask("consul_scan", 1, 15, Get("/v1/agent/services?filter=Meta.pod%20matches%20%22pNUMBER$%22")),

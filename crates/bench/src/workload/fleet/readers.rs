@@ -134,7 +134,8 @@ impl Reader {
     fn fill_in(&mut self, text: &str) -> String {
         let mut text = text.replace("SERVICE", &self.service()).replace("SKILL", COMMON_SKILL);
         if text.contains("WORDS") {
-            text = text.replace("WORDS", &words(3, &mut self.random));
+            // A plus separates words in a query string and in a task.
+            text = text.replace("WORDS", &words(3, &mut self.random).replace(' ', "+"));
         }
         let agent = self.readers.agents.choose(&mut self.random).expect("a fleet has services of each kind");
         let number = self.random.random_range(0..self.readers.population.slots());

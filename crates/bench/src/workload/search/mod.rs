@@ -1,0 +1,196 @@
+//! Asks labelled tasks as an agent does, by the MCP tool `find_agents`, and measures how often the answer is right.
+
+mod files;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use hyper::{Method, StatusCode};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::{Finished, Operation, Run, Work, with_operation};
+use crate::engine::{self, Load, Span};
+use crate::error::{Error, RequestError};
+use crate::http::{Call, Connection, KeepBody, uri};
+use crate::report::{Report, rounded};
+use files::LabelledTask;
+
+const RESULTS: usize = 5;
+const MCP: &[(&str, &str)] = &[("accept", "application/json, text/event-stream")];
+
+/// The agents of an interrupted run expire after this time.
+const TTL_MS: u32 = 3_600_000;
+
+/// A model that has made no vector for so long is not waited for.
+const MODEL_PATIENCE: Duration = Duration::from_secs(60);
+const MODEL_POLL: Duration = Duration::from_millis(250);
+
+#[derive(clap::Args, Clone, Debug)]
+pub struct Args {
+    /// Tasks with their right answers, as JSON, JSON Lines or CSV: `task`, and the name of an `agent` or a `tool`
+    #[arg(long, value_name = "FILE")]
+    tasks: PathBuf,
+    /// Agents to register for this run, in the same formats: `name` and `description` [default: search those that are
+    /// registered]
+    #[arg(long, value_name = "FILE")]
+    agents: Option<PathBuf>,
+    /// Register the entries with the same value in this column as the skills of one agent
+    #[arg(long, value_name = "COLUMN", requires = "agents")]
+    group_by: Option<String>,
+    /// Number of tasks to show whose first result is wrong
+    #[arg(long, value_name = "N", default_value_t = 10)]
+    misses: usize,
+}
+
+impl Work for Args {
+    // A reader of one tenant may measure its searches.
+    const NEEDS_STATUS: bool = false;
+
+    async fn run(&self, run: &Run) -> Result<Finished, Error> {
+        let tasks = files::tasks(&self.tasks)?;
+        let cards = self.agents.as_deref().map(|path| files::cards(path, self.group_by.as_deref())).transpose()?;
+        let (mut connection, mut ids) = (run.target.connect_any().await?, Vec::new());
+        let report = async {
+            for card in cards.iter().flatten() {
+                let id = format!("search-{}-{:06}", run.name, ids.len());
+                let call = Call::post(uri(format!("/a2a/agents?id={id}&ttl_ms={TTL_MS}")), card.to_string());
+                let sent = connection.send(&call.expect(StatusCode::CREATED)).await;
+                sent.map_err(|error| failed("register the agents")(about(&card["name"], &error)))?;
+                ids.push(id);
+            }
+            self.measure(run, tasks).await
+        }
+        .await;
+        let mut connection = run.target.connect_any().await?;
+        for id in ids {
+            let call = Call::new(Method::DELETE, uri(format!("/api/services/{id}")), "");
+            connection.send(&call).await.map_err(failed("deregister the agents"))?;
+        }
+        Ok(run.finish(report?))
+    }
+}
+
+impl Args {
+    async fn measure(&self, run: &Run, tasks: Vec<LabelledTask>) -> Result<Report, Error> {
+        let mut connection = run.target.connect_any().await?;
+        // The first search of a tenant builds its index.
+        find(&mut connection, "warm up").await.map_err(failed("search"))?;
+        let vectors_missing = wait_for_vectors(&mut connection).await;
+        let texts: Vec<_> = tasks.iter().map(|task| task.text.clone()).collect();
+        let sessions = with_operation(vec![connection], |_| Ask { texts: texts.clone(), answers: BTreeMap::new() });
+        let load =
+            Load { title: "search", kinds: &["search"], span: Span::Count(tasks.len() as u64), rate_per_s: None };
+        let (measured, mut sessions) = engine::run(&load, sessions, &run.processes).await;
+        let session = sessions.pop().expect("the engine returns its sessions");
+        let (mut judge, answers) =
+            (Judge { connection: session.connection, names: BTreeMap::new() }, session.operation.answers);
+
+        let (mut places, mut misses) = (Vec::new(), Vec::new());
+        for (number, answer) in &answers {
+            let LabelledTask { text, labels } = &tasks[*number];
+            let place = judge.place(answer, labels).await.map_err(failed("read an agent that was found"))?;
+            if place != Some(1) && misses.len() < self.misses {
+                let first = &answer["agents"][0]["name"];
+                misses.push(json!({ "task": text, "expected": labels, "first": first, "place": place }));
+            }
+            places.extend(place);
+        }
+        let percent = |gain: fn(f64) -> f64| {
+            rounded(100.0 * places.iter().fold(0.0, |sum, place| sum + gain(*place as f64)) / tasks.len() as f64, 1)
+        };
+        let own = json!({ "tasks": tasks.len(), "group_by": self.group_by });
+        Ok(run.report("search", own, &measured).with_extra(json!({
+            "recall_at_1_percent": percent(|place| f64::from(place < 2.0)),
+            "recall_at_5_percent": percent(|_| 1.0),
+            "ndcg_at_5_percent": percent(|place| 1.0 / (place + 1.0).log2()),
+            "searches_by_meaning": answers.values().filter(|answer| answer["search"]["by"] == "meaning").count(),
+            "vectors_missing": vectors_missing,
+            "misses": misses,
+        })))
+    }
+}
+
+fn failed(action: &'static str) -> impl Fn(RequestError) -> Error {
+    move |source| Error::Request { action, source }
+}
+
+fn about(subject: &Value, error: &RequestError) -> RequestError {
+    RequestError::Unexpected { what: format!("{subject}: {}", crate::record::chain(error)) }
+}
+
+async fn json_of(connection: &mut Connection, call: Call) -> Result<Value, RequestError> {
+    connection.send(&call.keep(KeepBody::All)).await?;
+    serde_json::from_slice(connection.body())
+        .map_err(|error| RequestError::Unexpected { what: format!("the answer is not JSON: {error}") })
+}
+
+async fn find(connection: &mut Connection, task: &str) -> Result<Value, RequestError> {
+    let params = json!({ "name": "find_agents", "arguments": { "task": task, "limit": RESULTS } });
+    let body = json!({ "jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params }).to_string();
+    let answer = json_of(connection, Call::post(uri("/mcp".to_owned()), body).with_headers(MCP)).await?;
+    answer.pointer("/result/structuredContent").cloned().ok_or_else(|| {
+        let reason = answer.pointer("/result/content/0/text").unwrap_or(&answer);
+        RequestError::Unexpected { what: format!("`{task:.60}`: {reason}") }
+    })
+}
+
+/// Returns how many vectors the node still lacks. None if it does not tell this client.
+async fn wait_for_vectors(connection: &mut Connection) -> Option<u64> {
+    let (call, mut least) = (Call::get(uri("/metrics".to_owned())).keep(KeepBody::All), (u64::MAX, Instant::now()));
+    loop {
+        connection.send(&call).await.ok()?;
+        let mut lines = str::from_utf8(connection.body()).ok()?.lines();
+        let missing: u64 = lines.find_map(|line| line.strip_prefix("rollcall_embeddings_missing "))?.parse().ok()?;
+        least = least.min((missing, Instant::now()));
+        if missing == 0 || least.1.elapsed() > MODEL_PATIENCE {
+            return Some(missing);
+        }
+        sleep(MODEL_POLL).await;
+    }
+}
+
+struct Ask {
+    texts: Vec<String>,
+    answers: BTreeMap<usize, Value>,
+}
+
+impl Operation for Ask {
+    async fn operate(&mut self, connection: &mut Connection, number: u64) -> Result<u64, RequestError> {
+        self.answers.insert(number as usize, find(connection, &self.texts[number as usize]).await?);
+        Ok(1)
+    }
+}
+
+/// Reads each result once in full, because `find_agents` shortens names and lists of skills.
+struct Judge {
+    connection: Connection,
+    /// By id: all that a label may call the agent.
+    names: BTreeMap<String, Vec<String>>,
+}
+
+impl Judge {
+    /// The place of the first right result, from 1.
+    async fn place(&mut self, answer: &Value, labels: &[String]) -> Result<Option<usize>, RequestError> {
+        for (place, agent) in (1..).zip(answer["agents"].as_array().into_iter().flatten()) {
+            let id = agent["id"].as_str().unwrap_or_default();
+            if !self.names.contains_key(id) {
+                let path = format!("/api/services/{}", utf8_percent_encode(id, NON_ALPHANUMERIC));
+                let whole = match json_of(&mut self.connection, Call::get(uri(path))).await {
+                    Err(RequestError::Refused { status: 404, .. }) => agent.clone(),
+                    whole => whole?,
+                };
+                let skills = whole["capabilities"].as_array().into_iter().flatten();
+                let skills = skills.map(|skill| skill.get("capability_name").unwrap_or(skill));
+                let names = skills.chain([&whole["id"], &whole["name"]]).filter_map(Value::as_str);
+                self.names.insert(id.to_owned(), names.map(str::to_owned).collect());
+            }
+            if labels.iter().any(|label| self.names[id].contains(label)) {
+                return Ok(Some(place));
+            }
+        }
+        Ok(None)
+    }
+}
