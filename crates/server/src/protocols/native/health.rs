@@ -128,7 +128,8 @@ pub(super) async fn livez(State(node): State<Node>) -> Result<Response, Failure>
 ///
 /// A node is ready if it knows a leader, has caught up, can write to its disk, and was not asked to stop. Warnings do
 /// not make it unready: `disk_space`, `clock_offset`, `auth_off`, `tls_expiry`, `tls_files`, `peer_tls_expiry`,
-/// `peer_tls_files`, `backup`, `other_cluster`, and from its start `slow_flush`, `filesystem`, `open_files`.
+/// `peer_tls_files`, `backup`, `embeddings`, `other_cluster`, and from its start `slow_flush`, `filesystem`,
+/// `open_files`.
 #[utoipa::path(
     get, path = "/readyz", tag = "health", operation_id = "readyz",
     params(("verbose" = Option<bool>, Query, description = "List all checks, and the warnings")),
