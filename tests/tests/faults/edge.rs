@@ -268,9 +268,9 @@ async fn run_schemathesis(phases: &str) {
     let seed = super::seed(1).to_string();
     let document = workspace().join("docs/openapi.json");
     // Streams never end, and random changes of the membership would break the cluster. Quotas come last, because a
-    // random quota would refuse most other requests.
+    // random quota would refuse most other requests. A source or an issuer would make the node call a random host.
     let paths = [
-        ["--exclude-path-regex", "watch|/ws/|backup|/api/cluster/(members|leader)|/api/quota"],
+        ["--exclude-path-regex", "watch|/ws/|backup|/api/cluster/(members|leader)|/api/(quota|sources|issuers/)"],
         ["--include-path", "/api/quota"],
     ];
     for paths in paths {
