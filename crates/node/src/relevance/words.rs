@@ -149,9 +149,19 @@ fn stem(word: &str, script: Script) -> String {
     }
 }
 
-/// The terms of a text, in order and with repetitions.
+/// Names such as C# and C++, which differ only by their signs.
+fn names_with_signs(text: &str) -> impl Iterator<Item = String> {
+    let has_signs = |word: &&str| {
+        let letters = word.strip_suffix("++").or_else(|| word.strip_suffix('#'));
+        letters.is_some_and(|letters| letters.ends_with(char::is_alphabetic))
+    };
+    let words = text.split(|c: char| !c.is_ascii_alphabetic() && !matches!(c, '+' | '#'));
+    words.filter(has_signs).map(str::to_ascii_lowercase)
+}
+
+/// The terms of a text, with repetitions.
 pub(super) fn terms(text: &str, side: Side) -> Vec<String> {
-    let (text, mut terms) = (normalized(text), Vec::new());
+    let (text, mut terms) = (normalized(text), Vec::from_iter(names_with_signs(text)));
     let is_shouted = text.contains(' ') && !text.contains(char::is_lowercase);
     let counts = |word: &String| {
         // As in "IT support".
@@ -201,6 +211,12 @@ mod tests {
         assert_eq!(spaced("get_weather/getWeather-HTTPServer.v2"), "get weather get Weather HTTP Server v2");
         assert_eq!(spaced("listPDFs S3Upload 解析PDF文件"), "list PDFs S3 Upload 解析 PDF 文件");
         assert_eq!(plain_name("Get Örder"), plain_name("get_order"));
+    }
+
+    #[test]
+    fn signs_keep_the_names_of_languages_apart() {
+        assert_eq!(terms("C#", Side::Task), ["c#", "c"]);
+        assert_eq!(terms("(C++17) + #", Side::Index), ["c++", "c", "17"]);
     }
 
     #[test]

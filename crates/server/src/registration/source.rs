@@ -131,7 +131,11 @@ impl ByAddress {
             (registration, url, None)
         } else {
             let server = fetch_server(node, by, &self.url, None, TIMEOUT).await.map_err(|error| {
-                Failure::coded_fault("tools_not_read", self.member, format!("leads to no MCP server: {error}"))
+                let is_elsewhere = [301, 302, 307, 308, 404]
+                    .into_iter()
+                    .any(|code| error == FetchError::from(RequestError::http_code(code)));
+                let hint = if is_elsewhere { "; give its exact URL, which usually ends with /mcp" } else { "" };
+                Failure::coded_fault("tools_not_read", self.member, format!("leads to no MCP server: {error}{hint}"))
             })?;
             (tools::registration(&server, &self.url, &self.terms, limits), self.url.clone(), Some(server.tools))
         };
