@@ -30,7 +30,7 @@ impl EmbeddingsConfig {
         let url = endpoint_url(url).inspect_err(|message| fault("embeddings_url", message));
         let model = model.map(str::trim).filter(|model| !model.is_empty());
         if model.is_none() {
-            fault("embeddings_model", "must be given with embeddings_url");
+            fault("embeddings_url", "needs embeddings_model");
         }
         if let Some(path) = key_file
             && let Err(error) = read_key(path)

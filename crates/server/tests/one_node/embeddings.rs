@@ -294,7 +294,7 @@ fn faulty_settings_are_named_without_their_secrets() {
     };
     let Err(error) = settings.resolve() else { panic!("the settings were accepted") };
     let error = format!("{error:?}");
-    for fault in ["embeddings_url: must have no user", "embeddings_model: must be given", "must have only the key"] {
+    for fault in ["embeddings_url: must have no user", "embeddings_url: needs", "must have only the key"] {
         assert!(error.contains(fault) && !error.contains("hidden"), "{error}");
     }
 }
