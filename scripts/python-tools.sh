@@ -15,6 +15,7 @@ want_kubernetes() {
     kubernetes-helm=4.2 kubernetes-client=1.34 kubernetes-server=1.34 etcd=3.4 ||
     say "Helm and Kubernetes could not be installed by micromamba; the tests of the chart will be skipped."
   want_system_program ip iproute2 "the tests with Kubernetes will be skipped"
+  want_system_program openssl openssl "the control plane of Kubernetes will not start"
 }
 
 # Schemathesis generates valid and invalid requests from docs/openapi.json. Without it, its test is skipped.

@@ -23,7 +23,7 @@ jobs:
           path: ~/.cache/rollcall/rocksdb
           key: gate-rocksdb-${{ hashFiles('Cargo.lock', 'scripts/rocksdb') }}
       - run: rustup toolchain install 1.95.0 --profile default && rustup default 1.95.0
-      # The comparison with Consul needs it from conda-forge.
+      # Consul, Helm and Kubernetes come only from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}
       # Network faults and the full disk need root.
