@@ -181,10 +181,6 @@ async fn http_connection<B>(
     // A client without an address is already gone.
     let Ok(address) = stream.peer_addr() else { return };
     let address = ClientAddress(address.ip().to_canonical());
-    let handler = move |mut request: Request<Incoming>, status: ConnectionStatus| {
-        request.extensions_mut().insert(address);
-        handler(request, status)
-    };
     let accepted = tokio::select! {
         accepted = acceptor.accept(stream) => accepted,
         () = stop.cancelled() => return,
@@ -200,6 +196,14 @@ async fn http_connection<B>(
             tracing::debug!(%error, "a client's TLS handshake failed");
             return;
         }
+    };
+    let certificate = tls::ClientCertificate::of(&stream).map(Arc::new);
+    let handler = move |mut request: Request<Incoming>, status: ConnectionStatus| {
+        request.extensions_mut().insert(address);
+        if let Some(certificate) = &certificate {
+            request.extensions_mut().insert(certificate.clone());
+        }
+        handler(request, status)
     };
     let status = if over_limit {
         ConnectionStatus::OverLimit

@@ -114,7 +114,7 @@ async fn start(dir: &std::path::Path) -> (Node, Replica, Caller) {
     let node =
         Node::new(NodeConfig { data_dir: dir.to_owned(), ..NodeConfig::default() }).expect("there are no keys");
     node.start(replica.clone(), None);
-    let identity = node.identify(None, None, &HeaderMap::new()).await.expect("authentication is off");
+    let identity = node.identify(None, None, None, &HeaderMap::new()).await.expect("authentication is off");
     let context = RequestContext {
         tenant: None,
         reach: RequiredReach::Tenant,

@@ -2,6 +2,7 @@
 //! target of its own. A request that changes nothing has no event, and neither has a heartbeat that only renews a
 //! lease.
 
+use rollcall_registry::binding::{Binding, BindingCommand, BindingKey};
 use rollcall_registry::{
     AccessTokenCommand, Command, DefinitionChange, DefinitionKey, FederationCommand, HealthChange, JoinTokenCommand,
     OrderKind, Outcome, Reach, Refusal, Revision, SettingChange, SignatureCommand, Subject, TenantId,
@@ -37,7 +38,7 @@ impl AuditRecord {
             Command::Heartbeat { status: None, metadata: None, .. } => return None,
             Command::Heartbeat { tenant, id, .. } => ("update", Some(tenant), id.to_string()),
             Command::Deregister { tenant, id, .. } => ("deregister", Some(tenant), id.to_string()),
-            Command::Define { tenant, change } => {
+            Command::Define { tenant, change, .. } => {
                 let (action, id) = describe_definition(change);
                 (action, Some(tenant), id)
             }
@@ -60,6 +61,10 @@ impl AuditRecord {
             }
             Command::Signatures(SignatureCommand::RemoveKey { tenant, owner }) => {
                 ("owner_key.remove", Some(tenant), owner.to_string())
+            }
+            Command::Binding(command) => {
+                let (action, name) = describe_binding(command);
+                (action, None, name)
             }
             Command::JoinToken(JoinTokenCommand::Create { id, .. }) => ("join_token.create", None, id.to_string()),
             Command::JoinToken(JoinTokenCommand::Revoke { id }) => ("join_token.revoke", None, id.to_string()),
@@ -228,6 +233,7 @@ fn describe_setting(change: &SettingChange) -> (&'static str, String) {
         }
         SettingChange::Trust { owner, trust: Some(_) } => ("trust.set", owner.to_string()),
         SettingChange::Trust { owner, trust: None } => ("trust.forget", owner.to_string()),
+        SettingChange::Access(mode) => ("access.set", mode.to_string()),
         SettingChange::Ranking(Some(_)) => ("ranking.set", String::new()),
         SettingChange::Ranking(None) => ("ranking.reset", String::new()),
         SettingChange::Quota(Some(_)) => ("quota.set", String::new()),
@@ -240,6 +246,15 @@ fn describe_setting(change: &SettingChange) -> (&'static str, String) {
         SettingChange::Target { name, target: Some(_) } => ("alerts.set", name.to_string()),
         SettingChange::Target { name, target: None } => ("alerts.remove", name.to_string()),
         SettingChange::AlertProgress { name, .. } => ("alerts.told", name.to_string()),
+    }
+}
+
+fn describe_binding(command: &BindingCommand) -> (&'static str, String) {
+    match command {
+        BindingCommand::Put(Binding::Issuer(name, _)) => ("issuer.set", name.to_string()),
+        BindingCommand::Put(Binding::Rule(name, _)) => ("binding_rule.set", name.to_string()),
+        BindingCommand::Remove(BindingKey::Issuer(name)) => ("issuer.remove", name.to_string()),
+        BindingCommand::Remove(BindingKey::Rule(name)) => ("binding_rule.remove", name.to_string()),
     }
 }
 

@@ -7,8 +7,8 @@ use futures_util::future::{BoxFuture, FutureExt};
 use http::HeaderMap;
 use rollcall_net::Warning;
 use rollcall_net::outbound::Network;
-use rollcall_net::tls::Tls;
-use rollcall_registry::{Epoch, SignatureMode, State, TenantId, Viewer, WallTime};
+use rollcall_net::tls::{ClientCertificate, Tls};
+use rollcall_registry::{Epoch, Scopes, SignatureMode, State, TenantId, Viewer, WallTime};
 use rollcall_replica::{Check, NodeId, PendingNode, Replica};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -36,6 +36,7 @@ use crate::pick::RoundRobin;
 use crate::quotas::{Quotas, RequestKind};
 use crate::readers::Pool;
 use crate::relevance::{DocumentReader, DocumentTexts, TextIndexes};
+use crate::scopes::{AliasReader, FULL_SCOPES_LEVEL};
 use crate::service_names::ServiceLists;
 use crate::time::wall;
 use crate::view::Search;
@@ -64,6 +65,7 @@ pub struct NodeConfig {
     pub alert_allow: Vec<Network>,
     pub watchers: WatcherLimits,
     pub documents: DocumentReader,
+    pub aliases: AliasReader,
     /// None if the node makes no backups by itself.
     pub backups: Option<BackupConfig>,
     /// None if the node searches only by words.
@@ -83,6 +85,7 @@ impl Default for NodeConfig {
             alert_allow: Vec::new(),
             watchers: WatcherLimits { node_max: usize::MAX, tenant_max: usize::MAX },
             documents: |_| DocumentTexts::default(),
+            aliases: |_| Vec::new(),
             backups: None,
             embeddings: None,
         }
@@ -339,11 +342,12 @@ impl Node {
         &self,
         need: Option<Need>,
         token: Option<&str>,
+        certificate: Option<&ClientCertificate>,
         headers: &HeaderMap,
     ) -> Result<Identity, Error> {
         let Some(need) = need.filter(|_| self.requires_auth()) else { return Ok(Identity::anonymous()) };
         match &self.try_running()?.gate {
-            Some(gate) => gate.authorize(need, token, headers).await,
+            Some(gate) => gate.authorize(need, token, certificate, headers).await,
             None => Ok(Identity::anonymous()),
         }
     }
@@ -373,7 +377,7 @@ impl Node {
 
     /// Counts a request to its tenant's quota, and returns its caller.
     pub fn accept(&self, identity: Identity, context: RequestContext) -> Result<Caller, Error> {
-        let quotas = &self.try_running()?.quotas;
+        let Running { quotas, replica, .. } = self.try_running()?;
         let tenant = identity.tenant(context.tenant.clone())?;
         let tenant = tenant.map_or_else(|| TenantId::parse(TENANT_DEFAULT), Ok).expect("the default is a tenant");
         let is_known = self.0.config.tenants.is_empty() || self.0.config.tenants.contains(&tenant);
@@ -389,12 +393,14 @@ impl Node {
         }
         let viewer = identity.viewer(self.requires_auth());
         let deadline = Instant::now() + context.timeout;
-        Ok(Caller { identity, tenant, viewer, deadline, context })
+        let has_scopes = identity.principal().is_some_and(|principal| principal.scopes != Scopes::default());
+        let has_first_scopes = has_scopes && replica.feature_level() < FULL_SCOPES_LEVEL;
+        Ok(Caller { identity, tenant, viewer, has_first_scopes, deadline, context })
     }
 
     /// Like [`Self::identify`] and [`Self::accept`] together, for ports without headers.
     pub async fn admit(&self, need: Need, token: Option<&str>, context: RequestContext) -> Result<Caller, Error> {
-        self.accept(self.identify(Some(need), token, &HeaderMap::new()).await?, context)
+        self.accept(self.identify(Some(need), token, None, &HeaderMap::new()).await?, context)
     }
 
     /// The same caller in another tenant, for protocols that learn the tenant late. The request also counts to that

@@ -134,7 +134,12 @@ text_id! {
     TargetName
 }
 text_id! {
-    /// The author of a request: `token:ID` or `jwt:SUBJECT`. An instance records the one that registered it.
+    /// The name that administrators gave to an issuer or a binding rule.
+    BindingName
+}
+text_id! {
+    /// The author of a request: `token:ID`, `jwt:SUBJECT`, `oidc:ISSUER:SUBJECT` or `cert:NAME`. An instance records the
+    /// one that registered it.
     PrincipalId
 }
 
@@ -201,6 +206,14 @@ impl TargetName {
     /// Accepts 1 to 64 ASCII letters, digits, `-`, `_`, `.` and `:`, because the name is in paths and logs.
     pub fn parse(text: &str) -> Result<Self, NameError> {
         check_plain(text).map(|()| Self(text.into()))
+    }
+}
+
+impl BindingName {
+    /// Accepts 1 to 64 ASCII letters, digits, `-`, `_` and `.`. In a principal, `:` ends the name of the issuer.
+    pub fn parse(text: &str) -> Result<Self, NameError> {
+        check_plain(text)?;
+        if text.contains(':') { Err(NameError::Reserved { word: ":" }) } else { Ok(Self(text.into())) }
     }
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct Audit {
     /// Id of the changed instance, token, member or definition
     #[arg(long)]
     pub(crate) id: Option<String>,
-    /// Caller that made the change: `token:ID` or `jwt:SUBJECT`
+    /// Caller that made the change: `token:ID`, `jwt:SUBJECT`, `oidc:ISSUER:SUBJECT` or `cert:NAME`
     #[arg(long)]
     pub(crate) principal: Option<String>,
     /// Earliest time: a date such as 2026-11-26T14:03:11Z, or an age such as `2h`

@@ -17,6 +17,7 @@
 //! Read in this order: `files`, `acceptor`, `stream`. [`init`] creates and renews certificates.
 
 mod acceptor;
+mod client_certificate;
 mod files;
 pub mod init;
 mod stream;
@@ -40,6 +41,7 @@ use crate::limits::HANDSHAKES_MAX;
 
 pub use acceptor::Acceptor;
 pub(crate) use acceptor::{AcceptError, close_gracefully, reject};
+pub use client_certificate::ClientCertificate;
 pub(crate) use files::TlsConfigs;
 pub use files::{FileFault, FileKind, Files, TlsPort, Validity, authorities, machine_authorities};
 pub(crate) use stream::{Reader, Stream, Writer, split};

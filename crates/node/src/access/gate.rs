@@ -1,21 +1,25 @@
-//! The gate checks the token of every request, before any endpoint runs.
+//! The gate checks the token or client certificate of every request, before any endpoint runs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use parking_lot::Mutex;
+use rollcall_net::tls::ClientCertificate;
 use rollcall_registry::access::ACCESS_TOKEN_USE_INTERVAL_MS;
-use rollcall_registry::{AccessDenied, AccessTokenId, ClusterTime, Scopes, State};
+use rollcall_registry::{AccessDenied, AccessRole, AccessTokenId, ClusterTime, Scopes, State};
 use rollcall_replica::{BarrierError, Consistency, Replica, TokenSecret};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::bindings::{Bindings, BindingsCache};
 use super::first_token::administers_all;
+use super::jwt::{Jwt, JwtError};
 use super::need::Need;
 use super::principal::{Credential, Identity, IdentityKind, Principal};
-use super::{Auth, TOKEN_PREFIX, unauthorized};
+use super::{Auth, TOKEN_PREFIX, refusal, unauthorized};
 use crate::error::Error;
 
 /// Another node may have created an unknown token a moment ago. So this node first catches up, for at most this long.
@@ -32,10 +36,17 @@ struct Inner {
     auth: Auth,
     replica: Replica,
     rechecks: Semaphore,
+    bindings: BindingsCache,
     /// Tokens whose use is not in the registry yet.
     used: Mutex<BTreeSet<AccessTokenId>>,
     /// A fingerprint of the tokens, and when the last administrator among them expires.
     administered_until: Mutex<Option<(u128, Option<ClusterTime>)>>,
+}
+
+/// An identity that the cluster did not issue.
+enum Outside<'a> {
+    Jwt(Jwt<'a>, &'a HeaderMap),
+    Certificate(&'a ClientCertificate),
 }
 
 impl Gate {
@@ -45,21 +56,27 @@ impl Gate {
             auth,
             replica,
             rechecks,
+            bindings: BindingsCache::default(),
             used: Mutex::default(),
             administered_until: Mutex::default(),
         }))
     }
 
-    /// Returns the caller's identity if the token has the needed rights. `headers` are those of the request.
+    /// Returns the caller's identity if it has the needed rights. The certificate counts only without a token.
     pub(crate) async fn authorize(
         &self,
         need: Need,
         token: Option<&str>,
+        certificate: Option<&ClientCertificate>,
         headers: &HeaderMap,
     ) -> Result<Identity, Error> {
         let missing = "this cluster requires a token: send `Authorization: Bearer TOKEN`, or use `rollcall --token`";
-        let token = token.ok_or_else(|| self.with_advice(unauthorized("token_missing", missing)))?;
-        let principal = self.principal(token, headers).await.map_err(|error| self.with_advice(error))?;
+        let principal = match (token, certificate) {
+            (Some(token), _) => self.principal(token, headers).await,
+            (None, Some(certificate)) => self.admit(Outside::Certificate(certificate)).await,
+            (None, None) => Err(unauthorized("token_missing", missing)),
+        };
+        let principal = principal.map_err(|error| self.with_advice(error))?;
         principal.check(need)?;
         Ok(Identity(IdentityKind::Authenticated(Arc::new(principal))))
     }
@@ -94,13 +111,18 @@ impl Gate {
             (fingerprint, tokens.map(|token| token.expires_at.unwrap_or(ClusterTime(u64::MAX))).max())
         });
         until.is_some_and(|until| state.now() < until)
+            || state.binding_rules().any(|(_, rule)| rule.role == AccessRole::Admin && rule.tenant == "*")
     }
 
     async fn principal(&self, token: &str, headers: &HeaderMap) -> Result<Principal, Error> {
         if !token.starts_with(TOKEN_PREFIX) {
-            let verifier = self.0.auth.0.verifier.as_ref();
-            let unknown = || unauthorized("token_invalid", "the bearer token does not belong to this cluster");
-            return self.0.auth.verify(verifier.ok_or_else(unknown)?, token, headers).await;
+            let jwt = Jwt::parse(token).map_err(|error| match error {
+                JwtError::Malformed if self.0.auth.0.verifier.is_none() => {
+                    unauthorized("token_invalid", "the bearer token does not belong to this cluster")
+                }
+                error => refusal(error),
+            })?;
+            return self.admit(Outside::Jwt(jwt, headers)).await;
         }
         let unknown = || denied(AccessDenied::Unknown);
         let secret = TokenSecret::parse(TOKEN_PREFIX, token).ok_or_else(unknown)?;
@@ -109,6 +131,47 @@ impl Gate {
             Err(AccessDenied::Unknown) => Box::pin(self.recheck(&secret)).await,
             checked => checked.map_err(denied),
         }
+    }
+
+    pub(super) fn bindings(&self, state: &State) -> Arc<Bindings> {
+        self.0.bindings.of(state)
+    }
+
+    /// Before a refusal the node catches up, because another node may have stored the rule a moment ago.
+    ///
+    /// Boxed, because the compiler would otherwise generate the code for keys again in the crates of the callers.
+    fn admit<'a>(&'a self, outside: Outside<'a>) -> BoxFuture<'a, Result<Principal, Error>> {
+        Box::pin(async move {
+            let applied = || self.0.replica.registry().read(|state| self.bindings(state));
+            let known = applied();
+            let first = self.bind(&known, &outside).await;
+            if !matches!(first, Err(Error::Unauthenticated { .. })) {
+                return first;
+            }
+            match self.catch_up().await.map(|()| applied()) {
+                Ok(latest) if Arc::ptr_eq(&known, &latest) => first,
+                Ok(latest) => self.bind(&latest, &outside).await,
+                // A cluster that only uses the `jwt_*` settings needs no quorum to refuse a token.
+                Err(_) if known.is_empty() && self.0.auth.0.verifier.is_some() => first,
+                Err(error) => Err(error),
+            }
+        })
+    }
+
+    /// The `jwt_*` settings get only tokens that no rule is for, so that they cannot undo the refusal of a rule.
+    async fn bind(&self, bindings: &Bindings, outside: &Outside<'_>) -> Result<Principal, Error> {
+        let (jwt, headers) = match outside {
+            Outside::Certificate(certificate) => return bindings.by_certificate(certificate),
+            Outside::Jwt(jwt, headers) => (jwt, *headers),
+        };
+        if let Some(verifier) = self.0.auth.0.verifier.as_ref().filter(|_| !bindings.has_rule_for(jwt)) {
+            match verifier.verify(jwt, headers).await {
+                Err(JwtError::NotConfigured { .. } | JwtError::UnknownKey { .. } | JwtError::WrongKey)
+                    if bindings.has_issuer_of(jwt) => {}
+                verified => return verified.map_err(refusal),
+            }
+        }
+        bindings.by_jwt(jwt).await
     }
 
     /// Checks a token against the state that this node has applied.
@@ -126,6 +189,7 @@ impl Gate {
                 subject: None,
                 kind: None,
                 roles: Vec::new(),
+                rule: None,
                 credential: Credential::Token { id, secret: digest },
             };
             Ok((principal, recorded_at.is_none_or(|at| at.ms_until(now) >= ACCESS_TOKEN_USE_INTERVAL_MS)))
@@ -140,10 +204,15 @@ impl Gate {
     /// Checks a token again after this node has caught up. If it cannot catch up, it answers that it is not ready. It
     /// never answers that the token is invalid, because clients give up then.
     async fn recheck(&self, secret: &TokenSecret) -> Result<Principal, Error> {
+        self.catch_up().await?;
+        self.check(secret).map_err(denied)
+    }
+
+    async fn catch_up(&self) -> Result<(), Error> {
         let Ok(_permit) = self.0.rechecks.try_acquire() else { return Err(Error::NotReady(Vec::new())) };
         let current = Consistency { linearizable: true, ..Consistency::default() };
         match self.0.replica.barrier(current, Instant::now() + RECHECK_TIMEOUT).await {
-            Ok(_) => self.check(secret).map_err(denied),
+            Ok(_) => Ok(()),
             Err(error @ (BarrierError::NotReady | BarrierError::NoLeader)) => Err(error.into()),
             Err(
                 BarrierError::TooStale { .. }

@@ -1,16 +1,15 @@
-//! JSON Web Tokens: verifies them and reads the principal from their claims.
+//! JSON Web Tokens: verifies them, and reads the principal from their claims as the `jwt_*` settings say.
 //!
-//! - Each key has one algorithm, which the configuration determines. The algorithm in a token only selects among
+//! - The configuration determines the algorithms of each key. The algorithm in a token only selects among
 //!   these keys. So a public key never serves as a secret, and `none` is refused.
 //! - `exp` is required. `iss` and `aud` are required if the configuration names an issuer or audience.
 //! - `exp` and `nbf` have a leeway, because clocks differ ([`LEEWAY_S`]).
 //! - A claim of an unexpected type is ignored (RFC 7519, section 4).
 //! - The tenant is in the claim that the operator configured; by default in `tenant_id`, else `platform_tenant_id`.
-//!   `*` means all tenants.
+//!   `*` means all tenants, but not in a claim that a JSON pointer names.
 //! - The role is in the claim that the operator configured, by default `role`. Otherwise it follows from the kind of
 //!   principal.
 
-use std::error::Error as _;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -18,12 +17,13 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use http::HeaderMap;
 use jsonwebtoken::crypto::verify;
-use jsonwebtoken::{Algorithm, DecodingKey, decode_header};
-use rollcall_registry::{AccessRole, NameError, PrincipalId, Reach, Scopes, TenantId};
-use serde_json::{Map, Value};
+use jsonwebtoken::{Algorithm, DecodingKey};
+use rollcall_registry::{AccessRole, PrincipalId, Reach, Scopes, TenantId};
+use serde_json::Value;
 
-use super::keys::{JwtConfigError, Keys};
-use super::{Credential, Principal, PrincipalKind};
+use super::claims::{Claims, check_claim};
+use super::keys::{JwtConfigError, Keys, WantedKey};
+use super::{Credential, Principal, PrincipalKind, with_causes};
 use crate::secret::Secret;
 
 /// No issuer makes larger tokens, and the size of headers is limited.
@@ -31,6 +31,9 @@ const TOKEN_BYTES_MAX: usize = 16 << 10;
 
 /// Allowed difference between the clocks of issuer and node. RFC 7519 suggests a few minutes at most.
 pub(super) const LEEWAY_S: u64 = 60;
+
+/// How much of an unknown algorithm a refusal quotes.
+const ALGORITHM_CHARS_MAX: usize = 32;
 
 /// Shorter secrets can be found by trial.
 const SECRET_BYTES_MIN: usize = 16;
@@ -40,14 +43,16 @@ const SECRET_BYTES_MIN: usize = 16;
 pub struct JwtConfig {
     /// For HS256.
     pub secret: Option<Secret>,
-    /// For RS256, in PEM.
+    /// For RS256, PS256 or ES256, in PEM.
     pub public_key_file: Option<PathBuf>,
-    /// For RS256: a key set, or a file with one.
+    /// A key set, or a file with one.
     pub jwks: Option<String>,
-    /// For RS256: the URL of a key set.
+    /// The URL of a key set.
     pub jwks_url: Option<String>,
     pub issuer: Option<String>,
     pub audience: Option<String>,
+    /// The tenant of all tokens, whatever they claim.
+    pub tenant: Option<String>,
     /// The claim with the tenant, if it is not a default one.
     pub tenant_claim: Option<String>,
     /// The claim with the role, if it is not `role`.
@@ -80,10 +85,22 @@ impl JwtConfig {
         if self.jwks_url.as_ref().is_some_and(|url| !is_url(url)) {
             faults.push(("jwt_jwks_url", "must be an http or https URL".to_owned()));
         }
+        if let Some(Err(error)) = self.tenant.as_deref().map(TenantId::parse) {
+            faults.push(("jwt_tenant", error.to_string()));
+        }
+        if self.tenant.is_some() && self.tenant_claim.is_some() {
+            faults.push(("jwt_tenant", "cannot be combined with jwt_tenant_claim".to_owned()));
+        }
+        for (key, claim) in [("jwt_tenant_claim", &self.tenant_claim), ("jwt_role_claim", &self.role_claim)] {
+            if let Some(Err(fault)) = claim.as_deref().filter(|claim| claim.starts_with('/')).map(check_claim) {
+                faults.push((key, fault));
+            }
+        }
         if !self.has_keys() {
             for (key, is_set) in [
                 ("jwt_issuer", self.issuer.is_some()),
                 ("jwt_audience", self.audience.is_some()),
+                ("jwt_tenant", self.tenant.is_some()),
                 ("jwt_tenant_claim", self.tenant_claim.is_some()),
                 ("jwt_role_claim", self.role_claim.is_some()),
                 ("jwt_role_default", self.role_default.is_some()),
@@ -96,9 +113,7 @@ impl JwtConfig {
         if faults.is_empty()
             && let Err(error) = Keys::load(self)
         {
-            let causes = std::iter::successors(error.source(), |cause: &&dyn std::error::Error| (*cause).source());
-            let causes: String = causes.map(|cause| format!(": {cause}")).collect();
-            faults.push((error.key(), format!("{error}{causes}")));
+            faults.push((error.key(), with_causes(&error)));
         }
         faults
     }
@@ -108,31 +123,113 @@ impl JwtConfig {
 pub(super) enum JwtError {
     #[error("the token is {bytes} bytes long, at most {TOKEN_BYTES_MAX} are allowed")]
     TooLong { bytes: usize },
-    #[error("read the token's header")]
-    Header(#[source] jsonwebtoken::errors::Error),
-    #[error("the token uses {algorithm:?}, which is never accepted")]
-    Algorithm { algorithm: Algorithm },
+    #[error("the token uses the algorithm {algorithm:?}, and not RS256, PS256, ES256 or HS256")]
+    Algorithm { algorithm: String },
     #[error("no key is configured for {algorithm:?}")]
     NotConfigured { algorithm: Algorithm },
-    #[error("the key set has no key {kid:?}")]
-    UnknownKey { kid: Option<String> },
+    #[error("no key has the token's `kid` and allows {algorithm:?}")]
+    UnknownKey { algorithm: Algorithm },
     #[error("the key set cannot be fetched")]
     KeysUnavailable,
-    #[error("verify the token's signature")]
-    Signature(#[source] jsonwebtoken::errors::Error),
-    #[error("another key signed the token")]
+    #[error("the signature does not fit the issuer's key")]
     WrongKey,
     #[error("the token is not a signed JSON object")]
     Malformed,
-    #[error("claim {claim} {fault}")]
-    Claim { claim: &'static str, fault: String },
+    #[error("claim `{claim}` {fault}")]
+    Claim { claim: String, fault: String },
+    #[error("{0}")]
+    Unbound(String),
     #[error("the token's header has critical extensions (`crit`), which are not supported")]
     Critical,
     #[error("{header} contradicts the token")]
     Contradicted { header: &'static str },
 }
 
-struct Claims(Map<String, Value>);
+impl JwtError {
+    pub(super) fn claim(claim: &str, fault: impl Into<String>) -> Self {
+        Self::Claim { claim: claim.to_owned(), fault: fault.into() }
+    }
+}
+
+/// A token that is not verified yet.
+pub(super) struct Jwt<'t> {
+    algorithm: Algorithm,
+    kid: Option<String>,
+    claims: Claims,
+    message: &'t str,
+    signature: &'t str,
+}
+
+impl<'t> Jwt<'t> {
+    pub(super) fn parse(token: &'t str) -> Result<Self, JwtError> {
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(JwtError::TooLong { bytes: token.len() });
+        }
+        let (message, signature) = token.rsplit_once('.').ok_or(JwtError::Malformed)?;
+        let (header, payload) = message.split_once('.').ok_or(JwtError::Malformed)?;
+        let object = |part: &str| {
+            let text = BASE64_URL_SAFE_NO_PAD.decode(part).map_err(|_| JwtError::Malformed)?;
+            serde_json::from_slice(&text).map(Value::Object).map_err(|_| JwtError::Malformed)
+        };
+        let (header, claims) = (object(header)?, Claims(object(payload)?));
+        // RFC 7515, section 4.1.11.
+        if header.get("crit").is_some() {
+            return Err(JwtError::Critical);
+        }
+        let algorithm = match header["alg"].as_str().ok_or(JwtError::Malformed)? {
+            "HS256" => Algorithm::HS256,
+            "RS256" => Algorithm::RS256,
+            "PS256" => Algorithm::PS256,
+            "ES256" => Algorithm::ES256,
+            other => {
+                return Err(JwtError::Algorithm { algorithm: other.chars().take(ALGORITHM_CHARS_MAX).collect() });
+            }
+        };
+        Ok(Self { algorithm, kid: header["kid"].as_str().map(str::to_owned), claims, message, signature })
+    }
+
+    /// Whether a claim is this text. Only `aud` may have several values.
+    pub(super) fn names(&self, claim: &str, wanted: &str) -> bool {
+        match self.claims.get(claim) {
+            Some(Value::Array(all)) if claim == "aud" => all.iter().any(|one| one.as_str() == Some(wanted)),
+            one => one.and_then(Value::as_str) == Some(wanted),
+        }
+    }
+
+    /// Checks signature and lifetime.
+    pub(super) async fn verify(&self, keys: &Keys) -> Result<&Claims, JwtError> {
+        let algorithm = self.algorithm;
+        if algorithm == Algorithm::HS256 {
+            let secret = keys.secret().ok_or(JwtError::NotConfigured { algorithm })?;
+            self.check_signature(std::slice::from_ref(secret))?;
+        } else if keys.has_public() {
+            let wanted = WantedKey { kid: self.kid.as_deref(), algorithm };
+            let found = keys.public(wanted, None).await.ok_or(JwtError::KeysUnavailable)?;
+            let mut checked = self.check_signature(&found.keys);
+            // The issuer may have replaced a key under the same name, or without a name.
+            if found.fetched_at.is_some() && matches!(checked, Err(JwtError::WrongKey)) {
+                let newer = keys.public(wanted, found.fetched_at).await.ok_or(JwtError::KeysUnavailable)?;
+                if newer.fetched_at != found.fetched_at {
+                    checked = self.check_signature(&newer.keys);
+                }
+            }
+            checked?;
+        } else {
+            return Err(JwtError::NotConfigured { algorithm });
+        }
+        self.claims.check_time(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64())?;
+        Ok(&self.claims)
+    }
+
+    /// The library would refuse tokens for claims that it does not understand, so it verifies only the signature.
+    fn check_signature(&self, keys: &[DecodingKey]) -> Result<(), JwtError> {
+        if keys.is_empty() {
+            return Err(JwtError::UnknownKey { algorithm: self.algorithm });
+        }
+        let fits = |key| verify(self.signature, self.message.as_bytes(), key, self.algorithm).unwrap_or(false);
+        if keys.iter().any(fits) { Ok(()) } else { Err(JwtError::WrongKey) }
+    }
+}
 
 pub(super) struct Verifier {
     keys: Keys,
@@ -143,6 +240,7 @@ pub(super) struct Verifier {
 
 /// Where a token has the tenant and the role.
 struct ClaimNames {
+    tenant: Option<String>,
     tenant_claim: Option<String>,
     role_claim: String,
     role_default: AccessRole,
@@ -152,8 +250,9 @@ const ROLE_CLAIM: &str = "role";
 
 impl Verifier {
     pub(super) fn new(config: &JwtConfig) -> Result<Self, JwtConfigError> {
-        let JwtConfig { issuer, audience, tenant_claim, role_claim, role_default, .. } = config.clone();
+        let JwtConfig { issuer, audience, tenant, tenant_claim, role_claim, role_default, .. } = config.clone();
         let names = ClaimNames {
+            tenant,
             tenant_claim,
             role_claim: role_claim.unwrap_or_else(|| ROLE_CLAIM.to_owned()),
             role_default: role_default.unwrap_or(AccessRole::Reader),
@@ -162,69 +261,21 @@ impl Verifier {
     }
 
     /// Returns the principal of a valid token. Refuses the token if the request's headers contradict it.
-    pub(super) async fn verify(&self, token: &str, headers: &HeaderMap) -> Result<Principal, JwtError> {
-        if token.len() > TOKEN_BYTES_MAX {
-            return Err(JwtError::TooLong { bytes: token.len() });
+    pub(super) async fn verify(&self, jwt: &Jwt<'_>, headers: &HeaderMap) -> Result<Principal, JwtError> {
+        let claims = jwt.verify(&self.keys).await?;
+        for (claim, wanted) in [("iss", &self.issuer), ("aud", &self.audience)] {
+            if let Some(wanted) = wanted.as_ref().filter(|wanted| !jwt.names(claim, wanted)) {
+                return Err(JwtError::claim(claim, format!("does not name {wanted}")));
+            }
         }
-        let header = decode_header(token).map_err(JwtError::Header)?;
-        if has_critical(token) {
-            return Err(JwtError::Critical);
-        }
-        let claims = match header.alg {
-            Algorithm::HS256 => {
-                let secret = self.keys.secret().ok_or(JwtError::NotConfigured { algorithm: header.alg })?;
-                self.claims(token, secret, Algorithm::HS256)?
-            }
-            Algorithm::RS256 if !self.keys.has_public() => {
-                return Err(JwtError::NotConfigured { algorithm: header.alg });
-            }
-            Algorithm::RS256 => {
-                let kid = header.kid.as_deref();
-                let found = self.keys.public(kid, None).await.ok_or(JwtError::KeysUnavailable)?;
-                let claims = self.verify_with_any(token, &found.keys, kid);
-                match found.fetched_at {
-                    // The issuer may have replaced a key under the same name, or without a name.
-                    Some(_) if matches!(claims, Err(JwtError::WrongKey)) => {
-                        let newer = self.keys.public(kid, found.fetched_at).await.ok_or(JwtError::KeysUnavailable)?;
-                        let is_newer = newer.fetched_at != found.fetched_at;
-                        if is_newer { self.verify_with_any(token, &newer.keys, kid)? } else { claims? }
-                    }
-                    _ => claims?,
-                }
-            }
-            algorithm => return Err(JwtError::Algorithm { algorithm }),
-        };
         claims.principal(headers, &self.names)
-    }
-
-    /// Tries all keys, and returns the claims or the most telling error.
-    fn verify_with_any(&self, token: &str, keys: &[DecodingKey], kid: Option<&str>) -> Result<Claims, JwtError> {
-        let tried = keys.iter().map(|key| self.claims(token, key, Algorithm::RS256));
-        let unknown = Err(JwtError::UnknownKey { kid: kid.map(str::to_owned) });
-        tried.fold(unknown, |best, next| if is_better(&next, &best) { next } else { best })
-    }
-
-    /// Checks a token's signature, lifetime, issuer and audience. The library would refuse tokens for claims that it
-    /// does not understand, so it verifies only the signature.
-    fn claims(&self, token: &str, key: &DecodingKey, algorithm: Algorithm) -> Result<Claims, JwtError> {
-        let (message, signature) = token.rsplit_once('.').ok_or(JwtError::Malformed)?;
-        if !verify(signature, message.as_bytes(), key, algorithm).map_err(JwtError::Signature)? {
-            return Err(JwtError::WrongKey);
-        }
-        let payload = message.split_once('.').and_then(|(_, payload)| BASE64_URL_SAFE_NO_PAD.decode(payload).ok());
-        let claims = payload.and_then(|payload| serde_json::from_slice(&payload).ok()).map(Claims);
-        let claims = claims.ok_or(JwtError::Malformed)?;
-        claims.check_time(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64())?;
-        claims.check_name("iss", self.issuer.as_deref())?;
-        claims.check_name("aud", self.audience.as_deref())?;
-        Ok(claims)
     }
 }
 
 impl Claims {
     /// Checks the lifetime at a time in seconds since 1970. Unlike other claims, these must be understood.
     fn check_time(&self, now_s: f64) -> Result<(), JwtError> {
-        let fault = |claim, fault: &str| Err(JwtError::Claim { claim, fault: fault.to_owned() });
+        let fault = |claim: &str, fault: &str| Err(JwtError::claim(claim, fault));
         let leeway_s = LEEWAY_S as f64;
         match self.0.get("exp").and_then(Value::as_f64) {
             None => return fault("exp", "is not a time"),
@@ -238,21 +289,9 @@ impl Claims {
         }
     }
 
-    /// Checks a claim against the configuration. Only `aud` may have several values.
-    fn check_name(&self, claim: &'static str, wanted: Option<&str>) -> Result<(), JwtError> {
-        let Some(wanted) = wanted else { return Ok(()) };
-        let is_match = match self.0.get(claim) {
-            Some(Value::Array(all)) if claim == "aud" => all.iter().any(|one| one.as_str() == Some(wanted)),
-            Some(one) => one.as_str() == Some(wanted),
-            None => false,
-        };
-        let fault = || JwtError::Claim { claim, fault: format!("does not name {wanted}") };
-        if is_match { Ok(()) } else { Err(fault()) }
-    }
-
-    /// The claim's text. None if it is blank or not a text.
-    fn text(&self, claim: &str) -> Option<&str> {
-        self.0.get(claim)?.as_str().filter(|text| !text.trim().is_empty())
+    /// Whole seconds are precise enough.
+    pub(super) fn expires_at_s(&self) -> u64 {
+        self.get("exp").and_then(Value::as_f64).unwrap_or(0.0) as u64
     }
 
     /// The first of these claims that is a text, else the first that is a whole number. Some issuers number their
@@ -264,13 +303,12 @@ impl Claims {
         text.or_else(|| CLAIMS.iter().find_map(number).map(Value::to_string))
     }
 
-    fn principal(self, headers: &HeaderMap, names: &ClaimNames) -> Result<Principal, JwtError> {
-        let fault = |claim, fault: String| JwtError::Claim { claim, fault };
-        let tenant = match &names.tenant_claim {
-            Some(claim) => self.text(claim),
-            None => self.text("tenant_id").or_else(|| self.text("platform_tenant_id")),
-        };
-        let tenant = tenant.ok_or_else(|| fault("of the tenant", "is missing".to_owned()))?;
+    fn principal(&self, headers: &HeaderMap, names: &ClaimNames) -> Result<Principal, JwtError> {
+        let fault = |claim: &str, fault: String| JwtError::claim(claim, fault);
+        let default = || ["tenant_id", "platform_tenant_id"].into_iter().find(|claim| self.text(claim).is_some());
+        let tenant_claim = names.tenant_claim.as_deref().unwrap_or_else(|| default().unwrap_or("tenant_id"));
+        let tenant = names.tenant.as_deref().or_else(|| self.text(tenant_claim));
+        let tenant = tenant.ok_or_else(|| fault(tenant_claim, "is missing: it must name the tenant".to_owned()))?;
         let service_tenant = self.text("service_tenant_id").unwrap_or(tenant);
         let subject = self.subject();
         for (header, claimed) in [("X-Service-Tenant-ID", Some(service_tenant)), ("X-User-ID", subject.as_deref())] {
@@ -280,20 +318,21 @@ impl Claims {
             }
         }
         let reach = match tenant.trim() {
-            "*" => Reach::All,
+            "*" if !tenant_claim.starts_with('/') => Reach::All,
             tenant => {
                 let tenant = TenantId::parse(tenant);
-                Reach::Tenant(tenant.map_err(|error: NameError| fault("of the tenant", error.to_string()))?)
+                Reach::Tenant(tenant.map_err(|error| fault(tenant_claim, error.to_string()))?)
             }
         };
         let kind = self.text("principal_type").map(str::parse::<PrincipalKind>).transpose();
         let kind = kind.map_err(|()| fault("principal_type", "is not a known type".to_owned()))?;
-        let named = self.0.get(&names.role_claim).filter(|role| !role.is_null());
+        let named = self.get(&names.role_claim);
         // A token that names only roles of another system gets the lowest role, not the configured default.
         let role_default = if named.is_some() { AccessRole::Reader } else { names.role_default };
         let role = named.and_then(highest_role).or(kind.map(PrincipalKind::role)).unwrap_or(role_default);
         let id = subject.as_ref().map_or_else(|| "jwt".to_owned(), |subject| format!("jwt:{subject}"));
-        let id = PrincipalId::parse(&id).map_err(|error| fault("of the subject", error.to_string()))?;
+        let id = PrincipalId::parse(&id)
+            .map_err(|error| fault("sub", format!("or its substitute gives a principal that {error}")))?;
         let roles = self.0.get("roles").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
         Ok(Principal {
             id,
@@ -302,31 +341,11 @@ impl Claims {
             scopes: Scopes::default(),
             kind,
             roles: roles.map(str::to_owned).collect(),
-            // Whole seconds are precise enough.
-            credential: Credential::Jwt {
-                expires_at_s: self.0.get("exp").and_then(Value::as_f64).unwrap_or(0.0) as u64,
-            },
+            rule: None,
+            credential: Credential::Jwt { expires_at_s: self.expires_at_s() },
             subject,
         })
     }
-}
-
-/// Ranks errors by how much they say about the token. A key that did not sign it says least.
-fn is_better(next: &Result<Claims, JwtError>, best: &Result<Claims, JwtError>) -> bool {
-    let rank = |checked: &Result<Claims, JwtError>| match checked {
-        Ok(_) => 3,
-        Err(JwtError::Claim { .. } | JwtError::Malformed) => 2,
-        Err(JwtError::Signature(_) | JwtError::WrongKey) => 1,
-        Err(_) => 0,
-    };
-    rank(next) > rank(best)
-}
-
-/// Whether the header has critical extensions (RFC 7515, section 4.1.11). The node supports none.
-fn has_critical(token: &str) -> bool {
-    let header = token.split('.').next().and_then(|part| BASE64_URL_SAFE_NO_PAD.decode(part).ok());
-    let header = header.and_then(|text| serde_json::from_slice::<Map<String, Value>>(&text).ok());
-    header.is_none_or(|header| header.contains_key("crit"))
 }
 
 /// The highest known role in a text or list. Ignores unknown roles.

@@ -1,4 +1,4 @@
-//! The keys that verify JSON Web Tokens. Each key has one algorithm.
+//! The keys that verify JSON Web Tokens. A key's type, and its `alg` if it has one, limit its algorithms.
 //!
 //! If there is a key set, only its public keys count. Otherwise a single key in PEM can be configured. A node fetches
 //! a set from a URL when it first needs a key, and again after a few minutes. It fetches early if no key fits a
@@ -12,18 +12,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jsonwebtoken::DecodingKey;
-use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, KeyAlgorithm, KeyOperations, PublicKeyUse};
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyAlgorithm, KeyOperations, PublicKeyUse};
+use jsonwebtoken::{Algorithm, DecodingKey};
 use parking_lot::RwLock;
 use reqwest::Url;
-use rollcall_net::outbound::{http_client_for, is_local_url};
-use rollcall_net::tls::machine_authorities;
+use rollcall_net::outbound::is_local_url;
+use rollcall_registry::binding::Issuer;
+use rollcall_text_file as text_file;
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::jwt::JwtConfig;
-use rollcall_text_file::{self as text_file, NotText};
+use super::key_server::{FetchError, KeyServer};
 
 /// The node fetches a set again after this time.
 const JWKS_AGE_MAX: Duration = Duration::from_secs(300);
@@ -31,14 +32,11 @@ const JWKS_AGE_MAX: Duration = Duration::from_secs(300);
 /// Limits requests to the issuer, because clients can invent key names.
 const JWKS_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
-/// A request waits for the fetch.
-const JWKS_TIMEOUT: Duration = Duration::from_secs(2);
+const OF_RSA: &[Algorithm] = &[Algorithm::RS256, Algorithm::PS256];
+const OF_P256: &[Algorithm] = &[Algorithm::ES256];
 
-/// Shared by all addresses of the server, which the client tries in turn.
-const JWKS_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// A set has a few keys of a few hundred bytes.
-const JWKS_BYTES_MAX: usize = 256 << 10;
+/// A mark and two coordinates.
+const P256_KEY_BYTES: usize = 65;
 
 /// More than any issuer rotates through.
 const JWKS_KEYS_MAX: usize = 64;
@@ -51,7 +49,7 @@ pub enum JwtConfigError {
         #[source]
         source: io::Error,
     },
-    #[error("the key file {path} has no RSA public key in PEM")]
+    #[error("the key file {path} has no RSA or P-256 public key in PEM")]
     Pem {
         path: PathBuf,
         #[source]
@@ -94,24 +92,24 @@ pub enum SetError {
     Malformed,
     #[error("it has {count} keys, at most {JWKS_KEYS_MAX} are allowed")]
     TooMany { count: usize },
-    #[error("it has no RSA key for signatures by RS256: {keys}")]
+    #[error("it has no key for signatures by RS256, PS256 or ES256: {keys}")]
     Empty { keys: String },
 }
 
-#[derive(Debug, thiserror::Error)]
-enum FetchError {
-    #[error("request the key set")]
-    Ask(#[source] reqwest::Error),
-    #[error("the key set is larger than {JWKS_BYTES_MAX} bytes")]
-    TooLarge,
-    #[error("read the key set")]
-    Text(#[source] NotText),
-    #[error("read the key set")]
-    KeySet(#[source] SetError),
+pub(super) struct PublicKey {
+    name: Option<String>,
+    algorithms: &'static [Algorithm],
+    key: DecodingKey,
 }
 
-/// Keys for RS256, and their names if they have any.
-type KeySet = Vec<(Option<String>, DecodingKey)>;
+pub(super) type KeySet = Vec<PublicKey>;
+
+/// What the header of a token says about its key.
+#[derive(Clone, Copy)]
+pub(super) struct WantedKey<'a> {
+    pub(super) kid: Option<&'a str>,
+    pub(super) algorithm: Algorithm,
+}
 
 /// The keys that may have signed a token.
 pub(super) struct MatchingKeys {
@@ -122,15 +120,13 @@ pub(super) struct MatchingKeys {
 
 pub(super) struct Keys {
     secret: Option<DecodingKey>,
-    pem: Option<DecodingKey>,
     set: Option<KeySet>,
     fetched: Option<RemoteKeySet>,
 }
 
 /// A key set behind a URL.
 struct RemoteKeySet {
-    url: String,
-    client: reqwest::Client,
+    server: KeyServer,
     current: RwLock<RemoteState>,
     /// Locked during a fetch, so that many requests wait for one fetch.
     fetching: Mutex<()>,
@@ -149,7 +145,7 @@ impl Keys {
     pub(super) fn load(config: &JwtConfig) -> Result<Self, JwtConfigError> {
         let secret = config.secret.as_ref().map(|secret| DecodingKey::from_secret(secret.expose().as_bytes()));
         let pem = config.public_key_file.clone().map(|path| match text_file::read_pem(&path) {
-            Ok(pem) => DecodingKey::from_rsa_pem(&pem).map_err(|source| JwtConfigError::Pem { path, source }),
+            Ok(pem) => parse_pem(&pem).map_err(|source| JwtConfigError::Pem { path, source }),
             Err(source) => Err(JwtConfigError::ReadPem { path, source }),
         });
         let set = config.jwks.as_ref().map(|jwks| match jwks.trim_start().starts_with('{') {
@@ -168,12 +164,19 @@ impl Keys {
                     "the key set for tokens is fetched without TLS: an attacker on the network path can add a key; use https"
                 );
             }
-            let client = http_client_for(&url).tls_certs_only(machine_authorities());
-            let client = client.timeout(JWKS_TIMEOUT).connect_timeout(JWKS_CONNECT_TIMEOUT);
-            let client = client.build().map_err(JwtConfigError::Client)?;
-            Ok(RemoteKeySet { url, client, current: RwLock::default(), fetching: Mutex::new(()) })
+            KeyServer::at(url).map(RemoteKeySet::new).map_err(JwtConfigError::Client)
         });
-        Ok(Self { secret, pem: pem.transpose()?, set: set.transpose()?, fetched: fetched.transpose()? })
+        let (pem, set) = (pem.transpose()?, set.transpose()?);
+        Ok(Self { secret, set: set.or(pem), fetched: fetched.transpose()? })
+    }
+
+    /// None for an issuer with [faults](super::issuer_faults).
+    pub(super) fn of(issuer: &Issuer) -> Option<Self> {
+        let (set, fetched) = match &issuer.jwks {
+            Some(set) => (Some(parse(set).ok()?), None),
+            None => (None, Some(RemoteKeySet::new(KeyServer::of(issuer).ok()?))),
+        };
+        Some(Self { secret: None, set, fetched })
     }
 
     /// The key for HS256.
@@ -182,30 +185,43 @@ impl Keys {
     }
 
     pub(super) fn has_public(&self) -> bool {
-        self.pem.is_some() || self.set.is_some() || self.fetched.is_some()
+        self.set.is_some() || self.fetched.is_some()
     }
 
-    /// The keys for RS256 that may have signed a token. None if the node needs a set that it cannot fetch now.
+    /// The public keys that may have signed a token. None if the node needs a set that it cannot fetch now.
     /// `failed_set` is the fetch time of a set whose keys did not verify the token, so the node looks for a newer
     /// one.
-    pub(super) async fn public(&self, kid: Option<&str>, failed_set: Option<Instant>) -> Option<MatchingKeys> {
+    pub(super) async fn public(&self, wanted: WantedKey<'_>, failed_set: Option<Instant>) -> Option<MatchingKeys> {
         let fixed = |keys| Some(MatchingKeys { keys, fetched_at: None });
         match (&self.fetched, &self.set) {
-            (Some(fetched), _) => fetched.find(kid, failed_set).await,
-            (None, Some(set)) => fixed(find(set, kid)),
-            (None, None) => fixed(self.pem.iter().cloned().collect()),
+            (Some(fetched), _) => fetched.find(wanted, failed_set).await,
+            (None, Some(set)) => fixed(find(set, wanted)),
+            (None, None) => fixed(Vec::new()),
         }
     }
 }
 
 /// The keys with this name, and those without a name. A token without a key name can come from any key (RFC 7515,
 /// section 4.1.4).
-fn find(set: &KeySet, kid: Option<&str>) -> Vec<DecodingKey> {
-    let may_be = |name: &Option<String>| name.is_none() || kid.is_none() || name.as_deref() == kid;
-    set.iter().filter(|(name, _)| may_be(name)).map(|(_, key)| key.clone()).collect()
+fn find(set: &KeySet, wanted: WantedKey<'_>) -> Vec<DecodingKey> {
+    let named =
+        set.iter().filter(|key| key.name.is_none() || wanted.kid.is_none() || key.name.as_deref() == wanted.kid);
+    named.filter(|key| key.algorithms.contains(&wanted.algorithm)).map(|key| key.key.clone()).collect()
 }
 
-fn parse(text: &str) -> Result<KeySet, SetError> {
+fn is_p256(key: &DecodingKey) -> bool {
+    key.try_get_as_bytes().is_ok_and(|bytes| bytes.len() == P256_KEY_BYTES)
+}
+
+fn parse_pem(pem: &[u8]) -> Result<KeySet, jsonwebtoken::errors::Error> {
+    let (algorithms, key) = match DecodingKey::from_ec_pem(pem).ok().filter(is_p256) {
+        Some(key) => (OF_P256, key),
+        None => (OF_RSA, DecodingKey::from_rsa_pem(pem)?),
+    };
+    Ok(vec![PublicKey { name: None, algorithms, key }])
+}
+
+pub(super) fn parse(text: &str) -> Result<KeySet, SetError> {
     let mut value: Value = serde_json::from_str(text).map_err(SetError::Json)?;
     let Some(Value::Array(keys)) = value.get_mut("keys").map(Value::take) else { return Err(SetError::Malformed) };
     if keys.len() > JWKS_KEYS_MAX {
@@ -220,13 +236,21 @@ fn parse(text: &str) -> Result<KeySet, SetError> {
     let parsed = keys.into_iter().filter_map(|key| serde_json::from_value::<Jwk>(key).ok());
     let usable = parsed.filter_map(|key| {
         let common = &key.common;
-        let is_rsa = matches!(key.algorithm, AlgorithmParameters::RSA(_));
         let is_for_signing = common.public_key_use.as_ref().is_none_or(|wanted| *wanted == PublicKeyUse::Signature);
         let may_verify = common.key_operations.as_ref().is_none_or(|all| all.contains(&KeyOperations::Verify));
-        let is_rs256 = common.key_algorithm.as_ref().is_none_or(|algorithm| *algorithm == KeyAlgorithm::RS256);
-        let decoding =
-            DecodingKey::from_jwk(&key).ok().filter(|_| is_rsa && is_for_signing && may_verify && is_rs256)?;
-        Some((common.key_id.clone(), decoding))
+        let decoding = DecodingKey::from_jwk(&key).ok().filter(|_| is_for_signing && may_verify)?;
+        let algorithms: &'static [Algorithm] = match (&key.algorithm, &common.key_algorithm) {
+            (AlgorithmParameters::RSA(_), None) => OF_RSA,
+            (AlgorithmParameters::RSA(_), Some(KeyAlgorithm::RS256)) => &[Algorithm::RS256],
+            (AlgorithmParameters::RSA(_), Some(KeyAlgorithm::PS256)) => &[Algorithm::PS256],
+            (AlgorithmParameters::EllipticCurve(point), None | Some(KeyAlgorithm::ES256))
+                if point.curve == EllipticCurve::P256 && is_p256(&decoding) =>
+            {
+                OF_P256
+            }
+            _ => return None,
+        };
+        Some(PublicKey { name: common.key_id.clone(), algorithms, key: decoding })
     });
     let set: KeySet = usable.collect();
     if set.is_empty() { Err(SetError::Empty { keys: described }) } else { Ok(set) }
@@ -239,10 +263,14 @@ fn describe(key: &Value) -> String {
 }
 
 impl RemoteKeySet {
-    async fn find(&self, kid: Option<&str>, failed_set: Option<Instant>) -> Option<MatchingKeys> {
+    fn new(server: KeyServer) -> Self {
+        Self { server, current: RwLock::default(), fetching: Mutex::new(()) }
+    }
+
+    async fn find(&self, wanted: WantedKey<'_>, failed_set: Option<Instant>) -> Option<MatchingKeys> {
         let is_enough =
             |cached: &MatchingKeys| !cached.keys.is_empty() && !self.is_old() && cached.fetched_at != failed_set;
-        let cached = self.cached(kid);
+        let cached = self.cached(wanted);
         if is_enough(&cached) {
             return Some(cached);
         }
@@ -253,14 +281,14 @@ impl RemoteKeySet {
             Err(_) => self.fetching.lock().await,
         };
         // The request that held the lock may have fetched the right set.
-        let cached = self.cached(kid);
+        let cached = self.cached(wanted);
         if is_enough(&cached) {
             return Some(cached);
         }
         if self.may_fetch() {
             self.refresh().await;
         }
-        let cached = self.cached(kid);
+        let cached = self.cached(wanted);
         let is_certain = !cached.keys.is_empty() || !self.current.read().is_unavailable;
         is_certain.then_some(cached)
     }
@@ -271,9 +299,9 @@ impl RemoteKeySet {
             // This stays if the request is cancelled during the fetch.
             (current.attempted_at, current.is_unavailable) = (Some(Instant::now()), true);
         }
-        let fetched = self.fetch().await;
+        let fetched = Box::pin(self.server.fetch()).await;
         let mut current = self.current.write();
-        let url = self.url.as_str();
+        let url = self.server.url.as_str();
         match fetched {
             Ok(set) => {
                 (current.set, current.fetched_at) = (Some(Arc::new(set)), Some(Instant::now()));
@@ -283,7 +311,7 @@ impl RemoteKeySet {
                 current.set = None;
                 tracing::warn!(
                     url,
-                    "the key set has no RSA key for signatures: no token can be verified until it has one"
+                    "the key set has no usable key for signatures: no token can be verified until it has one"
                 );
             }
             Err(error) => {
@@ -293,9 +321,9 @@ impl RemoteKeySet {
         }
     }
 
-    fn cached(&self, kid: Option<&str>) -> MatchingKeys {
+    fn cached(&self, wanted: WantedKey<'_>) -> MatchingKeys {
         let current = self.current.read();
-        let keys = current.set.as_ref().map_or_else(Vec::new, |set| find(set, kid));
+        let keys = current.set.as_ref().map_or_else(Vec::new, |set| find(set, wanted));
         MatchingKeys { keys, fetched_at: current.fetched_at }
     }
 
@@ -305,18 +333,5 @@ impl RemoteKeySet {
 
     fn may_fetch(&self) -> bool {
         self.current.read().attempted_at.is_none_or(|at| at.elapsed() >= JWKS_INTERVAL_MIN)
-    }
-
-    async fn fetch(&self) -> Result<KeySet, FetchError> {
-        let answer = self.client.get(&self.url).send().await.and_then(reqwest::Response::error_for_status);
-        let mut answer = answer.map_err(FetchError::Ask)?;
-        let mut text = Vec::new();
-        while let Some(chunk) = answer.chunk().await.map_err(FetchError::Ask)? {
-            text.extend_from_slice(&chunk);
-            if text.len() > JWKS_BYTES_MAX {
-                return Err(FetchError::TooLarge);
-            }
-        }
-        parse(&text_file::decode(text).map_err(FetchError::Text)?).map_err(FetchError::KeySet)
     }
 }

@@ -7,17 +7,23 @@
 //! If authentication is off, callers are anonymous and the request names the tenant. A protocol can still [read a
 //! JSON Web Token](crate::Node::identify_by_jwt) if the node has keys for them. Soorma's own server does so too.
 //!
-//! Read in this order: `need`, `principal`, `rights`, `headers`, `gate`, `jwt` and `keys`, `stream_guard`,
-//! `token_tasks`.
+//! Read in this order: `need`, `principal`, `rights`, `headers`, `gate`, `claims`, `jwt`, `keys` and `key_server`.
+//! Then `pattern`, `rule`, `bindings` and `manage_bindings` for binding rules; `stream_guard`, `token_tasks`.
 
+mod bindings;
+mod claims;
 mod first_token;
 mod gate;
 mod headers;
 mod jwt;
+mod key_server;
 mod keys;
+mod manage_bindings;
 mod need;
+mod pattern;
 mod principal;
 mod rights;
+mod rule;
 mod stream_guard;
 #[cfg(test)]
 mod tests;
@@ -34,17 +40,19 @@ pub(crate) use gate::Gate;
 use headers::bearer_text;
 pub use headers::{bearer, single_header};
 pub use jwt::JwtConfig;
+pub use key_server::issuer_faults;
 pub use keys::{JwtConfigError, SetError};
 pub use need::{Load, Need, RequiredReach};
 pub use principal::Identity;
 pub(crate) use principal::{Credential, Principal, PrincipalKind, forbidden};
 pub use rights::Rights;
+pub use rule::rule_faults;
 pub(crate) use stream_guard::{StreamGuard, StreamGuards};
 pub use token_tasks::{ADMIN_TOKEN, RESET_REQUEST};
 pub(crate) use token_tasks::{TokenTasks, run_token_tasks};
 
 use crate::error::Error;
-use jwt::{JwtError, Verifier};
+use jwt::{Jwt, JwtError, Verifier};
 
 /// The beginning of every access token.
 pub const TOKEN_PREFIX: &str = "rctoken";
@@ -95,19 +103,26 @@ impl Auth {
         token: &'a str,
         headers: &'a HeaderMap,
     ) -> BoxFuture<'a, Result<Principal, Error>> {
-        Box::pin(async move { verifier.verify(token, headers).await.map_err(refusal) })
+        Box::pin(async move { verifier.verify(&Jwt::parse(token).map_err(refusal)?, headers).await.map_err(refusal) })
     }
 }
 
 fn refusal(error: JwtError) -> Error {
     tracing::debug!(error = &error as &dyn std::error::Error, "a token was refused");
     match error {
-        JwtError::NotConfigured { .. } => unauthorized("token_unverifiable", "JWT validation not configured"),
+        JwtError::NotConfigured { .. } => {
+            unauthorized("token_unverifiable", format!("JWT validation not configured: {error}"))
+        }
         JwtError::Contradicted { .. } => unauthorized("token_contradicted", error.to_string()),
         // Clients give up after 401, and the token may be valid.
-        JwtError::KeysUnavailable => Error::NotReady(Vec::new()),
-        _ => unauthorized("token_invalid", "Invalid JWT"),
+        JwtError::KeysUnavailable => Error::NotReady(vec![("issuer", format!("{error}; the node's log says why"))]),
+        _ => unauthorized("token_invalid", format!("Invalid JWT: {error}")),
     }
+}
+
+fn with_causes(error: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(error.source(), |cause| (*cause).source());
+    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }
 
 fn unauthorized(code: &'static str, detail: impl Into<String>) -> Error {

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use rollcall_registry::{ClusterTime, State};
 use tokio_util::sync::CancellationToken;
 
+use super::bindings::Bindings;
 use super::jwt::LEEWAY_S;
 use super::principal::{Credential, Identity};
 
@@ -46,12 +47,16 @@ impl StreamGuards {
     }
 
     /// Ends the streams whose credentials are no longer valid.
-    pub(super) fn revoke(&self, state: &State, now: ClusterTime) {
+    pub(super) fn revoke(&self, state: &State, bindings: &Bindings, now: ClusterTime) {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         for (credential, stop) in self.0.lock().by_id.values() {
             let is_valid = match credential {
                 Credential::Token { id, secret } => state.check_access(*id, secret, now.max(state.now())).is_ok(),
                 Credential::Jwt { expires_at_s } => now_s <= expires_at_s.saturating_add(LEEWAY_S),
+                Credential::Bound { expires_at_s, has_leeway, rule } => {
+                    let leeway_s = if *has_leeway { LEEWAY_S } else { 0 };
+                    now_s <= expires_at_s.saturating_add(leeway_s) && bindings.has_rule(*rule)
+                }
             };
             if !is_valid {
                 stop.cancel();

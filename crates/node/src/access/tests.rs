@@ -63,7 +63,8 @@ async fn principal(config: &JwtConfig, headers: &HeaderMap) -> Result<Principal,
     let principal = Auth::new(Some(config), false).unwrap().principal(headers).await;
     principal.map(|principal| principal.expect("tokens are checked")).map_err(|error| {
         assert!(matches!(error, Error::Unauthenticated { .. }), "{error:?}");
-        error.to_string()
+        // The reason follows the colon.
+        error.to_string().split(':').next().unwrap().to_owned()
     })
 }
 
@@ -90,6 +91,7 @@ async fn jwt_proves_its_principal() {
             subject: Some("agent-1".to_owned()),
             kind: Some(PrincipalKind::Planner),
             roles: vec!["a".to_owned(), "b".to_owned()],
+            rule: None,
             credential: Credential::Jwt { expires_at_s: claims["exp"].as_u64().unwrap() },
         }
     );
@@ -448,7 +450,7 @@ fn jwt_config_faults_name_their_settings() {
     set["keys"].as_array_mut().unwrap().truncate(2);
     assert_eq!(messages(&format!("\u{feff}{set}")), [""; 0]);
     set["keys"][1]["alg"] = "rs256".into();
-    let expected = "parse the key set FILE: it has no RSA key for signatures by RS256: \
+    let expected = "parse the key set FILE: it has no key for signatures by RS256, PS256 or ES256: \
                     kty \"EC\", use null, alg null; kty \"RSA\", use \"sig\", alg \"rs256\"";
     assert_eq!(messages(&set.to_string()), [expected]);
     assert!(messages("{,}")[0].starts_with("parse the key set FILE: it is not JSON: "));

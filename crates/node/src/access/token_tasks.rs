@@ -57,7 +57,9 @@ pub(crate) async fn run_token_tasks(tasks: TokenTasks, stop: CancellationToken) 
     let TokenTasks { replica, stream_guards, gate, first, data_dir } = tasks;
     let gate_tasks = async {
         match gate {
-            Some(gate) => drop(tokio::join!(revoke_streams(&replica, &stream_guards), record_uses(&replica, &gate))),
+            Some(gate) => {
+                tokio::join!(revoke_streams(&replica, &gate, &stream_guards), record_uses(&replica, &gate));
+            }
             None => warn_if_auth_is_off(&replica).await,
         }
     };
@@ -78,7 +80,7 @@ pub(super) fn ticks(period: Duration) -> tokio::time::Interval {
     ticks
 }
 
-async fn revoke_streams(replica: &Replica, stream_guards: &StreamGuards) {
+async fn revoke_streams(replica: &Replica, gate: &Gate, stream_guards: &StreamGuards) {
     let (mut applied, mut ticks) = (replica.registry().subscribe(), ticks(CHECK_INTERVAL));
     let mut mark = None;
     loop {
@@ -92,9 +94,9 @@ async fn revoke_streams(replica: &Replica, stream_guards: &StreamGuards) {
         if !stream_guards.is_empty() {
             let now = replica.cluster_time();
             replica.registry().read(|state| {
-                let previous = mark.replace(state.access_tokens_fingerprint());
+                let previous = mark.replace((state.access_tokens_fingerprint(), state.bindings_fingerprint()));
                 if is_due || previous != mark {
-                    stream_guards.revoke(state, now);
+                    stream_guards.revoke(state, &gate.bindings(state), now);
                 }
             });
         }

@@ -225,6 +225,7 @@ impl Config {
             jwks_url: self.jwt_jwks_url.clone(),
             issuer: self.jwt_issuer.clone(),
             audience: self.jwt_audience.clone(),
+            tenant: self.jwt_tenant.clone(),
             tenant_claim: self.jwt_tenant_claim.clone(),
             role_claim: self.jwt_role_claim.clone(),
             role_default: self.jwt_role_default,

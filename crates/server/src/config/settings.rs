@@ -163,19 +163,21 @@ settings! {
         /// The secret of JSON Web Tokens signed with HS256. The node accepts them besides the cluster's own tokens.
         /// Without auth, only the Soorma protocol asks for them.
         jwt_secret: Secret, "SECRET";
-        /// As jwt_secret, for RS256: a file with a public key in PEM.
+        /// As jwt_secret, for RS256, PS256 and ES256: a file with a public key in PEM.
         jwt_public_key_file: PathBuf, "FILE";
-        /// As jwt_secret, for RS256: a JSON Web Key Set, or a file with one.
+        /// As jwt_secret, for RS256, PS256 and ES256: a JSON Web Key Set, or a file with one.
         jwt_jwks: String, "JSON|FILE";
-        /// As jwt_secret, for RS256: the URL of a JSON Web Key Set. The node fetches it again when a key is missing.
+        /// As jwt_jwks: the URL of a JSON Web Key Set. The node fetches it again when a key is missing.
         jwt_jwks_url: String, "URL";
         /// Tokens must have this issuer.
         jwt_issuer: String, "ISSUER" ("any");
         /// Tokens must be for this audience.
         jwt_audience: String, "AUDIENCE" ("any");
-        /// The claim that names the tenant, `*` for all.
+        /// The tenant of all tokens, whatever they claim.
+        jwt_tenant: String, "TENANT" ("that of the claim");
+        /// The claim that names the tenant, `*` for all. Or a JSON pointer to a claim, which must name one tenant.
         jwt_tenant_claim: String, "CLAIM" ("tenant_id, else platform_tenant_id");
-        /// The claim that names the role: reader, agent, operator or admin, or a list with any of them.
+        /// The claim or JSON pointer with the role: reader, agent, operator or admin, or a list with any of them.
         jwt_role_claim: String, "CLAIM" ("role");
         /// The role of tokens that name neither a role nor a principal_type: reader, agent, operator or admin.
         jwt_role_default: AccessRole, "ROLE" ("reader");

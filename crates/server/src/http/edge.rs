@@ -14,6 +14,7 @@ use futures_util::FutureExt;
 use percent_encoding::percent_decode_str;
 use rollcall_net::listener::ConnectionStatus;
 use rollcall_net::log_limit::LogLimiter;
+use rollcall_net::tls::ClientCertificate;
 use rollcall_node::{Identity, Load, Need, Node, WorkKind};
 use rollcall_registry::TenantId;
 use rollcall_replica::{BatchTimings, ClusterId, NodeId};
@@ -326,8 +327,9 @@ impl Edge {
             apply_namespace(namespace, request)?;
         }
         let need = self.need(endpoint);
-        let identity =
-            self.node.identify(need, token.as_ref().map(|token| token.as_str()), request.headers()).await?;
+        let token = token.as_ref().map(|token| token.as_str());
+        let certificate = request.extensions().get::<Arc<ClientCertificate>>().map(Arc::as_ref);
+        let identity = self.node.identify(need, token, certificate, request.headers()).await?;
         // Nothing after this needs the credentials, and without them they cannot reach a log.
         if need.is_some() {
             request.headers_mut().remove(header::AUTHORIZATION);

@@ -8,7 +8,7 @@ use std::str::FromStr;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use percent_encoding::percent_decode_str;
-use rollcall_registry::{AccessTokenId, InstanceId, JoinTokenId, OwnerName, PeerName, TargetName};
+use rollcall_registry::{AccessTokenId, BindingName, InstanceId, JoinTokenId, OwnerName, PeerName, TargetName};
 
 use super::active_request::ActiveRequest;
 use super::reply::Failure;
@@ -87,6 +87,7 @@ in_path! {
     OwnerName::parse in "owner";
     PeerName::parse in "name";
     TargetName::parse in "name";
+    BindingName::parse in "name";
 }
 
 /// The parameters of a path as text. Handlers take it as an argument.

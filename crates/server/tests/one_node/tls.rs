@@ -21,13 +21,13 @@ pub(crate) struct Secured {
     dir: TempDir,
 }
 
-fn certificates(dir: &Path) -> CreatedFiles {
+pub(crate) fn certificates(dir: &Path) -> CreatedFiles {
     let nodes = vec![Hosts::parse("127.0.0.1").expect("a host")];
     let clients = vec!["agent".to_owned()];
     init(&CertificatePlan { dir: dir.to_owned(), nodes, clients, days: 30 }).expect("certificates")
 }
 
-fn trusting(ca: &Path) -> ClientBuilder {
+pub(crate) fn trusting(ca: &Path) -> ClientBuilder {
     let ca = std::fs::read(ca).expect("an authority");
     let ca = Certificate::from_pem_bundle(&ca).expect("PEM");
     Client::builder().no_proxy().tls_certs_only(ca).timeout(TIMEOUT)

@@ -2,6 +2,7 @@
 //! `public` instances. If requests need a token, a client without one gets only the entries that lead to the
 //! registry.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{FromRequestParts, State};
@@ -9,6 +10,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use rollcall_net::tls::ClientCertificate;
 use rollcall_node::{AnswerKey, Caller, Need, ReadPoint, RequiredReach, bearer, pause};
 use rollcall_registry::{AccessRole, Filter, InstanceView, Verb, Visibility};
 
@@ -32,12 +34,15 @@ impl FromRequestParts<Ard> for OptionalCaller {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, ard: &Ard) -> Result<Self, Failure> {
-        match bearer(&parts.headers).filter(|_| ard.node.requires_auth()) {
-            Some(token) => {
-                let identity = ard.node.identify(Some(NEED), Some(token.as_str()), &parts.headers).await?;
-                RequestCaller::new(identity, parts, &ard.node).map(Self)
-            }
-            None => RequestCaller::from_request_parts(parts, ard).await.map(Self),
+        let token = bearer(&parts.headers);
+        let token = token.as_ref().map(|token| token.as_str());
+        let certificate = parts.extensions.get::<Arc<ClientCertificate>>().cloned();
+        let need = (token.is_some() || certificate.is_some()).then_some(NEED);
+        let identified = ard.node.identify(need, token, certificate.as_deref(), &parts.headers).await;
+        match identified {
+            // A certificate without rights only opens the port.
+            Err(_) if token.is_none() => RequestCaller::from_request_parts(parts, ard).await.map(Self),
+            identified => RequestCaller::new(identified?, parts, &ard.node).map(Self),
         }
     }
 }

@@ -138,6 +138,8 @@ fn error_body(failure: &Failure) -> ErrorBody {
     let body = |detail: &str| ErrorBody::json(json!({ "detail": detail }));
     match failure.code() {
         "token_missing" => body("Missing bearer token"),
+        "token_invalid" if failure.detail().starts_with("Invalid JWT") => body("Invalid JWT"),
+        "token_unverifiable" => body("JWT validation not configured"),
         // The original server has no route without the parameter.
         "no_such_route" | "parameter_missing" => body("Not Found").with_status(StatusCode::NOT_FOUND),
         "method_not_allowed" => body("Method Not Allowed"),

@@ -1,0 +1,95 @@
+//! Issuers of JSON Web Tokens, and the binding rules that turn identities into rights.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// An issuer of JSON Web Tokens. Without `jwks` and `jwks_url`, nodes find its keys by OpenID Connect discovery.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Issuer {
+    /// The exact claim `iss` of its tokens.
+    pub url: String,
+    /// Where nodes reach the issuer for discovery. Default: `url`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub discovery_url: Option<String>,
+    /// The URL of its key set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jwks_url: Option<String>,
+    /// Its key set, as JSON text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jwks: Option<String>,
+    /// The authorities of its server. Default: those that the node's machine trusts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_pem: Option<String>,
+    /// The bearer token with which nodes ask for the keys. No response has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+}
+
+/// Leaves out the token.
+impl fmt::Debug for Issuer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Issuer").field("url", &self.url).finish_non_exhaustive()
+    }
+}
+
+/// Turns an identity into rights. In `tenant`, `services` and `capabilities`, `${CLAIM}` stands for a claim's text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct BindingRule {
+    /// The name of the issuer whose tokens the rule is for. Required, except with `certificate`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<String>,
+    /// What the claim `aud` must name. Required, except with `certificate`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audience: Option<String>,
+    /// Whether the rule is for client certificates.
+    #[serde(default)]
+    pub certificate: bool,
+    /// Claims by name or JSON pointer, each with the pattern that it must match.
+    #[serde(default, rename = "match")]
+    pub matches: BTreeMap<String, String>,
+    /// The caller's tenant, or `*` for all.
+    pub tenant: String,
+    /// `reader`, `agent`, `operator` or `admin`.
+    pub role: String,
+    /// The services that the caller may change: exact names, or prefixes that end with `*`.
+    #[serde(default)]
+    pub services: Vec<String>,
+    /// The capabilities that the caller may offer, written like `services`.
+    #[serde(default)]
+    pub capabilities: Vec<String>,
+    /// The allowed actions. Default: all actions of the role.
+    #[serde(default)]
+    pub verbs: Vec<String>,
+}
+
+/// The response to `GET /api/issuers`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct IssuerList {
+    /// By name.
+    pub issuers: BTreeMap<String, Issuer>,
+}
+
+/// The response to `GET /api/binding-rules`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct BindingRuleList {
+    /// By name, which is the order in which nodes try them.
+    pub rules: BTreeMap<String, BindingRule>,
+}
+
+/// The response to a change of an issuer or a binding rule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct BindingChange {
+    /// False if everything was as requested already.
+    pub changed: bool,
+    /// Why callers cannot use it yet at the node that responds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}

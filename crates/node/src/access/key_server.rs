@@ -1,0 +1,167 @@
+//! Fetches a key set: from its URL, or from where the issuer's discovery document (OpenID Connect) says.
+
+use std::time::Duration;
+
+use reqwest::{Certificate, Client, ClientBuilder, StatusCode, Url, redirect};
+use rollcall_net::outbound::{http_client_for, is_local_url};
+use rollcall_net::tls::machine_authorities;
+use rollcall_registry::binding::Issuer;
+use rollcall_text_file::{self as text_file, NotText};
+use serde::Deserialize;
+
+use super::keys::{self, KeySet, SetError};
+use super::with_causes;
+
+/// A request waits for the fetch.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Shared by all addresses of the server, which the client tries in turn.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A set has a few keys of a few hundred bytes.
+const BYTES_MAX: usize = 256 << 10;
+
+const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
+
+/// A Kubernetes API server has its keys here. It announces them under its address within its own cluster, which a node
+/// may not reach, and which its certificate may not name.
+const KUBERNETES_KEYS_PATH: &str = "/openid/v1/jwks";
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FetchError {
+    #[error("request the key set")]
+    Ask(#[source] reqwest::Error),
+    #[error("{url} answered {status}")]
+    Status { url: String, status: StatusCode },
+    #[error("{url} answered {status}: it needs a valid token (`rollcall issuer set --issuer-token-file`)")]
+    Denied { url: String, status: StatusCode },
+    #[error("the answer is larger than {BYTES_MAX} bytes")]
+    TooLarge,
+    #[error("read the answer")]
+    Text(#[source] NotText),
+    #[error("read the key set")]
+    KeySet(#[source] SetError),
+    #[error("read the discovery document")]
+    Document(#[source] serde_json::Error),
+    #[error("the discovery document is that of the issuer {0:?}")]
+    OtherIssuer(String),
+    #[error("`jwks_uri` of the discovery document {0}")]
+    KeysUrl(&'static str),
+}
+
+pub(super) struct KeyServer {
+    /// That of the set, or with `discovers` that of the issuer's server.
+    pub(super) url: String,
+    /// The issuer that the discovery document must name.
+    discovers: Option<String>,
+    /// Sent only to the origin of `url`.
+    token: Option<String>,
+    client: Client,
+}
+
+#[derive(Deserialize)]
+struct Discovery {
+    issuer: String,
+    jwks_uri: String,
+}
+
+fn client_for(url: &str) -> ClientBuilder {
+    http_client_for(url).timeout(TIMEOUT).connect_timeout(CONNECT_TIMEOUT)
+}
+
+impl KeyServer {
+    pub(super) fn at(url: String) -> Result<Self, reqwest::Error> {
+        let client = client_for(&url).tls_certs_only(machine_authorities()).build()?;
+        Ok(Self { url, discovers: None, token: None, client })
+    }
+
+    pub(super) fn of(issuer: &Issuer) -> Result<Self, reqwest::Error> {
+        let server = issuer.discovery_url.as_ref().unwrap_or(&issuer.url).trim_end_matches('/');
+        let url = issuer.jwks_url.as_deref().unwrap_or(server.trim_end_matches(DISCOVERY_PATH)).to_owned();
+        let authorities = match &issuer.ca_pem {
+            Some(pem) => Certificate::from_pem_bundle(pem.as_bytes())?,
+            None => machine_authorities().collect(),
+        };
+        let client = client_for(&url).tls_certs_only(authorities).redirect(redirect::Policy::none()).build()?;
+        let discovers = issuer.jwks_url.is_none().then(|| issuer.url.clone());
+        Ok(Self { url, discovers, token: issuer.token.clone(), client })
+    }
+
+    pub(super) async fn fetch(&self) -> Result<KeySet, FetchError> {
+        let text = match &self.discovers {
+            Some(issuer) => self.discover(issuer).await?,
+            None => self.get(&self.url).await?,
+        };
+        keys::parse(&text).map_err(FetchError::KeySet)
+    }
+
+    async fn discover(&self, wanted: &str) -> Result<String, FetchError> {
+        let document = self.get(&format!("{}{DISCOVERY_PATH}", self.url)).await?;
+        let Discovery { issuer, jwks_uri } = serde_json::from_str(&document).map_err(FetchError::Document)?;
+        if issuer != wanted {
+            return Err(FetchError::OtherIssuer(issuer));
+        }
+        if jwks_uri.ends_with(KUBERNETES_KEYS_PATH) {
+            match self.get(&format!("{}{KUBERNETES_KEYS_PATH}", self.url)).await {
+                Err(FetchError::Status { .. }) => {}
+                answer => return answer,
+            }
+        }
+        check_url(&jwks_uri).map_err(FetchError::KeysUrl)?;
+        self.get(&jwks_uri).await
+    }
+
+    async fn get(&self, url: &str) -> Result<String, FetchError> {
+        let origin = |url: &str| Url::parse(url).ok().map(|url| url.origin());
+        let mut request = self.client.get(url);
+        if let Some(token) = self.token.as_ref().filter(|_| origin(url) == origin(&self.url)) {
+            request = request.bearer_auth(token);
+        }
+        let mut answer = request.send().await.map_err(FetchError::Ask)?;
+        match answer.status() {
+            status if status.is_success() => {}
+            status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
+                return Err(FetchError::Denied { url: url.to_owned(), status });
+            }
+            status => return Err(FetchError::Status { url: url.to_owned(), status }),
+        }
+        let mut text = Vec::new();
+        while let Some(chunk) = answer.chunk().await.map_err(FetchError::Ask)? {
+            text.extend_from_slice(&chunk);
+            if text.len() > BYTES_MAX {
+                return Err(FetchError::TooLarge);
+            }
+        }
+        text_file::decode(text).map_err(FetchError::Text)
+    }
+}
+
+/// Without TLS, an attacker on the network path could add a key.
+fn check_url(text: &str) -> Result<(), &'static str> {
+    let is_safe = |url: &Url| url.scheme() == "https" || url.scheme() == "http" && is_local_url(url);
+    let url = Url::parse(text).ok().filter(is_safe).ok_or("must be an https URL, or an http URL on loopback")?;
+    if url.username().is_empty() && url.password().is_none() { Ok(()) } else { Err("must have no user or password") }
+}
+
+/// Names each faulty field of an issuer with its fault.
+pub fn issuer_faults(issuer: &Issuer) -> Vec<(&'static str, String)> {
+    let Issuer { url, discovery_url, jwks_url, jwks, ca_pem, token } = issuer;
+    let reachable = |field, url: &str| check_url(url).err().map(|fault| (field, fault.to_owned()));
+    let mut faults = Vec::from_iter(match (discovery_url, jwks_url, jwks) {
+        (None, None, None) => reachable("url", url),
+        (Some(url), None, None) => reachable("discovery_url", url),
+        (None, Some(url), None) => reachable("jwks_url", url),
+        (None, None, Some(set)) => keys::parse(set).err().map(|error| ("jwks", with_causes(&error))),
+        _ => Some(("", "give only one of discovery_url, jwks_url and jwks".to_owned())),
+    });
+    if let Some(pem) = ca_pem {
+        let has_any = Certificate::from_pem_bundle(pem.as_bytes()).is_ok_and(|all| !all.is_empty());
+        if !has_any || pem.contains("PRIVATE KEY") || KeyServer::of(issuer).is_err() {
+            faults.push(("ca_pem", "must have certificates in PEM, and no private key".to_owned()));
+        }
+    }
+    if token.as_ref().is_some_and(|token| !token.bytes().all(|byte| byte.is_ascii_graphic())) {
+        faults.push(("token", "must be one word of ASCII".to_owned()));
+    }
+    faults
+}
