@@ -2,6 +2,7 @@
 //!
 //! They renew no lease. The registry keeps an instance that lives by them, so they need no guard either.
 
+use rollcall_registry::checks::SOURCE_CHECK;
 use rollcall_registry::{Check, CheckSource, CheckState, Command, HealthChange, Subject, TenantId, Verdict};
 
 use super::finding::{Finding, Obstacle};
@@ -63,6 +64,11 @@ impl Shared {
             if self.may_check(progress.setting(tenant)) {
                 let origin = Origin::Named { id: check.id().into(), version: check.version };
                 wanted.extend(plan(&check, headers).map(|plan| Wanted { origin, plan, is_urgent: is_unchecked }));
+            } else if check.id() == SOURCE_CHECK {
+                // The lease decides, as for an agent that registers while checks are off.
+                if check.state != CheckState::Passing {
+                    self.queue_removal(progress, observe(key, &check, CheckState::Passing, NOT_RUN));
+                }
             } else if !is_unchecked || &*check.output != NOT_RUN {
                 // Otherwise the last result would vouch for the instance for ever (P16).
                 self.queue_removal(progress, observe(key, &check, CheckState::Unchecked, NOT_RUN));

@@ -282,3 +282,19 @@ async fn first_check_replaces_the_reports_of_a_service_without_one() {
     assert_eq!(machine.send("/agent/check/register", &check).await.status, 200);
     assert_eq!(status(&machine, "web").await, "passing");
 }
+
+#[tokio::test]
+async fn later_check_removes_no_service_that_reports_to_its_registered_ttl() {
+    let mut settings = Node::founder();
+    settings.protocols.consul.consul_reap_after_ms = Some(1_000);
+    let node = Node::start_with(settings).await;
+    let machine = Machine::new(&node, 2);
+    machine.register(json!({"Name": "reports", "Check": {"TTL": "10m", "Status": "passing"}})).await;
+    machine.register(json!({"Name": "silent"})).await;
+    for id in ["reports", "silent"] {
+        let failing = json!({"Name": format!("{id}-disk"), "ServiceID": id, "TTL": "5m"});
+        assert_eq!(machine.send("/agent/check/register", &failing).await.status, 200);
+    }
+    node.until("the silent service is removed", async || node.get("/api/services/silent").await.status == 404).await;
+    assert_eq!(machine.put("/agent/check/pass/service:reports").await.status, 200);
+}

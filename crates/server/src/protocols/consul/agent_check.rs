@@ -50,7 +50,13 @@ pub(super) async fn register(
         let host =
             instance.as_deref().and_then(ServiceView::new).map_or(Host::Ip(by.address), |service| service.host);
         given.aim(&consul.node, by.address, &host)?;
-        let mut check = given.for_registry(Some(rules.reap_after_ms));
+        // A service that registered with a TTL stays while it reports. Afterwards its lease removes it.
+        let has_ttl = instance.as_deref().is_some_and(|instance| {
+            let others = instance.rare.checks().iter().filter(|check| check.id() != given.id.as_str());
+            let mut ttls = others.filter_map(|check| check.definition.ttl_ms()).chain(given.ttl_ms());
+            ttls.any(|ttl_ms| ttl_ms == instance.registration().ttl_ms)
+        });
+        let mut check = given.for_registry((!has_ttl).then_some(rules.reap_after_ms));
         let moved = consul.take_over(&by, &host, std::slice::from_mut(&mut check));
         let change = HealthChange::PutCheck(Box::new(check));
         attempts -= 1;

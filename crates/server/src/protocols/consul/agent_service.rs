@@ -63,7 +63,9 @@ pub(super) async fn register(
     let (id, mut revision) = consul.register(&by, &service, checks, replaces_checks).await?;
     // To Consul, maintenance is one of the checks.
     if replaces_checks && node.read(&by, |view| view.orders_for(&id).client.is_some()) {
-        revision = node.set_own_maintenance(&by, &id, None).await?;
+        // An operator's order stays, whatever token the registration has.
+        let end = HealthChange::Order(ClientOrder::default());
+        revision = node.change_health(&by, Subject::Instance(id.clone()), end).await?;
     }
     consul.remove_moved(&by, moved, &Subject::Instance(id)).await?;
     Ok(done(revision))

@@ -38,7 +38,7 @@ impl Check {
         };
         let output = match check.state {
             CheckState::Expired => EXPIRED,
-            CheckState::Unchecked if kind.is_made_by_nodes() => UNCHECKED,
+            CheckState::Unchecked if kind.is_made_by_nodes() && check.output.is_empty() => UNCHECKED,
             _ => &check.output,
         };
         Self {

@@ -6,6 +6,7 @@ use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use rollcall_node::{Caller, Error, Node, ReadPoint, Report, View};
+use rollcall_registry::visibility::ALLOWED_REQUESTERS;
 use rollcall_registry::{
     Condition, Filter, Instance, InstanceId, InstanceView, Lookup, Metadata, MetadataValue, Refusal, Revision,
 };
@@ -114,7 +115,7 @@ async fn write(
 ) -> Result<Revision, Error> {
     let set = known.and_then(EurekaStatus::client_override);
     // During an upgrade, an order would outlive the instance. And a registration must end no order.
-    let has_orders = known.is_some_and(|known| !known.rare.orders().is_empty());
+    let has_orders = node.read(by, |view| !view.orders_for(&id).is_empty());
     let given = new.overridden.filter(|_| set.is_none() && !has_orders && node.has_named_checks(by));
     let registered = node.register(by, new.with_registry_id(id.clone(), condition, set.or(given))).await?;
     match given {
@@ -217,7 +218,7 @@ pub(super) async fn cancel(
     ),
     responses(
         (status = 200, description = "Changed"),
-        (status = 400, description = "A key is empty, too long or has control characters"),
+        (status = 400, description = "A key is empty, too long or has control characters, or is `allowed_requesters`"),
         (status = 404, description = "No such instance"),
         (status = 413, description = "The instance would have more than 64 KiB of such metadata"),
         (status = 503, description = "Not applied, or this node cannot know whether the instance is registered"),
@@ -229,7 +230,15 @@ pub(super) async fn set_metadata(
     PathNames((app, id)): PathNames<(String, String)>,
     uri: Uri,
 ) -> Result<Response, Failure> {
-    let metadata = Some(metadata_in(&query(&uri)?)?);
+    let pairs = query(&uri)?;
+    // Until an upgrade is finished, the node accepts what 0.2 accepted.
+    if pairs.iter().any(|(key, _)| key == ALLOWED_REQUESTERS) && node.has_named_checks(&by) {
+        return Err(Failure::fault(
+            ALLOWED_REQUESTERS,
+            "cannot be set here: register the instance again to change it",
+        ));
+    }
+    let metadata = Some(metadata_in(&pairs)?);
     let id = find_id(&node, &by, &app, &id).await?;
     let changed = node.heartbeat(&by, &id, Report { metadata, ..Report::default() }).await?;
     Ok(done(StatusCode::OK, changed.revision))
