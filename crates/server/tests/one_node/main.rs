@@ -8,6 +8,7 @@ mod answers;
 mod ard;
 mod auth;
 mod backup;
+mod bindings;
 mod checks;
 mod cluster;
 mod compression;
@@ -66,6 +67,7 @@ mod rights;
 mod routes;
 mod shared_lists;
 mod shared_pages;
+mod scopes;
 mod signatures;
 #[path = "../../../../tests/src/skip.rs"]
 #[expect(dead_code, unreachable_pub, reason = "the harness of clusters shares this file")]
@@ -75,6 +77,7 @@ mod soorma;
 mod sources;
 mod stalled_watcher;
 mod task_discovery;
+mod teams;
 mod tls;
 mod tokens;
 mod visibility;
