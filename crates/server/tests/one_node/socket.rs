@@ -4,7 +4,8 @@ use futures_util::{SinkExt, StreamExt};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tokio_tungstenite::tungstenite::{self, Bytes, Message};
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream};
 
@@ -198,6 +199,25 @@ async fn invalid_message_leaves_the_websocket_open() {
     assert_eq!(socket.next_summary().await, "2: registered b r2");
     let plain = node.get("/ws/registry").await;
     assert_eq!((plain.status, plain.code()), (426, "upgrade_required"));
+}
+
+#[tokio::test]
+async fn close_code_says_why_a_message_is_unreadable() {
+    let node = Node::start().await;
+    let frame = |bytes: Vec<u8>, kind, is_last| Message::Frame(Frame::message(bytes, OpCode::Data(kind), is_last));
+    let part = |kind, is_last| frame(vec![b' '; 40_000], kind, is_last);
+    for (frames, code) in [
+        (vec![Message::text(" ".repeat(65_537))], CloseCode::Size),
+        (vec![part(Data::Binary, false), part(Data::Continue, true)], CloseCode::Size),
+        (vec![frame(vec![0xff], Data::Text, true)], CloseCode::Invalid),
+        (vec![part(Data::Continue, true)], CloseCode::Protocol),
+    ] {
+        let mut socket = Socket::open(&node).await;
+        for frame in frames {
+            socket.send(frame).await;
+        }
+        assert_eq!(socket.close_code().await, Some(code));
+    }
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::extract::ws::rejection::WebSocketUpgradeRejection;
@@ -32,6 +33,10 @@ const READ_BUFFER_BYTES: usize = 4 << 10;
 
 /// The buffer for messages that are written together.
 const WRITE_BUFFER_BYTES: usize = 16 << 10;
+
+/// How long a client has to read why its message ends the connection. The node leaves the rest of the message unread,
+/// so closing resets the connection, and the client's system may then drop what it has received.
+const LINGER: Duration = Duration::from_secs(1);
 
 static SOCKETS: WorkKind = WorkKind::new();
 
@@ -143,8 +148,16 @@ impl Connection {
             let messages = tokio::select! {
                 received = socket.recv() => match received {
                     Some(Ok(message)) => self.handle(message),
-                    // The client left the WebSocket protocol, or sent a message beyond the limit.
-                    Some(Err(_)) | None => Err(Closed),
+                    Some(Err(error)) => {
+                        self.waiting.clear();
+                        let frame = close_frame(&error);
+                        let has_rest = frame.code == close_code::SIZE;
+                        if socket.send(Message::Close(Some(frame))).await.is_ok() && has_rest {
+                            tokio::time::sleep(LINGER).await;
+                        }
+                        return;
+                    }
+                    None => Err(Closed),
                 },
                 Some(step) = self.next() => Ok(self.messages(step)),
                 _ = ping.tick() => Ok(vec![Message::Ping(Default::default())]),
@@ -327,6 +340,19 @@ impl Connection {
             WatchEvent::Resync(Revision(revision)) => one(WsResponse::Resync { subscription_id, revision }),
         }
     }
+}
+
+/// Says why the node could not read a message. axum does not export the type of its cause, so the text decides.
+fn close_frame(error: &axum::Error) -> CloseFrame {
+    let cause = error.to_string();
+    let (code, reason) = if cause.contains("Message too long") {
+        (close_code::SIZE, format!("a message has at most {WS_MESSAGE_BYTES_MAX} bytes").into())
+    } else if cause.starts_with("UTF-8") {
+        (close_code::INVALID, "a text message must be UTF-8".into())
+    } else {
+        (close_code::PROTOCOL, "a frame violates the WebSocket protocol".into())
+    };
+    CloseFrame { code, reason }
 }
 
 fn error_response(failure: Failure, request_id: Option<String>) -> WsResponse {
