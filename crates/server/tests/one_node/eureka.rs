@@ -404,7 +404,10 @@ async fn eureka_metadata_is_merged() {
     let shown = node.eureka(Method::GET, path).await.body;
     let merged = json!({"zone": "a", "version": "2.0.1", "capabilities": "pay", "k": "v", "k2": "3", "types": "x"});
     assert_eq!(shown["instance"]["metadata"], merged);
-    assert_eq!(node.eureka(Method::PUT, &format!("{path}/metadata?=v")).await.status, 400);
+    for query in ["=v", "allowed_requesters=eve", "k=other&allowed%5Frequesters="] {
+        assert_eq!(node.eureka(Method::PUT, &format!("{path}/metadata?{query}")).await.status, 400, "{query}");
+    }
+    assert_eq!(node.eureka(Method::GET, path).await.body["instance"]["metadata"], merged);
     // The data of a new registration replaces all of it.
     let mut changed = orders();
     changed["instance"]["lastDirtyTimestamp"] = json!("1797741483141");
