@@ -7,7 +7,7 @@ use rollcall_registry::{
     AccessToken, AlertProgress, AlertTarget, ClusterTime, Compatibility, Definition, DefinitionKey, DefinitionName,
     Epoch, FederatedPage, Filter, ForeignOrigin, InstanceId, InstanceView as Instance, JoinToken, Key, LeaseId,
     Location, Machine, Order, Orders, OwnerName, PinnedKey, Position, ProtectionStatus, Query, Quota, RankWeights,
-    Ranking, Revision, Score, SignatureMode, Sort, State, TargetName, TenantChecks, TenantId, Trust, Usage,
+    Ranking, Revision, Score, SignatureMode, Sort, State, TargetName, TenantChecks, TenantId, Trust, Usage, Viewer,
 };
 
 use crate::caller::Caller;
@@ -168,9 +168,11 @@ impl<'s> View<'s> {
         self.state.orders(&self.by.tenant, &self.by.viewer)
     }
 
-    /// The orders for ids that are not registered.
+    /// The orders for ids that are not registered. Only operators see those of restricted and private instances.
     pub fn absent_orders(&self) -> impl Iterator<Item = (&'s InstanceId, &'s Order)> {
-        self.state.tenant_settings().absent_orders(&self.by.tenant)
+        let (settings, by) = (self.state.tenant_settings(), self.by);
+        let orders = settings.absent_orders(&by.tenant);
+        orders.filter(move |(id, _)| by.viewer == Viewer::All || settings.is_absent_order_open(&by.tenant, id))
     }
 
     pub fn orders_for(&self, id: &InstanceId) -> Orders {

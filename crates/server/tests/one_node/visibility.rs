@@ -4,6 +4,7 @@ use reqwest::Method;
 use rollcall_server::Settings;
 use serde_json::{Value, json};
 
+use crate::auth::ask;
 use crate::events::Events;
 use crate::node::{Answer, Node, answer};
 
@@ -105,6 +106,22 @@ async fn register(node: &Node, token: &str, id: &str, with: Value) -> Answer {
     let mut body = json!({ "id": id, "name": "web", "url": "http://a", "ttl_ms": 60_000 });
     body.as_object_mut().expect("an object").extend(with.as_object().cloned().expect("an object"));
     answer(node.request(Method::POST, "/api/services/register").bearer_auth(token).json(&body)).await
+}
+
+#[tokio::test]
+async fn order_of_a_hidden_instance_stays_hidden_when_it_leaves() {
+    let (node, [operator, one, two]) = start_with_tokens().await;
+    for visibility in ["private", "restricted", "internal"] {
+        assert_eq!(register(&node, &one, visibility, json!({"visibility": visibility})).await.status, 201);
+        let path = format!("/api/services/{visibility}");
+        assert_eq!(ask(&node, &operator, Method::PUT, &format!("{path}/maintenance")).await.status, 200);
+        assert_eq!(ask(&node, &one, Method::DELETE, &path).await.status, 200);
+    }
+    for (token, count) in [(&two, 1), (&operator, 3)] {
+        let orders = ask(&node, token, Method::GET, "/api/orders").await;
+        assert_eq!(orders.body["orders"].as_array().map(Vec::len), Some(count), "{orders:?}");
+        assert_eq!(orders.body["orders"][0]["service_id"], "internal");
+    }
 }
 
 #[tokio::test]
