@@ -44,6 +44,16 @@ async fn instance_is_a_target_with_labels() {
 }
 
 #[tokio::test]
+async fn thousands_of_keys_become_one_label_each() {
+    let node = Node::start().await;
+    let metadata: serde_json::Map<_, _> = (0..6_500).map(|key| (key.to_string(), json!(1))).collect();
+    assert_eq!(node.register(json!({"name": "a", "url": "http://a:80", "metadata": metadata})).await.status, 201);
+    let found = targets(&node, "").await;
+    let labels = found.body[0]["labels"].as_object().expect("labels").keys();
+    assert_eq!(labels.filter(|label| label.starts_with("__meta_rollcall_metadata_")).count(), 6_500);
+}
+
+#[tokio::test]
 async fn target_address_is_that_of_the_metrics() {
     let node = Node::start().await;
     for (id, url, metadata) in [
