@@ -145,8 +145,14 @@ async fn definitions(trial: &Trial<'_>) {
     const COMPATIBILITY: &str = "PUT /v1/schemas/{id}/compatibility";
     let (payments, cart) = (trial.team("payments").await, trial.team("cart").await);
     let (operator, unscoped) = (trial.token(json!({"role": "operator"})).await, trial.token(json!({})).await);
-    let event = |name: &str, text: &str| json!({"event": {"eventName": name, "topic": "action-requests", "description": text}});
-    let schema = |name: &str, version: &str| json!({"schema": {"schemaName": name, "version": version, "jsonSchema": {"type": "object"}}});
+    let event = |name: &str, text: &str| {
+        json!({"event": {"eventName": name,
+            "topic": "action-requests", "description": text}})
+    };
+    let schema = |name: &str, version: &str| {
+        json!({"schema": {"schemaName": name,
+            "version": version, "jsonSchema": {"type": "object"}}})
+    };
     let mode = |mode: &str| json!({"compatibility": mode});
     for (token, route, id, body, expected) in [
         (&payments, "POST /v1/events", "", event("payments.done", "first"), Accepted),
