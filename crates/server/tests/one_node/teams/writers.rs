@@ -175,7 +175,8 @@ const SOORMA: Writer = Writer {
         let event = json!({"eventName": "asked", "topic": "action-requests", "description": "d"});
         let task =
             |name: &str| json!({"taskName": name, "description": "d", "consumedEvent": event, "producedEvents": []});
-        json!({"agent": {"agentId": it.id, "name": it.name, "description": "d", "capabilities": it.each_capability(task)}})
+        json!({"agent": {"agentId": it.id, "name": it.name, "description": "d",
+            "capabilities": it.each_capability(task)}})
     }),
     remove: plain("DELETE /v1/agents/{id}"),
     changes: &[
