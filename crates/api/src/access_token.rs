@@ -37,7 +37,7 @@ pub enum Verb {
 pub struct WhoAmIResponse {
     /// Whether requests need a token. If not, every client may do everything.
     pub auth: bool,
-    /// `token:ID` or `jwt:SUBJECT`. `null` without `auth`.
+    /// `token:ID`, `jwt:SUBJECT`, `oidc:ISSUER:SUBJECT` or `cert:NAME`. `null` without `auth`.
     #[schema(required)]
     pub principal: Option<String>,
     pub role: AccessRole,
@@ -45,12 +45,36 @@ pub struct WhoAmIResponse {
     pub tenant: String,
     /// Everything that the caller may do.
     pub verbs: Vec<Verb>,
-    /// Prefixes of the service names that it may write. Empty if it may write any service. With prefixes, it cannot
+    /// Prefixes of the services that it may write, and its `exact_services`. With such a scope, it cannot
     /// change settings of the whole tenant.
     pub services: Vec<String>,
     /// How long the token is still valid. `null` if it does not expire.
     #[schema(required)]
     pub expires_in_ms: Option<u64>,
+}
+
+/// What a tenant allows where a caller's scopes say nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum AccessMode {
+    /// Every service and capability.
+    Open,
+    /// None, except to operators of the whole tenant.
+    Strict,
+}
+
+/// `GET` and `PUT /api/access`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct TenantAccess {
+    pub mode: AccessMode,
+}
+
+impl TenantAccess {
+    pub fn new(mode: AccessMode) -> Self {
+        Self { mode }
+    }
 }
 
 /// Whether a token can be used.
@@ -99,7 +123,7 @@ pub struct TokenInfo {
     /// `*` for all tenants.
     pub tenant: String,
     pub role: AccessRole,
-    /// Empty if it may write any service.
+    /// Prefixes of the services that it may write, and its `exact_services`. Empty if it has no such scope.
     pub services: Vec<String>,
     /// If it is empty and there are no `more_verbs`, the token allows everything that its role allows.
     pub verbs: Vec<Verb>,
@@ -143,8 +167,7 @@ pub struct RevokeTokenResponse {
     pub revoked: bool,
 }
 
-/// A token or a caller's rights, with the verbs that [`Verb`] lacks. Clients before version 0.3 could not parse them in
-/// `verbs`.
+/// A token or a caller's rights, with the scopes that the types of version 0.2 cannot hold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct WithMoreVerbs<T> {
@@ -153,11 +176,24 @@ pub struct WithMoreVerbs<T> {
     /// Such as `backup`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub more_verbs: Vec<String>,
+    /// Those of `services` that are whole names, not prefixes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exact_services: Vec<String>,
+    /// What its instances may offer: names, and prefixes followed by `*`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub capabilities: Vec<String>,
 }
 
 impl<T> WithMoreVerbs<T> {
     pub fn new(base: T, more_verbs: Vec<String>) -> Self {
-        Self { base, more_verbs }
+        Self { base, more_verbs, exact_services: Vec::new(), capabilities: Vec::new() }
+    }
+
+    /// The `services` of the base, with `*` after each prefix.
+    pub fn service_patterns(&self, services: &[String]) -> Vec<String> {
+        let pattern =
+            |text: &String| if self.exact_services.contains(text) { text.clone() } else { format!("{text}*") };
+        services.iter().map(pattern).collect()
     }
 }
 

@@ -16,6 +16,7 @@
 pub mod access_token;
 pub mod address;
 pub mod alert;
+pub mod binding;
 pub mod change;
 pub mod check;
 pub mod cluster;
@@ -24,6 +25,7 @@ pub mod discovery;
 pub mod federation;
 pub mod group;
 pub mod header;
+mod identity;
 pub mod join_token;
 pub mod json;
 pub mod lease;
@@ -41,14 +43,15 @@ pub mod signature;
 pub mod watch;
 
 pub use access_token::{
-    AccessRole, CreateTokenRequest, CreatedToken, RevokeTokenResponse, RotateTokenRequest, TokenInfo, TokenList,
-    TokenStatus, TokensResponse, Verb, WhoAmIResponse, WithMoreVerbs,
+    AccessMode, AccessRole, CreateTokenRequest, CreatedToken, RevokeTokenResponse, RotateTokenRequest, TenantAccess,
+    TokenInfo, TokenList, TokenStatus, TokensResponse, Verb, WhoAmIResponse, WithMoreVerbs,
 };
 pub use address::{Address, Host};
 pub use alert::{
     AlertForm, AlertInfo, AlertKind, AlertProblem, AlertTargetInfo, AlertTargetRequest, AlertTargetsResponse,
     AlertsMessage, DeliveryError, RemoveAlertTargetResponse, SetAlertTargetResponse, TestAlertResponse,
 };
+pub use binding::{BindingChange, BindingRule, BindingRuleList, Issuer, IssuerList};
 pub use change::{ChangeMinute, ChangeMinutesResponse, ChangesResponse, InstanceChange};
 pub use check::{
     CheckInfo, CheckObstacle, CheckPart, CheckResult, CheckResultsResponse, CheckScope, CheckType, ChecksRequest,
@@ -67,6 +70,7 @@ pub use federation::{
     PropagationResult, ReceivingInfo, RemovePeerResponse, ResyncInfo, SendingInfo, SendingState, TrustRequirements,
 };
 pub use group::{GroupPart, GroupsResponse, ServiceGroup, StatusCounts};
+pub use identity::Identity;
 pub use join_token::{
     CreateJoinTokenRequest, CreatedJoinToken, JoinTokenInfo, JoinTokensResponse, RevokeJoinTokenResponse,
 };

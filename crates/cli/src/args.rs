@@ -1,6 +1,7 @@
 //! The command line: commands, flags, and the environment variables that set flags.
 
 mod audit;
+pub(crate) mod binding;
 mod cluster;
 mod cluster_init;
 mod doctor;
@@ -42,7 +43,7 @@ pub(crate) use instance::{Deregister, Heartbeat, Register, RegistrationFields};
 pub(crate) use mdns::{DeviceFlags, Mdns, MdnsImport, MdnsList};
 pub(crate) use node_directory::NodeDirectory;
 pub(crate) use operator::{
-    Alerts, Checks, Drain, Maintenance, Pick, Protection, Quota, RankFlags, Ranking, Tenant, Trust,
+    Access, Alerts, Checks, Drain, Maintenance, Pick, Protection, Quota, RankFlags, Ranking, Tenant, Trust,
 };
 pub(crate) use rollcall_server::settings::Value;
 pub(crate) use sign::{OwnerKey, Sign, SignCommand, SignKey, Signatures};
@@ -97,9 +98,13 @@ pub(crate) struct Global {
     /// Bearer token that identifies the caller
     #[arg(long, global = true, env = "ROLLCALL_TOKEN", hide_env_values = true, value_parser = TEXT)]
     pub(crate) token: Option<String>,
-    /// File with the token. Unlike --token, it does not show the token to other users of the machine
+    /// File with the token, which may be renewed while the command runs. Unlike --token, it does not show the token to
+    /// other users of the machine
     #[arg(long, global = true, value_name = "FILE", env = "ROLLCALL_TOKEN_FILE", value_parser = PATH)]
     pub(crate) token_file: Option<PathBuf>,
+    /// The token that applies, from wherever it comes.
+    #[arg(skip)]
+    pub(crate) bearer: Option<rollcall_client::Token>,
     /// Tenant of the request [default: the token's tenant, or `default`]
     #[arg(long, global = true, env = "ROLLCALL_TENANT", value_parser = TEXT)]
     pub(crate) tenant: Option<String>,
@@ -172,7 +177,7 @@ pub(crate) enum Command {
     /// Register the devices on the local network, or list them
     #[command(subcommand)]
     Mdns(Mdns),
-    /// Limit what a tenant uses; --tenant names the tenant
+    /// Limit what a tenant uses and allows; --tenant names the tenant
     #[command(subcommand)]
     Tenant(Tenant),
     /// Set which of a tenant's instances the nodes check
@@ -191,9 +196,17 @@ pub(crate) enum Command {
     Sync(sync::SyncCommand),
     /// Put load on a cluster and measure it
     Bench(Box<Bench>),
+    /// Show who this client is, by which rule, and what it may do
+    Whoami,
     /// Manage the tokens of clients
     #[command(subcommand)]
     Token(Token),
+    /// Manage the issuers whose JSON Web Tokens the cluster accepts
+    #[command(subcommand)]
+    Issuer(binding::IssuerCommand),
+    /// Give rights to JSON Web Tokens and client certificates
+    #[command(subcommand)]
+    BindingRule(binding::RuleCommand),
     /// Sign a registration, or create a key for that
     Sign(Sign),
     /// Manage the public keys of owners

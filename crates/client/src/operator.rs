@@ -3,10 +3,10 @@
 
 use reqwest::Method;
 use rollcall_api::{
-    AlertTargetRequest, AlertTargetsResponse, ChecksRequest, ChecksResponse, FinishUpgradeResponse, OrderRequest,
-    OrderResponse, OrdersResponse, ProtectionRequest, ProtectionResponse, QuotaLimits, QuotaResponse, RankWeights,
-    RankingRequest, RankingResponse, RemoveAlertTargetResponse, SetAlertTargetResponse, TestAlertResponse, TrustInfo,
-    TrustRequest, TrustsResponse,
+    AccessMode, AlertTargetRequest, AlertTargetsResponse, ChecksRequest, ChecksResponse, FinishUpgradeResponse,
+    OrderRequest, OrderResponse, OrdersResponse, ProtectionRequest, ProtectionResponse, QuotaLimits, QuotaResponse,
+    RankWeights, RankingRequest, RankingResponse, RemoveAlertTargetResponse, SetAlertTargetResponse, TenantAccess,
+    TestAlertResponse, TrustInfo, TrustRequest, TrustsResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -35,6 +35,7 @@ impl Order {
     }
 }
 
+const ACCESS: [&str; 2] = ["api", "access"];
 const RANKING: [&str; 2] = ["api", "ranking"];
 const QUOTA: [&str; 2] = ["api", "quota"];
 const CHECKS: [&str; 2] = ["api", "checks"];
@@ -161,6 +162,22 @@ impl Client {
     /// 400 for an interval outside the limits.
     pub async fn set_checks(&self, checks: Option<ChecksRequest>) -> Result<ChecksResponse, Error> {
         self.set(&CHECKS, checks).await
+    }
+
+    /// Returns whether the tenant denies by default.
+    ///
+    /// # Errors
+    /// If no node answers, or the token may not read.
+    pub async fn access_mode(&self) -> Result<TenantAccess, Error> {
+        self.send(&Request::new(Method::GET, &ACCESS, Repeat::Safe)).await
+    }
+
+    /// Sets whether the tenant denies by default.
+    ///
+    /// # Errors
+    /// If the caller is no operator of the whole tenant, or an upgrade from 0.2 is not finished.
+    pub async fn set_access_mode(&self, mode: AccessMode) -> Result<TenantAccess, Error> {
+        self.set(&ACCESS, Some(TenantAccess::new(mode))).await
     }
 
     /// Ends protection, and removes the instances that it keeps although their leases have run out.

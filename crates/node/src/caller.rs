@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rollcall_registry::{AccessRole, Actor, Command, Filter, Grant, TenantId, Viewer};
+use rollcall_registry::{AccessRole, Actor, Filter, Grant, Names, TenantId, Viewer, WriteScope};
 use rollcall_replica::BatchTimings;
 use tokio::time::Instant;
 
 use crate::access::{Identity, Load, Principal, RequiredReach};
-use crate::error::Error;
 use crate::view::Search;
 
 /// The tenant of requests that name none.
@@ -61,6 +60,8 @@ pub struct Caller {
     pub(crate) tenant: TenantId,
     /// Determines which instances the caller sees.
     pub(crate) viewer: Viewer,
+    /// Whether its scopes mean what they do in version 0.2, because an upgrade is not finished.
+    pub(crate) has_first_scopes: bool,
     pub(crate) deadline: Instant,
     pub(crate) context: RequestContext,
 }
@@ -112,7 +113,18 @@ impl Caller {
 
     /// The actor of the caller's writes. None if authentication is off.
     pub(crate) fn actor(&self) -> Option<Actor> {
-        self.principal().map(Principal::actor)
+        let principal = self.principal()?;
+        let scope = if let Some(services) = self.confinement() {
+            let viewer = if let Viewer::One { name, .. } = principal.viewer() { Some(name) } else { None };
+            WriteScope::Visible { services: services.clone(), viewer }
+        } else if !principal.scopes.services.is_empty() {
+            WriteScope::Services(principal.scopes.services.prefixes.clone())
+        } else if self.is_operator() {
+            WriteScope::Tenant
+        } else {
+            WriteScope::Own
+        };
+        Some(Actor { principal: principal.id.clone(), scope })
     }
 
     /// Limits which tokens the caller may administer. No limits if authentication is off.
@@ -120,28 +132,9 @@ impl Caller {
         self.principal().map_or_else(Grant::all, Principal::grant)
     }
 
-    /// Checks the token's scopes, and adds the caller to the command.
-    pub(crate) fn authorize(&self, command: Command) -> Result<Command, Error> {
-        let Some(principal) = self.principal() else { return Ok(command) };
-        match &command {
-            Command::Register { registration, .. } => principal.check_service(registration.view().name)?,
-            // These affect the whole tenant or the cluster.
-            Command::Signatures(_) | Command::JoinToken(_) | Command::Federation(_) => principal.check_tenant()?,
-            // `Node::set` has checked the setting.
-            Command::ChangeSetting { .. } => {}
-            // The state machine compares the actor with the instance, and a token with the rights of its creator.
-            Command::Renew { .. }
-            | Command::Heartbeat { .. }
-            | Command::Deregister { .. }
-            | Command::SetMaintenance { .. }
-            | Command::Health { .. }
-            | Command::AccessToken(_) => {}
-            // Definitions belong to no service.
-            Command::Define { .. } => {}
-            // Only nodes send these.
-            Command::Expire { .. } | Command::Observe { .. } | Command::ForgetObserved { .. } => {}
-        }
-        Ok(command.by(principal.actor()))
+    /// The services to which all of the caller's writes are limited, if they are.
+    pub(crate) fn confinement(&self) -> Option<&Names> {
+        Some(&self.principal()?.scopes.services).filter(|services| !services.is_empty() && !self.has_first_scopes)
     }
 }
 
@@ -156,6 +149,13 @@ impl Caller {
             request: RequestTrace::new("test".to_owned()),
         };
         let (identity, tenant) = (Identity::anonymous(), TenantId::parse(tenant).expect("a tenant"));
-        Self { identity, tenant, viewer, deadline: Instant::now() + context.timeout, context }
+        Self {
+            identity,
+            tenant,
+            viewer,
+            has_first_scopes: false,
+            deadline: Instant::now() + context.timeout,
+            context,
+        }
     }
 }

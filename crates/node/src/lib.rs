@@ -16,7 +16,7 @@
 //!
 //! Read in this order: `error`, `access`, `caller`, `node`, `view` and `pick`, `read`, [`relevance`], `changes`,
 //! `history` and `cache`, `groups` and `service_names`, `write` and `leases`, `audit`, `quotas` and `tenants`, `watch`,
-//! `answers`. Then `checks`, `alerts`, `members`, `clusters` (for the protocol between clusters), `backups`,
+//! `answers`, `scopes`. Then `checks`, `alerts`, `members`, `clusters` (for the protocol between clusters), `backups`,
 //! `embeddings`, `environment` and `metrics`.
 
 mod access;
@@ -48,6 +48,7 @@ mod quotas;
 mod read;
 mod readers;
 pub mod relevance;
+mod scopes;
 mod secret;
 mod service_names;
 mod tenants;
@@ -60,7 +61,7 @@ use rollcall_api::address;
 
 pub use access::{
     ADMIN_TOKEN, FirstToken, Identity, JwtConfig, JwtConfigError, Load, Need, RESET_REQUEST, RequiredReach, Rights,
-    SetError, ShowToken, TOKEN_PREFIX, bearer, generate_token, single_header,
+    SetError, ShowToken, TOKEN_PREFIX, bearer, generate_token, issuer_faults, rule_faults, single_header,
 };
 pub use address::{Address, Host};
 pub use alerts::{AlertUrlError, Delivery, Problem, Problems, WebhookError};
@@ -82,6 +83,7 @@ pub use pick::Choice;
 pub use read::{BackupStream, ReadPoint};
 pub use readers::{Share, Urgency, WorkKind, pause};
 pub use relevance::{Relevant, Task, TaskResult};
+pub use scopes::AliasReader;
 pub use secret::Secret;
 pub use service_names::ServiceNames;
 pub use tenants::{TenantOverview, TenantPage};

@@ -1,7 +1,7 @@
 //! Changes of the registry and its settings. Each change names its caller, is checked against the caller's rights,
 //! and goes to the audit log. This happens here, once for all protocols.
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt};
 use rollcall_registry::{
     AccessRole, AccessToken, AccessTokenCommand, AccessTokenId, Actor, ClusterSeed, Command, Condition, Defined,
     DefinitionChange, FeatureLevel, FederationCommand, FederationOutcome, HeartbeatOutcome, Instance, InstanceId,
@@ -19,6 +19,7 @@ use crate::audit::{self, AuditRecord, PendingRecord};
 use crate::caller::Caller;
 use crate::error::Error;
 use crate::node::Node;
+use crate::scopes::{changed_id, check_covers};
 
 /// What to register, and how.
 #[derive(Clone, Debug)]
@@ -75,7 +76,12 @@ pub struct TokenWithSecret<T> {
 impl Node {
     /// Submits a command in the caller's name, and waits until this node has applied it.
     pub(crate) async fn submit(&self, by: &Caller, command: Command) -> Result<Applied, Error> {
-        self.submit_unattributed(by, by.authorize(command)?).await
+        let id = by.confinement().and_then(|_| changed_id(&command));
+        let applied = self.submit_unattributed(by, self.authorize(by, command)?).await?;
+        if let (Some(id), Outcome::Refused(Refusal::RegisteredByOther)) = (id, &applied.outcome) {
+            self.check_instance_in_scope(by, &id)?;
+        }
+        Ok(applied)
     }
 
     /// Like [`Self::submit`], but without the caller's name. Only for commands that this node has already checked.
@@ -102,7 +108,8 @@ impl Node {
     /// Like [`Self::submit`], for several commands of one request. They share one log entry if they fit into it.
     pub(crate) async fn submit_all(&self, by: &Caller, commands: Vec<Command>) -> Result<Vec<Applied>, Error> {
         let replica = &self.running(by).replica;
-        let commands: Vec<_> = commands.into_iter().map(|command| by.authorize(command)).collect::<Result<_, _>>()?;
+        let commands: Vec<_> =
+            commands.into_iter().map(|command| self.authorize(by, command)).collect::<Result<_, _>>()?;
         let record = |command: &Command, before: Revision| {
             AuditRecord::for_command(command, before).map(|record| PendingRecord::new(record, by))
         };
@@ -164,6 +171,9 @@ impl Node {
         checks: Option<Box<RegisteredChecks>>,
     ) -> Result<Registered, Error> {
         let NewRegistration { registration, condition, key, status } = new;
+        if let Some(owner) = key.and_then(|_| registration.view().owner) {
+            self.check_first_key(by, owner).boxed().await?;
+        }
         let (tenant, mode) = (by.tenant.clone(), self.config().signatures);
         // Older nodes cannot read `signing`, so plain registrations omit it.
         let is_plain = key.is_none() && registration.view().extras.signature.is_none();
@@ -299,9 +309,14 @@ impl Node {
 
     /// Changes an event or schema of the tenant.
     pub async fn define(&self, by: &Caller, change: DefinitionChange) -> Result<Defined, Error> {
-        match self.submit(by, Command::Define { tenant: by.tenant.clone(), change }).await?.outcome {
-            Outcome::Defined(defined) => Ok(defined),
-            other => Err(into_refusal("a definition", other)),
+        let name = change.name().clone();
+        let command = Command::Define { tenant: by.tenant.clone(), change, within: None };
+        match (self.submit(by, command).await?.outcome, by.confinement()) {
+            (Outcome::Defined(defined), _) => Ok(defined),
+            (Outcome::Refused(Refusal::RegisteredByOther), Some(services)) => Err(forbidden(format!(
+                "the token's scope allows the services {services}, and this definition of `{name}` is not theirs"
+            ))),
+            (other, _) => Err(into_refusal("a definition", other)),
         }
     }
 
@@ -311,9 +326,10 @@ impl Node {
         let principal = by.principal();
         let own = || principal.map_or_else(|| Reach::Tenant(by.tenant.clone()), |creator| creator.reach.clone());
         let reach = reach.unwrap_or_else(own);
-        if !by.grant().covers(&reach, &scopes) || principal.is_some_and(|creator| role > creator.role) {
+        if !by.grant().reach.covers(&reach) || principal.is_some_and(|creator| role > creator.role) {
             return Err(forbidden("a token cannot have more rights than its creator"));
         }
+        check_covers(&by.grant().scopes, &scopes)?;
         let secret = TokenSecret::generate();
         let token = NewAccessToken {
             id: AccessTokenId(secret.id()),
@@ -345,6 +361,10 @@ impl Node {
     }
 
     pub async fn revoke_token(&self, by: &Caller, id: AccessTokenId) -> Result<AccessToken, Error> {
+        if by.grant().scopes != Scopes::default() {
+            // This node compares the scopes, so it must know the token.
+            self.wait_for_latest(by).await?;
+        }
         let revoke = AccessTokenCommand::Revoke { id, within: by.grant().reach };
         let token = self.access_token(by, revoke).await?;
         tracing::info!(token = %token.id, tenant = %token.reach, "revoked an access token");

@@ -12,9 +12,11 @@ use subtle::ConstantTimeEq;
 use crate::ids::{ClusterTime, PrincipalId, TenantId, WallTime};
 use crate::instance::Instance;
 use crate::registration::text_enum;
+use crate::scopes::{Names, Scopes, begins_with_any};
+use crate::visibility::is_shown_to;
 
 /// Most tokens of all tenants together: some hundred agents for each of a hundred tenants. They take about 10 MiB,
-/// and 96 MiB if all have the longest scopes.
+/// and 256 MiB if all have the longest scopes.
 pub const ACCESS_TOKENS_MAX: usize = 32_768;
 
 /// Most tokens of one tenant, so that one tenant cannot use up the limit of all.
@@ -29,10 +31,13 @@ pub const ACCESS_TOKEN_OVERLAP_MS_MAX: u64 = 7 * 24 * 3_600_000;
 
 pub const ACCESS_TOKEN_DESCRIPTION_BYTES_MAX: usize = 256;
 
-/// Most service name prefixes in one token's scopes.
+/// Most names and prefixes of services in one token's scopes.
 pub const SCOPE_SERVICES_MAX: usize = 16;
 
-/// Longest service name prefix.
+/// The same for capabilities. The row of a token has room for so many.
+pub const SCOPE_CAPABILITIES_MAX: usize = 32;
+
+/// Longest name or prefix in a scope.
 pub const SCOPE_SERVICE_BYTES_MAX: usize = 128;
 
 /// Most tokens in one [`AccessTokenCommand::Used`].
@@ -109,54 +114,21 @@ impl fmt::Display for Reach {
     }
 }
 
-/// Limits within a role.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Scopes {
-    /// Prefixes of service names. If there are any, the token may change exactly the services with these names, also
-    /// instances of other principals. If not, it may register any name, and its role says what it may change.
-    pub services: Box<[Box<str>]>,
-    /// Allowed actions. Empty means all actions of the role.
-    pub verbs: Box<[Verb]>,
-}
-
-impl Scopes {
-    pub fn allow(&self, verb: Verb) -> bool {
-        self.verbs.is_empty() || self.verbs.contains(&verb)
-    }
-
-    pub fn allow_service(&self, name: &str) -> bool {
-        self.services.is_empty() || begins_with_any(name, &self.services)
-    }
-
-    /// Whether these scopes allow everything that `other` allows.
-    pub fn cover(&self, other: &Self) -> bool {
-        let verbs = self.verbs.is_empty()
-            || (!other.verbs.is_empty() && other.verbs.iter().all(|verb| self.verbs.contains(verb)));
-        let services = self.services.is_empty()
-            || (!other.services.is_empty()
-                && other.services.iter().all(|prefix| begins_with_any(prefix, &self.services)));
-        verbs && services
-    }
-
-    fn is_within_bounds(&self) -> bool {
-        self.services.len() <= SCOPE_SERVICES_MAX
-            && self.services.iter().all(|prefix| prefix.len() <= SCOPE_SERVICE_BYTES_MAX)
-            && self.verbs.len() <= Verb::ALL.len()
-    }
-}
-
-fn begins_with_any(name: &str, prefixes: &[Box<str>]) -> bool {
-    prefixes.iter().any(|prefix| name.starts_with(&**prefix))
-}
-
 /// The instances that an actor may change in its tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WriteScope {
     /// Instances that it registered, and instances without a known principal.
     Own,
-    /// Instances of services whose names have one of these prefixes.
+    /// Instances of services whose names have one of these prefixes. From feature level 7 on, nodes write
+    /// [`Self::Visible`] instead.
     Services(Box<[Box<str>]>),
     Tenant,
+    /// Instances of these services that the actor can see, or that have no known principal.
+    Visible {
+        services: Names,
+        /// The actor's name, as in owners and allowed requesters. None if it sees all instances.
+        viewer: Option<Box<str>>,
+    },
 }
 
 /// The caller of a write.
@@ -173,13 +145,20 @@ impl Actor {
             WriteScope::Own => instance.rare.registered_by().is_none_or(|by| *by == self.principal),
             WriteScope::Services(prefixes) => begins_with_any(instance.registration().name, prefixes),
             WriteScope::Tenant => true,
+            WriteScope::Visible { services, viewer } => {
+                let registration = instance.registration();
+                let sees = |name: &str| is_shown_to(name, Some(&self.principal), instance, &registration);
+                services.contains(registration.name)
+                    && (instance.rare.registered_by().is_none() || viewer.as_deref().is_none_or(sees))
+            }
         }
     }
 
     /// Whether the actor takes over the instance by registering the same content again. That is so if the instance
-    /// has no known principal, and the actor may change only its own instances.
+    /// has no known principal, and the actor is an agent.
     pub(crate) fn takes_over(&self, instance: &Instance) -> bool {
-        self.scope == WriteScope::Own && instance.rare.registered_by().is_none()
+        matches!(self.scope, WriteScope::Own | WriteScope::Visible { viewer: Some(_), .. })
+            && instance.rare.registered_by().is_none()
     }
 }
 
@@ -384,24 +363,6 @@ pub enum AccessDenied {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn scopes(services: &[&str], verbs: &[Verb]) -> Scopes {
-        Scopes { services: services.iter().map(|text| Box::from(*text)).collect(), verbs: verbs.into() }
-    }
-
-    #[test]
-    fn scopes_cover_only_narrower_scopes() {
-        let all = Scopes::default();
-        let web = scopes(&["web-"], &[Verb::Read, Verb::Register]);
-        assert!(web.allow(Verb::Read) && !web.allow(Verb::Deregister) && all.allow(Verb::Administer));
-        assert!(web.allow_service("web-1") && !web.allow_service("we") && all.allow_service("x"));
-        assert!(all.cover(&web) && all.cover(&all) && web.cover(&web));
-        assert!(!web.cover(&all));
-        assert!(web.cover(&scopes(&["web-a", "web-b"], &[Verb::Read])));
-        for wider in [scopes(&["web"], &[Verb::Read]), scopes(&["web-"], &[]), scopes(&[], &[Verb::Read])] {
-            assert!(!web.cover(&wider), "{wider:?}");
-        }
-    }
 
     #[test]
     fn p10_one_tenant_is_not_all() {

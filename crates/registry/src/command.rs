@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::access::{AccessToken, AccessTokenCommand, AccessTokenRefusal, Actor};
+use crate::binding::BindingCommand;
 use crate::checks::{HealthChange, RegisteredChecks, Subject};
 use crate::definition::{Defined, DefinitionChange, DefinitionRefusal};
 use crate::federation::{FederationCommand, FederationOutcome, FederationRefusal};
@@ -14,6 +15,7 @@ use crate::ids::{ClusterTime, InstanceId, LeaseId, PrincipalId, Revision, Tenant
 use crate::metadata::Metadata;
 use crate::quota::QuotaKind;
 use crate::registration::{PackedRegistration, Status};
+use crate::scopes::Names;
 use crate::state::{
     JoinToken, JoinTokenCommand, JoinTokenRefusal, OwnerKey, SignatureCommand, SignatureMode, SignatureRefusal,
     Signing,
@@ -123,6 +125,8 @@ pub enum Command {
     Define {
         tenant: TenantId,
         change: DefinitionChange,
+        /// The services to which the caller is limited. None: it may change every definition.
+        within: Option<Names>,
     },
     AccessToken(AccessTokenCommand),
     /// Changes a setting that operators make for a tenant.
@@ -140,6 +144,8 @@ pub enum Command {
         verdict: Verdict,
     },
     Signatures(SignatureCommand),
+    /// Changes an issuer or a binding rule.
+    Binding(BindingCommand),
     /// Changes peer clusters, or applies what a peer sent.
     Federation(FederationCommand),
     /// Removes the health check result of an incarnation that no node checks any more.
@@ -183,6 +189,7 @@ macro_rules! actor_of {
             | Command::AccessToken(_)
             | Command::Observe { .. }
             | Command::Signatures(_)
+            | Command::Binding(_)
             | Command::Federation(_)
             | Command::ForgetObserved { .. } => None,
         }
@@ -209,10 +216,13 @@ impl Command {
         self
     }
 
+    pub(crate) fn actor(&self) -> Option<&Actor> {
+        actor_of!(self)?.as_ref()
+    }
+
     /// The principal of the request that sent the command, if it names one.
     pub(crate) fn principal(&self) -> Option<&PrincipalId> {
-        let by = actor_of!(self)?;
-        by.as_ref().map(|actor| &actor.principal)
+        self.actor().map(|actor| &actor.principal)
     }
 
     /// Why an operator ends maintenance or a drain.
@@ -272,16 +282,18 @@ impl Command {
                 let reason_bytes = maintenance.iter().flatten().map(|reason| reason.len()).sum::<usize>();
                 64 + reason_bytes + of_actor(by)
             }
+            Self::Binding(BindingCommand::Put(row)) => row.size(),
             Self::Federation(command) => command.bytes(),
             Self::ChangeSetting { change, by, .. } => change.bytes() + of_actor(by),
             Self::Define { change, .. } => change.bytes(),
             Self::AccessToken(AccessTokenCommand::Used { ids }) => ids.len() * 8,
-            // The largest scopes take 2 KiB.
+            // The largest scopes take 6 KiB.
             Self::AccessToken(_) => 512,
             Self::Expire { .. }
             | Self::JoinToken(_)
             | Self::Observe { .. }
             | Self::ForgetObserved { .. }
+            | Self::Binding(BindingCommand::Remove(_))
             | Self::Signatures(_) => 64,
         }
     }

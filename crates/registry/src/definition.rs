@@ -156,6 +156,18 @@ pub enum DefinitionChange {
 }
 
 impl DefinitionChange {
+    /// The name of the event or schema.
+    pub fn name(&self) -> &DefinitionName {
+        match self {
+            Self::Event(EventDefinition { name, .. })
+            | Self::Schema { schema: SchemaDefinition { name, .. }, .. }
+            | Self::Compatibility { name, .. }
+            | Self::Remove(
+                DefinitionKey::Event(name) | DefinitionKey::Schema(name, _) | DefinitionKey::Compatibility(name),
+            ) => name,
+        }
+    }
+
     pub fn bytes(&self) -> usize {
         match self {
             Self::Event(event) => event.topic.len() + event.document.len() + BYTES_BESIDE,

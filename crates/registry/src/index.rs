@@ -223,6 +223,12 @@ impl Index {
         Some(self.lists.get(entry.groups))
     }
 
+    /// The members of each group that has a property.
+    pub(crate) fn groups_with<'a>(&'a self, property: Property<'_>) -> impl Iterator<Item = Posting<'a>> + use<'a> {
+        let numbers = self.posting(property).into_iter().flat_map(Posting::iter);
+        numbers.map(|number| self.lists.get(self.groups[number as usize].members))
+    }
+
     /// The slots of the instances that have a property.
     pub(crate) fn with(&self, property: Property<'_>) -> Slots {
         let groups = self.posting(property);

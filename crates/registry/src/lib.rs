@@ -24,7 +24,7 @@
 //!    name, and `beginning` names that begin with a text. `keys` indexes what only a protocol can read.
 //! 4. [`health`], [`checks`] and `protection`: the status that clients see, and what prevents a mass expiry.
 //! 5. [`access`], [`quota`], [`tenant_setting`], `alerting` and [`definition`]: tokens, tenant settings, and schemas of
-//!    agents.
+//!    agents. [`binding`] has the rules for identities from outside the cluster.
 //! 6. [`federation`]: other clusters, and the copies of their instances.
 //!
 //! `numbers` has what picks and sorts compare.
@@ -33,6 +33,7 @@
 pub mod access;
 mod alerting;
 mod beginning;
+pub mod binding;
 mod bitmap;
 pub mod checks;
 pub mod command;
@@ -67,6 +68,7 @@ pub mod query;
 pub mod quota;
 pub mod rank;
 pub mod registration;
+mod scopes;
 pub mod selector;
 mod slots;
 pub mod state;
@@ -79,7 +81,7 @@ mod wall_clock;
 
 pub use access::{
     AccessDenied, AccessRole, AccessToken, AccessTokenCommand, AccessTokenId, AccessTokenRefusal, Actor,
-    FormerSecret, Grant, NewAccessToken, Reach, Scopes, SecretDigest, TokenIdError, Verb, WriteScope,
+    FormerSecret, Grant, NewAccessToken, Reach, SecretDigest, TokenIdError, Verb, WriteScope,
 };
 pub use alerting::{
     AlertForm, AlertProgress, AlertSecret, AlertTarget, TARGET_INTERVAL_MS_MAX, TARGET_SECRET_BYTES,
@@ -112,8 +114,8 @@ pub use health::{CheckScope, Health, Observed, Order, OrderKind, Orders, TenantC
 pub use history::{Change, ChangeKind, HistoryLimits};
 pub use host::HostKind;
 pub use ids::{
-    ClusterTime, DefinitionName, Edition, Epoch, FEATURE_LEVEL, FeatureLevel, InstanceId, LeaseId, NameError,
-    OwnerName, PeerName, PrincipalId, Revision, ServiceName, TargetName, TenantId, Term, WallTime,
+    BindingName, ClusterTime, DefinitionName, Edition, Epoch, FEATURE_LEVEL, FeatureLevel, InstanceId, LeaseId,
+    NameError, OwnerName, PeerName, PrincipalId, Revision, ServiceName, TargetName, TenantId, Term, WallTime,
 };
 pub use instance::{Instance, Presence, RareFields};
 pub use instance_reader::InstanceReader;
@@ -128,6 +130,7 @@ pub use query::{
 pub use quota::{Quota, QuotaKind, Usage};
 pub use rank::{Location, RankWeights, RankWeightsError, Ranking, Score, Trust, TrustError};
 pub use registration::{Kind, PackedRegistration, Protocol, Registration, RegistrationView, Status, Visibility};
+pub use scopes::{AccessMode, Names, Scopes};
 pub use state::{
     Admission, JoinToken, JoinTokenCommand, JoinTokenId, JoinTokenRefusal, Lookup, Machine, NODE_ADDRESS_BYTES_MAX,
     Options, OwnerKey, PeerChange, PinnedKey, SignatureCommand, SignatureKey, SignatureMode, SignatureRefusal,

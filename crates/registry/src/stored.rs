@@ -11,7 +11,8 @@ use std::borrow::Cow::{self, Borrowed};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::access::{AccessTokenCommand, Actor, Verb};
+use crate::access::{AccessTokenCommand, Actor, Grant, NewAccessToken, Verb, WriteScope};
+use crate::binding::BindingCommand;
 use crate::checks::{HealthChange, RegisteredChecks, Subject};
 use crate::command::{Command, Condition, LeaseSet, RegisteredStatus};
 use crate::definition::DefinitionChange;
@@ -20,6 +21,7 @@ use crate::health::Verdict;
 use crate::ids::{ClusterTime, FeatureLevel, InstanceId, LeaseId, TenantId, Term};
 use crate::metadata::Metadata;
 use crate::registration::{PackedRegistration, Status};
+use crate::scopes::Names;
 use crate::state::{JoinTokenCommand, SignatureCommand, Signing};
 use crate::tenant_setting::SettingChange;
 
@@ -59,6 +61,8 @@ pub(crate) enum StoredCommand<'a> {
         checks: Cow<'a, RegisteredChecks>,
     },
     Health(Cow<'a, TenantId>, Cow<'a, Subject>, Cow<'a, HealthChange>, Cow<'a, Option<Actor>>),
+    Binding(Cow<'a, BindingCommand>),
+    DefineWithin(Cow<'a, TenantId>, Cow<'a, DefinitionChange>, Cow<'a, Names>),
 }
 
 /// A write on behalf of an actor. New commands need no variant here, because their own form has the actor.
@@ -102,7 +106,9 @@ impl Command {
         let of_actor = |by: &Option<Actor>| -> u64 { if by.is_some() { 3 } else { 1 } };
         let of_signing = |signing: &Option<Signing>| -> u64 { if signing.is_some() { 4 } else { 1 } };
         FeatureLevel(match self {
-            Self::Register { checks: Some(_), .. } | Self::Health { .. } => 7,
+            _ if self.actor().is_some_and(|actor| matches!(actor.scope, WriteScope::Visible { .. })) => 7,
+            Self::Define { within: Some(_), .. } => 7,
+            Self::Register { checks: Some(_), .. } | Self::Health { .. } | Self::Binding(_) => 7,
             Self::Register { status: Some(_), .. } | Self::SetMaintenance { .. } => 6,
             Self::Register { registration, by, signing, status: None, .. } => {
                 of_registration(registration).max(of_actor(by)).max(of_signing(signing))
@@ -111,14 +117,13 @@ impl Command {
             Self::Deregister { by, signing, .. } => of_actor(by).max(of_signing(signing)),
             Self::Expire { .. } => 1,
             Self::JoinToken(_) | Self::Define { .. } => 2,
-            Self::AccessToken(AccessTokenCommand::Create { token, .. })
-                if token.scopes.verbs.contains(&Verb::Backup) =>
-            {
-                7
-            }
+            Self::AccessToken(
+                AccessTokenCommand::Create { token: NewAccessToken { scopes, .. }, .. }
+                | AccessTokenCommand::Rotate { within: Grant { scopes, .. }, .. },
+            ) if scopes.has_later_names() || scopes.verbs.contains(&Verb::Backup) => 7,
             Self::AccessToken(_) => 3,
             Self::ChangeSetting { change, by, .. } => match change {
-                SettingChange::OperatorMaintenance { .. } => 7,
+                SettingChange::OperatorMaintenance { .. } | SettingChange::Access(_) => 7,
                 _ if by.is_some() => 6,
                 SettingChange::GiveOrder { .. }
                 | SettingChange::LiftOrder { .. }
@@ -197,7 +202,10 @@ impl<'a> From<&'a Command> for StoredCommand<'a> {
             }
             Command::Expire { term, up_to, limit } => Self::Expire(*term, *up_to, *limit),
             Command::JoinToken(command) => Self::JoinToken(Borrowed(command)),
-            Command::Define { tenant, change } => Self::Define(Borrowed(tenant), Borrowed(change)),
+            Command::Define { tenant, change, within: Some(services) } => {
+                Self::DefineWithin(Borrowed(tenant), Borrowed(change), Borrowed(services))
+            }
+            Command::Define { tenant, change, within: None } => Self::Define(Borrowed(tenant), Borrowed(change)),
             Command::AccessToken(command) => Self::AccessToken(Borrowed(command)),
             Command::ChangeSetting { tenant, change, by } => {
                 Self::write(by.as_ref(), Borrowed(tenant), Write::ChangeSetting(Borrowed(change)))
@@ -205,6 +213,7 @@ impl<'a> From<&'a Command> for StoredCommand<'a> {
             Command::Observe { tenant, id, lease, verdict } => {
                 Self::Observe(Borrowed(tenant), Borrowed(id), *lease, *verdict)
             }
+            Command::Binding(command) => Self::Binding(Borrowed(command)),
             Command::Signatures(command) => Self::Signatures(Borrowed(command)),
             Command::Federation(command) => Self::Federation(Borrowed(command)),
             Command::ForgetObserved { tenant, id, lease } => {
@@ -237,7 +246,11 @@ impl From<StoredCommand<'_>> for Command {
             StoredCommand::Expire(term, up_to, limit) => Self::Expire { term, up_to, limit },
             StoredCommand::JoinToken(command) => Self::JoinToken(command.into_owned()),
             StoredCommand::Define(tenant, change) => {
-                Self::Define { tenant: tenant.into_owned(), change: change.into_owned() }
+                Self::Define { tenant: tenant.into_owned(), change: change.into_owned(), within: None }
+            }
+            StoredCommand::DefineWithin(tenant, change, services) => {
+                let within = Some(services.into_owned());
+                Self::Define { tenant: tenant.into_owned(), change: change.into_owned(), within }
             }
             StoredCommand::AccessToken(command) => Self::AccessToken(command.into_owned()),
             StoredCommand::By(actor, tenant, write) => {
@@ -255,6 +268,7 @@ impl From<StoredCommand<'_>> for Command {
             StoredCommand::DeregisterSigned(tenant, removal, signing) => {
                 Self::from(StoredCommand::Deregister(tenant, removal)).signed(signing)
             }
+            StoredCommand::Binding(command) => Self::Binding(command.into_owned()),
             StoredCommand::Signatures(command) => Self::Signatures(command.into_owned()),
             StoredCommand::Federation(command) => Self::Federation(command.into_owned()),
             StoredCommand::ForgetObserved(tenant, id, lease) => {
@@ -315,11 +329,17 @@ mod tests {
     }
 
     #[test]
-    fn p13_named_checks_and_authors_need_level_7() {
+    fn p13_named_checks_authors_and_scopes_need_level_7() {
         let actor = Actor { principal: crate::PrincipalId::parse("jwt:p").unwrap(), scope: crate::WriteScope::Own };
-        for command in samples::health() {
-            assert_eq!([command.feature_level(), command.by(actor.clone()).feature_level()], [FeatureLevel(7); 2]);
+        for command in [samples::health(), samples::scopes()].concat() {
+            let actor = command.actor().unwrap_or(&actor).clone();
+            assert_eq!([command.feature_level(), command.by(actor).feature_level()], [FeatureLevel(7); 2]);
         }
+    }
+
+    #[test]
+    fn p13_issuers_and_binding_rules_need_level_7() {
+        assert!(samples::bindings().iter().all(|command| command.feature_level() == FeatureLevel(7)));
     }
 
     #[test]
@@ -370,6 +390,12 @@ mod tests {
                 "13017400016905016d00",
                 "13017401016d0400000001056a77743a7000",
                 "0901740b016900",
+                "1400000169017500000000010173",
+                "1400010172010169016101016301700174010101730000",
+                "1401010172",
+                "15017403000165010161010162",
+                "0901740c01",
+                "08056a77743a700301016101016201017001740100",
             ]
         );
         for (command, stored) in commands.iter().zip(&stored) {

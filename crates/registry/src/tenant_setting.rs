@@ -1,5 +1,5 @@
 //! Settings that operators make for a tenant: trust in owners, ranking weights, health checks, lease protection,
-//! alert targets and quotas. The same table holds maintenance orders for ids that are not registered.
+//! alert targets, quotas and the access mode. The same table holds maintenance orders for ids that are not registered.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +10,7 @@ use crate::ids::{InstanceId, OwnerName, Revision, TargetName, TenantId};
 use crate::protection::{Protection, ProtectionState, WINDOW_PARTS};
 use crate::quota::Quota;
 use crate::rank::{RankWeights, Trust};
+use crate::scopes::AccessMode;
 use crate::state::{Row, RowFormat, State};
 
 /// How many ids of one tenant can be under maintenance, registered or not, and how many owners can have a trust
@@ -27,6 +28,7 @@ pub enum SettingKey {
     Protection,
     ProtectionState,
     Target(TargetName),
+    Access,
 }
 
 /// The position of a variant is the stored format. New variants go to the end.
@@ -57,12 +59,28 @@ pub enum SettingContent {
     OperatorOrder {
         id: InstanceId,
         order: Order,
+        of: Departed,
     },
+    /// The table does not store the default.
+    Access(AccessMode),
+}
+
+/// What an operator's order remembers of an instance that has left.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Departed {
+    /// The order waits for this service, so that it cannot pass to another team's. None if it is not known.
+    pub service: Option<Box<str>>,
+    /// Whether all clients of the tenant could see the instance.
+    pub was_open: bool,
 }
 
 impl SettingContent {
-    pub(crate) fn order(id: InstanceId, order: Order, by_operator: bool) -> Self {
-        if by_operator { Self::OperatorOrder { id, order } } else { Self::Order { id, order } }
+    /// `of` is None for an order without an author.
+    pub(crate) fn order(id: InstanceId, order: Order, of: Option<Departed>) -> Self {
+        match of {
+            Some(of) => Self::OperatorOrder { id, order, of },
+            None => Self::Order { id, order },
+        }
     }
 
     pub fn key(&self) -> SettingKey {
@@ -70,6 +88,7 @@ impl SettingContent {
             Self::Order { id, .. } | Self::OperatorOrder { id, .. } => SettingKey::Order(id.clone()),
             Self::Trust { owner, .. } => SettingKey::Trust(owner.clone()),
             Self::Ranking(_) => SettingKey::Ranking,
+            Self::Access(_) => SettingKey::Access,
             Self::Quota(_) => SettingKey::Quota,
             Self::Checks(_) => SettingKey::Checks,
             Self::Protection(_) => SettingKey::Protection,
@@ -101,6 +120,7 @@ impl Row for TenantSetting {
             SettingKey::Order(id) => (b'o', id.as_str()),
             SettingKey::Trust(owner) => (b't', owner.as_str()),
             SettingKey::Ranking => (b'r', ""),
+            SettingKey::Access => (b'm', ""),
             SettingKey::Quota => (b'q', ""),
             SettingKey::Checks => (b'c', ""),
             SettingKey::Protection => (b'p', ""),
@@ -114,8 +134,18 @@ impl Row for TenantSetting {
         let Self { tenant, content } = self;
         fields.texts(["ruling", tenant.as_str()]);
         match content {
-            SettingContent::Order { id, order } | SettingContent::OperatorOrder { id, order } => {
-                fields.number(if matches!(content, SettingContent::Order { .. }) { 1 } else { 9 });
+            SettingContent::Access(mode) => {
+                fields.number(10);
+                fields.text(mode.as_str());
+            }
+            SettingContent::OperatorOrder { id, order, of: Departed { service, was_open } } => {
+                fields.numbers([9, u64::from(*was_open)]);
+                fields.text(id.as_str());
+                fields.order(Some(order));
+                fields.optional_text(service.as_deref());
+            }
+            SettingContent::Order { id, order } => {
+                fields.number(1);
                 fields.text(id.as_str());
                 fields.order(Some(order));
             }
@@ -184,6 +214,7 @@ impl Row for TenantSetting {
             | SettingContent::Protection(_)
             | SettingContent::ProtectionState(_)
             | SettingContent::Quota(_)
+            | SettingContent::Access(_)
             | SettingContent::Checks(_) => None,
         }
     }
@@ -239,6 +270,7 @@ pub enum SettingChange {
         id: InstanceId,
         reason: Option<Box<str>>,
     },
+    Access(AccessMode),
 }
 
 impl SettingChange {
@@ -278,7 +310,7 @@ impl SettingChange {
             Self::Quota(_) => size_of::<Quota>(),
             Self::Checks(_) => size_of::<TenantChecks>(),
             Self::Protection(_) => size_of::<Protection>(),
-            Self::EndProtection => 0,
+            Self::EndProtection | Self::Access(_) => 0,
             Self::Target { name, target } => {
                 let text = |target: &AlertTarget| target.url.len() + target.secret.expose().len();
                 name.as_str().len() + target.as_ref().map_or(0, text) + size_of::<AlertTarget>()

@@ -59,13 +59,22 @@ impl Viewer {
             (Self::Anonymous, _) => false,
             (_, Visibility::Internal) => true,
             (Self::Unnamed, _) => false,
-            (Self::One { name, principal }, visibility) => {
-                registration.owner == Some(&**name)
-                    || principal.as_ref().is_some_and(|own| registrant(instance, visibility) == Some(own))
-                    || visibility == Visibility::Restricted && allowed(registration).any(|one| one == in_json(name))
-            }
+            (Self::One { name, principal }, _) => is_shown_to(name, principal.as_ref(), instance, registration),
         }
     }
+}
+
+/// Whether a [`Viewer::One`] sees the instance.
+pub(crate) fn is_shown_to(
+    name: &str,
+    principal: Option<&PrincipalId>,
+    instance: &Instance,
+    registration: &RegistrationView<'_>,
+) -> bool {
+    matches!(registration.visibility, Visibility::Public | Visibility::Internal)
+        || registration.owner == Some(name)
+        || principal.is_some_and(|own| instance.rare.registered_by() == Some(own))
+        || allowed(registration).any(|one| one == in_json(name))
 }
 
 /// The principal that registered a restricted or private instance.

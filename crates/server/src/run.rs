@@ -463,6 +463,7 @@ fn node_config(config: &Config) -> NodeConfig {
         alert_allow: config.alert_allow.clone(),
         watchers: WatcherLimits { node_max: config.watchers_max, tenant_max: config.tenant_watchers_max },
         documents: crate::registration::texts::document_texts,
+        aliases: crate::protocols::aliases,
         backups: config.backups(),
         embeddings: config.embeddings(&mut |_, _| {}),
     }

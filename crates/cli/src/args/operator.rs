@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use rollcall_api::{AlertForm, CheckScope, PickStrategy, QuotaLimits, RankWeights};
+use rollcall_api::{AccessMode, AlertForm, CheckScope, PickStrategy, QuotaLimits, RankWeights};
 use rollcall_client::{Consistency, Federated, PickQuery, RankBy};
 
 use super::{FederatedFlag, FilterFlags, Freshness};
@@ -64,6 +65,26 @@ pub(crate) enum Tenant {
     /// Manage the tenant's quota
     #[command(subcommand)]
     Quota(Quota),
+    /// Choose whether agents need a scope for what they register
+    #[command(subcommand)]
+    Access(Access),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Access {
+    /// Show the mode
+    Show,
+    /// Set the mode. Registered instances stay
+    Set {
+        /// With `strict`, agents register only the services and capabilities that their scopes name
+        #[arg(value_parser = access_modes())]
+        mode: AccessMode,
+    },
+}
+
+fn access_modes() -> impl TypedValueParser<Value = AccessMode> {
+    let mode = |word: String| if word == "strict" { AccessMode::Strict } else { AccessMode::Open };
+    PossibleValuesParser::new(["open", "strict"]).map(mode)
 }
 
 #[derive(Debug, Subcommand)]

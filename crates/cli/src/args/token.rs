@@ -31,9 +31,16 @@ pub(crate) struct TokenCreate {
     #[arg(long)]
     pub(crate) role: String,
     /// Prefix of the service names that the token may register and change. Repeat it for several [default: register any
-    /// service, and change only its own instances]
+    /// service unless the tenant is strict, and change only its own instances]
     #[arg(long = "service", visible_alias = "services", value_name = "PREFIX", value_delimiter = ',')]
     pub(crate) services: Vec<String>,
+    /// Whole name of a service that the token may register and change. Repeat it for several
+    #[arg(long = "exact-service", value_name = "NAME", value_delimiter = ',')]
+    pub(crate) exact_services: Vec<String>,
+    /// Capability that its instances may offer, or a prefix followed by `*`. Repeat it for several [default: any; in a
+    /// strict tenant, those named like its services]
+    #[arg(long = "capability", value_name = "NAME", value_delimiter = ',')]
+    pub(crate) capabilities: Vec<String>,
     /// Permission: read, watch, register, heartbeat, deregister, define, operate, administer or backup. Repeat it for
     /// several [default: all permissions of the role; an operator takes backups only with `--verb backup`]
     #[arg(long = "verb", visible_alias = "verbs", value_name = "VERB", value_delimiter = ',')]

@@ -1,7 +1,7 @@
 //! `rollcall maintenance | drain | trust | ranking | checks | protection | alerts | tenant | pick`.
 
 use rollcall_api::{
-    AlertTargetRequest, AlertTargetsResponse, CheckScope, ChecksRequest, ChecksResponse, OperatorOrders,
+    AccessMode, AlertTargetRequest, AlertTargetsResponse, CheckScope, ChecksRequest, ChecksResponse, OperatorOrders,
     OrderResponse, OrdersResponse, PickStrategy, ProtectionRequest, ProtectionResponse, QuotaResponse, RankInfo,
     RankingResponse, RemoveAlertTargetResponse, ServiceObject, SetAlertTargetResponse, TestAlertResponse,
     TrustsResponse,
@@ -10,7 +10,9 @@ use rollcall_client::{Consistency, Order, PickQuery};
 use rollcall_text_file as text_file;
 
 use super::{attempt, client, instance, read_text, search};
-use crate::args::{Alerts, Checks, Drain, Global, Maintenance, Pick, Protection, Quota, Ranking, Tenant, Trust};
+use crate::args::{
+    Access, Alerts, Checks, Drain, Global, Maintenance, Pick, Protection, Quota, Ranking, Tenant, Trust,
+};
 use crate::failure::Failure;
 use crate::output::{self, Table};
 
@@ -138,7 +140,30 @@ pub(super) async fn ranking(global: &Global, args: Ranking) -> Result<(), Failur
     })
 }
 
-pub(super) async fn tenant(global: &Global, Tenant::Quota(args): Tenant) -> Result<(), Failure> {
+pub(super) async fn tenant(global: &Global, args: Tenant) -> Result<(), Failure> {
+    match args {
+        Tenant::Quota(args) => quota(global, args).await,
+        Tenant::Access(args) => access(global, args).await,
+    }
+}
+
+async fn access(global: &Global, args: Access) -> Result<(), Failure> {
+    let client = client(global)?;
+    let access = match args {
+        Access::Show => attempt("show the access mode", client.access_mode().await)?,
+        Access::Set { mode } => attempt("set the access mode", client.set_access_mode(mode).await)?,
+    };
+    let is_strict = access.mode == AccessMode::Strict;
+    if is_strict && client.whoami().await.is_ok_and(|caller| !caller.auth) {
+        output::note("note: the mode has no effect until the nodes run with `auth`");
+    }
+    output::show(global.output, &access, |_| match is_strict {
+        true => "strict: agents register only the services and capabilities that their scopes name\n".to_owned(),
+        false => "open: an agent without scopes may register any service\n".to_owned(),
+    })
+}
+
+async fn quota(global: &Global, args: Quota) -> Result<(), Failure> {
     let client = client(global)?;
     let quota = match args {
         Quota::Show => attempt("show the quota", client.quota().await)?,

@@ -48,7 +48,7 @@ fn ms(duration: Duration) -> u64 {
 }
 
 async fn create(global: &Global, client: &Client, args: TokenCreate) -> Result<(), Failure> {
-    let TokenCreate { role, services, verbs, ttl, description } = args;
+    let TokenCreate { role, services, exact_services, capabilities, verbs, ttl, description } = args;
     // The node validates the values, and reports all errors at once.
     let mut request = Map::from_iter([("role".to_owned(), Value::from(role))]);
     let mut add = |name: &str, value: Option<Value>| {
@@ -58,6 +58,8 @@ async fn create(global: &Global, client: &Client, args: TokenCreate) -> Result<(
     };
     add("tenant", global.tenant.clone().map(Value::from));
     add("services", (!services.is_empty()).then(|| json!(services)));
+    add("exact_services", (!exact_services.is_empty()).then(|| json!(exact_services)));
+    add("capabilities", (!capabilities.is_empty()).then(|| json!(capabilities)));
     add("verbs", (!verbs.is_empty()).then(|| json!(verbs)));
     add("ttl_ms", ttl.map(|ttl| json!(ms(ttl))));
     add("description", description.map(Value::from));
@@ -97,7 +99,8 @@ fn describe(answer: &TokenList) -> String {
     }
     let mut table = Table::new(&["ID", "TENANT", "ROLE", "SERVICES", "VERBS", "STATUS", "LEFT", "LAST USED", "FOR"]);
     let listed = |texts: Vec<String>| if texts.is_empty() { "any".to_owned() } else { texts.join(",") };
-    for WithMoreVerbs { base: token, more_verbs, .. } in &answer.tokens {
+    for whole @ WithMoreVerbs { base: token, more_verbs, capabilities, .. } in &answer.tokens {
+        let services = listed(whole.service_patterns(&token.services));
         let left = match (token.status, token.expires_in_ms) {
             (TokenStatus::Active, Some(ms)) => format_duration(ms),
             (TokenStatus::Active, None) | (TokenStatus::Expired | TokenStatus::Revoked, _) => "-".to_owned(),
@@ -106,7 +109,11 @@ fn describe(answer: &TokenList) -> String {
             token.id.clone(),
             token.tenant.clone(),
             word(&token.role),
-            listed(token.services.iter().map(|prefix| format!("{prefix}*")).collect()),
+            if capabilities.is_empty() {
+                services
+            } else {
+                format!("{services} offering {}", capabilities.join(","))
+            },
             listed(token.verbs.iter().map(word).chain(more_verbs.iter().cloned()).collect()),
             word(&token.status),
             left,

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use rollcall_registry::{
-    AccessRole, AccessTokenId, Actor, Grant, PrincipalId, Reach, Scopes, SecretDigest, TenantId, Verb, Viewer,
-    WriteScope,
+    AccessRole, AccessTokenId, Grant, PrincipalId, Reach, Scopes, SecretDigest, TenantId, Verb, Viewer,
 };
 
 use super::need::{Need, RequiredReach};
 use crate::error::Error;
+use crate::scopes::outside;
 
 /// The identity of a caller. Only the [`Node`](crate::Node) creates one.
 #[derive(Clone, Debug)]
@@ -83,29 +83,30 @@ pub(crate) struct Principal {
     pub(crate) kind: Option<PrincipalKind>,
     /// The issuer's names for the caller's roles.
     pub(crate) roles: Vec<String>,
+    /// The binding rule that gave the rights.
+    pub(crate) rule: Option<Box<str>>,
     pub(crate) credential: Credential,
 }
 
 /// What a node needs to check a credential again while a stream is open. Contains no secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Credential {
-    Token { id: AccessTokenId, secret: SecretDigest },
-    Jwt { expires_at_s: u64 },
+    Token {
+        id: AccessTokenId,
+        secret: SecretDigest,
+    },
+    Jwt {
+        expires_at_s: u64,
+    },
+    /// A token or certificate, with the fingerprint of its binding rule.
+    Bound {
+        expires_at_s: u64,
+        has_leeway: bool,
+        rule: u128,
+    },
 }
 
 impl Principal {
-    /// The actor of the caller's writes, with the rights that role and scopes give it.
-    pub(crate) fn actor(&self) -> Actor {
-        let scope = if !self.scopes.services.is_empty() {
-            WriteScope::Services(self.scopes.services.clone())
-        } else if self.role >= AccessRole::Operator {
-            WriteScope::Tenant
-        } else {
-            WriteScope::Own
-        };
-        Actor { principal: self.id.clone(), scope }
-    }
-
     /// None for a JSON Web Token.
     pub(crate) fn token(&self) -> Option<AccessTokenId> {
         if let Credential::Token { id, .. } = self.credential { Some(id) } else { None }
@@ -177,20 +178,19 @@ impl Principal {
         if self.scopes.allow_service(name) {
             return Ok(());
         }
-        let allowed = self.scopes.services.join("*, ");
-        let name = name.escape_debug();
-        Err(forbidden(format!("the token's scope allows the services {allowed}*, and `{name}` is not one of them")))
+        Err(outside("services", &self.scopes.services, name))
     }
 
     /// Checks that the token's scopes allow changes that are not about one service.
     pub(crate) fn check_tenant(&self) -> Result<(), Error> {
-        if self.scopes.services.is_empty() {
-            return Ok(());
+        for (scope, allowed) in [("services", &self.scopes.services), ("capabilities", &self.scopes.capabilities)] {
+            if !allowed.is_empty() {
+                return Err(forbidden(format!(
+                    "the token's scope allows the {scope} {allowed}, and this request affects others too"
+                )));
+            }
         }
-        let allowed = self.scopes.services.join("*, ");
-        Err(forbidden(format!(
-            "the token's scope allows the services {allowed}*, and this request affects others too"
-        )))
+        Ok(())
     }
 }
 

@@ -13,9 +13,9 @@ use futures_util::future::BoxFuture;
 use rollcall_api::CheckType;
 use rollcall_registry::checks::SOURCE_CHECK;
 use rollcall_registry::{
-    AccessTokenId, Actor, CheckDefinition, CheckScope, CheckSource, CheckState, Command, Condition, Instance,
-    InstanceId, Key, NewCheck, PackedRegistration, Refusal, Registered, RegisteredChecks, RegisteredStatus,
-    SignatureMode, Signing, State, Status, Subject, Verdict, WriteScope,
+    AccessRole, AccessTokenId, Actor, CheckDefinition, CheckScope, CheckSource, CheckState, Command, Condition,
+    Instance, InstanceId, Key, NewCheck, PackedRegistration, Refusal, Registered, RegisteredChecks, RegisteredStatus,
+    Scopes, SignatureMode, Signing, State, Status, Subject, TenantId, Verdict, WriteScope,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -30,6 +30,7 @@ use crate::audit::{self, AuditRecord};
 use crate::caller::Caller;
 use crate::error::Error;
 use crate::node::Node;
+use crate::scopes::{AliasReader, NameRule};
 
 const INTERVAL_MS_MAX: u32 = 10_000;
 
@@ -69,6 +70,7 @@ pub trait SourceReader: Send + Sync {
 pub(super) struct Follower {
     reader: Box<dyn SourceReader>,
     signatures: SignatureMode,
+    aliases: AliasReader,
 }
 
 /// The stored specification of the check. It also reads as a [`Probe`].
@@ -77,9 +79,10 @@ pub(super) struct Spec {
     #[serde(flatten)]
     probe: Probe,
     source: Source,
-    /// The registrant's access token, and the beginnings of the names that it may use. Empty means all.
+    /// The registrant's access token, role and scopes.
     token: Option<AccessTokenId>,
-    services: Box<[Box<str>]>,
+    role: AccessRole,
+    scopes: Scopes,
 }
 
 impl Spec {
@@ -102,10 +105,10 @@ impl Spec {
         RegisteredChecks { checks: vec![check], ..RegisteredChecks::default() }
     }
 
-    /// Whether the registrant could still register this name.
-    fn allows(&self, state: &State, name: &str) -> bool {
-        let is_in_scope = self.services.is_empty() || self.services.iter().any(|prefix| name.starts_with(&**prefix));
-        is_in_scope && self.token.is_none_or(|token| state.is_token_valid(token))
+    /// Whether the registrant could still register this.
+    fn allows(&self, state: &State, tenant: &TenantId, new: &PackedRegistration, aliases: AliasReader) -> bool {
+        let rule = NameRule { state, tenant, role: self.role, scopes: &self.scopes, aliases };
+        rule.check(&new.view()).is_ok() && self.token.is_none_or(|token| state.is_token_valid(token))
     }
 }
 
@@ -113,7 +116,7 @@ impl Node {
     /// Must be called once, right after [`Self::start`].
     pub fn follow_sources(&self, reader: Box<dyn SourceReader>) {
         let checker = &self.try_running().expect("the node has started").checker.0;
-        let follower = Follower { reader, signatures: self.config().signatures };
+        let follower = Follower { reader, signatures: self.config().signatures, aliases: self.config().aliases };
         assert!(checker.follower.set(follower).is_ok(), "a node has one reader of sources");
     }
 
@@ -138,7 +141,8 @@ impl Node {
             ..probe
         };
         let token = by.principal().and_then(|principal| principal.token());
-        let checks = Spec { probe, source, token, services: by.grant().scopes.services }.checks(&registration);
+        let role = by.principal().map_or(AccessRole::Admin, |principal| principal.role);
+        let checks = Spec { probe, source, token, role, scopes: by.grant().scopes }.checks(&registration);
         self.register_with_checks(by, registration.into(), checks).await
     }
 
@@ -180,7 +184,7 @@ impl Shared {
         let failed = |result, fault| (if speaks_for_instance { result } else { Verdict::Healthy }, Err(fault));
         let (result, outcome) = match read {
             Ok(new) if new == instance.registration && spec.source.was_read => (Verdict::Healthy, Ok(())),
-            Ok(new) => match self.replace(instance, new, spec, &plan, follower.signatures).await {
+            Ok(new) => match self.replace(instance, new, spec, &plan, follower).await {
                 Ok(()) => (Verdict::Healthy, Ok(())),
                 Err(fault) => (Verdict::Degraded, Err(fault)),
             },
@@ -204,7 +208,7 @@ impl Shared {
         new: PackedRegistration,
         mut spec: Spec,
         plan: &Plan,
-        mode: SignatureMode,
+        follower: &Follower,
     ) -> Result<(), Fault> {
         let (tenant, url) = (&instance.tenant, new.view().url);
         if !is_same_server(&plan.target, url) {
@@ -214,11 +218,12 @@ impl Shared {
                 async { self.connector(tenant, &target, plan.timeout_ms).await?.resolved.connect(b"").await };
             with_timeout(plan, connect).await.map_err(|_| Fault::NewUrlUnreachable)?;
         }
+        let mode = follower.signatures;
         let signing = (mode != SignatureMode::Accepted).then_some(Signing { mode, key: None });
         // A refused command would take room in the log, again in each interval.
         self.replica.registry().read(|state| match state.check_replacement(tenant, &new, signing) {
             Err(Refusal::QuotaExceeded { .. }) => Err(Fault::OverQuota),
-            Ok(()) if spec.allows(state, new.view().name) => Ok(()),
+            Ok(()) if spec.allows(state, tenant, &new, follower.aliases) => Ok(()),
             _ => Err(Fault::NotAllowed),
         })?;
         spec.source.was_read = true;

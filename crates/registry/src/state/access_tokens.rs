@@ -10,14 +10,15 @@ use super::tables::{Row, RowFormat, Table};
 use crate::access::{
     ACCESS_TOKEN_OVERLAP_MS_MAX, ACCESS_TOKEN_TTL_MS_MAX, ACCESS_TOKEN_USE_INTERVAL_MS, ACCESS_TOKENS_MAX,
     ACCESS_TOKENS_MAX_OF_TENANT, ACCESS_TOKENS_USED_MAX, AccessDenied, AccessRole, AccessToken, AccessTokenCommand,
-    AccessTokenId, AccessTokenRefusal, FormerSecret, Grant, NewAccessToken, Reach, Scopes, SecretDigest,
+    AccessTokenId, AccessTokenRefusal, FormerSecret, Grant, NewAccessToken, Reach, SecretDigest,
 };
 use crate::command::{Outcome, Refusal};
 use crate::digest::DigestFields;
 use crate::ids::{ClusterTime, PrincipalId, TenantId};
+use crate::scopes::Scopes;
 
 impl Row for AccessToken {
-    // At most 16 prefixes of 128 bytes, a description, and two names.
+    // At most 48 names in scopes of 128 bytes, a description, and two names.
     const FORMAT: RowFormat = RowFormat { table: "access_tokens", kind: 20, bytes_max: 8 << 10 };
 
     type Key = AccessTokenId;
@@ -37,7 +38,7 @@ impl Row for AccessToken {
             former,
             reach,
             role,
-            scopes: Scopes { services, verbs },
+            scopes: scopes @ Scopes { services, capabilities, verbs },
             expires_at,
             description,
             created_by,
@@ -63,8 +64,8 @@ impl Row for AccessToken {
             }
         }
         fields.text(role.as_str());
-        fields.number(services.len() as u64);
-        fields.texts(services.iter().map(|prefix| &**prefix));
+        fields.number(services.prefixes.len() as u64);
+        fields.texts(services.prefixes.iter().map(|prefix| &**prefix));
         fields.number(verbs.len() as u64);
         fields.texts(verbs.iter().map(|verb| verb.as_str()));
         fields.text(description);
@@ -72,6 +73,11 @@ impl Row for AccessToken {
         fields.number(created_at.0);
         [expires_at, use_noted_at].into_iter().for_each(|at| fields.optional(at.map(|at| at.0)));
         [rotated_at, used_at, revoked_at].into_iter().for_each(|at| fields.optional(at.map(|at| at.0)));
+        // Tokens of earlier versions keep their digests.
+        if scopes.has_later_names() {
+            services.digest(fields);
+            capabilities.digest(fields);
+        }
     }
 
     fn fault(&self, state: &State) -> Option<&'static str> {
@@ -152,6 +158,10 @@ impl State {
     /// All access tokens by id, including revoked and expired ones.
     pub fn access_tokens(&self) -> impl Iterator<Item = &AccessToken> {
         self.tables.access_tokens.rows.values()
+    }
+
+    pub fn access_token(&self, id: AccessTokenId) -> Option<&AccessToken> {
+        self.tables.access_tokens.rows.get(&id)
     }
 
     /// Whether a token was neither revoked nor expired at the time of the last entry.

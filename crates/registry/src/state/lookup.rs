@@ -5,7 +5,8 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::{State, Tenant};
-use crate::folding::other_case;
+use crate::access::Actor;
+use crate::folding::{fold, other_case};
 use crate::ids::TenantId;
 use crate::index::Slot;
 use crate::instance::Instance;
@@ -103,6 +104,29 @@ impl State {
         });
         let found = common.as_ref().map_or(*fewest, Posting::List).iter().map(|slot| self.instance(slot));
         found.filter(|found| fits(found)).take(limit).cloned().collect()
+    }
+
+    pub fn has_service(&self, tenant: &TenantId, name: &str) -> bool {
+        self.index(tenant).is_some_and(|index| index.posting(Property::Name(name)).is_some())
+    }
+
+    /// Whether all registered services fit whose names differ from this one at most in case, or have its DNS label.
+    pub fn all_spellings(&self, tenant: &TenantId, name: &str, fits: impl Fn(&str) -> bool) -> bool {
+        let Some(index) = self.index(tenant) else { return true };
+        let (lower, label) = (name.to_lowercase(), fold(name));
+        let label = label.as_deref().unwrap_or(&lower);
+        let plain = [label, lower.as_str()].into_iter().filter(|name| self.has_service(tenant, name));
+        let groups =
+            index.groups_with(Property::FoldedName(label)).chain(index.groups_with(Property::LowerCaseName(&lower)));
+        let others = groups.filter_map(|members| members.iter().next());
+        plain.chain(others.map(|slot| self.instance(slot).registration().name)).all(fits)
+    }
+
+    /// Whether the actor may change every instance of an owner.
+    pub fn may_change_all_of(&self, tenant: &TenantId, owner: &str, actor: &Actor) -> bool {
+        let Some(index) = self.index(tenant) else { return true };
+        let mut slots = index.groups_with(Property::Owner(owner)).flat_map(Posting::iter);
+        slots.all(|slot| actor.may_change(self.instance(slot)))
     }
 
     /// The slots of a tenant's instances that meet the condition.

@@ -66,10 +66,13 @@ impl Machine {
     }
 
     fn may_change(&self, id: &str, by: Option<&Actor>) -> bool {
-        self.authors.get(id).zip(by).is_none_or(|(author, by)| match by.scope {
-            WriteScope::Tenant => true,
-            WriteScope::Services(_) if by.scope == author.scope => true,
-            WriteScope::Services(_) | WriteScope::Own => by.principal == author.principal,
+        self.authors.get(id).zip(by).is_none_or(|(author, by)| match (&by.scope, &author.scope) {
+            (WriteScope::Tenant, _) => true,
+            (WriteScope::Services(own), WriteScope::Services(other)) if own == other => true,
+            (WriteScope::Visible { services, .. }, WriteScope::Visible { services: other, .. }) => {
+                services.cover(other)
+            }
+            _ => by.principal == author.principal,
         })
     }
 
@@ -104,6 +107,11 @@ impl Row for Machine {
             match scope {
                 WriteScope::Own => fields.number(0),
                 WriteScope::Tenant => fields.number(1),
+                WriteScope::Visible { services, viewer } => {
+                    fields.number(3);
+                    services.digest(fields);
+                    fields.optional_text(viewer.as_deref());
+                }
                 WriteScope::Services(prefixes) => {
                     fields.numbers([2, prefixes.len() as u64]);
                     fields.texts(prefixes.iter().map(|prefix| &**prefix));

@@ -9,12 +9,14 @@
 
 mod access_tokens;
 mod alert_targets;
+mod bindings;
 mod by_id;
 mod changes;
 mod check_rows;
 mod checkpoint;
 mod checks;
 mod consistency;
+mod definition_authors;
 mod definitions;
 mod delta;
 mod expire;
@@ -27,6 +29,7 @@ mod long_lists;
 mod lookup;
 mod machines;
 mod memory_checkpoint;
+mod orders;
 mod peer_changes;
 mod protection;
 mod quotas;
@@ -71,7 +74,7 @@ pub use tables::{
 pub use tenant_settings::SettingsTable;
 pub use write::check_reported_size;
 
-use crate::command::{Command, Outcome, Proposal, Refusal};
+use crate::command::{Command, Outcome, Proposal};
 use crate::digest::{self, Digest, RowSum};
 use crate::history::{Change, ChangeKind, History, HistoryLimits, Loads, Record};
 use crate::ids::{ClusterTime, Edition, Epoch, InstanceId, LeaseId, Revision, TenantId, Term, WallTime};
@@ -238,8 +241,8 @@ impl State {
             }
             Command::Expire { term: proposed, up_to, limit } => self.expire(*proposed, term, *up_to, *limit),
             Command::JoinToken(command) => self.apply_join_token(command),
-            Command::Define { tenant, change } => {
-                self.define(tenant, change).map(Outcome::Defined).map_err(Refusal::Definition)
+            Command::Define { tenant, change, within } => {
+                self.define_within(tenant, change, within.as_ref()).map(Outcome::Defined)
             }
             Command::AccessToken(command) => self.apply_access_token(command),
             Command::ChangeSetting { tenant, change, by: _ } => {
@@ -248,6 +251,7 @@ impl State {
             Command::Observe { tenant, id, lease, verdict } => {
                 self.observe(tenant, id, *lease, *verdict).map(|revision| Outcome::Observed { revision })
             }
+            Command::Binding(command) => self.change_binding(command).map(Outcome::TenantSetting),
             Command::Signatures(command) => self.change_signatures(command),
             Command::Federation(command) => self.apply_federation(command),
             Command::ForgetObserved { tenant, id, lease } => {

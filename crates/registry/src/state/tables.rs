@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::access_tokens::AccessTokens;
 use super::check_rows::CheckRows;
+use super::definition_authors::{AuthorKey, DefinitionAuthor};
 use super::definitions::Definitions;
 use super::federation::Federation;
 use super::foreign::ForeignEntries;
@@ -21,6 +22,7 @@ use super::machines::Machines;
 use super::signatures::Signatures;
 use super::tenant_settings::SettingsTable;
 use super::{State, StateLoadError, StateLoader};
+use crate::binding::{Binding, BindingKey};
 use crate::digest::{DigestFields, RowSum, hash_row};
 
 /// The stored format of a table. It never changes, and no two tables share a name or number.
@@ -324,4 +326,6 @@ tables! {
     foreign: ForeignEntries,
     checks: CheckRows,
     machines: Machines,
+    bindings: BTreeMap<BindingKey, Binding>,
+    definition_authors: BTreeMap<AuthorKey, DefinitionAuthor>,
 }

@@ -1,8 +1,4 @@
-//! The table of tenant settings, and the maintenance and drain orders of instances.
-//!
-//! A registered instance holds its own orders, and changing them is a visible change. A maintenance order outlives
-//! its instance: it moves into the table when the instance is removed, and back when the id is registered again. So
-//! it is in one place at a time. A drain ends with its instance, and so does a client's order.
+//! The table of tenant settings. It also holds the maintenance orders of instances that have left.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,17 +8,19 @@ use super::tables::Table;
 use crate::alerting::{AlertProgress, AlertTarget};
 use crate::command::Refusal;
 use crate::digest::{self, RowSum};
-use crate::health::{Health, Order, OrderKind, Orders, REASON_BYTES_MAX, TenantChecks};
+use crate::health::{Order, OrderKind, Orders, REASON_BYTES_MAX, TenantChecks};
 use crate::history::ChangeKind;
 use crate::ids::{InstanceId, OwnerName, TargetName, TenantId};
-use crate::index::Slot;
 use crate::instance::Instance;
 use crate::property::Property;
 use crate::protection::{Protection, ProtectionState};
 use crate::quota::{QUOTAS_MAX, Quota};
 use crate::rank::{RankWeights, Ranker, Ranking, Trust};
 use crate::registration::Status;
-use crate::tenant_setting::{SETTINGS_MAX, SettingChange, SettingContent, SettingKey, SettingOutcome, TenantSetting};
+use crate::scopes::AccessMode;
+use crate::tenant_setting::{
+    Departed, SETTINGS_MAX, SettingChange, SettingContent, SettingKey, SettingOutcome, TenantSetting,
+};
 use crate::visibility::Viewer;
 
 /// The settings of all tenants.
@@ -41,14 +39,15 @@ pub struct SettingsTable {
 
 #[derive(Debug, Default)]
 struct TenantSettings {
-    /// Maintenance orders of ids that are not registered, and whether each is known to be an operator's.
-    absent: BTreeMap<InstanceId, (Order, bool)>,
+    /// Maintenance orders of instances that have left. Only those known to be an operator's have the second part.
+    absent: BTreeMap<InstanceId, (Order, Option<Departed>)>,
     /// How many ids are under maintenance, registered or not.
     in_maintenance: usize,
     trust: BTreeMap<OwnerName, Trust>,
     /// The sum over the hashes of all trust scores.
     trust_sum: RowSum,
     ranking: Option<RankWeights>,
+    access: Option<AccessMode>,
     quota: Option<Quota>,
     checks: Option<TenantChecks>,
     protection: Option<Protection>,
@@ -64,27 +63,29 @@ impl TenantSettings {
             trust,
             trust_sum: _,
             ranking,
+            access,
             quota,
             checks,
             protection,
             protection_state,
             targets,
         } = self;
-        let single = (ranking, quota, checks, protection, protection_state);
+        let single = (ranking, access, quota, checks, protection, protection_state);
         let none = absent.is_empty() && *in_maintenance == 0 && trust.is_empty() && targets.is_empty();
-        none && matches!(single, (None, None, None, None, None))
+        none && matches!(single, (None, None, None, None, None, None))
     }
 
     fn get(&self, key: &SettingKey) -> Option<SettingContent> {
         match key {
             SettingKey::Order(id) => {
-                let (order, by_operator) = self.absent.get(id)?;
-                Some(SettingContent::order(id.clone(), order.clone(), *by_operator))
+                let (order, of) = self.absent.get(id)?;
+                Some(SettingContent::order(id.clone(), order.clone(), of.clone()))
             }
             SettingKey::Trust(owner) => {
                 self.trust.get(owner).map(|trust| SettingContent::Trust { owner: owner.clone(), trust: *trust })
             }
             SettingKey::Ranking => self.ranking.map(SettingContent::Ranking),
+            SettingKey::Access => self.access.map(SettingContent::Access),
             SettingKey::Quota => self.quota.map(SettingContent::Quota),
             SettingKey::Checks => self.checks.map(SettingContent::Checks),
             SettingKey::Protection => self.protection.map(SettingContent::Protection),
@@ -110,7 +111,12 @@ impl TenantSettings {
             SettingKey::ProtectionState,
         ];
         let targets = self.targets.keys().cloned().map(SettingKey::Target);
-        orders.chain(trust).chain(of_the_tenant).chain(targets).filter_map(|key| self.get(&key))
+        orders
+            .chain(trust)
+            .chain(of_the_tenant)
+            .chain(targets)
+            .chain([SettingKey::Access])
+            .filter_map(|key| self.get(&key))
     }
 }
 
@@ -126,6 +132,10 @@ impl SettingsTable {
 
     pub fn ranking(&self, tenant: &TenantId) -> Option<RankWeights> {
         self.tenants.get(tenant)?.ranking
+    }
+
+    pub fn access_mode(&self, tenant: &TenantId) -> AccessMode {
+        self.tenants.get(tenant).and_then(|own| own.access).unwrap_or(AccessMode::Open)
     }
 
     pub fn quota(&self, tenant: &TenantId) -> Option<Quota> {
@@ -189,9 +199,23 @@ impl SettingsTable {
         self.tenants.get(tenant).into_iter().flat_map(|own| own.absent.iter().map(|(id, (order, _))| (id, order)))
     }
 
-    fn orders_of_absent(&self, tenant: &TenantId, id: &str) -> Option<Orders> {
-        let (order, by_operator) = self.tenants.get(tenant)?.absent.get(id)?;
-        Some(Orders { by_operator: *by_operator, ..Orders::for_unregistered(order.clone()) })
+    /// Whether all clients of the tenant are known to have seen the instance that left this order.
+    pub fn is_absent_order_open(&self, tenant: &TenantId, id: &InstanceId) -> bool {
+        self.departed(tenant, id.as_str()).is_some_and(|of| of.was_open)
+    }
+
+    pub(super) fn departed(&self, tenant: &TenantId, id: &str) -> Option<&Departed> {
+        self.tenants.get(tenant)?.absent.get(id)?.1.as_ref()
+    }
+
+    /// The only service that resumes the order of an id. Meanwhile, another one may have the id.
+    pub(super) fn awaited_service(&self, tenant: &TenantId, id: &str) -> Option<&str> {
+        self.departed(tenant, id)?.service.as_deref()
+    }
+
+    pub(super) fn orders_of_absent(&self, tenant: &TenantId, id: &str) -> Option<Orders> {
+        let (order, of) = self.tenants.get(tenant)?.absent.get(id)?;
+        Some(Orders { by_operator: of.is_some(), ..Orders::for_unregistered(order.clone()) })
     }
 
     pub(crate) fn has_trusted_owners(&self, tenant: &TenantId) -> bool {
@@ -204,7 +228,7 @@ impl SettingsTable {
         sum.with_scalars(std::iter::empty()).0 as u64
     }
 
-    fn in_maintenance(&self, tenant: &TenantId) -> usize {
+    pub(super) fn in_maintenance(&self, tenant: &TenantId) -> usize {
         self.tenants.get(tenant).map_or(0, |own| own.in_maintenance)
     }
 
@@ -221,7 +245,7 @@ impl SettingsTable {
         }
     }
 
-    fn get(&self, tenant: &TenantId, key: &SettingKey) -> Option<SettingContent> {
+    pub(super) fn get(&self, tenant: &TenantId, key: &SettingKey) -> Option<SettingContent> {
         self.tenants.get(tenant)?.get(key)
     }
 }
@@ -241,8 +265,9 @@ impl Table for SettingsTable {
             _ => {}
         }
         match row.content {
-            SettingContent::Order { id, order } => drop(own.absent.insert(id, (order, false))),
-            SettingContent::OperatorOrder { id, order } => drop(own.absent.insert(id, (order, true))),
+            SettingContent::Order { id, order } => drop(own.absent.insert(id, (order, None))),
+            SettingContent::OperatorOrder { id, order, of } => drop(own.absent.insert(id, (order, Some(of)))),
+            SettingContent::Access(mode) => own.access = Some(mode),
             SettingContent::Trust { owner, trust } => drop(own.trust.insert(owner, trust)),
             SettingContent::Ranking(weights) => own.ranking = Some(weights),
             SettingContent::Quota(quota) => {
@@ -273,6 +298,7 @@ impl Table for SettingsTable {
                 own.trust.remove(owner);
             }
             SettingKey::Ranking => own.ranking = None,
+            SettingKey::Access => own.access = None,
             SettingKey::Quota => {
                 own.quota = None;
                 self.quotas -= 1;
@@ -311,7 +337,7 @@ impl Table for SettingsTable {
         for (tenant, own) in &self.tenants {
             assert!(!own.is_empty(), "tenant {tenant} has no settings");
             for id in own.absent.keys() {
-                assert_eq!(state.slot(tenant, id.as_str()), None, "{id} is registered, but has an order here");
+                assert!(!state.has_misplaced_order(tenant, id), "{id} is registered, but has an order here");
                 *in_maintenance.entry(tenant).or_default() += 1;
             }
             let counted = in_maintenance.remove(tenant).unwrap_or(0);
@@ -411,6 +437,8 @@ impl State {
                 Ok(self.set(tenant, SettingContent::Trust { owner: owner.clone(), trust: *trust }))
             }
             SettingChange::Trust { owner, trust: None } => Ok(self.unset(tenant, &SettingKey::Trust(owner.clone()))),
+            SettingChange::Access(AccessMode::Open) => Ok(self.unset(tenant, &SettingKey::Access)),
+            SettingChange::Access(mode) => Ok(self.set(tenant, SettingContent::Access(*mode))),
             SettingChange::Ranking(Some(weights)) => Ok(self.set(tenant, SettingContent::Ranking(*weights))),
             SettingChange::Ranking(None) => Ok(self.unset(tenant, &SettingKey::Ranking)),
             SettingChange::Quota(Some(quota)) => {
@@ -444,103 +472,16 @@ impl State {
         SettingOutcome { changed, revision: self.revision }
     }
 
-    pub(super) fn give_order(
-        &mut self,
-        tenant: &TenantId,
-        id: &InstanceId,
-        kind: OrderKind,
-        reason: Option<&str>,
-        by_operator: bool,
-    ) -> Result<SettingOutcome, Refusal> {
-        if reason.is_some_and(|reason| reason.len() > REASON_BYTES_MAX) {
-            return Err(Refusal::SettingOutOfBounds);
-        }
-        let order = |standing: Option<&Order>| Order {
-            reason: reason.map(Box::from),
-            since: standing.map_or(self.wall, |standing| standing.since),
-        };
-        let Some(slot) = self.slot(tenant, id.as_str()) else {
-            let orders = self.orders_for(tenant, id);
-            let order = order(Some(orders.get(kind).ok_or(Refusal::NotRegistered)?));
-            let content = SettingContent::order(id.clone(), order, by_operator || orders.by_operator);
-            return Ok(self.set(tenant, content));
-        };
-        let orders = self.instance(slot).rare.orders();
-        let (standing, order) = (orders.get(kind), order(orders.get(kind)));
-        let by_operator = by_operator || orders.by_operator;
-        if standing == Some(&order) && by_operator == orders.by_operator {
-            return Ok(SettingOutcome { changed: false, revision: self.instance(slot).revision });
-        }
-        if kind == OrderKind::Maintenance && standing.is_none() {
-            if self.tables.settings.in_maintenance(tenant) >= SETTINGS_MAX {
-                return Err(Refusal::TooManySettings { max: SETTINGS_MAX as u32 });
-            }
-            let tenant = self.instance(slot).tenant.clone();
-            self.tables.settings.table_mut().count_maintenance(&tenant, true);
-        }
-        let health = self.instance(slot).rare.health().clone();
-        let orders = Orders { by_operator, ..health.orders.with(kind, Some(order)) };
-        Ok(self.change_orders(slot, Health { orders, ..health }))
-    }
-
-    pub(super) fn lift_order(
-        &mut self,
-        tenant: &TenantId,
-        id: &InstanceId,
-        kind: OrderKind,
-    ) -> Result<SettingOutcome, Refusal> {
-        let Some(slot) = self.slot(tenant, id.as_str()) else {
-            let key = SettingKey::Order(id.clone());
-            if kind != OrderKind::Maintenance || self.tables.settings.get(tenant, &key).is_none() {
-                return Err(Refusal::NotRegistered);
-            }
-            let outcome = self.unset(tenant, &key);
-            self.tables.settings.table_mut().count_maintenance(tenant, false);
-            return Ok(outcome);
-        };
-        let mut health = self.instance(slot).rare.health().clone();
-        if kind == OrderKind::Maintenance {
-            if health.orders.maintenance.is_some() {
-                self.tables.settings.table_mut().count_maintenance(tenant, false);
-            }
-            health.orders.by_operator = false;
-            // An operator also ends the maintenance that a client ordered.
-            if health.orders.client.take().is_some() {
-                health.order_label = None;
-            }
-        }
-        Ok(self.change_orders(slot, Health { orders: health.orders.with(kind, None), ..health }))
-    }
-
-    /// Other orders are a visible change, even if the displayed status stays the same.
-    fn change_orders(&mut self, slot: Slot, health: Health) -> SettingOutcome {
-        let before = self.instance(slot);
-        let changed = *before.rare.health() != health;
-        self.change_within(slot, Instance { rare: before.rare.with_health(health), ..Instance::clone(before) });
-        SettingOutcome { changed, revision: self.instance(slot).revision }
-    }
-
-    /// Returns the maintenance order that an id had when it was last registered, and removes it from the table.
-    pub(super) fn resume_orders(&mut self, tenant: &TenantId, id: &str) -> Orders {
-        let Some(orders) = self.tables.settings.orders_of_absent(tenant, id) else { return Orders::default() };
-        self.unset(tenant, &SettingKey::Order(InstanceId::from_checked(id)));
-        orders
-    }
-
-    /// Saves the maintenance order of an instance that is being removed.
-    pub(super) fn keep_orders(&mut self, instance: &Instance) {
-        if let Some(order) = &instance.rare.orders().maintenance {
-            let (tenant, id) = instance.key();
-            let content = SettingContent::order(id, order.clone(), instance.rare.orders().by_operator);
-            self.tables.settings.put(TenantSetting { tenant, content });
-        }
+    fn has_misplaced_order(&self, tenant: &TenantId, id: &InstanceId) -> bool {
+        self.slot(tenant, id.as_str()).is_some()
+            && self.tables.settings.awaited_service(tenant, id.as_str()).is_none()
     }
 
     /// Runs after all instances and settings are loaded.
     pub(super) fn finish_settings(&mut self) -> Result<(), StateLoadError> {
         let settings = &self.tables.settings;
         for (tenant, own) in &settings.tenants {
-            if let Some(id) = own.absent.keys().find(|id| self.slot(tenant, id.as_str()).is_some()) {
+            if let Some(id) = own.absent.keys().find(|id| self.has_misplaced_order(tenant, id)) {
                 let key = (tenant.clone(), SettingKey::Order(id.clone()));
                 return Err(StateLoadError::row::<TenantSetting>(&key, "the instance is registered"));
             }

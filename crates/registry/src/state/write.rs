@@ -125,7 +125,7 @@ impl State {
     ) -> Registered {
         self.tally.created += 1;
         let revision = self.next_revision();
-        let orders = self.resume_orders(tenant, registration.id());
+        let orders = self.resume_orders(tenant, registration);
         let slot = self.next_slot();
         let instance = Instance {
             tenant: self.intern_tenant(tenant.clone()),

@@ -1,6 +1,7 @@
 //! Commands for the test of the stored form, and for fuzzers.
 
 use super::*;
+use crate::binding::{Binding, BindingKey, BindingRule, IdentitySource, Issuer};
 use crate::{
     AccessTokenId, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, DefinitionKey, DefinitionName,
     JoinTokenId, Lifetime, MetadataValue, NewCheck, OwnerKey, PrincipalId, Reach, Revision, ServiceName,
@@ -9,7 +10,7 @@ use crate::{
 
 /// A command in each stored form.
 pub fn commands() -> Vec<Command> {
-    [writes(), others(), health()].concat()
+    [writes(), others(), health(), bindings(), scopes()].concat()
 }
 
 /// All forms of writes: plain, signed and with a status, each with and without an actor.
@@ -52,7 +53,7 @@ fn others() -> Vec<Command> {
     vec![
         Command::Expire { term: Term(4), up_to: ClusterTime(300), limit: 256 },
         Command::JoinToken(JoinTokenCommand::Revoke { id: JoinTokenId(5) }),
-        Command::Define { tenant: tenant.clone(), change: DefinitionChange::Remove(event) },
+        Command::Define { tenant: tenant.clone(), change: DefinitionChange::Remove(event), within: None },
         Command::AccessToken(AccessTokenCommand::Revoke { id: AccessTokenId(7), within: Reach::All }),
         setting.clone(),
         setting.by(actor),
@@ -91,5 +92,38 @@ pub(super) fn health() -> Vec<Command> {
         own(HealthChange::SetMachine("m".into())),
         of(Subject::Machine("m".into()), HealthChange::Order(ClientOrder::default())).by(actor),
         Command::ChangeSetting { tenant: tenant.clone(), change, by: None },
+    ]
+}
+
+/// Scopes with exact names, and the strict mode.
+pub(super) fn scopes() -> Vec<Command> {
+    let (tenant, services) = (TenantId::parse("t").expect("a name"), Names::from_patterns(["a", "b*"]));
+    let change = DefinitionChange::Remove(DefinitionKey::Event(DefinitionName::parse("e").expect("a name")));
+    let scope = WriteScope::Visible { services: services.clone(), viewer: Some("p".into()) };
+    let by = Some(Actor { principal: PrincipalId::parse("jwt:p").expect("a name"), scope });
+    let strict = SettingChange::Access(crate::AccessMode::Strict);
+    vec![
+        Command::Define { tenant: tenant.clone(), change, within: Some(services) },
+        Command::ChangeSetting { tenant: tenant.clone(), change: strict, by: None },
+        Command::Renew { tenant, leases: LeaseSet::default(), by },
+    ]
+}
+
+pub(super) fn bindings() -> Vec<Command> {
+    let name = |text| crate::BindingName::parse(text).expect("a name");
+    let issuer = Issuer { url: "u".into(), token: Some("s".into()), ..Issuer::default() };
+    let rule = BindingRule {
+        source: IdentitySource::Jwt { issuer: name("i"), audience: "a".into() },
+        matches: vec![("c".into(), "p".into())],
+        tenant: "t".into(),
+        role: crate::AccessRole::Agent,
+        services: vec!["s".into()],
+        capabilities: Vec::new(),
+        verbs: Vec::new(),
+    };
+    vec![
+        Command::Binding(BindingCommand::Put(Binding::Issuer(name("i"), issuer.into()))),
+        Command::Binding(BindingCommand::Put(Binding::Rule(name("r"), rule.into()))),
+        Command::Binding(BindingCommand::Remove(BindingKey::Rule(name("r")))),
     ]
 }

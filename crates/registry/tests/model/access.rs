@@ -42,7 +42,10 @@ pub(crate) fn apply(
             }
             let verbs =
                 |token: &AccessToken| within.scopes.verbs.is_empty() || within.scopes.verbs == token.scopes.verbs;
-            let services = |token: &AccessToken| match (&within.scopes.services[..], &token.scopes.services[..]) {
+            let services = |token: &AccessToken| match (
+                &within.scopes.services.prefixes[..],
+                &token.scopes.services.prefixes[..],
+            ) {
                 ([], _) => true,
                 (_, []) => false,
                 ([own], [others]) => others.starts_with(&**own),

@@ -131,6 +131,7 @@ impl Model {
                 self.deregister((tenant.clone(), id.clone()), *lease, *condition, by.as_ref(), *signing)
             }
             Command::Signatures(command) => self.change_signatures(command),
+            Command::Binding(_) => unreachable!("no other command depends on issuers and rules"),
             Command::Federation(_) => unreachable!("tests/federation covers these commands"),
             Command::AccessToken(command) => match access::apply(self, command) {
                 Ok(None) => Ok(Outcome::TokenUseRecorded),
@@ -147,7 +148,7 @@ impl Model {
                 let token = self.join_token(command).map_err(Refusal::JoinToken)?;
                 Ok(Outcome::JoinToken(Box::new(token)))
             }
-            Command::Define { tenant, change } => {
+            Command::Define { tenant, change, .. } => {
                 self.define(tenant, change).map(Outcome::Defined).map_err(Refusal::Definition)
             }
             Command::ChangeSetting { tenant, change, by: _ } => self.rule(tenant, change),
@@ -519,6 +520,7 @@ fn defined(definition: &Definition, created: bool) -> Defined {
 fn check_actor(entry: &Entry, by: Option<&Actor>) -> Result<(), Refusal> {
     let allowed = by.is_none_or(|by| match &by.scope {
         WriteScope::Tenant => true,
+        WriteScope::Visible { .. } => unreachable!("random actors have no such scope"),
         WriteScope::Services(prefixes) => {
             prefixes.iter().any(|prefix| entry.registration.name.as_str().starts_with(&**prefix))
         }

@@ -5,7 +5,7 @@ use rollcall_registry::visibility::ALLOWED_REQUESTERS;
 use rollcall_registry::{
     AccessRole, AccessTokenCommand, AccessTokenId, Actor, Admission, ClusterTime, Command, Compared, Compatibility,
     Condition, DefinitionChange, DefinitionKey, DefinitionName, Edition, EventDefinition, Grant, InstanceId,
-    JoinTokenCommand, JoinTokenId, Kind, LeaseId, LeaseSet, Metadata, MetadataValue, NewAccessToken,
+    JoinTokenCommand, JoinTokenId, Kind, LeaseId, LeaseSet, Metadata, MetadataValue, Names, NewAccessToken,
     PackedRegistration, PrincipalId, Protocol, Reach, RegisteredStatus, Registration, Revision, SchemaDefinition,
     Scopes, SecretDigest, ServiceName, Status, TenantId, Term, Verb, Visibility, WriteScope,
 };
@@ -227,7 +227,7 @@ pub(crate) fn command(random: &mut Random, revision: Revision, now: ClusterTime,
         },
         11 => Command::deregister(tenant, id(random), lease(random, revision), condition(random, revision)),
         12 | 13 => Command::JoinToken(join_token(random)),
-        14 | 15 => Command::Define { tenant, change: definition_change(random) },
+        14 | 15 => Command::Define { tenant, change: definition_change(random), within: None },
         16 | 17 => Command::AccessToken(access_token(random)),
         _ => Command::Expire {
             term: if random.once_in(8) { Term(term.0 + 1) } else { term },
@@ -261,8 +261,8 @@ fn reach(random: &mut Random) -> Reach {
 }
 
 fn scopes(random: &mut Random) -> Scopes {
-    let services = boxed(random.some(&["web", "web-1"], 0, 1));
-    Scopes { services, verbs: random.some(&[Verb::Read, Verb::Administer], 0, 1).into() }
+    let services = Names::from_patterns(random.some(&["web*", "web-1*"], 0, 1));
+    Scopes { services, verbs: random.some(&[Verb::Read, Verb::Administer], 0, 1).into(), ..Scopes::default() }
 }
 
 fn access_token(random: &mut Random) -> AccessTokenCommand {

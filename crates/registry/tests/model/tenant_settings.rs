@@ -131,6 +131,7 @@ impl Model {
                 own.into_iter().for_each(|own| own.1 = *told);
                 Ok(unless_same(same))
             }
+            SettingChange::Access(_) => unreachable!("random settings have no access mode"),
             SettingChange::OperatorMaintenance { .. } => unreachable!("`health` has its model"),
             SettingChange::GiveOrder { id, kind, reason } => {
                 let reason = reason.clone();

@@ -213,7 +213,7 @@ impl Session {
         let actor = access::actor(arguments)?;
         let tenant = arguments.tenant()?;
         if let Some(change) = definitions::change(verb, arguments)? {
-            return Ok(Command::Define { tenant, change });
+            return Ok(Command::Define { tenant, change, within: None });
         }
         if let Some(command) = signatures::command(verb, &tenant, arguments)? {
             return Ok(Command::Signatures(command));

@@ -37,10 +37,19 @@ pub(crate) fn describe_later_members(components: &mut Components) {
         ("CreateTokenRequest", "verbs", Schema::Array(verbs.build())),
         ("TokenInfo", "more_verbs", more_verbs()),
         ("WhoAmIResponse", "more_verbs", more_verbs()),
+        ("WhoAmIResponse", "rule", Schema::Object(text("The binding rule that gave these rights.").build())),
+        ("WhoAmIResponse", "access_mode", Schema::Object(text("`open` or `strict`, of the tenant.").build())),
         ("ServiceObject", "checks", Schema::Array(Array::new(check))),
         ("OrderInfo", "by", Schema::Object(by.enum_values(Some(["client", "machine"])).build())),
     ];
-    for (owner, name, schema) in members {
+    let texts = |description| Schema::Array(Array::new(text(description)));
+    let scopes = ["CreateTokenRequest", "TokenInfo", "WhoAmIResponse"].into_iter().flat_map(|owner| {
+        [
+            (owner, "exact_services", texts("The whole name of a service that the token may write.")),
+            (owner, "capabilities", texts("A capability that its instances may offer, or a prefix followed by `*`.")),
+        ]
+    });
+    for (owner, name, schema) in members.into_iter().chain(scopes) {
         if let Some(RefOr::T(Schema::Object(object))) = components.schemas.get_mut(owner) {
             object.properties.insert(name.to_owned(), RefOr::T(schema));
         }

@@ -119,8 +119,8 @@ impl From<Refusal> for Failure {
         };
         let detail = match refusal {
             Refusal::RegisteredByOther => format!(
-                "{refusal}: the role `agent` may change what its token registered, and services in its scope; the role \
-                 `operator` may change all services of the tenant"
+                "{refusal}: the role `agent` may change what its token registered, and what it can see of the \
+                 services in its scope; the role `operator` may change all services of the tenant"
             ),
             _ => refusal.to_string(),
         };

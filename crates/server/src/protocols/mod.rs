@@ -15,7 +15,7 @@
 
 use rollcall_net::address::{is_loopback, split_address};
 use rollcall_node::{Address, Host, Node, View};
-use rollcall_registry::{KeySource, Status};
+use rollcall_registry::{KeySource, RegistrationView, Status};
 
 use crate::http::Protocol;
 use crate::metrics::{Exposition, Metrics};
@@ -89,6 +89,11 @@ pub(crate) static KEY_SOURCES: &[&KeySource] = {
         &ADDRESS,
     ]
 };
+
+/// The names besides that of its service under which protocols list an instance. A caller's scopes must cover them.
+pub(crate) fn aliases<'a>(registration: &RegistrationView<'a>) -> Vec<&'a str> {
+    registration.tags.filter_map(eureka::vip_of_tag).collect()
+}
 
 /// The address of a machine in Consul's catalog, which DNS shows too. `name` is in lower case.
 fn machine_host(view: &View<'_>, name: &str) -> Option<Host> {

@@ -14,8 +14,9 @@ use rollcall_registry::state::Row;
 use rollcall_registry::{
     AccessRole, AccessToken, AccessTokenCommand, AccessTokenId, Actor, ClusterTime, Command, Compatibility,
     Condition, Definition, DefinitionChange, DefinitionContent, DefinitionName, Edition, EventDefinition,
-    FormerSecret, Instance, InstanceId, LeaseId, LeaseSet, Outcome, Presence, PrincipalId, Proposal, RareFields,
-    Reach, Revision, SchemaDefinition, Scopes, SecretDigest, Status, TenantId, Term, Verb, WallTime, WriteScope,
+    FormerSecret, Instance, InstanceId, LeaseId, LeaseSet, Names, Outcome, Presence, PrincipalId, Proposal,
+    RareFields, Reach, Revision, SchemaDefinition, Scopes, SecretDigest, Status, TenantId, Term, Verb, WallTime,
+    WriteScope,
 };
 use rollcall_storage::codec::{self, CodecError, Kind};
 use rollcall_storage::{Identity, LogEntry, LogId, Payload, Reply, TypeConfig, Vote};
@@ -53,7 +54,7 @@ fn p13_every_kind_has_its_bytes() {
         former: Some(FormerSecret { secret: SecretDigest([2; 32]), until: ClusterTime(9) }),
         reach: Reach::Tenant(tenant.clone()),
         role: AccessRole::Operator,
-        scopes: Scopes { services: ["w".into()].into(), verbs: [Verb::Watch].into() },
+        scopes: Scopes { services: Names::from_patterns(["w*"]), verbs: [Verb::Watch].into(), ..Scopes::default() },
         expires_at: Some(ClusterTime(10)),
         description: "d".into(),
         created_by: Some(principal.clone()),
@@ -109,7 +110,7 @@ fn p13_every_kind_has_its_bytes() {
         },
         Command::deregister(tenant, id, Some(LeaseId(3)), Condition::Unchanged(Revision(9))),
         Command::Expire { term: Term(4), up_to: ClusterTime(70_000), limit: 256 },
-        Command::Define { tenant: other.clone(), change: DefinitionChange::Event(event.clone()) },
+        Command::Define { tenant: other.clone(), change: DefinitionChange::Event(event.clone()), within: None },
         Command::AccessToken(AccessTokenCommand::Revoke { id: AccessTokenId(7), within: Reach::All }),
         Command::Renew { tenant: other.clone(), leases: LeaseSet::new(vec![LeaseId(4)]), by: None }
             .by(Actor { principal: principal.clone(), scope: WriteScope::Services(["w".into()].into()) }),

@@ -11,7 +11,7 @@ use rollcall_registry::{
     CheckState, ClusterKey, ClusterSeed, ClusterTime, Command, Condition, DefinitionChange, DefinitionName, Digest,
     Direction, Epoch, EventDefinition, FeatureLevel, FederationCommand, ForeignBatch, ForeignChange, ForeignMessage,
     Grant, HealthChange, InstanceId, JoinTokenCommand, JoinTokenId, LeaseId, LeaseSet, Metadata, MetadataValue,
-    NewAccessToken, NewCheck, Offered, Options, OrderKind, OwnerKey, OwnerName, PackedRegistration, PeerName,
+    Names, NewAccessToken, NewCheck, Offered, Options, OrderKind, OwnerKey, OwnerName, PackedRegistration, PeerName,
     PeerTerms, PrincipalId, Proposal, Quota, RankWeights, Reach, ReceivedInstance, Registration, Revision, Scopes,
     SecretDigest, ServiceName, SettingChange, SignatureCommand, SignatureMode, Signing, State, Status, StreamId,
     Subject, TenantChecks, TenantId, TenantPair, Term, Trust, Verb, Verdict, Visibility, WallTime,
@@ -77,6 +77,7 @@ pub(crate) fn proposal(n: u64) -> Proposal {
         commands.push(Command::Define {
             tenant: TenantId::parse("default").unwrap(),
             change: DefinitionChange::Event(event),
+            within: None,
         });
     }
     commands.extend(signature_command(n));
@@ -216,7 +217,7 @@ fn access_token_command(n: u64) -> Option<AccessTokenCommand> {
         secret,
         reach: Reach::Tenant(TenantId::parse("t1").expect("a valid tenant")),
         role: AccessRole::Agent,
-        scopes: Scopes { services: ["web".into()].into(), verbs: [Verb::Read].into() },
+        scopes: Scopes { services: Names::from_patterns(["web*"]), verbs: [Verb::Read].into(), ..Scopes::default() },
         ttl_ms: Some(60_000),
         description: "a token".into(),
         created_by: Some(PrincipalId::parse("jwt:me").expect("a valid name")),

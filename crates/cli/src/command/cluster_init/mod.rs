@@ -129,6 +129,9 @@ fn describe(written: &Written) -> String {
     } else {
         format!("They join the existing cluster. Add their endpoints to {client_config}.\n")
     };
+    if written.new_cluster {
+        text += "Recommended, so that no agent takes another team's name: `rollcall tenant access set strict`\n";
+    }
     if written.new_cluster && written.founders < 3 {
         text += "With fewer than three machines, none may fail. Each machine needs its own --node.\n";
     }

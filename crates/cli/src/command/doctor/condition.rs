@@ -161,15 +161,21 @@ fn tokens(facts: &Facts) -> Vec<Finding> {
         let is_used = token.status == TokenStatus::Active && token.last_used_at.is_some();
         is_used && left_ms.is_some() && u64::try_from(age_ms).is_ok_and(|age_ms| age_ms > TOKEN_ENDS_SOON_MS)
     };
-    let finding = |WithMoreVerbs { base: token, more_verbs, .. }: &WithMoreVerbs<TokenInfo>| {
+    let finding = |whole: &WithMoreVerbs<TokenInfo>| {
+        let WithMoreVerbs { base: token, more_verbs, exact_services, capabilities, .. } = whole;
         let left = format_duration(token.expires_in_ms.unwrap_or_default());
         let purpose = Some(&token.description).filter(|text| !text.is_empty()).map(|text| format!(" ({text})"));
         let what = format!("token {}{} ends in {left}", token.id, purpose.unwrap_or_default());
         let (role, tenant) = (word(&token.role), &token.tenant);
         let verbs = token.verbs.iter().map(word).chain(more_verbs.iter().cloned());
-        let verbs = verbs.map(|verb| format!(" --verb {verb}")).collect::<Vec<_>>().concat();
+        let flag = |flag: &str, text: &str| format!(" --{flag} '{}'", text.replace('\'', r"'\''"));
+        let services = whole.service_patterns(&token.services).into_iter();
+        let services =
+            services.map(|it| flag(if exact_services.contains(&it) { "exact-service" } else { "service" }, &it));
+        let names = services.chain(capabilities.iter().map(|it| flag("capability", it)));
+        let scopes: String = names.chain(verbs.map(|verb| format!(" --verb {verb}"))).collect();
         let help =
-            format!("give its clients another: `rollcall token create --role {role} --tenant '{tenant}'{verbs}`");
+            format!("give its clients another: `rollcall token create --role {role} --tenant '{tenant}'{scopes}`");
         Finding::new(Severity::Warning, "token_expiry", what, help)
     };
     facts.tokens.iter().filter(|token| ends_soon(&token.base)).map(finding).collect()

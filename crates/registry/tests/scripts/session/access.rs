@@ -1,7 +1,7 @@
 //! Access tokens and actors in scripts.
 
 use rollcall_registry::{
-    AccessRole, AccessToken, AccessTokenCommand, AccessTokenId, Actor, ClusterTime, Grant, NewAccessToken,
+    AccessRole, AccessToken, AccessTokenCommand, AccessTokenId, Actor, ClusterTime, Grant, Names, NewAccessToken,
     PrincipalId, Reach, Scopes, SecretDigest, State, TenantId, Verb, WriteScope,
 };
 
@@ -45,7 +45,8 @@ fn token(arguments: &mut Arguments) -> Result<NewAccessToken, String> {
 
 fn scopes(arguments: &mut Arguments) -> Result<Scopes, String> {
     let verbs = arguments.words::<Verb>("verbs")?;
-    Ok(Scopes { services: arguments.texts("services").into(), verbs: verbs.into() })
+    let services = Names { prefixes: arguments.texts("services").into(), ..Names::default() };
+    Ok(Scopes { services, verbs: verbs.into(), ..Scopes::default() })
 }
 
 /// The reach of the administrator. It defaults to all tenants.
@@ -98,7 +99,7 @@ pub(super) fn line(token: &AccessToken) -> String {
         }
     };
     let listed = |texts: Vec<&str>| (!texts.is_empty()).then(|| texts.join(","));
-    add("services", listed(token.scopes.services.iter().map(|text| &**text).collect()));
+    add("services", listed(token.scopes.services.texts().collect()));
     add("verbs", listed(token.scopes.verbs.iter().map(|verb| verb.as_str()).collect()));
     add("until", token.expires_at.map(|at| at.to_string()));
     add("former until", token.former.as_ref().map(|former| former.until.to_string()));

@@ -187,10 +187,11 @@ pub(super) fn row_line(ruling: &TenantSetting) -> String {
 
 fn line(content: &SettingContent) -> String {
     match content {
-        SettingContent::Order { id, order } | SettingContent::OperatorOrder { id, order } => {
+        SettingContent::Order { id, order } | SettingContent::OperatorOrder { id, order, .. } => {
             format!("absent {id} since {} {:?}", order.since, order.reason.as_deref().unwrap_or_default())
         }
         SettingContent::Trust { owner, trust } => format!("trust {owner} {}", trust.hundredths()),
+        SettingContent::Access(mode) => format!("access {mode}"),
         SettingContent::Ranking(weights) => format!("ranking {:?}", <[u16; 4]>::from(*weights)),
         SettingContent::Quota(quota) => {
             let limits = QuotaKind::ALL.iter().filter_map(|kind| Some(format!(" {kind}={}", quota.limit(*kind)?)));

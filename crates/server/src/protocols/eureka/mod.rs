@@ -36,6 +36,7 @@ use super::{NoSettings, ProtocolContext};
 use crate::http::{Access, Endpoint, ErrorBody, Failure, Params, PathTexts, Protocol, routes, with};
 use crate::registration::RegistrationLimits;
 pub(super) use lookup::CLIENT_ID;
+pub(super) use vips::vip_of_tag;
 
 pub(crate) type Settings = NoSettings;
 

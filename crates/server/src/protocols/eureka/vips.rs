@@ -51,6 +51,10 @@ pub(super) fn vip_tags(document: &Document, service: &str) -> Vec<String> {
     [VIP, SECURE_VIP].into_iter().flat_map(tags).collect()
 }
 
+pub(crate) fn vip_of_tag(tag: &str) -> Option<&str> {
+    [VIP, SECURE_VIP].into_iter().find_map(|kind| tag.strip_prefix(kind.tag_prefix))
+}
+
 /// Fetch the instances with a VIP address
 #[utoipa::path(
     get, path = "/eureka/vips/{vip}", tag = "eureka", operation_id = "eurekaVip",

@@ -10,11 +10,11 @@ use rollcall_api::{
 };
 use rollcall_node::{Node, TokenTerms, TokenWithSecret, rfc3339};
 use rollcall_registry::access::{
-    ACCESS_TOKEN_DESCRIPTION_BYTES_MAX, ACCESS_TOKEN_OVERLAP_MS_MAX, ACCESS_TOKEN_TTL_MS_MAX,
+    ACCESS_TOKEN_DESCRIPTION_BYTES_MAX, ACCESS_TOKEN_OVERLAP_MS_MAX, ACCESS_TOKEN_TTL_MS_MAX, SCOPE_CAPABILITIES_MAX,
     SCOPE_SERVICE_BYTES_MAX, SCOPE_SERVICES_MAX,
 };
 use rollcall_registry::{
-    AccessRole, AccessToken, AccessTokenId, ClusterTime, Reach, Scopes, TenantId, Verb, WallTime,
+    AccessRole, AccessToken, AccessTokenId, ClusterTime, Names, Reach, Scopes, TenantId, Verb, WallTime,
 };
 use serde_json::Value;
 
@@ -33,7 +33,7 @@ const EVERY_TENANT: &str = "*";
 /// Create a token
 ///
 /// Only this answer has the secret, because the cluster stores only a digest of it. A token cannot have more rights
-/// than its creator.
+/// than its creator, but stays valid when its creator expires or is revoked.
 #[utoipa::path(
     post, path = "/api/tokens", tag = "tokens", operation_id = "createToken",
     request_body = CreateTokenRequest,
@@ -66,7 +66,9 @@ pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) 
     params::none(&uri)?;
     let shown = node.wait_for_latest(&by).await?;
     let tokens = node.read(&by, |view| {
-        view.access_tokens().map(|token| with_more_verbs(info(token, view.now()), &token.scopes.verbs)).collect()
+        view.access_tokens()
+            .map(|token| with_scopes(info(token, view.now()), &token.scopes.verbs, &token.scopes))
+            .collect()
     });
     Ok(with_read_headers(shown, json(StatusCode::OK, &TokenList::new(tokens))))
 }
@@ -131,7 +133,7 @@ fn secret_response(
 ) -> Response {
     let info = info(token, node.read(by, |view| view.now()));
     let created = CreatedToken { token: secret.to_string(), info };
-    let mut response = json(status, &with_more_verbs(created, &token.scopes.verbs));
+    let mut response = json(status, &with_scopes(created, &token.scopes.verbs, &token.scopes));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
@@ -149,7 +151,7 @@ fn info(token: &AccessToken, now: ClusterTime) -> TokenInfo {
         id: token.id.to_string(),
         tenant: token.reach.to_string(),
         role: role_out(token.role),
-        services: token.scopes.services.iter().map(|prefix| String::from(&**prefix)).collect(),
+        services: services_out(&token.scopes),
         verbs: token.scopes.verbs.iter().copied().filter_map(verb_out).collect(),
         status,
         expires_in_ms: token.expires_at.map(|at| now.ms_until(at)),
@@ -171,9 +173,17 @@ pub(super) fn role_out(role: AccessRole) -> api::AccessRole {
     }
 }
 
-pub(super) fn with_more_verbs<T>(answer: T, verbs: &[Verb]) -> WithMoreVerbs<T> {
+/// Also has the exact names, because released clients take an empty list for no limit.
+pub(super) fn services_out(scopes: &Scopes) -> Vec<String> {
+    scopes.services.texts().map(String::from).collect()
+}
+
+pub(super) fn with_scopes<T>(answer: T, verbs: &[Verb], scopes: &Scopes) -> WithMoreVerbs<T> {
     let more = verbs.iter().filter(|verb| verb_out(**verb).is_none());
-    WithMoreVerbs::new(answer, more.map(ToString::to_string).collect())
+    let mut answer = WithMoreVerbs::new(answer, more.map(ToString::to_string).collect());
+    answer.exact_services = scopes.services.exact.iter().map(ToString::to_string).collect();
+    answer.capabilities = scopes.capabilities.patterns();
+    answer
 }
 
 /// None for a verb that released clients cannot parse.
@@ -210,16 +220,25 @@ fn parse(body: Value) -> Result<TokenTerms, Faults> {
         };
         let role = role.map_err(|message| fields.fault("role", message)).ok();
         let check_prefix = |prefix: &str| match prefix.len() {
-            0 => Err("must not be empty; `*` stands for every service".to_owned()),
+            0 => Err("must not be empty; `*` stands for every name".to_owned()),
             bytes if bytes > SCOPE_SERVICE_BYTES_MAX => {
                 Err(format!("is {bytes} bytes long, at most {SCOPE_SERVICE_BYTES_MAX} are allowed"))
             }
             _ => Ok(()),
         };
         // `web-*` means the same as `web-`.
-        let bare = |prefix: String| Box::from(prefix.strip_suffix('*').unwrap_or(&prefix));
-        let services = fields.texts("services", SCOPE_SERVICES_MAX, check_prefix).unwrap_or_default();
-        let services = services.into_iter().map(bare).collect();
+        let prefixes = fields.texts("services", SCOPE_SERVICES_MAX, check_prefix).unwrap_or_default();
+        let prefixes = prefixes.iter().map(|prefix| prefix.strip_suffix('*').unwrap_or(prefix));
+        let check_name = |name: &str| match name.is_empty() || name.ends_with('*') {
+            true => Err("must be a whole name; prefixes belong in `services`".to_owned()),
+            false => check_prefix(name),
+        };
+        let exact = fields.texts("exact_services", SCOPE_SERVICES_MAX, check_name).unwrap_or_default();
+        let services = Names::new(exact, prefixes);
+        if services.len() > SCOPE_SERVICES_MAX {
+            fields.fault("exact_services", format!("and `services` may have {SCOPE_SERVICES_MAX} entries together"));
+        }
+        let capabilities = fields.texts("capabilities", SCOPE_CAPABILITIES_MAX, check_prefix).unwrap_or_default();
         let check_verb = |verb: &str| verb.parse::<Verb>().map(drop);
         let verbs = fields.texts("verbs", Verb::ALL.len(), check_verb).unwrap_or_default();
         let mut verbs: Vec<Verb> = verbs.iter().filter_map(|verb| verb.parse().ok()).collect();
@@ -238,7 +257,7 @@ fn parse(body: Value) -> Result<TokenTerms, Faults> {
             }
             if text.chars().any(char::is_control) { Err("must be one line".to_owned()) } else { Ok(()) }
         });
-        let scopes = Scopes { services, verbs: verbs.into() };
+        let scopes = Scopes { services, capabilities: Names::from_patterns(capabilities), verbs: verbs.into() };
         let is_for_all = reach == Some(Reach::All) && scopes.services.is_empty();
         if scopes.verbs.contains(&Verb::Backup) && !(is_for_all && role >= Some(AccessRole::Operator)) {
             let needs = "the tenant `*`, no services, and the role operator or admin";

@@ -6,9 +6,11 @@
 //! Read in this order: `params` and `parse` for input, then `signing`; `translate`, [`render`], `cursor` and `frame`
 //! for output; then the handlers. `setting` has the code that all tenant settings share.
 
+mod access_mode;
 mod access_tokens;
 mod alerts;
 mod backup;
+mod bindings;
 mod changes;
 mod check_results;
 mod checks;
@@ -131,6 +133,12 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         Endpoint(Access::ADMINISTER, Read, routes!(access_tokens::list)),
         Endpoint(Access::ADMINISTER, Write, routes!(access_tokens::rotate)),
         Endpoint(Access::ADMINISTER, Write, routes!(access_tokens::revoke)),
+        Endpoint(Access::ADMINISTER_CLUSTER, Read, routes!(bindings::issuers)),
+        Endpoint(Access::ADMINISTER_CLUSTER, Write, routes!(bindings::set_issuer)),
+        Endpoint(Access::ADMINISTER_CLUSTER, Write, routes!(bindings::remove_issuer)),
+        Endpoint(Access::ADMINISTER_CLUSTER, Read, routes!(bindings::rules)),
+        Endpoint(Access::ADMINISTER_CLUSTER, Write, routes!(bindings::set_rule)),
+        Endpoint(Access::ADMINISTER_CLUSTER, Write, routes!(bindings::remove_rule)),
         Endpoint(Access::OPERATE, Write, routes!(orders::start_maintenance)),
         Endpoint(Access::OPERATE, Write, routes!(orders::end_maintenance)),
         Endpoint(Access::OPERATE, Write, routes!(orders::start_drain)),
@@ -149,6 +157,8 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         Endpoint(Access::READ, Read, routes!(check_results::list_named)),
         Endpoint(Access::REGISTER, Write, routes!(named_checks::put)),
         Endpoint(Access::REGISTER, Write, routes!(named_checks::remove)),
+        Endpoint(Access::READ, Read, access_mode::ACCESS.reads(&native.node)),
+        Endpoint(Access::OPERATE, Write, access_mode::ACCESS.writes(&native.node)),
         Endpoint(Access::READ, Read, checks::CHECKS.reads(&native.node)),
         Endpoint(Access::OPERATE, Write, checks::CHECKS.writes(&native.node)),
         Endpoint(Access::OPERATE, Read, routes!(alerts::list)),

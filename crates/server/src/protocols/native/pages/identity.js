@@ -17,7 +17,8 @@ export async function identify() {
 /** Whether the user may do this to services. */
 export function may(verb, names = []) {
   if (!who?.verbs.includes(verb)) return false;
-  const allowed = (name) => who.services.some((prefix) => name.startsWith(prefix));
+  const covers = (scope, name) => (who.exact_services?.includes(scope) ? name === scope : name.startsWith(scope));
+  const allowed = (name) => who.services.some((scope) => covers(scope, name));
   return who.services.length === 0 || (names.length > 0 && names.every(allowed));
 }
 

@@ -1,0 +1,121 @@
+//! The maintenance and drain orders of instances.
+//!
+//! A registered instance holds its own orders, and changing them is a visible change. A maintenance order outlives
+//! its instance: it moves into the table when the instance is removed, and back when the instance returns. So
+//! it is in one place at a time. A drain ends with its instance, and so does a client's order.
+
+use super::State;
+use crate::command::Refusal;
+use crate::health::{Health, Order, OrderKind, Orders, REASON_BYTES_MAX};
+use crate::ids::{InstanceId, TenantId};
+use crate::index::Slot;
+use crate::instance::Instance;
+use crate::registration::PackedRegistration;
+use crate::tenant_setting::{Departed, SETTINGS_MAX, SettingContent, SettingKey, SettingOutcome, TenantSetting};
+use crate::visibility::Viewer;
+
+impl State {
+    pub(super) fn give_order(
+        &mut self,
+        tenant: &TenantId,
+        id: &InstanceId,
+        kind: OrderKind,
+        reason: Option<&str>,
+        by_operator: bool,
+    ) -> Result<SettingOutcome, Refusal> {
+        if reason.is_some_and(|reason| reason.len() > REASON_BYTES_MAX) {
+            return Err(Refusal::SettingOutOfBounds);
+        }
+        let order = |standing: Option<&Order>| Order {
+            reason: reason.map(Box::from),
+            since: standing.map_or(self.wall, |standing| standing.since),
+        };
+        let Some(slot) = self.slot(tenant, id.as_str()) else {
+            let orders = self.orders_for(tenant, id);
+            let order = order(Some(orders.get(kind).ok_or(Refusal::NotRegistered)?));
+            let of = self.tables.settings.departed(tenant, id.as_str()).cloned();
+            let content = SettingContent::order(id.clone(), order, of.or(by_operator.then(Departed::default)));
+            return Ok(self.set(tenant, content));
+        };
+        let orders = self.instance(slot).rare.orders();
+        let (standing, order) = (orders.get(kind), order(orders.get(kind)));
+        let by_operator = by_operator || orders.by_operator;
+        if standing == Some(&order) && by_operator == orders.by_operator {
+            return Ok(SettingOutcome { changed: false, revision: self.instance(slot).revision });
+        }
+        if kind == OrderKind::Maintenance && standing.is_none() {
+            if self.tables.settings.in_maintenance(tenant) >= SETTINGS_MAX {
+                return Err(Refusal::TooManySettings { max: SETTINGS_MAX as u32 });
+            }
+            let tenant = self.instance(slot).tenant.clone();
+            self.tables.settings.table_mut().count_maintenance(&tenant, true);
+        }
+        let health = self.instance(slot).rare.health().clone();
+        let orders = Orders { by_operator, ..health.orders.with(kind, Some(order)) };
+        Ok(self.change_orders(slot, Health { orders, ..health }))
+    }
+
+    pub(super) fn lift_order(
+        &mut self,
+        tenant: &TenantId,
+        id: &InstanceId,
+        kind: OrderKind,
+    ) -> Result<SettingOutcome, Refusal> {
+        let Some(slot) = self.slot(tenant, id.as_str()) else {
+            let key = SettingKey::Order(id.clone());
+            if kind != OrderKind::Maintenance || self.tables.settings.get(tenant, &key).is_none() {
+                return Err(Refusal::NotRegistered);
+            }
+            let outcome = self.unset(tenant, &key);
+            self.tables.settings.table_mut().count_maintenance(tenant, false);
+            return Ok(outcome);
+        };
+        let mut health = self.instance(slot).rare.health().clone();
+        if kind == OrderKind::Maintenance {
+            if health.orders.maintenance.is_some() {
+                self.tables.settings.table_mut().count_maintenance(tenant, false);
+            }
+            health.orders.by_operator = false;
+            // An operator also ends the maintenance that a client ordered.
+            if health.orders.client.take().is_some() {
+                health.order_label = None;
+            }
+        }
+        Ok(self.change_orders(slot, Health { orders: health.orders.with(kind, None), ..health }))
+    }
+
+    /// Other orders are a visible change, even if the displayed status stays the same.
+    fn change_orders(&mut self, slot: Slot, health: Health) -> SettingOutcome {
+        let before = self.instance(slot);
+        let changed = *before.rare.health() != health;
+        self.change_within(slot, Instance { rare: before.rare.with_health(health), ..Instance::clone(before) });
+        SettingOutcome { changed, revision: self.instance(slot).revision }
+    }
+
+    /// Returns the maintenance order that an id had when it was last registered, and removes it from the table.
+    pub(super) fn resume_orders(&mut self, tenant: &TenantId, registration: &PackedRegistration) -> Orders {
+        let id = registration.id();
+        let Some(orders) = self.tables.settings.orders_of_absent(tenant, id) else { return Orders::default() };
+        if self.tables.settings.awaited_service(tenant, id).is_some_and(|name| name != registration.view().name) {
+            return Orders::default();
+        }
+        self.unset(tenant, &SettingKey::Order(InstanceId::from_checked(id)));
+        orders
+    }
+
+    /// Saves the maintenance order of an instance that is being removed.
+    pub(super) fn keep_orders(&mut self, instance: &Instance) {
+        if let Some(order) = &instance.rare.orders().maintenance {
+            let (tenant, id) = instance.key();
+            let of = instance.rare.orders().by_operator.then(|| Departed {
+                service: Some(instance.registration().name.into()),
+                was_open: Viewer::Unnamed.sees(instance),
+            });
+            let content = SettingContent::order(id, order.clone(), of);
+            // An id keeps one order. The replaced one waited for another service.
+            if self.tables.settings.put(TenantSetting { tenant, content }).is_some() {
+                self.tables.settings.table_mut().count_maintenance(&instance.tenant, false);
+            }
+        }
+    }
+}
