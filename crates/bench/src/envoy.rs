@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use h2::SendStream;
 use h2::client::{Builder, SendRequest};
-use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderValue, TE};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, TE};
 use hyper::{Method, Request, StatusCode, Uri};
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
@@ -50,7 +50,7 @@ struct DiscoveryRequest {
 pub(crate) async fn receive_endpoints(
     endpoint: &Endpoint,
     service: &str,
-    on_response: impl FnMut(u64) + Send,
+    mut on_response: impl FnMut(u64) + Send,
 ) -> Result<Infallible, RequestError> {
     let mut endpoint = endpoint.clone();
     if let Some(tls) = &mut endpoint.tls {
@@ -60,12 +60,22 @@ pub(crate) async fn receive_endpoints(
     let mut http = Builder::new();
     http.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
     let (requests, connection) = http.handshake(socket).await.map_err(broken(&endpoint))?;
+    let streams = async {
+        loop {
+            let sent = endpoint.authorization();
+            let ended = receive(&endpoint, requests.clone(), service, &mut on_response).await;
+            // A stream ends with its token.
+            if !endpoint.has_replaced(sent.as_ref()) {
+                break ended;
+            }
+        }
+    };
     tokio::select! {
         ended = connection => Err(match ended {
             Ok(()) => unexpected("the node closed the connection"),
             Err(error) => broken(&endpoint)(error),
         }),
-        ended = receive(&endpoint, requests, service, on_response) => ended,
+        ended = streams => ended,
     }
 }
 
@@ -114,6 +124,7 @@ fn request(endpoint: &Endpoint) -> Request<()> {
     let headers = request.headers_mut();
     headers.clone_from(&endpoint.headers);
     headers.remove(HOST);
+    headers.extend(endpoint.authorization().map(|token| (AUTHORIZATION, token)));
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     headers.insert(TE, HeaderValue::from_static("trailers"));
     request

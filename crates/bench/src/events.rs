@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Uri;
+use hyper::header::HeaderValue;
 use memchr::{memchr, memmem};
 use rollcall_api::ResumePoint;
 use tokio::task::JoinSet;
@@ -47,6 +48,11 @@ const NO_EVENT: Event = Event { kind: Kind::Other, revision: None, expired: fals
 pub(crate) struct EventStream {
     stream: Stream,
     scanner: Scanner,
+    /// The stream ends with this token, and continues with the next one after `revision`.
+    token: Option<HeaderValue>,
+    revision: Option<u64>,
+    filter: String,
+    timeout: Duration,
 }
 
 impl EventStream {
@@ -60,8 +66,10 @@ impl EventStream {
         let call = Call::get(Uri::try_from(uri).expect("filters are percent-encoded"));
         let late = || RequestError::Timeout { endpoint: endpoint.authority.clone(), timeout_ms: timeout.as_millis() };
         let open = async {
+            let (token, filter) = (endpoint.authorization(), filter.to_owned());
             let stream = Connection::new(endpoint.clone(), timeout).stream(&call).await?;
-            let (mut opened, mut synced) = (Self { stream, scanner: Scanner::default() }, false);
+            let mut opened = Self { stream, scanner: Scanner::default(), token, revision: None, filter, timeout };
+            let mut synced = false;
             while !synced {
                 opened.next(|event| synced |= event.kind == Kind::Synced).await?;
             }
@@ -80,13 +88,26 @@ impl EventStream {
     /// If the stream has ended.
     pub(crate) async fn next(&mut self, mut on_event: impl FnMut(Event)) -> Result<(), RequestError> {
         let ended = |why: &str| RequestError::Unexpected { what: format!("the watch has ended: {why}") };
-        let bytes = self.stream.next_part().await?.ok_or_else(|| ended("the node closed it"))?;
+        let Some(bytes) = self.stream.next_part().await? else {
+            let revision = self.revision.filter(|_| self.endpoint().has_replaced(self.token.as_ref()));
+            return Box::pin(self.resume(revision.ok_or_else(|| ended("the node closed it"))?)).await;
+        };
         let mut too_slow = false;
         self.scanner.feed(&bytes, &mut |event| {
             too_slow |= event.kind == Kind::Resync;
+            self.revision = event.revision.or(self.revision);
             on_event(event);
         });
         if too_slow { Err(ended("it was too slow")) } else { Ok(()) }
+    }
+
+    async fn resume(&mut self, revision: u64) -> Result<(), RequestError> {
+        let uri = format!("/api/services/watch?{}&from_revision={revision}", self.filter);
+        let call = Call::get(Uri::try_from(uri).expect("filters are percent-encoded"));
+        let (token, endpoint) = (self.endpoint().authorization(), Arc::new(self.endpoint().clone()));
+        self.stream = Connection::new(endpoint, self.timeout).stream(&call).await?;
+        (self.token, self.scanner) = (token, Scanner::default());
+        Ok(())
     }
 }
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap, HeaderValue};
+use hyper::header::{ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, HeaderMap, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use rollcall_api::Problem;
@@ -26,6 +26,7 @@ use tokio_util::either::Either;
 
 use crate::compression::decompress;
 use crate::error::RequestError;
+use crate::token::Bearer;
 
 /// Size of the kept end of a response, which contains the numbers that follow a page.
 const TAIL_BYTES: usize = 1_024;
@@ -38,6 +39,7 @@ pub(crate) struct Endpoint {
     pub(crate) address: SocketAddr,
     /// None for plain HTTP.
     pub(crate) tls: Option<Tls>,
+    pub(crate) token: Option<Bearer>,
     pub(crate) headers: HeaderMap,
     /// The same headers with the content type for JSON.
     pub(crate) headers_of_json: HeaderMap,
@@ -57,6 +59,15 @@ pub(crate) struct Tls {
 pub(crate) type Socket = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 impl Endpoint {
+    pub(crate) fn authorization(&self) -> Option<HeaderValue> {
+        self.token.as_ref().map(Bearer::current)
+    }
+
+    /// Whether there is another token by now than the one that was sent.
+    pub(crate) fn has_replaced(&self, sent: Option<&HeaderValue>) -> bool {
+        self.token.as_ref().map(Bearer::read_again).as_ref() != sent
+    }
+
     /// # Errors
     /// If the node cannot be reached.
     pub(crate) async fn connect(&self) -> Result<Socket, RequestError> {
@@ -251,8 +262,23 @@ impl Connection {
         Ok(head.status)
     }
 
-    /// Sends a request and receives the header of the response.
+    /// Sends a request and receives the header of the response. Repeats it if its token was replaced.
     async fn ask(&mut self, call: &Call) -> Result<Response<Incoming>, RequestError> {
+        let sent = self.endpoint.authorization();
+        let response = self.ask_with(sent.clone(), call).await?;
+        // Consul's API refuses a token with 403.
+        if !(matches!(response.status().as_u16(), 401 | 403) && self.endpoint.has_replaced(sent.as_ref())) {
+            return Ok(response);
+        }
+        self.receive(response.into_body(), KeepBody::Nothing).await?;
+        self.ask_with(self.endpoint.authorization(), call).await
+    }
+
+    async fn ask_with(
+        &mut self,
+        token: Option<HeaderValue>,
+        call: &Call,
+    ) -> Result<Response<Incoming>, RequestError> {
         let ready = match &mut self.http {
             Some(http) => http.ready().await,
             None => false,
@@ -266,6 +292,7 @@ impl Connection {
         *request.uri_mut() = call.uri.clone();
         *request.headers_mut() =
             if call.body.is_empty() { &self.endpoint.headers } else { &self.endpoint.headers_of_json }.clone();
+        request.headers_mut().extend(token.map(|token| (AUTHORIZATION, token)));
         if call.accepts_zstd {
             request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("zstd"));
         }

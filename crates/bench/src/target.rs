@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Uri;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
 use rollcall_api::header::{REQUEST_TIMEOUT_MS, TENANT_ID};
 use rollcall_api::{ClusterStatusResponse, Role};
 use rustls::crypto::aws_lc_rs;
@@ -16,6 +16,7 @@ use rustls::{ClientConfig, RootCertStore};
 use crate::args::{Common, Node};
 use crate::error::{Error, RequestError};
 use crate::http::{Call, Connection, Endpoint, KeepBody, Tls};
+use crate::token::Bearer;
 use crate::usage::Processes;
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
@@ -31,7 +32,7 @@ pub struct Access {
     pub endpoints: Vec<String>,
     /// The authority (PEM) that signed the nodes' certificates.
     pub ca: Option<Vec<u8>>,
-    pub token: Option<String>,
+    pub token: Option<Bearer>,
     pub tenant: Option<String>,
     /// Timeout of one request. Default: 10 s.
     pub timeout: Option<Duration>,
@@ -240,21 +241,19 @@ async fn resolve(text: &str, access: &Access, timeout: Duration) -> Result<Arc<E
     let mut headers = HeaderMap::new();
     let mut add = |name: HeaderName, text: &str| {
         let value = HeaderValue::from_str(text);
-        let unfit = |_| Error::Usage { what: "the token or the tenant does not fit into a header".to_owned() };
+        let unfit = |_| Error::Usage { what: "the tenant does not fit into a header".to_owned() };
         headers.insert(name, value.map_err(unfit)?);
         Ok(())
     };
     add(HOST, &authority)?;
-    if let Some(token) = &access.token {
-        add(AUTHORIZATION, &format!("Bearer {token}"))?;
-    }
     if let Some(tenant) = &access.tenant {
         add(HeaderName::from_static(TENANT_ID), tenant)?;
     }
     headers.insert(REQUEST_TIMEOUT_MS, timeout_value(timeout));
     let mut headers_of_json = headers.clone();
     headers_of_json.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    Ok(Arc::new(Endpoint { authority, address, tls, headers, headers_of_json, receive_buffer_bytes: None }))
+    let token = access.token.clone();
+    Ok(Arc::new(Endpoint { authority, address, tls, token, headers, headers_of_json, receive_buffer_bytes: None }))
 }
 
 fn trusting(ca: &[u8]) -> Result<Arc<ClientConfig>, Error> {

@@ -7,6 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use rollcall_client::Token;
 use rollcall_text_file as text_file;
 use url::Url;
 
@@ -34,9 +35,11 @@ pub(crate) fn complete(global: &mut Global) -> Result<(), Failure> {
     if let Some(path) = global.client_config.clone().or_else(find) {
         ClientConfig::read(&path)?.fill(global);
     }
-    if let (None, Some(path)) = (&global.token, &global.token_file) {
-        global.token = Some(read_token(path)?);
-    }
+    global.bearer = match (&global.token, &global.token_file) {
+        (Some(token), _) => (!token.is_empty()).then(|| Token::fixed(token)),
+        (None, Some(path)) => Some(Token::renewed_in(&read_token(path)?, path, |path| read_token(path).ok())),
+        (None, None) => None,
+    };
     Ok(())
 }
 

@@ -519,7 +519,7 @@ fn template_exit_code(error: &TemplateError) -> ExitCode {
 fn template_next_step(error: &TemplateError) -> Option<String> {
     let step = match error {
         TemplateError::Refused { source } if source.status() == Some(401) => {
-            "use a valid token, with --token or ROLLCALL_TOKEN"
+            "use a valid token, with --token-file, --token or ROLLCALL_TOKEN"
         }
         TemplateError::Unanswered { .. } => "name other nodes with --endpoint, or wait longer with --timeout",
         _ => return None,
@@ -535,6 +535,7 @@ fn sync_exit_code(error: &SyncError) -> ExitCode {
         SyncError::Unreachable { .. } => ExitCode::Unavailable,
         SyncError::Refused { status, .. } => status_exit_code(*status),
         SyncError::Rollcall { source, .. } => client_exit_code(source),
+        SyncError::TokenEnded { .. } => ExitCode::NotAllowed,
         SyncError::Locked { .. } => ExitCode::Conflict,
         _ => ExitCode::Error,
     }

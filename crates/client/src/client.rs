@@ -1,9 +1,10 @@
 //! The client, with one method for each route.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use reqwest::header::{HeaderMap, HeaderValue};
 use reqwest::{Method, Url};
 use rollcall_api::header::TENANT_ID;
 use rollcall_api::{
@@ -27,6 +28,7 @@ use crate::query::{Consistency, DiscoverQuery, Federated, WatchQuery};
 use crate::request::{Repeat, Request, unready};
 use crate::shared_heartbeats::WaitingLeases;
 use crate::tls;
+use crate::token::{GivenToken, Token};
 use crate::turns::Turns;
 use crate::watch::Watch;
 
@@ -61,6 +63,7 @@ struct Shared {
     http: reqwest::Client,
     resolver: Resolver,
     endpoints: Endpoints,
+    token: Option<Token>,
     watch_silence_max: Duration,
     /// Signs registrations and deregistrations.
     signing_key: Option<SigningKey>,
@@ -75,7 +78,7 @@ struct Shared {
 #[must_use]
 pub struct Builder {
     endpoints: Vec<String>,
-    token: Option<String>,
+    token: Option<GivenToken>,
     tenant: Option<String>,
     ca: Option<Vec<u8>>,
     identity: Option<Vec<u8>>,
@@ -111,7 +114,20 @@ impl Builder {
 
     /// The bearer token that authenticates this client.
     pub fn token(mut self, token: impl Into<String>) -> Self {
-        self.token = Some(token.into());
+        self.token = Some(GivenToken::Token(Token::fixed(&token.into())));
+        self
+    }
+
+    /// A file with the token, which another program may renew: see [`Token::from_file`]. Once a node has accepted a
+    /// token from it, a refusal is [transient](Error::is_transient): leases and watches wait for the next token.
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.token = Some(GivenToken::File(path.into()));
+        self
+    }
+
+    /// As [`token`](Self::token) or [`token_file`](Self::token_file), with a token that the program has made.
+    pub fn token_source(mut self, token: Token) -> Self {
+        self.token = Some(GivenToken::Token(token));
         self
     }
 
@@ -157,7 +173,7 @@ impl Builder {
 
     /// # Errors
     /// If there is no endpoint, an endpoint is not the URL of a node, the token or tenant does not fit into a header,
-    /// the certificates cannot be used, or a token is given with `mdns:` but without a certificate authority.
+    /// the token file or the certificates cannot be used, or a token is given with `mdns:` but without an authority.
     pub fn build(self) -> Result<Client, BuildError> {
         let secure = self.ca.is_some();
         let search = NodeSearch::parse(&self.endpoints, secure)?;
@@ -170,12 +186,6 @@ impl Builder {
             None => Endpoints::parse(&self.endpoints, secure)?,
         };
         let mut headers = HeaderMap::new();
-        if let Some(token) = &self.token {
-            let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
-                .map_err(|_| BuildError::Header { what: "token", header: "Authorization" })?;
-            value.set_sensitive(true);
-            headers.insert(AUTHORIZATION, value);
-        }
         if let Some(tenant) = &self.tenant {
             let value = HeaderValue::from_str(tenant)
                 .map_err(|_| BuildError::Header { what: "tenant", header: "X-Tenant-ID" })?;
@@ -197,6 +207,7 @@ impl Builder {
             http,
             resolver,
             endpoints,
+            token: self.token.map(GivenToken::open).transpose()?,
             watch_silence_max,
             signing_key,
             own_writes: OwnWrites::default(),
@@ -432,7 +443,10 @@ impl Client {
                 .expect("the builder accepts only http URLs, and those have a path")
                 .pop_if_empty()
                 .push("readyz");
-            let get = self.shared.http.get(url).timeout(self.timeout);
+            let mut get = self.shared.http.get(url).timeout(self.timeout);
+            if let Some(token) = self.token() {
+                get = get.bearer_auth(token.current());
+            }
             asked.spawn(async move {
                 let fault = match get.send().await {
                     Ok(response) if response.status().is_success() => None,
@@ -476,6 +490,10 @@ impl Client {
 
     pub(crate) fn timeout_ms(&self) -> u64 {
         u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX)
+    }
+
+    pub(crate) fn token(&self) -> Option<&Token> {
+        self.shared.token.as_ref()
     }
 
     pub(crate) fn signing_key(&self) -> Option<&SigningKey> {

@@ -1,5 +1,6 @@
 //! Errors of the client.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use rollcall_api::{Problem, WriteOutcome};
@@ -10,6 +11,9 @@ use crate::tls::{self, TlsTrouble};
 
 /// The client waits no longer than this, even if a node asks for more.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+
+/// The shortest pause before the client looks for a renewed token.
+const TOKEN_PAUSE_MS: u64 = 200;
 
 /// Why a [`Client`](crate::Client) could not be built.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +51,12 @@ pub enum BuildError {
     Http {
         #[source]
         source: reqwest::Error,
+    },
+    #[error("read the token file {}", path.display())]
+    TokenFile {
+        path: PathBuf,
+        #[source]
+        source: std::io::Error,
     },
 }
 
@@ -217,11 +227,28 @@ impl Error {
         match self {
             // A proxy may respond like this while no node runs behind it.
             Self::Refused { status: 404, problem } => problem.code == NOT_FROM_NODE,
-            Self::Refused { status, .. } => matches!(status, 408 | 429 | 500..),
+            Self::Refused { status, .. } => matches!(status, 408 | 429 | 500..) || self.awaits_token(),
             Self::Unreachable { .. } | Self::Timeout { .. } | Self::Search { .. } => true,
             Self::Watch { source, .. } => source.is_healed(),
             Self::Answer { .. } | Self::Request { .. } | Self::Sign { .. } | Self::Id { .. } => false,
         }
+    }
+
+    /// Whether the token was refused, and not a signature or a certificate.
+    pub(crate) fn refuses_token(&self) -> bool {
+        self.status() == Some(401)
+            && self.code().is_some_and(|code| code.starts_with("token_") || code == NOT_FROM_NODE)
+    }
+
+    /// Marks a refusal that the next token in the client's file can end.
+    pub(crate) fn await_token(&mut self) {
+        if let Self::Refused { problem, .. } = self {
+            problem.retry_after_ms.get_or_insert(TOKEN_PAUSE_MS);
+        }
+    }
+
+    pub(crate) fn awaits_token(&self) -> bool {
+        self.refuses_token() && !self.retry_after().is_zero()
     }
 
     /// How long the node asks the client to wait.

@@ -18,6 +18,7 @@ use crate::lease_state::{LeaseState, StateReport};
 use crate::reporter::{Reported, Reporter};
 use crate::shared_heartbeats::{Answer, Renewal};
 use crate::sleep_watch::{LOOK_INTERVAL, SleepWatch};
+use crate::token::Token;
 
 /// Timeout of the final deregistration, with all its requests. A program that ends must not wait for a cluster that
 /// is down: containers are killed after ten seconds, and the lease expires anyway.
@@ -361,6 +362,8 @@ impl KeepAlive {
     /// Returns when the next heartbeat is due, or the next attempt.
     async fn register_again(&mut self) -> Result<Instant, KeepAliveError> {
         let client = self.registration.client.for_heartbeats(self.lease.ttl_ms);
+        // A new token may be another client's. The id is then forbidden to it until the old lease has expired.
+        let follows_file = client.token().is_some_and(Token::may_be_renewed);
         match self.registration.register(&client).await {
             Ok(registered) => {
                 self.service = registered.service;
@@ -372,7 +375,7 @@ impl KeepAlive {
                 // The reports follow at once.
                 Ok(if self.has_news { Instant::now() } else { self.first_heartbeat_at() })
             }
-            Err(error) if error.is_transient() => {
+            Err(error) if error.is_transient() || follows_file && error.code() == Some("forbidden") => {
                 tracing::debug!(id = self.service.id, error = with_sources(&error), "cannot register again yet");
                 Ok(self.retry_at())
             }

@@ -101,6 +101,7 @@
 //! `granting_cluster`, `shared_heartbeats`, `departures`, [`Watch`], [`Directory`], [`Error`].
 
 mod backup;
+mod bindings;
 mod client;
 mod cluster;
 mod compression;
@@ -128,6 +129,7 @@ mod signature;
 mod sleep_watch;
 mod sources;
 mod tls;
+mod token;
 mod turns;
 mod watch;
 
@@ -156,4 +158,5 @@ pub use rollcall_api::{
 };
 pub use signature::stamp_registration;
 pub use tls::TlsTrouble;
+pub use token::Token;
 pub use watch::{InitCause, Watch, WatchEvent};

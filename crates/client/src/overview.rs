@@ -2,7 +2,8 @@
 
 use reqwest::Method;
 use rollcall_api::{
-    ChangeMinutesResponse, ChangesResponse, CheckResultsResponse, GroupsResponse, TenantsResponse, WhoAmIResponse,
+    ChangeMinutesResponse, ChangesResponse, CheckResultsResponse, GroupsResponse, Identity, TenantsResponse,
+    WhoAmIResponse,
 };
 
 use crate::client::{Client, addressable};
@@ -135,6 +136,14 @@ impl Client {
     /// # Errors
     /// 401 if its token is not valid.
     pub async fn whoami(&self) -> Result<WhoAmIResponse, Error> {
+        self.send(&Request::new(Method::GET, &["api", "whoami"], Repeat::Safe)).await
+    }
+
+    /// As [`Self::whoami`], with the binding rule, all scopes and all verbs.
+    ///
+    /// # Errors
+    /// 401 if its token is not valid.
+    pub async fn identity(&self) -> Result<Identity, Error> {
         self.send(&Request::new(Method::GET, &["api", "whoami"], Repeat::Safe)).await
     }
 }

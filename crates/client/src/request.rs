@@ -13,6 +13,7 @@
 //!
 //! Reads include what the client wrote before: see `own_writes`. Many requests at once wait: see `turns`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -298,13 +299,43 @@ impl Client {
             return Err(Failure { error, unsent: true });
         }
         let left = || timeout.saturating_sub(started.elapsed());
-        let mut result = A::attempt(self, endpoint, request, own_write, left()).await;
+        let mut result = self.exchange::<A>(endpoint, request, own_write, left()).await;
         let refused = own_write.zip(result.as_ref().err());
         let instead = refused.and_then(|(write, failure)| self.own_writes().after_refusal(write, &failure.error));
         if let Some(instead) = instead {
-            result = A::attempt(self, endpoint, request, instead, left()).await;
+            result = self.exchange::<A>(endpoint, request, instead, left()).await;
         }
         self.endpoints().count_connection(!result.as_ref().is_err_and(|failure| failure.unsent));
+        result
+    }
+
+    /// Sends the request with the current token, and once more if that was replaced meanwhile. A node applies no
+    /// request whose token it refuses.
+    async fn exchange<A: ResponseKind>(
+        &self,
+        endpoint: &Url,
+        request: &Request,
+        own_write: Option<OwnWrite>,
+        timeout: Duration,
+    ) -> Result<A, Failure> {
+        let started = Instant::now();
+        let send = |token: Option<Arc<str>>| {
+            let left = timeout.saturating_sub(started.elapsed());
+            let built = self.build_request(endpoint, request, own_write, left);
+            A::attempt(self, endpoint, request, token.into_iter().fold(built, RequestBuilder::bearer_auth), left)
+        };
+        let Some(token) = self.token() else { return send(None).await };
+        let sent = token.current();
+        let mut result = send(Some(sent.clone())).await;
+        let is_refused = result.as_ref().is_err_and(|failure| failure.error.refuses_token());
+        if is_refused && let Some(newer) = token.instead_of(&sent) {
+            result = send(Some(newer)).await;
+        }
+        match &mut result {
+            Ok(_) => token.note_accepted(),
+            Err(Failure { error, .. }) if error.refuses_token() && token.may_be_renewed() => error.await_token(),
+            Err(_) => {}
+        }
         result
     }
 
@@ -359,7 +390,7 @@ trait ResponseKind: Sized {
         client: &Client,
         endpoint: &Url,
         request: &Request,
-        own_write: Option<OwnWrite>,
+        built: RequestBuilder,
         timeout: Duration,
     ) -> impl Future<Output = Result<Self, Failure>> + Send;
 }
@@ -375,11 +406,10 @@ impl ResponseKind for WholeBody {
         client: &Client,
         endpoint: &Url,
         request: &Request,
-        own_write: Option<OwnWrite>,
+        built: RequestBuilder,
         timeout: Duration,
     ) -> Result<Self, Failure> {
         let in_vain = |source| transport_failure(endpoint, timeout, source);
-        let built = client.build_request(endpoint, request, own_write, timeout);
         let response = built.timeout(timeout).send().await.map_err(in_vain)?;
         let status = response.status();
         client.own_writes().note(response.headers(), request.is_write && status.is_success());
@@ -403,15 +433,14 @@ impl ResponseKind for WholeBody {
 /// A response whose body is a stream, of events if the request accepts these. Reading the body has no timeout here.
 impl ResponseKind for Response {
     async fn attempt(
-        client: &Client,
+        _client: &Client,
         endpoint: &Url,
         request: &Request,
-        own_write: Option<OwnWrite>,
+        built: RequestBuilder,
         timeout: Duration,
     ) -> Result<Self, Failure> {
         let in_vain = |source| transport_failure(endpoint, timeout, source);
         let opened = async {
-            let built = client.build_request(endpoint, request, own_write, timeout);
             let response = built.send().await.map_err(in_vain)?;
             let status = response.status();
             if !status.is_success() {
@@ -502,7 +531,6 @@ fn may_succeed_elsewhere(error: &Error) -> bool {
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
-    use std::sync::Arc;
 
     use rollcall_names::Resolver;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use reqwest::header::{HeaderMap, HeaderValue};
+use reqwest::header::HeaderValue;
 use reqwest::{Certificate, Identity, Method, RequestBuilder, Response, Url};
+use rollcall_client::Token;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -25,7 +26,8 @@ pub struct Connection {
     /// `https://10.0.0.1:8501`, `http://10.0.0.1:8500` or `10.0.0.1:8500`. Without a scheme it is `https` if there is
     /// a `ca`, else `http`.
     pub url: String,
-    pub token: Option<String>,
+    /// Requests carry none while it is empty.
+    pub token: Option<Token>,
     /// Trusts only certificates from these authorities (PEM).
     pub ca: Option<Vec<u8>>,
     /// A client certificate with its chain and its key (PEM).
@@ -70,6 +72,7 @@ pub(crate) struct AgentIdentity {
 pub(crate) struct Consul {
     http: reqwest::Client,
     url: Url,
+    token: Token,
     namespace: Option<String>,
 }
 
@@ -77,12 +80,7 @@ impl Consul {
     pub(crate) fn new(connection: &Connection) -> Result<Self, Error> {
         let Connection { url, token, ca, identity, namespace } = connection;
         let url = parse_url(url, ca.is_some())?;
-        let mut headers = HeaderMap::new();
-        if let Some(token) = token {
-            let mut value = HeaderValue::from_str(token).map_err(|_| Error::Text { what: "token" })?;
-            value.set_sensitive(true);
-            headers.insert("x-consul-token", value);
-        }
+        let token = token.clone().unwrap_or_else(|| Token::fixed(""));
         let certificates = |source| Error::Certificates { source };
         let mut http = reqwest::Client::builder();
         if let Some(ca) = ca {
@@ -99,14 +97,13 @@ impl Consul {
             http = http.identity(Identity::from_pem(identity).map_err(certificates)?);
         }
         let http = http
-            .default_headers(headers)
             .user_agent(concat!("rollcall-sync/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(CONNECT_TIMEOUT)
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()
             .build()
             .map_err(certificates)?;
-        Ok(Self { http, url, namespace: namespace.clone() })
+        Ok(Self { http, url, token, namespace: namespace.clone() })
     }
 
     /// Also shows whether the agent answers.
@@ -243,7 +240,31 @@ impl Consul {
         self.http.request(method, url).query(namespace.as_slice()).timeout(REQUEST_TIMEOUT)
     }
 
+    /// Sends a request with the current token, and once more if that was replaced meanwhile.
     async fn send(&self, request: RequestBuilder, path: &[&str]) -> Result<Response, Error> {
+        let (sent, again) = (self.token.current(), request.try_clone());
+        let mut result = self.send_with(&sent, request, path).await;
+        if matches!(result, Err(Error::Refused { status: 401 | 403, .. }))
+            && let Some((newer, again)) = self.token.instead_of(&sent).zip(again)
+        {
+            result = self.send_with(&newer, again, path).await;
+        }
+        match result {
+            Err(Error::Refused { status, text, .. })
+                if is_unknown_token(status, &text) && self.token.may_be_renewed() =>
+            {
+                Err(Error::TokenEnded { text })
+            }
+            result => result.inspect(|_| self.token.note_accepted()),
+        }
+    }
+
+    async fn send_with(&self, token: &str, mut request: RequestBuilder, path: &[&str]) -> Result<Response, Error> {
+        if !token.is_empty() {
+            let mut value = HeaderValue::from_str(token).map_err(|_| Error::Text { what: "token" })?;
+            value.set_sensitive(true);
+            request = request.header("x-consul-token", value);
+        }
         let response = request.send().await.map_err(|source| self.unreachable(source))?;
         let status = response.status();
         if status.is_success() {
@@ -265,6 +286,11 @@ impl Consul {
     fn unreachable(&self, source: reqwest::Error) -> Error {
         Error::Unreachable { url: self.url.to_string(), source: source.without_url() }
     }
+}
+
+/// Consul has the same status for a token that is gone and for one that lacks a right.
+fn is_unknown_token(status: u16, text: &str) -> bool {
+    status == 401 || status == 403 && text.contains("ACL not found")
 }
 
 fn parse_url(text: &str, is_secure: bool) -> Result<Url, Error> {

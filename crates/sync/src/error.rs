@@ -27,6 +27,8 @@ pub enum Error {
     /// Consul's answer is an error. `text` is its body.
     #[error("Consul refuses `{request}`: {text} ({status})")]
     Refused { request: String, status: u16, text: String },
+    #[error("Consul no longer accepts the token in the file: {text}")]
+    TokenEnded { text: String },
     /// The response is not one that Consul sends.
     #[error("read Consul's answer to `{request}`")]
     Answer {
@@ -57,7 +59,7 @@ impl Error {
     /// Whether the same request may succeed later.
     pub fn is_transient(&self) -> bool {
         match self {
-            Self::Unreachable { .. } | Self::Locked { .. } => true,
+            Self::Unreachable { .. } | Self::Locked { .. } | Self::TokenEnded { .. } => true,
             Self::Refused { status, .. } => matches!(status, 408 | 429 | 500..),
             // The next attempt begins at the cluster that answers.
             Self::Rollcall { source, .. } => source.is_transient() || source.is_other_cluster(),

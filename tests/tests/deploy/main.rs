@@ -7,5 +7,6 @@ mod kubernetes;
 mod local;
 mod machines;
 mod manifests;
+mod service_accounts;
 mod skips;
 mod systemd;

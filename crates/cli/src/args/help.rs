@@ -7,7 +7,10 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Register instances", &["register", "heartbeat", "deregister"]),
     ("Find instances", &["discover", "get", "pick", "watch"]),
     ("Manage health and traffic", &["maintenance", "drain", "checks", "alerts", "protection", "ranking", "trust"]),
-    ("Control access", &["token", "tls", "tenant", "audit", "sign", "owner-key", "signatures"]),
+    (
+        "Control access",
+        &["whoami", "token", "issuer", "binding-rule", "tls", "tenant", "audit", "sign", "owner-key", "signatures"],
+    ),
     ("Connect other systems", &["template", "sync", "federation", "mdns"]),
     ("Get help", &["help", "man", "completions"]),
 ];

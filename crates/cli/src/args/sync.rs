@@ -36,7 +36,7 @@ pub(crate) struct ConsulSync {
     /// How long copies stay if this command ends, or if the registry of their originals does not answer
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = parse_positive_duration)]
     pub(crate) keep: Duration,
-    /// File with the access token for Consul
+    /// File with the access token for Consul, which may be renewed while the command runs
     #[arg(long, value_name = "FILE", value_parser = PATH)]
     pub(crate) consul_token_file: Option<PathBuf>,
     /// Authority (PEM) of Consul's certificate [default for https: the authorities that this machine trusts]

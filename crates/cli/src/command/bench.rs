@@ -1,6 +1,6 @@
 //! `rollcall bench`.
 
-use rollcall_bench::{Access, Report};
+use rollcall_bench::{Access, Bearer, Report};
 
 use crate::args::{BenchWork, Global};
 use crate::failure::{ExitCode, Failure};
@@ -15,10 +15,11 @@ pub(super) async fn run(global: &Global, work: BenchWork) -> Result<u8, Failure>
         });
     }
     let ca = global.ca.as_deref().map(super::read_pem).transpose()?;
+    let token = global.bearer.clone().map(|token| Bearer::new(move || token.current()));
     let access = Access {
         endpoints: global.endpoints().cloned().collect(),
         ca,
-        token: global.token.clone().filter(|token| !token.is_empty()),
+        token: token.transpose().map_err(|source| Failure::Bench { source })?,
         tenant: global.tenant.clone(),
         timeout: global.timeout,
     };

@@ -4,6 +4,7 @@ mod audit;
 mod backup;
 mod backup_file;
 mod bench;
+mod binding;
 mod cluster;
 mod cluster_init;
 mod cluster_status;
@@ -34,6 +35,7 @@ mod token;
 mod token_reset;
 mod upgrade;
 mod watch;
+mod whoami;
 
 use std::future::Future;
 use std::path::Path;
@@ -94,7 +96,10 @@ pub(crate) fn run(cli: Cli) -> Result<u8, Failure> {
         Command::Template(args) => block_on_with(LogLevel::ERROR, pin!(template::run(&global, args))).map(done),
         // It reports an outage in one line too.
         Command::Sync(args) => block_on_with(LogLevel::ERROR, pin!(sync::run(&global, args))).map(done),
+        Command::Whoami => block_on(whoami::run(&global)).map(done),
         Command::Token(args) => block_on(token::run(&global, args)).map(done),
+        Command::Issuer(args) => block_on(binding::issuer(&global, args)).map(done),
+        Command::BindingRule(args) => block_on(binding::rule(&global, args)).map(done),
         Command::Audit(args) => audit::run(&global, &args).map(done),
         Command::Bench(args) => block_on(bench::run(&global, args.work)),
     }
@@ -154,8 +159,8 @@ fn builder(global: &Global, tenant: Option<&str>) -> Result<Builder, Failure> {
             return Err(Failure::Usage { what: what.to_owned() });
         }
     }
-    if let Some(token) = global.token.as_ref().filter(|token| !token.is_empty()) {
-        builder = builder.token(token);
+    if let Some(token) = &global.bearer {
+        builder = builder.token_source(token.clone());
     }
     if let Some(tenant) = tenant {
         builder = builder.tenant(tenant);

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::path::Path;
 
+use rollcall_client::Token;
 use rollcall_sync::{Change, Connection, Direction, Host, Options};
 use rollcall_text_file as text_file;
 
@@ -57,11 +58,17 @@ fn options(args: ConsulSync) -> Result<Options, Failure> {
     Ok(Options { connection, services: args.services, direction, keep: args.keep })
 }
 
-fn token(file: Option<&Path>) -> Result<Option<String>, Failure> {
+fn token(file: Option<&Path>) -> Result<Option<Token>, Failure> {
     let Some(path) = file else {
-        return settings::from_variable(TOKEN_VARIABLE).map_err(|what| Failure::Usage { what });
+        let token: Option<String> =
+            settings::from_variable(TOKEN_VARIABLE).map_err(|what| Failure::Usage { what })?;
+        return Ok(token.as_deref().map(Token::fixed));
     };
-    Ok(Some(text_file::trim_secret(&read_text(path)?).to_owned()).filter(|token| !token.is_empty()))
+    Ok(Some(Token::renewed_in(&read_token(path)?, path, |path| read_token(path).ok())))
+}
+
+fn read_token(path: &Path) -> Result<String, Failure> {
+    Ok(text_file::trim_secret(&read_text(path)?).to_owned())
 }
 
 /// This program, as the engine needs it.

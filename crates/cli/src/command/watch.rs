@@ -48,6 +48,9 @@ fn note(event: &WatchEvent, resume_point: Option<ResumePoint>, has_started: bool
             format!("{}; trying until a node accepts the watch", with_sources(error))
         }
         WatchEvent::Resumed { endpoint } if !has_started => format!("watching at {endpoint}"),
+        WatchEvent::Interrupted { error } if error.status() == Some(401) => {
+            format!("{}; waiting for a new token in the file", with_sources(error))
+        }
         WatchEvent::Interrupted { error } => format!("{}; trying to continue at another node", with_sources(error)),
         WatchEvent::Resumed { endpoint } => match resume_point {
             Some(point) => format!("continuing after {point} at {endpoint}"),

@@ -3,6 +3,7 @@
 mod about;
 mod audit;
 mod backups;
+mod bindings;
 mod client_config;
 mod cluster;
 mod cluster_init;
@@ -10,6 +11,7 @@ mod exit_codes;
 mod files;
 mod keep_alive;
 mod operator;
+mod rotation;
 mod settings;
 mod sign;
 mod supervised;

@@ -37,6 +37,7 @@ pub enum WatchEvent {
     Bookmark(ResumePoint),
     /// The connection is lost, or no node has accepted the first one yet. The watch keeps trying, and will skip or
     /// repeat no change. This event only tells people and programs that the known state may be out of date.
+    /// It comes once more if the watch then has to wait for a new token in the client's file.
     Interrupted { error: Error },
     /// The watch has a connection again, to this endpoint.
     Resumed { endpoint: String },

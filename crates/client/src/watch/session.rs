@@ -49,6 +49,8 @@ pub(super) struct Session {
     retry_at: Instant,
     /// Whether an interruption has been reported and has not ended.
     interrupted: bool,
+    /// Whether it was reported that this interruption lasts until the token is renewed.
+    awaits_token: bool,
     /// Whether a node has ever accepted this watch. Its credentials are then valid.
     was_accepted: bool,
     /// Events to deliver before more is read from the connection.
@@ -76,6 +78,7 @@ impl Session {
             pause_max: PAUSE_MIN,
             retry_at: Instant::now(),
             interrupted: false,
+            awaits_token: false,
             was_accepted: false,
             queued: VecDeque::new(),
             ended: false,
@@ -162,6 +165,7 @@ impl Session {
 
     fn connected(&mut self, response: Response) {
         self.was_accepted = true;
+        self.awaits_token = false;
         self.cluster = response.headers().get(CLUSTER).cloned().or(self.cluster.take());
         let endpoint = self.endpoint_name();
         if std::mem::take(&mut self.interrupted) {
@@ -196,7 +200,9 @@ impl Session {
         self.pause_max = (self.pause_max * 2).min(PAUSE_MAX);
         self.retry_at = Instant::now() + pause.max(error.retry_after() / self.endpoint_count());
         self.endpoint = self.endpoint.wrapping_add(1);
-        if std::mem::replace(&mut self.interrupted, true) {
+        // A stream ends with its token, and only the next attempt shows that reason.
+        let has_new_reason = error.awaits_token() && !std::mem::replace(&mut self.awaits_token, true);
+        if std::mem::replace(&mut self.interrupted, true) && !has_new_reason {
             tracing::debug!(error = with_sources(&error), "a watch is still without a node");
             return None;
         }
@@ -364,6 +370,7 @@ fn changed(update: ServiceUpdate) -> WatchEvent {
 /// Whether a retry at any node would return the same error.
 fn is_final(error: &Error) -> bool {
     match error {
+        Error::Refused { .. } if error.awaits_token() => false,
         Error::Refused { status: 408 | 410 | 429, .. } => false,
         Error::Refused { status, problem } => (400..500).contains(status) && problem.code != NOT_FROM_NODE,
         Error::Unreachable { .. } | Error::Timeout { .. } | Error::Search { .. } => false,

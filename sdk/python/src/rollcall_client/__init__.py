@@ -29,6 +29,7 @@ from .errors import (
     SettingsError,
     UnavailableError,
 )
+from .identity import Identity
 from .registration import AsyncRegistration, Registration
 from .service import Change, ChangeKind, SearchResult, Service, Status
 from .signals import exit_on_sigterm
@@ -48,6 +49,7 @@ __all__ = [
     "Fields",
     "Filters",
     "HistoryGoneError",
+    "Identity",
     "InvalidRequestError",
     "LeaseState",
     "LimitError",

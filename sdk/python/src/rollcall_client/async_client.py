@@ -12,6 +12,7 @@ from ._core.lease import Lease, LeaseState
 from ._core.mirror import Mirror
 from .arguments import Fields, Filters
 from .directory import AsyncDirectory
+from .identity import Identity
 from .registration import AsyncRegistration
 from .service import SearchResult, Service
 from .watch import AsyncWatch
@@ -144,6 +145,10 @@ class AsyncClient(BaseClient, AsyncClosing):
     async def deregister(self, id: str, *, timeout: float | None = None) -> None:
         """Does as `Client.deregister`: `await client.deregister("translator-1")`."""
         await self._core.join(self._core.registrar.deregister(id, timeout))
+
+    async def whoami(self, *, timeout: float | None = None) -> Identity:
+        """Does as `Client.whoami`: `await client.whoami()`."""
+        return await self._core.join(calls.whoami(self._core.nodes, timeout))
 
     async def request(
         self,

@@ -10,6 +10,7 @@ from ._core.closing import Closing
 from ._core.lease import LeaseState
 from .arguments import Fields, Filters
 from .directory import Directory
+from .identity import Identity
 from .registration import Registration
 from .service import SearchResult, Service
 from .watch import Watch
@@ -19,9 +20,9 @@ class Client(BaseClient, Closing):
     """A client of a Rollcall cluster. Any thread may use it, and a forked child too.
 
     What you leave out comes from the environment, as for the command line: `ROLLCALL_ENDPOINTS`, `ROLLCALL_TOKEN`,
-    `ROLLCALL_TENANT`, `ROLLCALL_CA`, `ROLLCALL_CLIENT_CERT`, `ROLLCALL_CLIENT_KEY`, `ROLLCALL_SIGN_KEY`. `token` may
-    be a function, which the client calls again after a 401. `timeout` is in seconds, and limits a whole call with all
-    its retries.
+    `ROLLCALL_TOKEN_FILE`, `ROLLCALL_TENANT`, `ROLLCALL_CA`, `ROLLCALL_CLIENT_CERT`, `ROLLCALL_CLIENT_KEY`,
+    `ROLLCALL_SIGN_KEY`. `token` may be a function, which the client calls again after a 401. Another program may
+    renew the token in `token_file`. `timeout` is in seconds, and limits a whole call with all its retries.
 
     >>> with Client(["http://10.0.0.1:7900", "http://10.0.0.2:7900"]) as client:
     ...     [service.name for service in client.find()]
@@ -174,6 +175,14 @@ class Client(BaseClient, Closing):
         >>> client.deregister(client.register_once("printer", "ipp://10.0.0.9").id)
         """
         self._core.wait(self._core.registrar.deregister(id, timeout))
+
+    def whoami(self, *, timeout: float | None = None) -> Identity:
+        """Returns who this client is, by which rule, and what it may do.
+
+        >>> "register" in client.whoami().verbs
+        True
+        """
+        return self._core.wait(calls.whoami(self._core.nodes, timeout))
 
     def request(
         self,

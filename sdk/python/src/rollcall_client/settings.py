@@ -29,6 +29,7 @@ class Settings:
     endpoints: tuple[str, ...]
     """URLs without a slash at the end."""
     token: Token | None
+    token_file: Path | None
     tenant: str | None
     ca: Path | None
     client_cert: Path | None
@@ -47,13 +48,17 @@ class Settings:
         client_key: StrPath | None,
         signing_key: StrPath | None,
         timeout: float,
+        token_file: StrPath | None = None,
     ) -> "Settings":
         """Completes the arguments of a client from the environment, and checks them."""
         authority = _path(ca, "ROLLCALL_CA")
         certificate, key = _path(client_cert, "ROLLCALL_CLIENT_CERT"), _path(client_key, "ROLLCALL_CLIENT_KEY")
         if (certificate is None) != (key is None):
             raise SettingsError("client_cert and client_key belong together: give both, or neither")
-        token = _variable("ROLLCALL_TOKEN") if token is None else token
+        if token is not None and token_file:
+            raise SettingsError("give token or token_file, not both")
+        if token is None and not token_file:
+            token = _variable("ROLLCALL_TOKEN")
         if isinstance(token, str):
             check_header("token", token)
         tenant = tenant or _variable("ROLLCALL_TENANT")
@@ -62,6 +67,7 @@ class Settings:
         return cls(
             endpoints=tuple(parse_endpoint(text, authority is not None) for text in _endpoints(endpoints)),
             token=token,
+            token_file=_path(token_file, "ROLLCALL_TOKEN_FILE") if token is None else None,
             tenant=tenant,
             ca=authority,
             client_cert=certificate,

@@ -3,10 +3,10 @@
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use rollcall_api::{Problem, WhoAmIResponse};
+use rollcall_api::{Identity, Problem, WhoAmIResponse};
 use rollcall_node::{Node, Rights};
 
-use super::access_tokens::{role_out, verb_out, with_more_verbs};
+use super::access_tokens::{role_out, services_out, verb_out, with_scopes};
 use super::params;
 use crate::http::{Failure, RequestCaller, json};
 
@@ -22,15 +22,16 @@ use crate::http::{Failure, RequestCaller, json};
 )]
 pub(super) async fn whoami(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     params::none(&uri)?;
-    let Rights { principal, role, reach, verbs, services, expires_in_ms } = node.rights(&by);
+    let Rights { principal, rule, role, reach, verbs, scopes, mode, expires_in_ms } = node.rights(&by);
     let answer = WhoAmIResponse {
         auth: node.requires_auth(),
         principal: principal.map(|principal| principal.to_string()),
         role: role_out(role),
         tenant: reach.to_string(),
         verbs: verbs.iter().copied().filter_map(verb_out).collect(),
-        services: services.into_iter().map(String::from).collect(),
+        services: services_out(&scopes),
         expires_in_ms,
     };
-    Ok(json(StatusCode::OK, &with_more_verbs(answer, &verbs)))
+    let (rule, mode) = (rule.map(String::from), mode.map(|mode| mode.to_string()));
+    Ok(json(StatusCode::OK, &Identity::new(with_scopes(answer, &verbs, &scopes), rule, mode)))
 }

@@ -153,10 +153,18 @@ def may_have_been_applied(error: RollcallError) -> bool:
     return isinstance(error, RefusedError) and error.status >= 500
 
 
+def refuses_token(error: RefusedError) -> bool:
+    """Whether the token was refused, and not a signature or a certificate."""
+    return error.status == 401 and (error.code.startswith("token_") or error.code == NOT_FROM_NODE)
+
+
 def is_transient(error: RollcallError) -> bool:
     """Whether the same request may succeed later."""
     if not isinstance(error, RefusedError):
         return isinstance(error, errors.UnavailableError)
+    if refuses_token(error):
+        # The client sets this if its file may get another token.
+        return error.retry_after is not None
     # A proxy may answer 404 while no node runs behind it.
     return error.status in (408, 429) or error.status >= 500 or (error.status, error.code) == (404, NOT_FROM_NODE)
 

@@ -21,6 +21,7 @@ class BaseClient:
         endpoints: str | Sequence[str] | None = None,
         *,
         token: Token | None = None,
+        token_file: StrPath | None = None,
         tenant: str | None = None,
         ca: StrPath | None = None,
         client_cert: StrPath | None = None,
@@ -28,7 +29,9 @@ class BaseClient:
         signing_key: StrPath | None = None,
         timeout: float = 10.0,
     ) -> None:
-        self._settings = Settings.read(endpoints, token, tenant, ca, client_cert, client_key, signing_key, timeout)
+        self._settings = Settings.read(
+            endpoints, token, tenant, ca, client_cert, client_key, signing_key, timeout, token_file
+        )
         self._core = Core(self._settings)
         self._core.belong_to(self)
 

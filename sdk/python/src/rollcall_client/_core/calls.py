@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 from ..arguments import Params, check_text
 from ..errors import HistoryGoneError, InvalidRequestError
+from ..identity import Identity
 from ..service import SearchResult, Service
 from . import answers
 from .granting_cluster import GrantingCluster
@@ -53,6 +54,12 @@ def read_request(path: str, params: Params = (), consistency: str | None = None)
     if consistency is not None:
         params = (*params, ("consistency", consistency))
     return Request("GET", path, params, can_repeat=True, after_own_writes=consistency != "linearizable")
+
+
+async def whoami(nodes: Nodes, timeout: float | None) -> Identity:
+    """Returns who the client is."""
+    response = await nodes.send(Request("GET", "/api/whoami", can_repeat=True), timeout)
+    return Identity.from_raw(answers.parse(response, "tenant", "role", "verbs", "services"))
 
 
 async def find(

@@ -28,10 +28,10 @@ from ..arguments import Params
 from ..errors import DeadlineError, LimitError, RollcallError, UnavailableError
 from ..settings import Settings, check_timeout
 from . import transport
-from .answers import Refusal
+from .answers import Refusal, refuses_token
 from .granting_cluster import HEADER, GrantingCluster
 from .own_writes import REVISION_WAIT, OwnWrite, OwnWrites
-from .token import TokenSource
+from .token import RENEWAL_PAUSE, TokenSource
 from .transport import AttemptError
 from .turns import Lane, Turns
 
@@ -135,9 +135,9 @@ class Nodes:
         self.timeout = settings.timeout
         self._endpoints = settings.endpoints
         self._tenant = settings.tenant
-        self._token = TokenSource(settings.token)
         self.is_in_memory = transport.is_in_memory()
         """Whether the cluster is a `FakeCluster`, which needs no network."""
+        self.token = TokenSource(settings.token, None if self.is_in_memory else settings.token_file)
         self._create_transport = transport.factory(settings)
         self._transport: httpx2.AsyncBaseTransport | None = None
         self._preferred = 0
@@ -148,7 +148,7 @@ class Nodes:
         """Forgets the connections in a forked child, and returns them."""
         parents = self._transport, self._turns
         self._transport, self._turns = None, Turns()
-        self._token.unlock()
+        self.token.unlock()
         return parents
 
     async def close(self) -> None:
@@ -227,20 +227,24 @@ class Nodes:
             built = self._build(endpoint, request, left(), own_write, token)
             return await transport.exchange(self._connections(), built, left(), request.is_stream)
 
-        token = await self._token.current(timeout)
+        token = await self.token.current(timeout)
         response = await exchange(token)
-        if response.status_code == 401 and (newer := await self._token.after(token, left())):
+        if response.status_code == 401 and (newer := await self.token.after(token, left())):
             response = await exchange(newer)
         if response.is_success:
+            self.token.was_accepted = True
             if request.cluster is not None:
                 request.cluster.learn(response.headers.get(HEADER))
             return response
         refusal = Refusal.read(response)
         if own_write is not None and (instead := self._own_writes.after_refusal(own_write, refusal)) != own_write:
             return await self._attempt(endpoint, request, left(), instead)
+        error = refusal.error()
+        if refuses_token(error) and self.token.may_be_renewed:
+            error.retry_after = RENEWAL_PAUSE
         if not refusal.may_succeed_elsewhere:
-            raise refusal.error()
-        not_applied, error = request.is_read or not refusal.may_have_been_applied, refusal.error()
+            raise error
+        not_applied = request.is_read or not refusal.may_have_been_applied
         raise AttemptError(str(error), reached=True, not_applied=not_applied, code=refusal.code) from error
 
     def _connections(self) -> httpx2.AsyncBaseTransport:

@@ -63,7 +63,7 @@ class Registrar:
             try:
                 return await self.try_lease(lease, min(timeout, calls.time_left(until)))
             except RollcallError as error:
-                if not answers.is_transient(error):
+                if not (answers.is_transient(error) or self._awaits_expiry(lease, error)):
                     raise
                 lease.missed(error)
                 wait = max(pause * random.uniform(0.5, 1), answers.retry_after(error))
@@ -71,6 +71,11 @@ class Registrar:
                     raise
             await asyncio.sleep(wait)
             pause = min(pause * 2, PAUSE_MAX)
+
+    def _awaits_expiry(self, lease: Lease, error: RollcallError) -> bool:
+        """A new token may be another client's. The id is then forbidden to it until the old lease has expired."""
+        is_forbidden = isinstance(error, NotAllowedError) and error.code == "forbidden"
+        return is_forbidden and lease.service is not None and self._nodes.token.may_be_renewed
 
     async def try_lease(self, lease: Lease, timeout: float | None) -> None:
         """Registers the instance once, as the lease describes it now."""

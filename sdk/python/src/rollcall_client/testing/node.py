@@ -81,6 +81,11 @@ class Node(httpx2.AsyncBaseTransport):
                 return 200, self._registry.renew(tenant, body["leases"], body.get("reports", ()))
             case "POST", "api", "deregistrations":
                 return 200, self._registry.deregister_all(tenant, body["leases"])
+            case "GET", "api", "whoami":
+                # As a node without authentication.
+                caller = {"auth": False, "principal": None, "role": "admin", "tenant": "*", "expires_in_ms": None}
+                verbs = ["read", "watch", "register", "heartbeat", "deregister", "define", "operate", "administer"]
+                return 200, {**caller, "verbs": verbs, "more_verbs": ["backup"], "services": []}
             case _:
                 raise ProblemError(404, "no_such_route", f"FakeCluster has no route {method} {path}")
 
