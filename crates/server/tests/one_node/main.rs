@@ -65,9 +65,9 @@ mod relevance;
 mod reserved_name;
 mod rights;
 mod routes;
+mod scopes;
 mod shared_lists;
 mod shared_pages;
-mod scopes;
 mod signatures;
 #[path = "../../../../tests/src/skip.rs"]
 #[expect(dead_code, unreachable_pub, reason = "the harness of clusters shares this file")]
