@@ -292,7 +292,7 @@ async fn later_check_removes_no_service_that_reports_to_its_registered_ttl() {
     machine.register(json!({"Name": "reports", "Check": {"TTL": "10m", "Status": "passing"}})).await;
     machine.register(json!({"Name": "silent"})).await;
     for id in ["reports", "silent"] {
-        let failing = json!({"Name": format!("{id}-disk"), "ServiceID": id, "TTL": "5m"});
+        let failing = json!({"Name": format!("{id}-disk"), "ServiceID": id, "TTL": "1s"});
         assert_eq!(machine.send("/agent/check/register", &failing).await.status, 200);
     }
     node.until("the silent service is removed", async || node.get("/api/services/silent").await.status == 404).await;
