@@ -46,7 +46,7 @@ pub enum Error {
         source: Arc<ClientError>,
     },
     /// Another process copies, or may do so.
-    #[error("this process does not have the lock `{id}`, because another one copies")]
+    #[error("this process does not have the lock `{id}`, because another one copies, or because the lock expired")]
     Locked { id: String },
 }
 
