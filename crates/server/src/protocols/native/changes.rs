@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use rollcall_api::{self as api, ChangeMinutesResponse, ChangesResponse};
+use rollcall_api::{self as api, ChangeMinutesResponse, ChangesResponse, Problem};
 use rollcall_node::{ChangeMinute, ListedChange, Node, ReadPoint, pause, rfc3339};
 use rollcall_registry::PrincipalId;
 use serde_json::value::RawValue;
@@ -36,7 +36,11 @@ const UNCOMPARED: [&str; 7] =
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Size of the page, default 50"),
         params::Freshness,
     ),
-    responses(ReadRefusals, (status = 200, description = "Newest first", body = ChangesResponse)),
+    responses(
+        ReadRefusals,
+        (status = 200, description = "Newest first", body = ChangesResponse),
+        (status = 410, description = "`revision_compacted`: the registry was restored since `epoch`", body = Problem),
+    ),
 )]
 pub(super) async fn list(State(native): State<Native>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     let (mut search, consistency) = params::changes(&uri)?;
@@ -76,7 +80,11 @@ pub(super) async fn list(State(native): State<Native>, by: RequestCaller, uri: U
 #[utoipa::path(
     get, path = "/api/changes/minutes", tag = "services", operation_id = "countChanges",
     params(Filters, params::Freshness),
-    responses(ReadRefusals, (status = 200, description = "Oldest first", body = ChangeMinutesResponse)),
+    responses(
+        ReadRefusals,
+        (status = 200, description = "Oldest first", body = ChangeMinutesResponse),
+        (status = 410, description = "`revision_compacted`: the registry was restored since `epoch`", body = Problem),
+    ),
 )]
 pub(super) async fn minutes(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     let (filter, consistency) = params::change_minutes(&uri)?;

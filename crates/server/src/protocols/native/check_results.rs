@@ -21,6 +21,7 @@ use crate::http::{Failure, Path, PathParam, ReadRefusals, RequestCaller, json, w
         ReadRefusals,
         (status = 200, description = "The last 50 results, newest first", body = CheckResultsResponse),
         (status = 404, description = "`not_found`", body = Problem),
+        (status = 410, description = "`revision_compacted`: the registry was restored since `epoch`", body = Problem),
         (status = 503, description = "`checks_unavailable`: the node that checks the instance does not answer; `not_ready`, `no_leader`, `too_stale`", body = Problem),
     ),
 )]
@@ -41,6 +42,7 @@ pub(super) async fn list(
         ReadRefusals,
         (status = 200, description = "The last 50 results, newest first", body = CheckResultsResponse),
         (status = 404, description = "`not_found`", body = Problem),
+        (status = 410, description = "`revision_compacted`: the registry was restored since `epoch`", body = Problem),
         (status = 503, description = "`checks_unavailable`: the node that checks the instance does not answer; `not_ready`, `no_leader`, `too_stale`", body = Problem),
     ),
 )]

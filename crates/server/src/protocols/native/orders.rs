@@ -114,7 +114,11 @@ pub(super) async fn end_drain(
 #[utoipa::path(
     get, path = "/api/orders", tag = "operators", operation_id = "listOrders",
     params(params::Freshness),
-    responses(ReadRefusals, (status = 200, description = "Sorted by id", body = OrdersResponse)),
+    responses(
+        ReadRefusals,
+        (status = 200, description = "Sorted by id", body = OrdersResponse),
+        (status = 410, description = "`revision_compacted`: the registry was restored since `epoch`", body = Problem),
+    ),
 )]
 pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     let consistency = params::consistency(&uri)?;

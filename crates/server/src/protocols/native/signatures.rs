@@ -153,6 +153,7 @@ pub(super) async fn remove_owner_key(
         ReadRefusals,
         (status = 200, description = "The signature, the key and the signed content", body = ServiceSignatureResponse),
         (status = 404, description = "`not_found`; `not_signed`: the instance was registered without a signature, or while the tenant ignored signatures", body = Problem),
+        (status = 410, description = "`revision_compacted`: the registry was restored since `epoch`", body = Problem),
     ),
 )]
 pub(super) async fn of_service(

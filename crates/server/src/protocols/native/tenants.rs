@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use rollcall_api::{TenantInfo, TenantsResponse};
+use rollcall_api::{Problem, TenantInfo, TenantsResponse};
 use rollcall_node::{Node, ReadPoint, TenantOverview, TenantPage};
 
 use super::groups::counts_out;
@@ -20,7 +20,11 @@ use crate::http::{Failure, ReadRefusals, RequestCaller, json, with_read_headers}
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Size of the page, default 50"),
         params::Freshness,
     ),
-    responses(ReadRefusals, (status = 200, description = "A page of tenants, sorted by name", body = TenantsResponse)),
+    responses(
+        ReadRefusals,
+        (status = 200, description = "A page of tenants, sorted by name", body = TenantsResponse),
+        (status = 410, description = "`revision_compacted`: the registry was restored since `epoch`", body = Problem),
+    ),
 )]
 pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     let (after, limit, consistency) = params::tenants(&uri)?;
