@@ -52,6 +52,17 @@ class Release:
         print(time.strftime("%T"), "kubectl", *arguments[:4], flush=True)
         return self.namespace.run("kubectl", *arguments)
 
+    def delete(self, *objects: str) -> None:
+        """Deletes objects, and waits until they are gone. kubectl can wait forever for a successor of the same name."""
+
+        def uids() -> set[str]:
+            options = ["--ignore-not-found", "--no-headers", "--output=custom-columns=:metadata.uid"]
+            return set(self.namespace.run("kubectl", "get", *objects, *options).split())
+
+        old = uids()
+        self.kubectl("delete", *objects, "--wait=false")
+        self.until("the deletion", lambda: old.isdisjoint(uids()))
+
     def install(self, *values: str) -> str:
         """Installs the chart, and returns its notes."""
         return self.helm("install", "shop", str(self.chart), "--set", ",".join([f"image={self.image}", *values]))

@@ -38,7 +38,7 @@ def start_first_pod_empty(release: Release, looks: int) -> None:
     release.register("kept")
     old = release.pods.latest["shop-0"]
     release.pods.held = set(before)
-    release.kubectl("delete", "pvc/data-shop-0", *(f"pod/{name}" for name in before))
+    release.delete("pvc/data-shop-0", *(f"pod/{name}" for name in before))
     release.pods.held.remove("shop-0")
     release.until("a new first pod", lambda: release.pods.latest["shop-0"] is not old)
     first = release.pods.latest["shop-0"]
@@ -74,13 +74,13 @@ def replace(release: Release) -> None:
     release.install()
     before = release.settled(3)
     with release.heartbeats():
-        release.kubectl("delete", "pvc/data-shop-0", "pod/shop-0")
+        release.delete("pvc/data-shop-0", "pod/shop-0")
         release.settled(3)
         release.exec("shop-0", "rollcall", "cluster", "remove", "shop-2")
-        release.kubectl("delete", "pod", "shop-2")
+        release.delete("pod", "shop-2")
         release.settled(3)
         release.pods.held = {"shop-1"}
-        release.kubectl("delete", "pod", "shop-1")
+        release.delete("pod", "shop-1")
         release.exec("shop-0", "rollcall", "cluster", "remove", "shop-1")
         release.pods.held.clear()
         assert set(release.settled(3).values()).isdisjoint(before.values())
@@ -104,7 +104,7 @@ def refusals(release: Release) -> None:
     assert release.settled(3) == before
 
     release.pods.held = {"shop-1", "shop-2"}
-    release.kubectl("delete", "pod", "shop-1", "shop-2")
+    release.delete("pod", "shop-1", "shop-2")
     with refused("pre-upgrade hooks failed"):
         release.upgrade("replicas=1")
     # A rollback that removes no pod needs no quorum.
@@ -142,7 +142,7 @@ def upgrade(release: Release) -> None:
         ):
             release.helm(*step)
             assert release.settled(3) == before
-        release.kubectl("delete", "pvc/data-shop-0", "pod/shop-0")
+        release.delete("pvc/data-shop-0", "pod/shop-0")
         assert release.settled(3)["shop-0"] not in before.values()
 
 
@@ -233,7 +233,7 @@ def secure(release: Release) -> None:
     notes = release.install("tls.enabled=true,auth=true,firstTokenSecret=first,podSecurityContext.runAsUser=2000")
     release.settled(3)
     with release.heartbeats():
-        release.kubectl("delete", "pvc/data-shop-0", "pod/shop-0")
+        release.delete("pvc/data-shop-0", "pod/shop-0")
         release.settled(3)
         release.upgrade("replicas=5")
         release.settled(5)
