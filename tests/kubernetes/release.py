@@ -53,7 +53,7 @@ class Release:
         return self.namespace.run("kubectl", *arguments)
 
     def delete(self, *objects: str) -> None:
-        """Deletes objects, and waits until they are gone. kubectl can wait forever for a successor of the same name."""
+        """Waits by uid, because kubectl can hang if a deleted object gets a successor of the same name."""
 
         def uids() -> set[str]:
             options = ["--ignore-not-found", "--no-headers", "--output=custom-columns=:metadata.uid"]
