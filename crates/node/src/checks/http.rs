@@ -9,9 +9,8 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use http::response;
-use http_body_util::Empty;
+use http_body_util::Full;
 use hyper::client::conn::http1;
 use hyper::header::{ACCEPT, HOST, LOCATION, USER_AGENT};
 use hyper::{Method, Request, StatusCode};
@@ -109,13 +108,14 @@ async fn send(
     let stream = resolved.connect(b"http/1.1").await?;
     let handshake = http1::Builder::new().max_buf_size(HEAD_BYTES_MAX).handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|_| Fault::NoAnswer)?;
+    let (method, body) = plan.options.own_request.as_deref().cloned().unwrap_or((method, bytes::Bytes::new()));
     let mut request = Request::builder()
         .method(method)
         .uri(path)
         .header(HOST, &*plan.target.authority)
         .header(USER_AGENT, AGENT)
         .header(ACCEPT, "*/*")
-        .body(Empty::<Bytes>::new())
+        .body(Full::new(body))
         .map_err(|_| Fault::NoAnswer)?;
     // These replace the headers of the same name.
     request.headers_mut().extend(plan.options.headers.to_map());

@@ -17,8 +17,8 @@
 //!   [`headers`].
 //!
 //! One check needs no node: [`plan`], [`probe`], [`attempt`], [`dial`], [`finding`], [`http`], [`tcp`], [`grpc`],
-//! [`verdict`]. Then read [`share`], [`schedule`], [`follow`], [`named`], [`overdue`], [`guard`]. Protocols use the
-//! same rules to read documents ([`fetch`]) and to resolve names ([`hosts`]). One named check also keeps a
+//! [`verdict`], [`local`]. Then read [`share`], [`schedule`], [`follow`], [`named`], [`overdue`], [`guard`]. Protocols
+//! use the same rules to read documents ([`fetch`]) and to resolve names ([`hosts`]). One named check also keeps a
 //! registration current: [`source`].
 
 mod attempt;
@@ -31,6 +31,7 @@ mod guard;
 mod headers;
 mod hosts;
 mod http;
+mod local;
 mod named;
 mod overdue;
 mod plan;
@@ -72,6 +73,7 @@ use finding::{Finding, Obstacle};
 use guard::Guard;
 pub use headers::{HeaderError, ProbeHeaders};
 use hosts::Hosts;
+pub use local::{LocalProbe, LocalProber, LocalVerdict};
 use plan::Plan;
 pub use plan::{
     INTERVAL_MS_MAX, INTERVAL_MS_MIN, THRESHOLD_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN, TargetError, check_plain_url,

@@ -56,6 +56,8 @@ pub(super) struct Plan {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Options {
     pub(super) method: ProbeMethod,
+    /// Replaces `method`, and adds a body. Never in the checks of a node.
+    pub(super) own_request: Option<Box<(http::Method, bytes::Bytes)>>,
     pub(super) headers: ProbeHeaders,
     pub(super) ignores_redirects: bool,
     pub(super) tls_skip_verify: bool,

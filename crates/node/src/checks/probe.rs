@@ -133,6 +133,7 @@ impl Probe {
             is_strict: true,
             options: Options {
                 method: self.method,
+                own_request: None,
                 headers: if is_http { headers } else { ProbeHeaders::default() },
                 ignores_redirects: !self.follows_redirects,
                 tls_skip_verify: self.tls_skip_verify,
