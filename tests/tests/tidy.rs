@@ -12,7 +12,7 @@ const CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("rollcall-api", &[]),
     ("rollcall-signature", &[]),
     ("rollcall-names", &[]),
-    ("rollcall-agents", &[]),
+    ("rollcall-agents", &["rollcall-api"]),
     ("rollcall-mdns", &[]),
     ("rollcall-text-file", &[]),
     ("rollcall-net", &["rollcall-names", "rollcall-replica", "rollcall-text-file"]),
@@ -44,7 +44,10 @@ const CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("rollcall-client", &["rollcall-api", "rollcall-mdns", "rollcall-names", "rollcall-signature"]),
     ("rollcall-template", &["rollcall-client", "rollcall-text-file"]),
-    ("rollcall-sync", &["rollcall-client"]),
+    (
+        "rollcall-sync",
+        &["rollcall-agents", "rollcall-client", "rollcall-node", "rollcall-registry", "rollcall-text-file"],
+    ),
     ("rollcall-bench", &["rollcall-api", "rollcall-text-file"]),
     ("rollcall-sim", &["rollcall-registry", "rollcall-replica"]),
     (

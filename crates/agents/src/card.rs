@@ -80,9 +80,18 @@ async fn get(http: &dyn Http, url: &Url, bytes_max: usize) -> Result<Vec<u8>, Re
     }
 }
 
+/// What to compare of a card. Some agents order its members, or sign it, anew for each request.
+pub fn card_content(text: &[u8]) -> Option<Value> {
+    let mut card: Value =
+        rollcall_api::json::from_str(str::from_utf8(text).ok()?.trim_start_matches('\u{feff}')).ok()?;
+    let signatures = card.get_mut("signatures").and_then(Value::as_array_mut).into_iter().flatten();
+    signatures.filter_map(|entry| entry.get_mut("signature")).for_each(|signature| *signature = Value::Null);
+    Some(card)
+}
+
 /// The URLs of the agent. None if the text is no card.
 fn endpoints(text: &[u8]) -> Option<Vec<String>> {
-    let card: Value = serde_json::from_slice(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)).ok()?;
+    let card = card_content(text)?;
     let interfaces = card["supportedInterfaces"].as_array().into_iter().flatten().chain([&card]);
     let urls: Vec<_> = interfaces.filter_map(|interface| interface["url"].as_str().map(str::to_owned)).collect();
     (card["name"].is_string() && !urls.is_empty()).then_some(urls)

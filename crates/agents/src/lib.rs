@@ -21,7 +21,7 @@ use futures_util::stream::BoxStream;
 use http::{Method, Request, Response};
 use url::{Position, Url};
 
-pub use card::{FoundCard, NoCard, agent_address, read_card};
+pub use card::{FoundCard, NoCard, agent_address, card_content, read_card};
 pub use mcp::{McpServer, Transport, read_server};
 
 pub type Body = BoxStream<'static, io::Result<Bytes>>;

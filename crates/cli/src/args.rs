@@ -191,7 +191,7 @@ pub(crate) enum Command {
     Protection(Protection),
     /// Write configuration files from the registry, and reload the programs that read them
     Template(template::Template),
-    /// Copy instances between this registry and another one, so that services can move one by one
+    /// Register what Kubernetes, Docker or files name, or copy instances between this registry and Consul
     #[command(subcommand)]
     Sync(sync::SyncCommand),
     /// Put load on a cluster and measure it

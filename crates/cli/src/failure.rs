@@ -532,11 +532,12 @@ fn sync_exit_code(error: &SyncError) -> ExitCode {
         SyncError::Url { .. } | SyncError::Certificates { .. } | SyncError::NoAuthority | SyncError::Text { .. } => {
             ExitCode::Usage
         }
-        SyncError::Unreachable { .. } => ExitCode::Unavailable,
+        SyncError::Setup { .. } | SyncError::Broken { .. } => ExitCode::Usage,
+        SyncError::Unreachable { .. } | SyncError::Platform { .. } => ExitCode::Unavailable,
         SyncError::Refused { status, .. } => status_exit_code(*status),
         SyncError::Rollcall { source, .. } => client_exit_code(source),
         SyncError::TokenEnded { .. } => ExitCode::NotAllowed,
-        SyncError::Locked { .. } => ExitCode::Conflict,
+        SyncError::Locked { .. } | SyncError::OtherPlatform { .. } => ExitCode::Conflict,
         _ => ExitCode::Error,
     }
 }
@@ -549,6 +550,9 @@ fn sync_next_step(error: &SyncError) -> Option<String> {
         }
         SyncError::Unreachable { .. } => "is a Consul agent running there?",
         SyncError::Locked { .. } => "stop the other process first",
+        SyncError::OtherPlatform { .. } => {
+            "choose another --source; if the other one is gone, run this command once with --remove"
+        }
         _ => return None,
     };
     Some(step.to_owned())

@@ -85,6 +85,9 @@ fn filter(level: &LogLevel) -> EnvFilter {
     let is_for_operators = ["info", "warn"].contains(&level);
     let others = if is_for_operators {
         ",openraft=error,rmcp=error,rmcp::transport::worker=off,rmcp::transport::streamable_http_client=off,audit=warn"
+    } else if level == "error" {
+        // `rollcall sync` says once what these would repeat at each attempt.
+        ",kube=off,rmcp::transport=off"
     } else {
         ""
     };

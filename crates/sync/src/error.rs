@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rollcall_client::Error as ClientError;
+use rollcall_client::api::QuotaKind;
 
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -38,6 +39,25 @@ pub enum Error {
     },
     #[error("the token for Consul may not read all instances of `{service}`")]
     Filtered { service: String },
+    /// A platform does not answer, or refuses a request. Both can end by themselves.
+    #[error("{action}: {reason}")]
+    Platform { action: String, reason: String },
+    /// A setting for a platform is wrong.
+    #[error("{action}: {reason}")]
+    Setup { action: String, reason: String },
+    #[error("broken files: {names}")]
+    Broken { names: String },
+    #[error("`{origin}` is the name of another cluster, engine or machine ({other}), not of this one ({own})")]
+    OtherPlatform { origin: String, other: String, own: String },
+    #[error("an instance that is no copy from `{origin}` has this id")]
+    IdTaken { origin: String },
+    /// Names the object or the line of a file that a refused copy is from.
+    #[error("{place}")]
+    Original {
+        place: String,
+        #[source]
+        source: Box<Self>,
+    },
     /// A request to Rollcall failed.
     #[error("{action}")]
     Rollcall {
@@ -56,19 +76,59 @@ impl Error {
         move |source| Self::Rollcall { action, source: Arc::new(source) }
     }
 
+    pub(crate) fn platform(action: &str, error: &dyn std::error::Error) -> Self {
+        Self::Platform { action: action.to_owned(), reason: causes(error) }
+    }
+
+    pub(crate) fn setup(action: &str, error: &dyn std::error::Error) -> Self {
+        Self::Setup { action: action.to_owned(), reason: causes(error) }
+    }
+
+    /// Whether other copies can still be changed. A full quota must not stop removals and renewals.
+    pub(crate) fn concerns_one_copy(&self) -> bool {
+        !self.is_transient()
+            || matches!(self, Self::Rollcall { source, .. } if source.code() == Some("quota_exceeded"))
+    }
+
+    /// Whether the tenant has only sent too many requests in this second.
+    pub(crate) fn is_rate_limit(&self) -> bool {
+        match self {
+            Self::Original { source, .. } => source.is_rate_limit(),
+            Self::Rollcall { source, .. } => match &**source {
+                ClientError::Refused { problem, .. } => {
+                    problem.quota.as_ref().is_some_and(|it| it.quota == QuotaKind::RequestsPerSecond)
+                }
+                _ => false,
+            },
+            _ => false,
+        }
+    }
+
     /// Whether the same request may succeed later.
     pub fn is_transient(&self) -> bool {
         match self {
-            Self::Unreachable { .. } | Self::Locked { .. } | Self::TokenEnded { .. } => true,
+            Self::Unreachable { .. } | Self::Locked { .. } | Self::TokenEnded { .. } | Self::Platform { .. } => true,
             Self::Refused { status, .. } => matches!(status, 408 | 429 | 500..),
             // The next attempt begins at the cluster that answers.
             Self::Rollcall { source, .. } => source.is_transient() || source.is_other_cluster(),
             Self::Url { .. }
             | Self::Certificates { .. }
             | Self::NoAuthority
+            | Self::Setup { .. }
+            | Self::Broken { .. }
+            | Self::OtherPlatform { .. }
+            | Self::IdTaken { .. }
+            | Self::Original { .. }
             | Self::Text { .. }
             | Self::Answer { .. }
             | Self::Filtered { .. } => false,
         }
     }
+}
+
+/// An error with its causes, each once. The errors of the platforms' libraries repeat theirs.
+pub(crate) fn causes(error: &dyn std::error::Error) -> String {
+    let sources = std::iter::successors(error.source(), |error| error.source()).map(ToString::to_string);
+    sources
+        .fold(error.to_string(), |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") })
 }

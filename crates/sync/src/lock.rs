@@ -1,4 +1,4 @@
-//! The lock of a direction. Several processes can run, and the one that has the lock copies.
+//! The lock of a source. Several processes can run, and the one that has the lock copies.
 //!
 //! The lock is an instance in Rollcall that is registered only if its id is free. If its process dies, its lease
 //! ends, and another process can register it. The registry shows it to operators, and an alert can report its end.
@@ -19,10 +19,8 @@ use crate::error::Error;
 use crate::plan::Position;
 
 /// How long the copies stay without updates if the process with the lock dies.
-const TTL: Duration = Duration::from_secs(15);
-
-/// So that several attempts fit into the TTL.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+const TTL_MAX: Duration = Duration::from_secs(12);
+const TTL_MIN: Duration = Duration::from_secs(3);
 
 /// A program that ends must not wait for a cluster that is down.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,10 +31,15 @@ const SERVICE: &str = "rollcall-sync";
 /// What the process with the lock tells the others, in the metadata of its heartbeats.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 pub(crate) struct Holder {
-    /// The name of its Consul agent.
-    pub(crate) agent: String,
+    /// The name of its Consul agent, or the identity of its platform.
+    pub(crate) place: String,
     /// The cluster that has the lock. A client learns that only by a write.
     pub(crate) cluster: Option<String>,
+}
+
+/// The name of this machine.
+pub fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 pub(crate) struct Lock {
@@ -44,8 +47,9 @@ pub(crate) struct Lock {
     client: RefCell<Client>,
     id: String,
     registration: RegisterRequest,
-    /// The name of the Consul agent of this process.
-    agent: RefCell<String>,
+    ttl: Cell<Duration>,
+    /// See [`Holder`].
+    place: RefCell<String>,
     lease: Cell<Option<u64>>,
     /// No other process can have the lock before this time.
     held_until: Cell<Option<Instant>>,
@@ -53,28 +57,30 @@ pub(crate) struct Lock {
 }
 
 impl Lock {
-    /// The lock for copying to a registry. `consul` names the datacenter, which has locks of its own.
-    pub(crate) fn new(client: &Client, consul: &str, registry: &str) -> Self {
-        let id = format!("{SERVICE}:{consul}:{registry}");
+    /// The lock for copying to a registry. `source` names the platform, or the datacenter of Consul.
+    pub(crate) fn new(client: &Client, source: &str, registry: &str, keep: Duration) -> Self {
+        // The next process must get the lock before the copies expire.
+        let ttl = (keep / 2).clamp(TTL_MIN, TTL_MAX);
+        let id = format!("{SERVICE}:{source}:{registry}");
         let mut metadata = Map::new();
         metadata.insert("process".to_owned(), std::process::id().into());
-        if let Ok(host) = std::fs::read_to_string("/proc/sys/kernel/hostname") {
-            metadata.insert("host".to_owned(), Value::from(host.trim()));
-        }
+        metadata.insert("host".to_owned(), host_name().into());
         let registration = RegisterRequest {
             id: Some(id.clone()),
             name: SERVICE.to_owned(),
             // Without a host, it is in no list of addresses.
-            url: format!("urn:{consul}"),
+            url: format!("urn:{source}"),
             metadata: Some(metadata),
-            ttl_ms: Some(TTL.as_millis() as u32),
+            ttl_ms: Some(ttl.as_millis() as u32),
             ..RegisterRequest::default()
         };
         Self {
-            client: RefCell::new(client.with_timeout(REQUEST_TIMEOUT)),
+            // So that several attempts fit into the TTL.
+            client: RefCell::new(client.with_timeout(ttl / 3)),
             id,
             registration,
-            agent: RefCell::default(),
+            ttl: Cell::new(ttl),
+            place: RefCell::default(),
             lease: Cell::new(None),
             held_until: Cell::new(None),
             revision: Cell::new(0),
@@ -82,8 +88,8 @@ impl Lock {
     }
 
     /// Fails if another process has the lock.
-    pub(crate) async fn acquire(&self, agent: &str) -> Result<(), Error> {
-        self.agent.replace(agent.to_owned());
+    pub(crate) async fn acquire(&self, place: &str) -> Result<(), Error> {
+        self.place.replace(place.to_owned());
         // No lease ends while the cluster is down. So this process can still have the lock.
         if self.lease.get().is_some() {
             match self.renew().await {
@@ -92,11 +98,19 @@ impl Lock {
             }
         }
         let (sent_at, client) = (Instant::now(), self.client().for_one_cluster());
-        match client.register_if(&self.registration, Condition::Absent).await {
+        let mut answer = client.register_if(&self.registration, Condition::Absent).await;
+        // The nodes' `ttl_ms_min` may be higher, but never higher than their default.
+        if answer.as_ref().is_err_and(|error| error.status() == Some(400)) {
+            answer = client
+                .register_if(&RegisterRequest { ttl_ms: None, ..self.registration.clone() }, Condition::Absent)
+                .await;
+        }
+        match answer {
             Ok(answer) => {
+                self.ttl.set(Duration::from_millis(answer.lease.ttl_ms.into()));
                 *self.client.borrow_mut() = client;
                 self.lease.set(Some(answer.lease.id));
-                self.held_until.set(Some(sent_at + TTL));
+                self.held_until.set(Some(sent_at + self.ttl.get()));
                 self.revision.set(answer.revision);
                 // The first heartbeat names the holder.
                 self.renew().await
@@ -116,7 +130,7 @@ impl Lock {
 
     pub(crate) async fn renew(&self) -> Result<(), Error> {
         let Some(lease) = self.lease.get() else { return Err(self.locked()) };
-        let holder = [("agent", Some(self.agent.borrow().clone())), ("cluster", self.position().cluster)];
+        let holder = [("place", Some(self.place.borrow().clone())), ("cluster", self.position().cluster)];
         let metadata = holder.into_iter().filter_map(|(key, value)| Some((key.to_owned(), Value::from(value?))));
         let heartbeat = HeartbeatRequest {
             lease_id: Some(lease),
@@ -126,7 +140,7 @@ impl Lock {
         let sent_at = Instant::now();
         match self.client().heartbeat(&self.id, &heartbeat).await {
             Ok(_) => {
-                self.held_until.set(Some(sent_at + TTL));
+                self.held_until.set(Some(sent_at + self.ttl.get()));
                 Ok(())
             }
             Err(error) => {
@@ -140,7 +154,7 @@ impl Lock {
         }
     }
 
-    /// None if the lock is free, or if its process has not named its agent. Those of 0.2 never do.
+    /// None if the lock is free, or if its process has not named its place. Those of 0.2 never do.
     pub(crate) async fn holder(&self) -> Result<Option<Holder>, Error> {
         let latest = Consistency { linearizable: true, ..Consistency::default() };
         match self.client().for_one_cluster().get(&self.id, latest).await {
@@ -153,7 +167,7 @@ impl Lock {
     /// Renews the lock until it is lost.
     pub(crate) async fn keep(&self) -> Error {
         loop {
-            sleep(TTL / 3).await;
+            sleep(self.ttl.get() / 4).await;
             if let Err(error) = self.renew().await
                 && (!error.is_transient() || self.check().is_err())
             {

@@ -10,36 +10,58 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::instance::{Instance, copy_id, shorten};
+use crate::marks::copy_id;
 
 /// How long a registry that has lost its data may need until its instances are back. A Consul agent registers its
 /// services again within a minute, and in the largest clusters within ten.
 pub(crate) const RETURN_TIME_MAX: Duration = Duration::from_secs(600);
 
+/// What is compared of an instance. A copy is current if it equals its original.
+pub(crate) trait Item: Clone + PartialEq {
+    fn service(&self) -> &str;
+
+    /// Host and port.
+    fn address(&self) -> String;
+
+    /// For the operator.
+    fn status(&self) -> String;
+
+    /// Whether it gets traffic.
+    fn is_offered(&self) -> bool;
+
+    fn differs_only_in_status(&self, other: &Self) -> bool;
+}
+
 /// An instance in one of the registries.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
-    pub(crate) instance: Instance,
+pub(crate) struct Entry<I> {
+    pub(crate) instance: I,
     /// The registry of the original, if this is a copy.
     pub(crate) copied_from: Option<String>,
 }
 
 /// By id.
-pub(crate) type Entries = BTreeMap<String, Entry>;
+pub(crate) type Entries<I> = BTreeMap<String, Entry<I>>;
 
 /// What is known about the registry of the originals.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Listing {
-    pub(crate) entries: Entries,
+#[derive(Clone, Debug)]
+pub(crate) struct Listing<I> {
+    pub(crate) entries: Entries<I>,
     /// Whether the entries have all instances of a service.
     pub(crate) known: BTreeMap<String, bool>,
     /// The same for each service that is not in `known`.
     pub(crate) knows_others: bool,
-    /// The longest id that a copy may have, if there is a limit.
-    pub(crate) id_bytes_max: Option<usize>,
+    /// Makes the id of a copy from the origin and the id of an entry.
+    pub(crate) copy_id: fn(&str, &str) -> String,
 }
 
-impl Listing {
+impl<I> Default for Listing<I> {
+    fn default() -> Self {
+        Self { entries: Entries::new(), known: BTreeMap::new(), knows_others: false, copy_id }
+    }
+}
+
+impl<I> Listing<I> {
     fn knows(&self, service: &str) -> bool {
         self.known.get(service).copied().unwrap_or(self.knows_others)
     }
@@ -47,33 +69,38 @@ impl Listing {
 
 /// A change of one copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Step {
+pub(crate) struct Step<I> {
     pub(crate) id: String,
     /// None if there is no copy yet.
-    pub(crate) before: Option<Instance>,
+    pub(crate) before: Option<I>,
     /// None if the copy must be removed.
-    pub(crate) after: Option<Instance>,
+    pub(crate) after: Option<I>,
 }
 
-impl Step {
+impl<I: Item> Step<I> {
     pub(crate) fn is_removal(&self) -> bool {
         self.after.is_none()
     }
+
+    /// Whether clients send requests to a wrong place until this is done.
+    pub(crate) fn stops_traffic(&self) -> bool {
+        self.before.as_ref().is_some_and(I::is_offered) && !self.after.as_ref().is_some_and(I::is_offered)
+    }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Plan {
-    pub(crate) steps: Vec<Step>,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Plan<I> {
+    pub(crate) steps: Vec<Step<I>>,
     /// The copies whose originals are there. Only their leases are renewed.
     pub(crate) present: Vec<String>,
 }
 
 /// Compares the originals with the registry of their copies. `origin` is the name of the originals' registry.
-pub(crate) fn plan(originals: &Listing, there: &Entries, origin: &str) -> Plan {
-    let (mut plan, mut wanted) = (Plan::default(), BTreeSet::new());
-    let is_original = |entry: &Entry| entry.copied_from.is_none() && originals.knows(&entry.instance.service);
+pub(crate) fn plan<I: Item>(originals: &Listing<I>, there: &Entries<I>, origin: &str) -> Plan<I> {
+    let (mut plan, mut wanted) = (Plan { steps: Vec::new(), present: Vec::new() }, BTreeSet::new());
+    let is_original = |entry: &Entry<I>| entry.copied_from.is_none() && originals.knows(entry.instance.service());
     for (id, entry) in originals.entries.iter().filter(|(_, entry)| is_original(entry)) {
-        let id = shorten(copy_id(origin, id), originals.id_bytes_max.unwrap_or(usize::MAX));
+        let id = (originals.copy_id)(origin, id);
         let original = &entry.instance;
         let copy = there.get(&id);
         if copy.is_some_and(|copy| !is_copy(copy, origin)) {
@@ -87,19 +114,19 @@ pub(crate) fn plan(originals: &Listing, there: &Entries, origin: &str) -> Plan {
         wanted.insert(id);
     }
     for (id, copy) in there.iter().filter(|(id, copy)| is_copy(copy, origin) && !wanted.contains(*id)) {
-        if originals.knows(&copy.instance.service) {
+        if originals.knows(copy.instance.service()) {
             plan.steps.push(Step { id: id.clone(), before: Some(copy.instance.clone()), after: None });
         }
     }
     plan
 }
 
-pub(crate) fn is_copy(entry: &Entry, origin: &str) -> bool {
+pub(crate) fn is_copy<I>(entry: &Entry<I>, origin: &str) -> bool {
     entry.copied_from.as_deref() == Some(origin)
 }
 
 /// Notes that a step was done.
-pub(crate) fn apply(there: &mut Entries, step: Step, origin: &str) {
+pub(crate) fn apply<I>(there: &mut Entries<I>, step: Step<I>, origin: &str) {
     match step.after {
         Some(instance) => {
             there.insert(step.id, Entry { instance, copied_from: Some(origin.to_owned()) });
@@ -152,7 +179,9 @@ mod tests {
     use rollcall_client::api::Host;
 
     use super::*;
-    use crate::instance::Status;
+    use crate::consul::instance::{Entries, Entry, Instance, Listing, Status};
+
+    const NOTHING: Plan<Instance> = Plan { steps: Vec::new(), present: Vec::new() };
 
     const ORIGINS: [&str; 2] = ["consul:dc1", "rollcall:default"];
 
@@ -256,7 +285,7 @@ mod tests {
             assert!(plan.steps[0].is_removal() && plan.present.is_empty());
         }
         originals.knows_others = false;
-        assert_eq!(plan(&originals, &there, "x"), Plan::default());
+        assert_eq!(plan(&originals, &there, "x"), NOTHING);
         originals.known.insert("web".to_owned(), true);
         assert_eq!(plan(&originals, &there, "x").steps.len(), 1);
     }
@@ -266,8 +295,8 @@ mod tests {
         let foreign = Entry { copied_from: Some("y".to_owned()), ..original("web", 2) };
         let there = Entries::from([("x:a".to_owned(), original("web", 1)), ("x:b".to_owned(), foreign)]);
         let originals = listing([("a", original("web", 3)), ("b", original("web", 3))]);
-        assert_eq!(plan(&originals, &there, "x"), Plan::default());
-        assert_eq!(plan(&listing([]), &there, "x"), Plan::default());
+        assert_eq!(plan(&originals, &there, "x"), NOTHING);
+        assert_eq!(plan(&listing([]), &there, "x"), NOTHING);
     }
 
     #[test]

@@ -250,3 +250,19 @@ fn command_says_why_it_cannot_begin() {
         assert!(output.status.code() == Some(code) && error.contains(text), "{url}: {:?} {error}", output.status);
     }
 }
+
+#[tokio::test]
+async fn consul_gets_the_services_of_files_too() {
+    let registries = Registries::start().await;
+    let (file, mut files) = (registries.rollcall.directory().join("db.hcl"), Process::default());
+    std::fs::write(&file, r#"service { name = "db", address = "10.0.0.5", port = 5432 }"#).expect("a file");
+    let mut command = rollcall();
+    command
+        .args(["--endpoint", &registries.rollcall.nodes[0].client_address(), "sync", "files", "--source", "m"])
+        .arg(&file);
+    files.start(command, &file.with_extension("log"));
+    let _copying = registries.copy("copy.log");
+    has_ids(registries.consul(), &["rollcall:default:files:m:db"]).await;
+    has_check(registries.consul(), "db", "passing", "").await;
+    assert_eq!(succeeds(registries.command(&["--dry-run"])), "");
+}

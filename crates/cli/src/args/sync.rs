@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use rollcall_bench::args::parse_positive_duration;
+use rollcall_client::api::Host;
+use rollcall_sync::platform::parse_host;
 
 use super::PATH;
 
@@ -13,6 +15,94 @@ pub(crate) enum SyncCommand {
     /// Copy instances between Consul and this registry until a signal. Several of these commands can run: one copies,
     /// and the others take its place if it fails
     Consul(ConsulSync),
+    /// Register the endpoints of Services with the label rollcall/register=true, until a signal
+    Kubernetes(KubernetesSync),
+    /// Register the containers with the label rollcall/register=true, until a signal. DOCKER_HOST names another engine
+    /// than this machine's
+    Docker(DockerSync),
+    /// Register the services that files define, and run their checks on this machine, until a signal
+    Files(FilesSync),
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct SyncMode {
+    /// Print what would change, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Remove all copies and end. The command fails while another one copies
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) remove: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct KubernetesSync {
+    /// Name of this cluster in ids and marks. Each cluster needs its own
+    #[arg(long, value_name = "NAME", value_parser = parse_source)]
+    pub(crate) source: String,
+    /// Namespace to follow. Repeat it for several [default: all namespaces]
+    #[arg(long = "namespace", value_name = "NS", value_delimiter = ',', value_parser = parse_source)]
+    pub(crate) namespaces: Vec<String>,
+    /// Also register Services without the label, except those of kube-system
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// Cluster and credentials [default: KUBECONFIG, ~/.kube/config, or the pod's service account]
+    #[arg(long, value_name = "FILE", value_parser = PATH)]
+    pub(crate) kubeconfig: Option<PathBuf>,
+    /// How long copies stay if this command ends, or if Kubernetes does not answer
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_positive_duration)]
+    pub(crate) keep: Duration,
+    #[command(flatten)]
+    pub(crate) mode: SyncMode,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct DockerSync {
+    /// Name of this engine in ids and marks. Each engine needs its own
+    #[arg(long, value_name = "NAME", value_parser = parse_source)]
+    pub(crate) source: String,
+    /// Register the containers' addresses in this network [default: the only network of each container]
+    #[arg(long, value_name = "NET")]
+    pub(crate) network: Option<String>,
+    /// Register this address of the machine, with the published ports
+    #[arg(long, value_name = "HOST", conflicts_with = "network", value_parser = parse_host)]
+    pub(crate) host_address: Option<Host>,
+    /// Also register containers without the label
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// How long copies stay if this command ends, or if Docker does not answer
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_positive_duration)]
+    pub(crate) keep: Duration,
+    #[command(flatten)]
+    pub(crate) mode: SyncMode,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct FilesSync {
+    /// Directory with .json and .hcl files, or one file: registrations, or Consul's definitions of services and checks
+    #[arg(value_name = "DIR", value_parser = PATH)]
+    pub(crate) directory: PathBuf,
+    /// Name of this machine in ids and marks. Each machine and directory needs its own [default: the host name]
+    #[arg(long, value_name = "NAME", value_parser = parse_source)]
+    pub(crate) source: Option<String>,
+    /// Address of services that name none [default: advertise_addr or bind_addr in the files, else the address from
+    /// which this machine reaches the nodes]
+    #[arg(long, value_name = "HOST", value_parser = parse_host)]
+    pub(crate) host_address: Option<Host>,
+    /// Run the programs that checks name, as the user of this command. Without it, such checks fail
+    #[arg(long)]
+    pub(crate) allow_scripts: bool,
+    /// How long copies stay if this command ends, or if the machine dies
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_positive_duration)]
+    pub(crate) keep: Duration,
+    #[command(flatten)]
+    pub(crate) mode: SyncMode,
+}
+
+/// With a colon, the ids of two sources could be equal.
+fn parse_source(text: &str) -> Result<String, &'static str> {
+    let is_plain =
+        (1..=64).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
+    is_plain.then(|| text.to_owned()).ok_or("must be 1 to 64 letters, digits, `-`, `_` and `.`")
 }
 
 #[derive(Args, Debug)]
@@ -27,12 +117,8 @@ pub(crate) struct ConsulSync {
     /// `in` copies from Consul to this registry, `out` from this registry to Consul
     #[arg(long, value_enum, default_value = "both")]
     pub(crate) direction: SyncDirection,
-    /// Print what would change, and change nothing
-    #[arg(long)]
-    pub(crate) dry_run: bool,
-    /// Remove all copies and end. The command fails while another one copies
-    #[arg(long, conflicts_with = "dry_run")]
-    pub(crate) remove: bool,
+    #[command(flatten)]
+    pub(crate) mode: SyncMode,
     /// How long copies stay if this command ends, or if the registry of their originals does not answer
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = parse_positive_duration)]
     pub(crate) keep: Duration,

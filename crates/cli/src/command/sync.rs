@@ -1,15 +1,20 @@
-//! `rollcall sync`: copies instances between this registry and Consul.
+//! `rollcall sync`: keeps copies of what a platform runs, or of what Consul has.
 
 use std::cell::Cell;
 use std::path::Path;
 
 use rollcall_client::Token;
-use rollcall_sync::{Change, Connection, Direction, Host, Options};
+use rollcall_sync::consul::{self, Connection, Direction, Options};
+use rollcall_sync::docker::Docker;
+use rollcall_sync::files::Files;
+use rollcall_sync::kubernetes::Kubernetes;
+use rollcall_sync::platform::{self, Platform};
+use rollcall_sync::{Change, Host, Task, host_name};
 use rollcall_text_file as text_file;
 
 use super::{client, read_pem, read_text, settings};
 use crate::args::Global;
-use crate::args::sync::{ConsulSync, SyncCommand, SyncDirection};
+use crate::args::sync::{ConsulSync, DockerSync, FilesSync, KubernetesSync, SyncCommand, SyncDirection, SyncMode};
 use crate::failure::Failure;
 use crate::output::{self, Format, printable};
 use crate::process::Signals;
@@ -18,26 +23,51 @@ use crate::process::Signals;
 const TOKEN_VARIABLE: &str = "CONSUL_HTTP_TOKEN";
 
 pub(super) async fn run(global: &Global, args: SyncCommand) -> Result<(), Failure> {
-    let SyncCommand::Consul(args) = args;
-    let (client, is_comparison, is_removal) = (client(global)?, args.dry_run, args.remove);
-    let options = options(args)?;
-    let program = Program { format: global.output, has_changes: Cell::new(false) };
-    let done = if is_comparison {
-        rollcall_sync::compare(&client, &options, &program).await
-    } else if is_removal {
-        rollcall_sync::remove(&client, &options, &program).await
-    } else {
-        let mut signals = Signals::new()?;
-        let shutdown = async {
-            signals.next().await;
-        };
-        rollcall_sync::run(&client, &options, &program, shutdown).await
+    let (client, program) = (client(global)?, Program { format: global.output, has_changes: Cell::new(false) });
+    let (SyncCommand::Consul(ConsulSync { mode, keep, .. })
+    | SyncCommand::Kubernetes(KubernetesSync { mode, keep, .. })
+    | SyncCommand::Docker(DockerSync { mode, keep, .. })
+    | SyncCommand::Files(FilesSync { mode, keep, .. })) = args;
+    let task = task(mode)?;
+    let follow = async |platform: &mut dyn Platform, source, task| {
+        platform::run(&client, platform, &platform::Options { source, keep }, &program, task).await
+    };
+    let done = match args {
+        SyncCommand::Consul(args) => consul::run(&client, &options(args)?, &program, task).await,
+        SyncCommand::Kubernetes(KubernetesSync { source, namespaces, all, kubeconfig, .. }) => {
+            let namespaces = namespaces.into_iter().collect();
+            follow(&mut Kubernetes { namespaces, takes_all: all, kubeconfig }, source, task).await
+        }
+        SyncCommand::Docker(DockerSync { source, network, host_address, all, .. }) => {
+            follow(&mut Docker { network, host_address, takes_all: all }, source, task).await
+        }
+        SyncCommand::Files(FilesSync { directory, source, host_address, allow_scripts, .. }) => {
+            let mut files = Files {
+                path: directory,
+                host_address,
+                allows_scripts: allow_scripts,
+                runs_checks: !mode.dry_run,
+                client: client.clone(),
+            };
+            follow(&mut files, source.unwrap_or_else(host_name), task).await
+        }
     };
     done.map_err(|source| Failure::Sync { source })?;
-    if is_comparison && !program.has_changes.get() {
+    if mode.dry_run && !program.has_changes.get() {
         output::note("all copies are up to date");
     }
     Ok(())
+}
+
+fn task(mode: SyncMode) -> Result<Task<'static>, Failure> {
+    if mode.dry_run || mode.remove {
+        return Ok(if mode.dry_run { Task::Compare } else { Task::Remove });
+    }
+    let mut signals = Signals::new()?;
+    let shutdown = async move {
+        signals.next().await;
+    };
+    Ok(Task::Copy { shutdown: Box::pin(shutdown) })
 }
 
 fn options(args: ConsulSync) -> Result<Options, Failure> {

@@ -7,6 +7,7 @@ pub(crate) mod agent;
 pub(crate) mod card;
 mod card_types;
 mod check;
+pub(crate) mod described;
 mod json_writer;
 mod locality;
 mod render;

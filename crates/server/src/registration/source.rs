@@ -24,7 +24,7 @@ use super::agent::{a2a_card, id_from, key, pack_card};
 use super::card::{Card, UNSPECIFIED_HOST, has_unspecified_host};
 use super::terms::Terms;
 use super::{RegistrationLimits, distinct, json_text, metadata_in, tools};
-use crate::http::{Failure, LEVELS_MAX, parse_json};
+use crate::http::Failure;
 use crate::limits::CARD_BYTES_MAX;
 
 /// Such an agent does not know the registry, so nothing would register it again. Three days outlast a weekend.
@@ -279,15 +279,8 @@ impl SourceReader for Reader {
     }
 }
 
-/// Some agents order the members of their card, or sign it, anew for each request.
 fn is_same_card(known: &[u8], new: &[u8]) -> bool {
-    let content = |text: &[u8]| {
-        let mut card = parse_json(text, LEVELS_MAX).ok()?;
-        let signatures = card.get_mut("signatures").and_then(Value::as_array_mut).into_iter().flatten();
-        signatures.filter_map(|entry| entry.get_mut("signature")).for_each(|signature| *signature = Value::Null);
-        Some(card)
-    };
-    known == new || content(known) == content(new)
+    known == new || agents::card_content(known) == agents::card_content(new)
 }
 
 struct Outbound(Connector);

@@ -149,6 +149,27 @@ async fn p11_tools_beyond_the_limits_are_counted_or_refused() {
 }
 
 #[tokio::test]
+async fn agent_that_the_client_has_read_needs_no_route_from_the_node() {
+    let node = Node::start().await;
+    let own = json!({"id": "o", "name": "office", "url": "http://10.0.0.9:80/mcp", "capabilities": ["own"], "status": "error"});
+    let server =
+        json!({"transport": "sse", "name": "Other", "version": "2", "tools": [tool("t", 100_000).to_string()]});
+    let service = node.post(SOURCES, &json!({"registration": own, "mcp": server})).await.body["service"].take();
+    assert_eq!(["name", "version", "status"].map(|member| &service[member]), ["office", "2", "error"]);
+    assert_eq!([&service["capabilities"][0]["capability_name"], &service["capabilities"][1]], ["t", "own"]);
+    let large = json!({"name": "a", "url": "http://a", "metadata": {"a": "x".repeat(70_000)}});
+    for (request, part) in [
+        (json!({"registration": own}), "required"),
+        (json!({"registration": own, "mcp": {}}), "transport"),
+        (json!({"registration": own, "a2a": "{}"}), "name"),
+        (json!({"registration": large, "mcp": server}), "at most 65536 bytes"),
+    ] {
+        let refused = node.post(SOURCES, &request).await;
+        assert!(refused.status == 400 && refused.body["detail"].to_string().contains(part), "{refused:?}");
+    }
+}
+
+#[tokio::test]
 async fn faulty_addresses_are_refused_without_reaching_others() {
     let (node, closed, site) = (Node::start_with(settings()).await, Node::start().await, Site::start().await);
     let redirecting = Agent::start(Behavior::Redirect(site.at("/mcp"))).await;

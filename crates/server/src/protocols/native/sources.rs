@@ -3,12 +3,16 @@
 use axum::extract::{Request, State};
 use axum::response::Response;
 use reqwest::Url;
-use rollcall_api::{Problem, RegisterResponse, Visibility};
+use rollcall_api::{Problem, RegisterRequest, RegisterResponse, Visibility};
+use rollcall_node::NewRegistration;
+use rollcall_registry::RegisteredStatus;
 use serde_json::{Map, Value};
 
 use super::services::new_id;
-use super::{Native, params};
-use crate::http::{Failure, Faults, RequestCaller, WriteRefusals, body_missing, object, parse_body};
+use super::{Native, params, translate};
+use crate::http::{Failure, Faults, RequestCaller, WriteRefusals, body_missing, object, parse_body_up_to};
+use crate::registration::agent::pack_card;
+use crate::registration::described::Description;
 use crate::registration::source::{self, ByAddress, Content, Recipe};
 use crate::registration::terms::Terms;
 use crate::registration::{self, RegistrationLimits, URL_BYTES_MAX};
@@ -29,12 +33,24 @@ const MEMBERS: [&str; 11] = [
     "reap_after_ms",
 ];
 
+/// Room for the schemas of many tools, of which a registration keeps as many as fit.
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+enum Body {
+    Address(Box<ByAddress>),
+    Described(Box<RegisterRequest>, Description),
+}
+
 /// Register an MCP server or an A2A agent by its address
 ///
 /// The body is `{"mcp": URL}` or `{"a2a": URL}`. The nodes read the tools or the card, follow their changes, and hide
 /// the instance while it does not answer. It needs no heartbeats. The body can also have these members of a
 /// registration: `id`, `name`, `version`, `owner`, `visibility`, `tags`, `metadata`, `locality`, `weight`, `ttl_ms` and
 /// `reap_after_ms`.
+///
+/// A client that has read the agent itself sends an unsigned `registration`, and renews its lease. Then `a2a` is the
+/// text of the card, or `mcp` is an object with `transport`, `name`, `title`, `version`, `description`, and in `tools`
+/// the JSON text of each tool. The nodes do not connect to such an agent.
 #[utoipa::path(
     post, path = "/api/sources", tag = "services", operation_id = "registerByAddress",
     request_body = Value,
@@ -56,13 +72,52 @@ pub(super) async fn register(
     params::none(request.uri())?;
     let (node, limits) = (&native.node, native.limits);
     let visibility = if by.is_authenticated() { Visibility::Internal } else { Visibility::Public };
-    let parsed = parse_body(request, by.deadline(), |body| parse(body, visibility, limits)).await?;
-    let request = parsed.ok_or_else(body_missing)?;
+    let parse = |body: Value| match body.get("registration") {
+        Some(_) => parse_described(body, limits),
+        None => parse(body, visibility, limits).map(|request| Body::Address(Box::new(request))),
+    };
+    let request =
+        match parse_body_up_to(request, BODY_BYTES_MAX, by.deadline(), parse).await?.ok_or_else(body_missing)? {
+            Body::Address(request) => request,
+            Body::Described(mut request, description) => {
+                request.visibility.get_or_insert(visibility);
+                return register_described(&native, &by, *request, &description).await;
+            }
+        };
     if let Some(obstacle) = node.check_obstacle(&source::health_check(), request.url.as_str()) {
         return Err(Failure::fault(request.member, format!("cannot be read: {obstacle}")));
     }
     let (registration, registered) = request.register(node, &by, limits).await?;
     Ok(registered_response(native.renderer.registered(node, &by, registration, registered, None), registered))
+}
+
+async fn register_described(
+    Native { node, limits, renderer, .. }: &Native,
+    by: &RequestCaller,
+    request: RegisterRequest,
+    description: &Description,
+) -> Result<Response, Failure> {
+    if request.signature.is_some() || request.public_key.is_some() {
+        return Err(Failure::fault("signature", "cannot cover what the node adds to the registration"));
+    }
+    let status = request.status.map(translate::status_in);
+    let mut registration = registration::to_registry(request, *limits, new_id);
+    description.add_to(&mut registration, *limits)?;
+    let registration = pack_card(&registration)?;
+    let new = NewRegistration { status: status.map(RegisteredStatus::Now), ..registration.clone().into() };
+    let registered = node.register(by, new).await?;
+    Ok(registered_response(renderer.registered(node, by, registration, registered, status), registered))
+}
+
+fn parse_described(body: Value, limits: RegistrationLimits) -> Result<Body, Faults> {
+    let (request, description) = object(body, |fields| {
+        let request = fields.take("registration").unwrap_or_default();
+        if request.to_string().len() > limits.bytes_max {
+            fields.fault("registration", format!("must take at most {} bytes", limits.bytes_max));
+        }
+        Some((request, Description::take(fields)?))
+    })?;
+    Ok(Body::Described(Box::new(registration::parse(request, limits)?), description))
 }
 
 fn parse(body: Value, visibility: Visibility, limits: RegistrationLimits) -> Result<ByAddress, Faults> {

@@ -71,8 +71,19 @@ pub(super) struct Writer {
 /// The protocols by which no client registers or changes an instance.
 pub(super) const READ_ONLY: &[&str] = &["ard", "dns", "envoy", "klp", "mcp", "mdns", "prometheus"];
 
-pub(super) const WRITERS: &[Writer] =
-    &[NATIVE, BY_ADDRESS, CONSUL, CONSUL_CATALOG, EUREKA, PROTOLINK, SOORMA, A2A, A2A_BY_ADDRESS, MCP_REGISTRY];
+pub(super) const WRITERS: &[Writer] = &[
+    NATIVE,
+    BY_ADDRESS,
+    DESCRIBED,
+    CONSUL,
+    CONSUL_CATALOG,
+    EUREKA,
+    PROTOLINK,
+    SOORMA,
+    A2A,
+    A2A_BY_ADDRESS,
+    MCP_REGISTRY,
+];
 
 pub(super) const CONSUL_ORDER: Operation = plain("PUT /v1/agent/service/maintenance/{id}?enable=true");
 pub(super) const EUREKA_ORDER: Operation = plain("PUT /eureka/apps/{app}/{id}/status?value=OUT_OF_SERVICE");
@@ -102,6 +113,14 @@ const BY_ADDRESS: Writer = Writer {
     ),
     changes: &[],
     ..NATIVE
+};
+
+const DESCRIBED: Writer = Writer {
+    register: with("POST /api/sources", |it| {
+        let own = json!({"url": it.url(), "id": it.id, "name": it.name, "owner": it.owner, "tags": it.tags()});
+        json!({"registration": own, "mcp": {"transport": "sse"}})
+    }),
+    ..BY_ADDRESS
 };
 
 pub(super) const CONSUL: Writer = Writer {

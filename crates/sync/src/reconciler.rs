@@ -1,4 +1,4 @@
-//! Copies from one registry to the other, until one of them fails for a while.
+//! Makes a [`Target`] have a copy of each instance of a [`Source`], until one of them fails for a while.
 //!
 //! A round compares both, and changes the copies that differ. The next one follows after a change, or when leases
 //! must be renewed.
@@ -8,20 +8,20 @@ use std::convert::Infallible;
 use std::fmt;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{self, StreamExt};
 use rollcall_client::with_sources;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::error::Error;
-use crate::instance::{Instance, Status};
 use crate::lock::Lock;
-use crate::plan::{Caution, Entries, Listing, Plan, Position, RETURN_TIME_MAX, Step, apply, is_copy, plan};
+use crate::plan::{Caution, Entries, Item, Listing, Plan, Position, RETURN_TIME_MAX, Step, apply, is_copy, plan};
 
 /// A registry that answers again within this time had no outage.
 pub(crate) const OUTAGE_MIN: Duration = Duration::from_secs(15);
 
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Between two rounds, so that many changes in a row need few.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
@@ -29,8 +29,14 @@ const ROUND_PAUSE: Duration = Duration::from_millis(100);
 /// Until a refused change is tried again.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
 
+/// Until the copies are read after a refusal. A full quota causes refusals in many rounds in a row.
+const READ_DELAY: Duration = Duration::from_secs(5);
+
 /// How many copies are changed at once.
 pub(crate) const REQUESTS_MAX: usize = 16;
+
+/// A round with more would delay renewals, and the news that an instance stops.
+const ROUND_STEPS_MAX: usize = 256;
 
 /// A wrong setting can affect every copy. The others are only counted.
 const REFUSALS_TOLD_MAX: usize = 5;
@@ -81,12 +87,12 @@ pub struct Change {
     pub service: String,
     /// Host and port.
     pub address: String,
-    pub status: Status,
+    pub status: String,
 }
 
 impl Change {
     /// None for a step without an effect.
-    pub(crate) fn new(step: &Step, registry: Registry) -> Option<Self> {
+    pub(crate) fn new(step: &Step<impl Item>, registry: Registry) -> Option<Self> {
         let action = match (&step.before, &step.after) {
             (_, None) => Action::Remove,
             (Some(before), Some(after)) if before.differs_only_in_status(after) => Action::Status,
@@ -97,11 +103,22 @@ impl Change {
             action,
             registry,
             id: step.id.clone(),
-            service: instance.service.clone(),
+            service: instance.service().to_owned(),
             address: instance.address(),
-            status: instance.status,
+            status: instance.status(),
         })
     }
+}
+
+/// What to do with the copies.
+pub enum Task<'t> {
+    /// Keeps them up to date until the shutdown. They then stay until their leases end, or until another process renews
+    /// them. Fails only with an error that a retry cannot fix.
+    Copy { shutdown: LocalBoxFuture<'t, ()> },
+    /// Reports what would change first, and changes nothing. Fails if one side does not answer.
+    Compare,
+    /// Removes all. Fails if another process would make them again.
+    Remove,
 }
 
 /// The program around the engine.
@@ -113,42 +130,46 @@ pub trait Host {
     fn report(&self, change: &Change);
 }
 
-/// The registry of the originals.
-pub(crate) trait Source {
+/// Says which instances should exist.
+pub(crate) trait Source<I> {
     /// Waits until the instances are known.
     async fn load(&mut self) -> Result<(), Error>;
 
     /// Waits for a change. After an error, the source cannot continue.
     async fn changed(&mut self) -> Result<(), Error>;
 
-    fn listing(&self) -> &Listing;
+    /// `there` has the copies, for a source that does not know everything about an instance yet.
+    fn listing(&mut self, there: &Entries<I>) -> &Listing<I>;
 
-    fn position(&self) -> Position;
+    /// None if the source cannot forget instances that still run.
+    fn position(&self) -> Option<Position>;
 }
 
 /// The registry that gets the copies.
 pub(crate) trait Target {
+    type Item: Item;
+
     const REGISTRY: Registry;
     /// How often the copies are read again. Others can change or remove them too.
     const READ_INTERVAL: Duration;
 
     /// Returns all copies, and perhaps other instances.
-    async fn entries(&self) -> Result<Entries, Error>;
+    async fn entries(&self) -> Result<Entries<Self::Item>, Error>;
 
-    async fn perform(&self, step: &Step) -> Result<(), Error>;
+    async fn perform(&self, step: &Step<Self::Item>) -> Result<(), Error>;
 
-    /// Renews the leases of copies with these ids.
-    async fn renew(&self, copies: &[(&str, Status)]) -> Result<(), Error>;
+    /// Renews the leases of copies with these ids. Returns whether that has shown that one is lost.
+    async fn renew(&self, copies: &[(&str, &Self::Item)]) -> Result<bool, Error>;
 }
 
 /// What a registry refused. It is tried again after a pause.
-struct Refusal {
-    after: Option<Instance>,
+struct Refusal<I> {
+    after: Option<I>,
     reason: String,
     until: Instant,
 }
 
-pub(crate) struct Copying<'r, T> {
+pub(crate) struct Reconciler<'r, T: Target> {
     target: T,
     /// The name of the originals' registry.
     origin: &'r str,
@@ -157,15 +178,15 @@ pub(crate) struct Copying<'r, T> {
     caution: &'r mut Caution,
     host: &'r dyn Host,
     /// The instances at the target, as they were last read or changed.
-    there: Entries,
-    refusals: BTreeMap<String, Refusal>,
+    there: Entries<T::Item>,
+    refusals: BTreeMap<String, Refusal<T::Item>>,
     read_at: Instant,
     renew_at: Instant,
     has_begun: bool,
     are_removals_delayed: bool,
 }
 
-impl<'r, T: Target> Copying<'r, T> {
+impl<'r, T: Target> Reconciler<'r, T> {
     pub(crate) fn new(
         target: T,
         origin: &'r str,
@@ -191,15 +212,39 @@ impl<'r, T: Target> Copying<'r, T> {
         }
     }
 
+    /// Copies until an outage begins or the lock is lost, and releases the lock. Fails if that cannot end by itself.
+    pub(crate) async fn run(self, source: &mut impl Source<T::Item>) -> Result<(), Error> {
+        let (lock, host) = (self.lock, self.host);
+        host.tell(&format!("copying from {} to {}", self.origin, T::REGISTRY));
+        let error = tokio::select! {
+            Err(error) = self.rounds(source) => error,
+            error = lock.keep() => error,
+        };
+        // A process that reaches both sides can continue.
+        lock.release().await;
+        if error.is_transient() {
+            host.tell(&format!("{}; all copies in {} stay as they are", with_sources(&error), T::REGISTRY));
+            return Ok(());
+        }
+        Err(error)
+    }
+
     /// Ends with an error that a retry cannot fix, or that lasts.
-    pub(crate) async fn run(mut self, source: &mut impl Source) -> Result<Infallible, Error> {
+    async fn rounds(mut self, source: &mut impl Source<T::Item>) -> Result<Infallible, Error> {
         source.load().await?;
         let mut failing_since = None;
         loop {
+            let began_at = Instant::now();
             let wake_at = match self.round(source).await {
-                Ok(()) => {
+                Ok(is_complete) => {
                     failing_since = None;
-                    self.read_at.min(self.renew_at)
+                    let retries =
+                        self.refusals.values().map(|refusal| refusal.until).filter(|until| began_at < *until);
+                    if is_complete {
+                        retries.fold(self.read_at.min(self.renew_at), Instant::min)
+                    } else {
+                        Instant::now()
+                    }
                 }
                 Err(error) => {
                     let now = Instant::now();
@@ -214,27 +259,32 @@ impl<'r, T: Target> Copying<'r, T> {
             };
             sleep(ROUND_PAUSE).await;
             tokio::select! {
+                biased;
                 changed = source.changed() => changed?,
                 () = sleep_until(wake_at) => {}
             }
         }
     }
 
-    async fn round(&mut self, source: &impl Source) -> Result<(), Error> {
+    /// Returns false if steps are left for the next one.
+    async fn round(&mut self, source: &mut impl Source<T::Item>) -> Result<bool, Error> {
         let now = Instant::now();
         if self.read_at <= now {
             self.there = self.target.entries().await?;
             self.read_at = now + T::READ_INTERVAL;
             self.refusals.retain(|_, refusal| now < refusal.until + REFUSAL_PAUSE);
         }
-        let Plan { mut steps, present } = plan(source.listing(), &self.there, self.origin);
-        if self.must_delay_removals(&steps, source.position(), now) {
+        let Plan { mut steps, present } = plan(source.listing(&self.there), &self.there, self.origin);
+        if source.position().is_some_and(|position| self.must_delay_removals(&steps, position, now)) {
             steps.retain(|step| !step.is_removal());
         }
         steps.retain(|step| {
             let refusal = self.refusals.get(&step.id).filter(|refusal| refusal.after == step.after);
             refusal.is_none_or(|refusal| refusal.until <= now)
         });
+        let is_complete = steps.len() <= ROUND_STEPS_MAX;
+        steps.sort_by_key(|step| !step.stops_traffic());
+        steps.truncate(ROUND_STEPS_MAX);
         if steps.iter().any(Step::is_removal) {
             // If Rollcall has lost or restored its data, it refuses this.
             self.lock.renew().await?;
@@ -242,16 +292,17 @@ impl<'r, T: Target> Copying<'r, T> {
         self.lock.check()?;
         self.perform(steps, now).await?;
         if self.renew_at <= now {
-            let status = |id: &String| self.there.get(id).map(|entry| entry.instance.status);
-            let copies: Vec<_> = present.iter().filter_map(|id| Some((id.as_str(), status(id)?))).collect();
-            self.target.renew(&copies).await?;
+            let copies = present.iter().filter_map(|id| Some((id.as_str(), &self.there.get(id)?.instance)));
+            if self.target.renew(&copies.collect::<Vec<_>>()).await? {
+                self.read_at = now;
+            }
             self.renew_at = now + self.keep / 10;
         }
-        Ok(())
+        Ok(is_complete)
     }
 
     /// Whether the originals may be missing only because their registry has lost its data.
-    fn must_delay_removals(&mut self, steps: &[Step], position: Position, now: Instant) -> bool {
+    fn must_delay_removals(&mut self, steps: &[Step<T::Item>], position: Position, now: Instant) -> bool {
         let missing = steps.iter().filter(|step| step.is_removal()).count();
         self.caution.note_position(position, now);
         if !std::mem::replace(&mut self.has_begun, true) {
@@ -271,7 +322,7 @@ impl<'r, T: Target> Copying<'r, T> {
     }
 
     /// Ends at the first error that concerns more than one copy.
-    async fn perform(&mut self, steps: Vec<Step>, now: Instant) -> Result<(), Error> {
+    async fn perform(&mut self, steps: Vec<Step<T::Item>>, now: Instant) -> Result<(), Error> {
         let (target, mut refused) = (&self.target, 0);
         let results = stream::iter(steps).map(|step| async move {
             let result = target.perform(&step).await;
@@ -287,8 +338,11 @@ impl<'r, T: Target> Copying<'r, T> {
                     self.refusals.remove(&step.id);
                     apply(&mut self.there, step, self.origin);
                 }
-                Err(error) if error.is_transient() => return Err(error),
+                Err(error) if !error.concerns_one_copy() => return Err(error),
                 Err(error) => {
+                    // A part of the step may have been done.
+                    self.read_at = self.read_at.min(now + READ_DELAY);
+                    let until = Instant::now() + if error.is_rate_limit() { RETRY_PAUSE } else { REFUSAL_PAUSE };
                     let Step { id, after, .. } = step;
                     let reason = with_sources(&error);
                     if self.refusals.get(&id).is_none_or(|before| before.reason != reason) {
@@ -297,7 +351,7 @@ impl<'r, T: Target> Copying<'r, T> {
                             self.host.tell(&format!("the copy {id} cannot be changed in {}: {reason}", T::REGISTRY));
                         }
                     }
-                    self.refusals.insert(id, Refusal { after, reason, until: now + REFUSAL_PAUSE });
+                    self.refusals.insert(id, Refusal { after, reason, until });
                 }
             }
         }
@@ -306,4 +360,62 @@ impl<'r, T: Target> Copying<'r, T> {
         }
         Ok(())
     }
+}
+
+/// Repeats an attempt until it succeeds, or fails with an error that a retry cannot fix.
+pub(crate) async fn patiently<T>(
+    host: &dyn Host,
+    mut attempt: impl AsyncFnMut() -> Result<T, Error>,
+) -> Result<T, Error> {
+    let mut told = String::new();
+    loop {
+        let began_at = Instant::now();
+        let error = match attempt().await {
+            Err(error) if error.is_transient() => with_sources(&error),
+            result => return result,
+        };
+        // After a long attempt, the same error is a new outage.
+        if error != told || began_at.elapsed() > REFUSAL_PAUSE {
+            host.tell(&format!("{error}; trying again"));
+            told = error;
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Reports what a [`Reconciler`] would change first.
+pub(crate) async fn report_steps<T: Target>(
+    source: &mut impl Source<T::Item>,
+    target: &T,
+    origin: &str,
+    host: &dyn Host,
+) -> Result<(), Error> {
+    source.load().await?;
+    let there = target.entries().await?;
+    let steps = plan(source.listing(&there), &there, origin).steps;
+    steps.iter().filter_map(|step| Change::new(step, T::REGISTRY)).for_each(|change| host.report(&change));
+    Ok(())
+}
+
+/// Removes all copies of an origin, and then releases the lock.
+pub(crate) async fn remove_all<T: Target>(
+    target: &T,
+    origin: &str,
+    lock: &Lock,
+    host: &dyn Host,
+) -> Result<(), Error> {
+    let removal = async {
+        let no_originals = Listing { knows_others: true, ..Listing::default() };
+        for step in plan(&no_originals, &target.entries().await?, origin).steps {
+            target.perform(&step).await?;
+            Change::new(&step, T::REGISTRY).iter().for_each(|change| host.report(change));
+        }
+        Ok(())
+    };
+    let removed = tokio::select! {
+        removed = removal => removed,
+        error = lock.keep() => Err(error),
+    };
+    lock.release().await;
+    removed
 }

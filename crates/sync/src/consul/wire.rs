@@ -7,8 +7,8 @@ use rollcall_client::api::{Address, Host};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::instance::{COPIED_FROM, Instance, Status, scheme};
-use crate::plan::Entry;
+use super::instance::{Entry, Instance, Status, scheme};
+use crate::marks::COPIED_FROM;
 
 /// Consul shows a check with this id while a whole machine is in maintenance.
 const NODE_MAINTENANCE: &str = "_node_maintenance";

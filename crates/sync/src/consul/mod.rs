@@ -1,22 +1,32 @@
-//! Runs both directions, and starts each of them again after an outage.
+//! Copies instances between Consul and Rollcall while both registries run, so that services can move one by one.
+//!
+//! This file runs both directions, and starts each of them again after an outage. Then read `instance`, `wire` with
+//! `client`, `catalog` and `agent`, `rollcall`, `leftovers`.
+
+mod agent;
+mod catalog;
+mod client;
+pub(crate) mod instance;
+mod leftovers;
+pub(crate) mod rollcall;
+mod wire;
 
 use std::pin::pin;
 use std::time::Duration;
 
 use rollcall_client::{Client, with_sources};
-use tokio::time::sleep;
 
-use crate::agent::Agent;
-use crate::catalog::Catalog;
-use crate::consul::{Connection, Consul};
-use crate::copying::{Change, Copying, Host, Registry, Source, Target};
+use crate::copies::Copies;
 use crate::error::Error;
-use crate::leftovers::{self, Leftovers};
 use crate::lock::Lock;
-use crate::plan::{Caution, Listing, Position, plan};
-use crate::rollcall::{Copies, Originals};
-
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
+use crate::plan::{Caution, Position};
+use crate::reconciler::{Host, Reconciler, Registry, Target, Task, patiently, remove_all, report_steps};
+use agent::Agent;
+use catalog::Catalog;
+pub use client::Connection;
+use client::Consul;
+use leftovers::Leftovers;
+use rollcall::{ConsulForm, Originals};
 
 /// Which instances are copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +47,19 @@ pub struct Options {
     pub keep: Duration,
 }
 
+/// Does a task in the directions of `options`.
+///
+/// # Errors
+/// See [`Task`].
+pub async fn run(client: &Client, options: &Options, host: &dyn Host, task: Task<'_>) -> Result<(), Error> {
+    let copier = Copier { client, consul: Consul::new(&options.connection)?, options, host };
+    match task {
+        Task::Copy { shutdown } => copier.run(shutdown).await,
+        Task::Compare => copier.compare().await,
+        Task::Remove => copier.remove().await,
+    }
+}
+
 /// How copies name the registry of their original.
 struct Names {
     consul: String,
@@ -44,22 +67,18 @@ struct Names {
 }
 
 /// Copies in one or both directions.
-pub(crate) struct Copier<'s> {
+struct Copier<'s> {
     client: &'s Client,
     consul: Consul,
     options: &'s Options,
     host: &'s dyn Host,
 }
 
-impl<'s> Copier<'s> {
-    pub(crate) fn new(client: &'s Client, options: &'s Options, host: &'s dyn Host) -> Result<Self, Error> {
-        Ok(Self { client, consul: Consul::new(&options.connection)?, options, host })
-    }
-
-    pub(crate) async fn run(&self, shutdown: impl Future<Output = ()>) -> Result<(), Error> {
+impl Copier<'_> {
+    async fn run(&self, shutdown: impl Future<Output = ()>) -> Result<(), Error> {
         let mut shutdown = pin!(shutdown);
         let names = tokio::select! {
-            names = self.patiently(async || self.names().await) => names?,
+            names = patiently(self.host, async || self.names().await) => names?,
             () = &mut shutdown => return Ok(()),
         };
         let (lock_in, lock_out) = (self.lock(&names, Registry::Rollcall), self.lock(&names, Registry::Consul));
@@ -73,20 +92,20 @@ impl<'s> Copier<'s> {
     }
 
     /// Reports what [`Self::run`] would change first.
-    pub(crate) async fn compare(&self) -> Result<(), Error> {
+    async fn compare(&self) -> Result<(), Error> {
         let names = self.names().await?;
         if self.has_copies_in(Registry::Rollcall) {
-            self.report_steps(&mut self.catalog(), &self.copies(self.client, &names), &names.consul).await?;
+            report_steps(&mut self.catalog(), &self.copies(self.client, &names), &names.consul, self.host).await?;
         }
         if self.has_copies_in(Registry::Consul) {
             let mut originals = Originals::new(self.client, &self.options.services, Position::default());
-            self.report_steps(&mut originals, &self.agent(&names, None), &names.rollcall).await?;
+            report_steps(&mut originals, &self.agent(&names, None), &names.rollcall, self.host).await?;
         }
         Ok(())
     }
 
     /// Removes all copies. Fails if a process would make them again.
-    pub(crate) async fn remove(&self) -> Result<(), Error> {
+    async fn remove(&self) -> Result<(), Error> {
         let names = self.names().await?;
         if self.has_copies_in(Registry::Rollcall) {
             let lock = self.lock(&names, Registry::Rollcall);
@@ -121,15 +140,15 @@ impl<'s> Copier<'s> {
 
     /// The lock for copies in a registry.
     fn lock(&self, names: &Names, registry: Registry) -> Lock {
-        Lock::new(self.client, &names.consul, &registry.to_string())
+        Lock::new(self.client, &names.consul, &registry.to_string(), self.options.keep)
     }
 
     fn catalog(&self) -> Catalog<'_> {
         Catalog::new(&self.consul, &self.options.services, self.host)
     }
 
-    fn copies<'n>(&'n self, client: &Client, names: &'n Names) -> Copies<'n> {
-        Copies::new(client.clone(), &names.consul, self.options.keep, self.host)
+    fn copies<'n>(&'n self, client: &Client, names: &'n Names) -> Copies<'n, ConsulForm> {
+        Copies::new(ConsulForm::default(), client.clone(), &names.consul, self.options.keep, self.host)
     }
 
     /// The client for the cluster that has the lock.
@@ -145,9 +164,11 @@ impl<'s> Copier<'s> {
     async fn copy_in(&self, names: &Names, lock: &Lock) -> Result<(), Error> {
         let mut caution = Caution::default();
         loop {
-            self.begin(lock, &names.consul, Registry::Rollcall, None).await?;
+            self.begin(lock, None).await?;
             let (mut source, copies) = (self.catalog(), self.copies(&self.client_for(lock), names));
-            self.copy(&mut source, copies, &names.consul, lock, &mut caution).await?;
+            Reconciler::new(copies, &names.consul, self.options.keep, lock, &mut caution, self.host)
+                .run(&mut source)
+                .await?;
         }
     }
 
@@ -156,26 +177,20 @@ impl<'s> Copier<'s> {
         let mut caution = Caution::default();
         loop {
             let leftovers = Leftovers::new(self.agent(names, None), self.client, &self.options.services, self.host);
-            self.begin(lock, &names.rollcall, Registry::Consul, Some(leftovers)).await?;
+            self.begin(lock, Some(leftovers)).await?;
             let mut source = Originals::new(&self.client_for(lock), &self.options.services, lock.position());
             let agent = self.agent(names, lock.position().cluster);
             tokio::select! {
-                ended = self.copy(&mut source, agent, &names.rollcall, lock, &mut caution) => ended?,
+                ended = Reconciler::new(agent, &names.rollcall, self.options.keep, lock, &mut caution, self.host).run(&mut source) => ended?,
                 never = leftovers::watch(&self.consul, &names.rollcall, self.host) => match never {},
             }
         }
     }
 
     /// Waits until both registries answer and this process has the lock.
-    async fn begin(
-        &self,
-        lock: &Lock,
-        origin: &str,
-        registry: Registry,
-        mut leftovers: Option<Leftovers<'_>>,
-    ) -> Result<(), Error> {
+    async fn begin(&self, lock: &Lock, mut leftovers: Option<Leftovers<'_>>) -> Result<(), Error> {
         let mut told = None;
-        self.patiently(async || {
+        patiently(self.host, async || {
             // A process that cannot reach Consul must leave the lock to another one.
             let agent = self.consul.identity().await?.node_name;
             let acquired = lock.acquire(&agent).await;
@@ -188,74 +203,11 @@ impl<'s> Copier<'s> {
             }
             acquired
         })
-        .await?;
-        self.host.tell(&format!("copying from {origin} to {registry}"));
-        Ok(())
-    }
-
-    /// Copies until an outage begins or the lock is lost. Fails if that cannot end by itself.
-    async fn copy<T: Target>(
-        &self,
-        source: &mut impl Source,
-        target: T,
-        origin: &str,
-        lock: &Lock,
-        caution: &mut Caution,
-    ) -> Result<(), Error> {
-        let copying = Copying::new(target, origin, self.options.keep, lock, caution, self.host);
-        let error = tokio::select! {
-            ended = copying.run(source) => match ended {
-                Err(error) => error,
-            },
-            error = lock.keep() => error,
-        };
-        // A process that reaches both registries can continue.
-        lock.release().await;
-        if error.is_transient() {
-            self.host.tell(&format!("{}; all copies in {} stay as they are", with_sources(&error), T::REGISTRY));
-            return Ok(());
-        }
-        Err(error)
-    }
-
-    /// Repeats an attempt until it succeeds, or fails with an error that a retry cannot fix.
-    async fn patiently<T>(&self, mut attempt: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
-        let mut told = String::new();
-        loop {
-            let error = match attempt().await {
-                Err(error) if error.is_transient() => with_sources(&error),
-                result => return result,
-            };
-            if error != told {
-                self.host.tell(&format!("{error}; trying again"));
-                told = error;
-            }
-            sleep(RETRY_PAUSE).await;
-        }
-    }
-
-    async fn report_steps<T: Target>(&self, source: &mut impl Source, target: &T, origin: &str) -> Result<(), Error> {
-        source.load().await?;
-        let steps = plan(source.listing(), &target.entries().await?, origin).steps;
-        steps.iter().filter_map(|step| Change::new(step, T::REGISTRY)).for_each(|change| self.host.report(&change));
-        Ok(())
+        .await
     }
 
     async fn remove_copies<T: Target>(&self, target: &T, origin: &str, lock: &Lock) -> Result<(), Error> {
         lock.acquire(&self.consul.identity().await?.node_name).await?;
-        let removed = self.remove_each(target, origin).await;
-        lock.release().await;
-        removed
-    }
-
-    async fn remove_each<T: Target>(&self, target: &T, origin: &str) -> Result<(), Error> {
-        let no_originals = Listing { knows_others: true, ..Listing::default() };
-        for step in plan(&no_originals, &target.entries().await?, origin).steps {
-            target.perform(&step).await?;
-            if let Some(change) = Change::new(&step, T::REGISTRY) {
-                self.host.report(&change);
-            }
-        }
-        Ok(())
+        remove_all(target, origin, lock, self.host).await
     }
 }

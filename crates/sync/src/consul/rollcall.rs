@@ -1,33 +1,24 @@
-//! Rollcall as the place of originals, and of copies. The SDK keeps both lists up to date.
+//! Rollcall as the place of originals, and of copies.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use rollcall_client::api::{Capability, Kind, Locality, RegisterRequest, ServiceObject, Status as ReportedStatus};
 use rollcall_client::{Client, Directory, Filters, Updates};
 use serde_json::{Map, Value};
 
-use crate::copying::{Host, Registry, Source, Target};
+use super::instance::{Entries, Entry, Instance, Listing, Status};
+use super::wire::fit;
+use crate::copies::{Copies, Form};
 use crate::error::Error;
-use crate::instance::{COPIED_FROM, Instance, SHORTENED, Status};
-use crate::plan::{Entries, Entry, Listing, Position, Step};
-use crate::trim::trim;
-use crate::wire::fit;
+use crate::marks::{COPIED_FROM, PLATFORM, TEXT_BYTES_MAX};
+use crate::plan::Position;
+use crate::reconciler::Source;
 
 /// A node accepts 256 names in a filter. With more services, it sends all instances.
 const FILTER_NAMES_MAX: usize = 256;
 
-/// A node accepts 10,000.
-const HEARTBEATS_MAX: usize = 5_000;
-
-/// Ids, names, versions and places have at most this length.
-pub(crate) const TEXT_BYTES_MAX: usize = 256;
-
-/// How many parts that a copy lacks are named. The others are only counted.
-const PARTS_TOLD_MAX: usize = 20;
-
-/// The instances that are no copies.
+/// The instances that are no copies from a registry.
 pub(crate) struct Originals<'o> {
     directory: Directory,
     updates: Updates,
@@ -41,11 +32,8 @@ impl<'o> Originals<'o> {
     /// `position` is a recent one of the registry.
     pub(crate) fn new(client: &Client, services: &'o [String], position: Position) -> Self {
         let names = if services.len() <= FILTER_NAMES_MAX { services } else { &[] };
-        let filters = Filters {
-            names: names.iter().map(|name| Filters::escape(name)).collect(),
-            selectors: vec![format!("!{COPIED_FROM}")],
-            ..Filters::default()
-        };
+        let filters =
+            Filters { names: names.iter().map(|name| Filters::escape(name)).collect(), ..Filters::default() };
         let directory = Directory::start(client, filters);
         let updates = directory.updates();
         let listing = Listing { knows_others: true, ..Listing::default() };
@@ -56,8 +44,10 @@ impl<'o> Originals<'o> {
         let is_selected = |service: &ServiceObject| self.services.is_empty() || self.services.contains(&service.name);
         let entry = |service: &ServiceObject| {
             service.address().filter(|address| address.is_usable())?;
-            let Entry { instance, copied_from } = entry(service, service.status)?;
-            Some((service.id.clone(), Entry { instance: fit(instance), copied_from }))
+            let Entry { mut instance, copied_from } = entry(service, service.status)?;
+            // Consul's clients must still find a service that has moved from `consul.d` to `sync files`.
+            let is_original = copied_from.is_none() || instance.meta.remove(PLATFORM).is_some();
+            is_original.then(|| (service.id.clone(), Entry { instance: fit(instance), copied_from: None }))
         };
         let services = self.directory.services();
         let selected = services.iter().map(|service| &**service).filter(|service| is_selected(service));
@@ -65,7 +55,7 @@ impl<'o> Originals<'o> {
     }
 }
 
-impl Source for Originals<'_> {
+impl Source<Instance> for Originals<'_> {
     async fn load(&mut self) -> Result<(), Error> {
         ready(&self.directory).await?;
         self.read();
@@ -81,105 +71,58 @@ impl Source for Originals<'_> {
         Ok(())
     }
 
-    fn listing(&self) -> &Listing {
+    fn listing(&mut self, _: &Entries) -> &Listing {
         &self.listing
     }
 
-    fn position(&self) -> Position {
-        self.position.clone()
+    fn position(&self) -> Option<Position> {
+        Some(self.position.clone())
     }
 }
 
-/// A copy that lacks parts of its original.
+/// The tags of a copy that lacks some of its original's.
 struct Trimmed {
     kept_tags: BTreeSet<String>,
     all_tags: BTreeSet<String>,
-    lacks: Vec<String>,
 }
 
-/// The copies of a registry's instances.
-pub(crate) struct Copies<'c> {
-    client: Client,
-    directory: Directory,
-    origin: &'c str,
-    ttl_ms: u32,
-    host: &'c dyn Host,
+/// A copy of a Consul service is compared field by field.
+#[derive(Default)]
+pub(crate) struct ConsulForm {
     /// By id.
     trimmed: RefCell<BTreeMap<String, Trimmed>>,
 }
 
-impl<'c> Copies<'c> {
-    pub(crate) fn new(client: Client, origin: &'c str, keep: Duration, host: &'c dyn Host) -> Self {
-        let selectors = vec![format!("{COPIED_FROM}={}", Filters::escape(origin))];
-        let directory = Directory::start(&client, Filters { selectors, ..Filters::default() });
-        let ttl_ms = u32::try_from(keep.as_millis()).unwrap_or(u32::MAX);
-        Self { client, directory, origin, ttl_ms, host, trimmed: RefCell::default() }
-    }
+impl Form for ConsulForm {
+    type Item = Instance;
 
-    /// Registers as much of an instance as the node accepts, and says once what is missing.
-    async fn register(&self, id: &str, instance: &Instance) -> Result<(), Error> {
-        let mut registration = registration(id, instance, self.origin, self.ttl_ms);
-        let mut lacks = Vec::from_iter(id.contains(SHORTENED).then(|| "the end of its id (too long)".to_owned()));
-        while let Err(error) = self.client.register(&registration).await {
-            let parts = trim(&mut registration, &error);
-            if parts.is_empty() {
-                return Err(Error::rollcall("register a copy")(error));
-            }
-            lacks.extend(parts);
-        }
-        let before = self.trimmed.borrow_mut().remove(id);
-        if lacks.is_empty() {
-            return Ok(());
-        }
-        if lacks.len() > PARTS_TOLD_MAX {
-            let more = lacks.split_off(PARTS_TOLD_MAX).len();
-            lacks.push(format!("and {more} more"));
-        }
-        if before.is_none_or(|before| before.lacks != lacks) {
-            self.host.tell(&format!("left out of the copy {id} in rollcall: {}", lacks.join(", ")));
-        }
-        let (kept_tags, all_tags) = (registration.tags.into_iter().flatten().collect(), instance.tags.clone());
-        self.trimmed.borrow_mut().insert(id.to_owned(), Trimmed { kept_tags, all_tags, lacks });
-        Ok(())
-    }
-}
-
-impl Target for Copies<'_> {
-    const REGISTRY: Registry = Registry::Rollcall;
-    const READ_INTERVAL: Duration = Duration::from_secs(60);
-
-    async fn entries(&self) -> Result<Entries, Error> {
-        ready(&self.directory).await?;
-        let reported = |service: &ServiceObject| service.reported_status.unwrap_or(service.status);
-        let entry = |service: &ServiceObject| Some((service.id.clone(), entry(service, reported(service))?));
-        let mut entries: Entries = self.directory.services().iter().filter_map(|service| entry(service)).collect();
+    fn read(&self, service: &ServiceObject) -> Result<Option<Instance>, Error> {
+        let status = service.reported_status.unwrap_or(service.status);
+        let Some(Entry { mut instance, .. }) = entry(service, status) else { return Ok(None) };
         // A trimmed copy counts as complete. Otherwise it would be registered again and again.
-        self.trimmed.borrow_mut().retain(|id, trimmed| {
-            let copy = entries.get_mut(id).filter(|copy| copy.instance.tags == trimmed.kept_tags);
-            let Some(copy) = copy else { return false };
-            copy.instance.tags.clone_from(&trimmed.all_tags);
-            true
-        });
-        Ok(entries)
-    }
-
-    async fn perform(&self, step: &Step) -> Result<(), Error> {
-        match &step.after {
-            Some(instance) => self.register(&step.id, instance).await,
-            None => match self.client.deregister(&step.id, None).await {
-                Err(error) if error.code() == Some("not_found") => Ok(()),
-                result => result.map(drop).map_err(Error::rollcall("deregister a copy")),
-            },
+        if let Some(trimmed) = self.trimmed.borrow().get(&service.id).filter(|it| it.kept_tags == instance.tags) {
+            instance.tags.clone_from(&trimmed.all_tags);
         }
+        Ok(Some(instance))
     }
 
-    async fn renew(&self, copies: &[(&str, Status)]) -> Result<(), Error> {
-        let leases = copies.iter().filter_map(|(id, _)| Some(self.directory.get(id)?.lease.id));
-        for leases in leases.collect::<Vec<_>>().chunks(HEARTBEATS_MAX) {
-            // A copy that is lost is registered again after the next comparison.
-            self.client.heartbeats(leases).await.map_err(Error::rollcall("renew the leases of copies"))?;
+    async fn write(
+        &self,
+        copies: &Copies<'_, Self>,
+        id: &str,
+        _: Option<&Instance>,
+        after: &Instance,
+    ) -> Result<(), Error> {
+        let kept_tags = BTreeSet::from_iter(copies.register(id, registration(after), None).await?.tags);
+        self.forget(id);
+        if kept_tags != after.tags {
+            self.trimmed.borrow_mut().insert(id.to_owned(), Trimmed { kept_tags, all_tags: after.tags.clone() });
         }
         Ok(())
+    }
+
+    fn forget(&self, id: &str) {
+        self.trimmed.borrow_mut().remove(id);
     }
 }
 
@@ -237,40 +180,43 @@ fn entry(service: &ServiceObject, status: ReportedStatus) -> Option<Entry> {
     Some(Entry { instance, copied_from })
 }
 
+fn is_name(text: &&str) -> bool {
+    (1..=TEXT_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control)
+}
+
 /// Some metadata has a meaning in Consul's clients. Rollcall has fields for it.
-fn registration(id: &str, instance: &Instance, origin: &str, ttl_ms: u32) -> RegisterRequest {
-    let is_name = |text: &&str| (1..=TEXT_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control);
-    let field = |key: &str| {
-        let text = instance.meta.get(key).map(|text| text.trim());
-        text.filter(is_name).map(str::to_owned)
-    };
-    let names = instance.meta.get("capabilities").map(String::as_str).unwrap_or_default().split(',').map(str::trim);
+pub(crate) fn from_meta(meta: &BTreeMap<String, String>) -> RegisterRequest {
+    let field = |key: &str| meta.get(key).map(|text| text.trim()).filter(is_name).map(str::to_owned);
+    let names = meta.get("capabilities").map(String::as_str).unwrap_or_default().split(',').map(str::trim);
     let names: BTreeSet<_> = names.filter(is_name).collect();
     let locality = Locality { region: field("region"), zone: field("zone"), ..Locality::default() };
-    let metadata = instance.meta.iter().map(|(key, value)| (key.clone(), Value::from(value.as_str())));
-    let mark = (COPIED_FROM.to_owned(), Value::from(origin));
+    let metadata = meta.iter().map(|(key, value)| (key.clone(), Value::from(value.as_str())));
+    RegisterRequest {
+        kind: Some(Kind::Service),
+        version: field("version"),
+        capabilities: Some(names.into_iter().map(|name| Capability::Name(name.to_owned())).collect()),
+        metadata: Some(metadata.collect::<Map<_, _>>()),
+        locality: (locality != Locality::default()).then_some(locality),
+        ..RegisterRequest::default()
+    }
+}
+
+fn registration(instance: &Instance) -> RegisterRequest {
     // If there are too many, those that a node refuses anyway must not take the place of others.
     let mut tags = Vec::from_iter(instance.tags.iter().cloned());
     tags.sort_by_key(|tag| !is_name(&tag.as_str()));
     RegisterRequest {
-        id: Some(id.to_owned()),
         name: instance.service.clone(),
-        kind: Some(Kind::Service),
-        version: field("version"),
         tags: Some(tags),
         url: instance.url(),
-        capabilities: Some(names.into_iter().map(|name| Capability::Name(name.to_owned())).collect()),
-        metadata: Some(metadata.chain([mark]).collect::<Map<_, _>>()),
-        locality: (locality != Locality::default()).then_some(locality),
         weight: Some(instance.weight),
-        ttl_ms: Some(ttl_ms),
         status: Some(match instance.status {
             Status::Passing => ReportedStatus::Active,
             Status::Warning => ReportedStatus::Degraded,
             Status::Critical => ReportedStatus::Error,
             Status::Maintenance => ReportedStatus::Maintenance,
         }),
-        ..RegisterRequest::default()
+        ..from_meta(&instance.meta)
     }
 }
 
@@ -316,9 +262,9 @@ mod tests {
                 weight: 10,
                 status: Status::Maintenance,
             };
-            let registration = registration("x:1", &instance, "x", 60_000);
+            let registration = registration(&instance);
             let service = service(&serde_json::to_value(&registration).expect("JSON"));
-            let expected = Entry { instance, copied_from: Some("x".to_owned()) };
+            let expected = Entry { instance, copied_from: None };
             assert_eq!(entry(&service, service.status), Some(expected), "{meta:?}");
         }
     }

@@ -10,9 +10,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::instance::Entries;
+use super::wire::{Check, Health, Service, status};
 use crate::error::Error;
-use crate::plan::Entries;
-use crate::wire::{Check, Health, Service, status};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -12,11 +12,12 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use rollcall_client::with_sources;
 use tokio::time::{Instant, sleep};
 
-use crate::consul::{After, Answer, Consul};
-use crate::copying::{Host, OUTAGE_MIN, Source};
+use super::client::{After, Answer, Consul};
+use super::instance::{Entries, Entry, Instance, Listing};
 use crate::error::Error;
-use crate::plan::{Entries, Entry, Listing, Position};
-use crate::rollcall::TEXT_BYTES_MAX;
+use crate::marks::short_copy_id;
+use crate::plan::Position;
+use crate::reconciler::{Host, OUTAGE_MIN, Source};
 
 /// An agent accepts 200 connections of one client by default, and some operators allow only 80.
 const QUERIES_MAX: usize = 50;
@@ -89,11 +90,7 @@ impl<'c> Catalog<'c> {
             queries: FuturesUnordered::new(),
             names: BTreeSet::new(),
             // Services that are not selected have no originals.
-            listing: Listing {
-                knows_others: !services.is_empty(),
-                id_bytes_max: Some(TEXT_BYTES_MAX),
-                ..Listing::default()
-            },
+            listing: Listing { knows_others: !services.is_empty(), copy_id: short_copy_id, ..Listing::default() },
             position: 0,
             failing_since: None,
         };
@@ -236,7 +233,7 @@ async fn ask(consul: &Consul, service: Option<&str>, after: After) -> Result<Ans
     })
 }
 
-impl Source for Catalog<'_> {
+impl Source<Instance> for Catalog<'_> {
     async fn load(&mut self) -> Result<(), Error> {
         while self.followed.values().any(|followed| !followed.is_loaded) {
             self.next().await?;
@@ -253,21 +250,21 @@ impl Source for Catalog<'_> {
         Ok(())
     }
 
-    fn listing(&self) -> &Listing {
+    fn listing(&mut self, _: &Entries) -> &Listing {
         &self.listing
     }
 
-    fn position(&self) -> Position {
-        Position { cluster: None, index: self.position }
+    fn position(&self) -> Option<Position> {
+        Some(Position { cluster: None, index: self.position })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consul::Connection;
-    use crate::copying::Change;
-    use crate::instance::{Instance, Status};
+    use crate::consul::client::Connection;
+    use crate::consul::instance::Status;
+    use crate::reconciler::Change;
 
     struct Silent;
 

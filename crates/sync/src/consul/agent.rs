@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
-use crate::consul::Consul;
-use crate::copying::{REQUESTS_MAX, Registry, Target};
+use super::client::Consul;
+use super::instance::{Entries, Instance, Status, Step};
+use super::wire::{Check, check_id, check_status, registration};
 use crate::error::Error;
-use crate::instance::Status;
-use crate::plan::{Entries, Step};
-use crate::wire::{Check, check_id, check_status, registration};
+use crate::plan::Item;
+use crate::reconciler::{REQUESTS_MAX, Registry, Target};
 
 /// In the output of a check, the cluster of the original follows this. So it is known after a restart.
 const CLUSTER: &str = ", cluster ";
@@ -42,6 +42,8 @@ impl Agent<'_> {
 }
 
 impl Target for Agent<'_> {
+    type Item = Instance;
+
     const REGISTRY: Registry = Registry::Consul;
     /// Nothing else shows that the agent has ended, or has come back without its data.
     const READ_INTERVAL: Duration = Duration::from_secs(5);
@@ -69,14 +71,14 @@ impl Target for Agent<'_> {
         Ok(())
     }
 
-    async fn renew(&self, copies: &[(&str, Status)]) -> Result<(), Error> {
-        let updates = stream::iter(copies).map(|(id, status)| async move {
-            match self.update(id, *status).await {
+    async fn renew(&self, copies: &[(&str, &Instance)]) -> Result<bool, Error> {
+        let updates = stream::iter(copies).map(|(id, copy)| async move {
+            match self.update(id, copy.status).await {
                 // The agent may have lost this copy. The next comparison shows that.
                 Err(error) if !error.is_transient() => Ok(()),
                 result => result,
             }
         });
-        updates.buffer_unordered(REQUESTS_MAX).try_collect().await
+        updates.buffer_unordered(REQUESTS_MAX).try_collect().await.map(|()| false)
     }
 }

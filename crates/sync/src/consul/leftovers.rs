@@ -11,13 +11,14 @@ use futures_util::stream::{self, StreamExt};
 use rollcall_client::Client;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::agent::Agent;
-use crate::consul::Consul;
-use crate::copying::{Change, Host, OUTAGE_MIN, REQUESTS_MAX, Registry, Source, Target};
+use super::agent::Agent;
+use super::client::Consul;
+use super::instance::{Entries, Listing, Step};
+use super::rollcall::Originals;
 use crate::error::Error;
 use crate::lock::Lock;
-use crate::plan::{Entries, Listing, Position, RETURN_TIME_MAX, Step, is_copy, plan};
-use crate::rollcall::Originals;
+use crate::plan::{Position, RETURN_TIME_MAX, is_copy, plan};
+use crate::reconciler::{Change, Host, OUTAGE_MIN, REQUESTS_MAX, Registry, Source, Target};
 
 /// Consul's servers read all checks for each search.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(15);
@@ -40,7 +41,7 @@ impl<'l> Leftovers<'l> {
     /// Removes the copies that clients no longer need, and updates the others. `own` is the name of the agent.
     pub(crate) async fn clear(&mut self, lock: &Lock, own: &str) -> Result<(), Error> {
         // If both processes use one agent, its copies are the current ones.
-        let Some(holder) = lock.holder().await?.filter(|holder| holder.agent != own) else { return Ok(()) };
+        let Some(holder) = lock.holder().await?.filter(|holder| holder.place != own) else { return Ok(()) };
         let (origin, here) = (self.agent.origin, self.agent.entries().await?);
         if !here.values().any(|entry| is_copy(entry, origin)) {
             return Ok(());
@@ -50,8 +51,8 @@ impl<'l> Leftovers<'l> {
         let Ok(loaded) = timeout(OUTAGE_MIN, originals.load()).await else { return Ok(()) };
         loaded?;
         self.agent.cluster.clone_from(&holder.cluster);
-        let replaced = self.agent.consul.ids_at(&holder.agent).await?;
-        let mut steps = steps(originals.listing(), &here, &replaced, origin);
+        let replaced = self.agent.consul.ids_at(&holder.place).await?;
+        let mut steps = steps(originals.listing(&here), &here, &replaced, origin);
         let earlier = self.agent.copies_of_other_clusters().await?;
         let may_return =
             |step: &Step| step.is_removal() && earlier.contains(&step.id) && !replaced.contains(&step.id);

@@ -1,0 +1,139 @@
+//! Requests to a Docker engine, in the engine's own version of the API.
+
+use std::cell::Cell;
+use std::future::ready;
+
+use bollard::Docker;
+use bollard::errors::Error as DockerError;
+use bollard::models::{ContainerInspectResponse, ContainerSummary, EventMessage};
+use bollard::query_parameters::EventsOptions;
+use futures_util::stream::{self, LocalBoxStream};
+use futures_util::{Stream, StreamExt, TryStreamExt};
+use http::{Method, Uri};
+use jiff::Timestamp;
+use tokio::time::Instant;
+
+use crate::error::{Error, causes};
+use crate::platform::in_time;
+
+const CONNECT: &str = "reach Docker (DOCKER_HOST, or /var/run/docker.sock)";
+const READ_EVENTS: &str = "read Docker's events";
+
+/// A container may have changed.
+pub(super) struct Event {
+    pub(super) container: String,
+    /// The signal that it got, and when.
+    pub(super) signal: Option<(i32, Timestamp)>,
+}
+
+pub(super) struct Engine {
+    docker: Docker,
+    pub(super) id: Option<String>,
+    /// The last event, or else the connection, by the engine's clock and by ours. So the clocks cannot drift apart.
+    heard_at: Cell<(Timestamp, Instant)>,
+}
+
+impl Engine {
+    pub(super) async fn connect() -> Result<Self, Error> {
+        let docker = Docker::connect_with_defaults().map_err(|error| match error {
+            DockerError::SocketNotFoundError(_) => Error::platform(CONNECT, &error),
+            _ => Error::setup(CONNECT, &error),
+        })?;
+        // The library would try `HEAD` first.
+        let docker = docker.with_request_modifier(|mut request| {
+            *request.method_mut() = Method::GET;
+            request
+        });
+        let version = ask(CONNECT, docker.ping_info()).await?.api_version;
+        // The library negotiates no version above its own, and an engine refuses those that are too old.
+        let docker = docker.with_request_modifier(move |mut request| {
+            if let Some(uri) = version.as_deref().and_then(|version| with_version(request.uri(), version)) {
+                *request.uri_mut() = uri;
+            }
+            request
+        });
+        let info = ask("read Docker's /info", docker.info()).await?;
+        let time = info.system_time.and_then(|time| time.parse().ok()).unwrap_or_else(Timestamp::now);
+        Ok(Self { docker, id: info.id.filter(|id| !id.is_empty()), heard_at: Cell::new((time, Instant::now())) })
+    }
+
+    pub(super) fn now(&self) -> Timestamp {
+        let (time, instant) = self.heard_at.get();
+        time.checked_add(instant.elapsed()).unwrap_or(Timestamp::MAX)
+    }
+
+    /// The engine remembers its last 256.
+    pub(super) async fn past_events(&self) -> Result<Vec<Event>, Error> {
+        let events = self.events_between(Timestamp::constant(1, 0), Some(self.heard_at.get().0));
+        in_time(READ_EVENTS, events.try_collect()).await?
+    }
+
+    /// All from the last one on. Ends with an error.
+    pub(super) fn events(&self) -> LocalBoxStream<'_, Result<Event, Error>> {
+        let end = Error::Platform { action: READ_EVENTS.to_owned(), reason: "the engine ended them".to_owned() };
+        self.events_between(self.heard_at.get().0, None).chain(stream::iter([Err(end)])).boxed_local()
+    }
+
+    fn events_between(&self, since: Timestamp, until: Option<Timestamp>) -> impl Stream<Item = Result<Event, Error>> {
+        let text = |time: Timestamp| format!("{}.{:09}", time.as_second(), time.subsec_nanosecond());
+        // A filter by label would hide the events of networks.
+        let filters = [("type".to_owned(), vec!["container".to_owned(), "network".to_owned()])];
+        let options =
+            EventsOptions { since: Some(text(since)), until: until.map(text), filters: Some(filters.into()) };
+        let messages = self.docker.events(Some(options)).map_err(|error| Error::platform(READ_EVENTS, &error));
+        let messages = messages.inspect_ok(move |message| {
+            if let Some(time) = time(message).filter(|time| until.is_none() && since < *time) {
+                self.heard_at.set((time, Instant::now()));
+            }
+        });
+        messages.try_filter_map(|message| ready(Ok(event(message))))
+    }
+
+    pub(super) async fn list(&self) -> Result<Vec<ContainerSummary>, Error> {
+        ask("list the containers", self.docker.list_containers(None)).await
+    }
+
+    /// None if the container is gone. One that shares the network of another gets that one's addresses.
+    pub(super) async fn inspect(&self, id: &str) -> Result<Option<ContainerInspectResponse>, String> {
+        let Some(mut container) = self.inspect_one(id).await? else { return Ok(None) };
+        let mode = container.host_config.as_ref().and_then(|config| config.network_mode.as_deref());
+        if let Some(owner) = mode.and_then(|mode| mode.strip_prefix("container:")) {
+            container.network_settings = self.inspect_one(owner).await?.and_then(|owner| owner.network_settings);
+        }
+        Ok(Some(container))
+    }
+
+    async fn inspect_one(&self, id: &str) -> Result<Option<ContainerInspectResponse>, String> {
+        match in_time("inspect it", self.docker.inspect_container(id, None))
+            .await
+            .map_err(|error| error.to_string())?
+        {
+            Err(DockerError::DockerResponseServerError { status_code: 404, .. }) => Ok(None),
+            result => result.map(Some).map_err(|error| causes(&error)),
+        }
+    }
+}
+
+async fn ask<T>(action: &str, request: impl Future<Output = Result<T, DockerError>>) -> Result<T, Error> {
+    in_time(action, request).await?.map_err(|error| Error::platform(action, &error))
+}
+
+fn with_version(uri: &Uri, version: &str) -> Option<Uri> {
+    let mut parts = uri.clone().into_parts();
+    parts.path_and_query = Some(format!("/v{version}{}", uri.path_and_query()?).parse().ok()?);
+    Uri::from_parts(parts).ok()
+}
+
+fn time(message: &EventMessage) -> Option<Timestamp> {
+    Timestamp::from_nanosecond(message.time_nano?.into()).ok()
+}
+
+/// None for the events that each health check causes.
+fn event(message: EventMessage) -> Option<Event> {
+    let time = time(&message);
+    let (action, actor) = (message.action.filter(|action| !action.starts_with("exec_"))?, message.actor?);
+    let mut attributes = actor.attributes.unwrap_or_default();
+    let signal = attributes.get("signal").filter(|_| action == "kill").and_then(|signal| signal.parse().ok());
+    let container = if action.ends_with("connect") { attributes.remove("container") } else { actor.id };
+    Some(Event { container: container?, signal: signal.zip(time) })
+}

@@ -1,0 +1,117 @@
+//! A check of a file, and one run of it.
+
+use std::io;
+use std::process::Stdio;
+use std::time::Duration;
+
+use rollcall_client::api::Status;
+use rollcall_node::checks::{LocalProbe, LocalProber};
+use rollcall_registry::Verdict;
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::io::AsyncReadExt;
+use tokio::net::lookup_host;
+use tokio::net::unix::pipe;
+use tokio::process::{Child, Command};
+use tokio::time::timeout;
+
+use super::machine::connect_udp;
+
+/// How much of a script's output the log gets.
+const OUTPUT_BYTES_MAX: usize = 300;
+
+pub(super) struct Check {
+    /// File and line.
+    pub(super) place: String,
+    pub(super) kind: Kind,
+    /// Until there is a verdict.
+    pub(super) first: Status,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Routine(Routine),
+    /// Has the health of the service with this id.
+    Alias(String),
+    /// Fails for this reason. Without its check, a dead service would get traffic.
+    Impossible(&'static str),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Routine {
+    pub(super) test: Test,
+    pub(super) interval: Duration,
+    pub(super) timeout: Duration,
+    /// How many results in a row change the verdict.
+    pub(super) passes: u32,
+    pub(super) failures: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Test {
+    Probe(LocalProbe),
+    /// Host and port.
+    Udp(String),
+    /// A program and its arguments. Never empty.
+    Script(Vec<String>),
+}
+
+impl Routine {
+    /// Returns the result and its cause.
+    pub(super) async fn run(&self, prober: &LocalProber) -> (Verdict, String) {
+        let result = match &self.test {
+            Test::Probe(probe) => Ok(prober.run(probe, self.timeout).await),
+            Test::Udp(address) => send_datagram(address, self.timeout).await.map_err(|error| error.to_string()),
+            Test::Script(args) => match timeout(self.timeout, run_script(args)).await {
+                Ok(result) => result.map_err(|error| format!("cannot run {}: {error}", args[0])),
+                Err(_) => Err(format!("the script did not end within {:?}", self.timeout)),
+            },
+        };
+        result.unwrap_or_else(|reason| (Verdict::Error, reason))
+    }
+}
+
+/// As in Consul, silence passes: only a closed port shows a failure.
+async fn send_datagram(address: &str, limit: Duration) -> io::Result<(Verdict, String)> {
+    let address = timeout(limit, lookup_host(address)).await??.min().ok_or(io::ErrorKind::NotFound)?;
+    let socket = connect_udp(address).await?;
+    socket.send(b"rollcall").await?;
+    timeout(limit, socket.recv(&mut [0])).await.unwrap_or(Ok(0))?;
+    Ok((Verdict::Healthy, String::new()))
+}
+
+/// Ends a script that still runs, and the programs that it has started.
+struct Script(Child);
+
+impl Drop for Script {
+    fn drop(&mut self) {
+        if let Some(group) = self.0.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
+            // It may have ended just now.
+            let _ = kill_process_group(group, Signal::KILL);
+        }
+    }
+}
+
+async fn run_script(args: &[String]) -> io::Result<(Verdict, String)> {
+    let (reader, writer) = io::pipe()?;
+    let mut command = Command::new(&args[0]);
+    command.args(&args[1..]).env_remove("ROLLCALL_TOKEN").process_group(0);
+    // `command` keeps the pipe open, so no read returns its end.
+    let mut script = Script(command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn()?);
+    let (mut reader, mut output, mut buffer) =
+        (pipe::Receiver::from_owned_fd(reader.into())?, Vec::new(), vec![0; 8 << 10]);
+    let status = loop {
+        tokio::select! {
+            read = reader.read(&mut buffer) => output.extend(buffer[..read?].iter().take(OUTPUT_BYTES_MAX - output.len())),
+            // A program that it has left behind may never close the pipe.
+            status = script.0.wait() => break status?,
+        }
+    };
+    let last = rustix::io::read(&reader, &mut buffer[..OUTPUT_BYTES_MAX - output.len()]).unwrap_or(0);
+    output.extend(&buffer[..last]);
+    let verdict = match status.code() {
+        Some(0) => Verdict::Healthy,
+        Some(1) => Verdict::Degraded,
+        _ => Verdict::Error,
+    };
+    Ok((verdict, format!("{status}, output: {:?}", String::from_utf8_lossy(&output).trim())))
+}

@@ -1,0 +1,101 @@
+//! The status of each service, from the checks in all files.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rollcall_client::api::Status;
+
+use super::check::{Check, Kind, Routine, Test};
+use super::checker::Checker;
+use super::definition::{Definitions, Service};
+
+/// The worst is the last.
+const ORDER: [Status; 4] = [Status::Active, Status::Degraded, Status::Error, Status::Maintenance];
+
+pub(super) struct Health<'d> {
+    /// By id. Of two with one id, the first counts.
+    services: BTreeMap<&'d str, &'d Service>,
+    /// See [`Definitions::checks`].
+    outer_checks: Vec<&'d (Option<String>, Check)>,
+    allows_scripts: bool,
+}
+
+impl<'d> Health<'d> {
+    pub(super) fn new(files: &[&'d Definitions], allows_scripts: bool) -> Self {
+        let services = files.iter().flat_map(|file| &file.services).rev().map(|service| (&*service.id, service));
+        Self {
+            services: services.collect(),
+            outer_checks: files.iter().flat_map(|file| &file.checks).collect(),
+            allows_scripts,
+        }
+    }
+
+    fn checks(&self, service: &'d Service) -> impl Iterator<Item = &'d Check> {
+        let outer = self.outer_checks.iter().filter(|(id, _)| id.as_ref().is_none_or(|id| *id == service.id));
+        service.checks.iter().chain(outer.map(|(_, check)| check))
+    }
+
+    fn may_run(&self, routine: &Routine) -> bool {
+        self.allows_scripts || !matches!(routine.test, Test::Script(_))
+    }
+
+    pub(super) fn routines(&self) -> Vec<&'d Routine> {
+        let routine = |check: &'d Check| match &check.kind {
+            Kind::Routine(routine) if self.may_run(routine) => Some(routine),
+            _ => None,
+        };
+        self.services.values().flat_map(|service| self.checks(service)).filter_map(routine).collect()
+    }
+
+    /// Notes for checks whose service does not exist.
+    pub(super) fn strays(&self) -> impl Iterator<Item = String> {
+        self.outer_checks.iter().filter_map(|(id, check)| {
+            let id = id.as_deref().filter(|id| !self.services.contains_key(id))?;
+            Some(format!("skipped {}: no service has the id `{id}`", check.place))
+        })
+    }
+
+    /// Also returns whether the status still depends on a first verdict. Notes each check that does not pass.
+    pub(super) fn status(
+        &self,
+        service: &'d Service,
+        checker: &Checker,
+        notes: &mut BTreeSet<String>,
+    ) -> (Status, bool) {
+        let (mut checks, mut seen) = (Vec::from_iter(self.checks(service)), BTreeSet::from([&service.id]));
+        let (mut known, mut assumed) = (service.status, None);
+        while let Some(check) = checks.pop() {
+            let outcome = match &check.kind {
+                Kind::Routine(routine) if self.may_run(routine) => checker.outcome(routine),
+                Kind::Routine(_) => Some((Status::Error, "scripts run only with --allow-scripts".to_owned())),
+                Kind::Impossible(reason) => Some((Status::Error, (*reason).to_owned())),
+                Kind::Alias(id) if !seen.insert(id) => continue,
+                Kind::Alias(id) => Some(match self.services.get(id.as_str()) {
+                    Some(other) => {
+                        checks.extend(self.checks(other));
+                        (other.status, format!("`{id}` has this status"))
+                    }
+                    None => (Status::Error, format!("no service has the id `{id}`")),
+                }),
+            };
+            match outcome {
+                None => assumed = Some(worse(assumed.unwrap_or(Status::Active), check.first)),
+                Some((Status::Active, _)) => {}
+                Some((status, cause)) => {
+                    notes.insert(format!(
+                        "{}: the check gives `{}` the status {status}: {cause}",
+                        check.place, service.id
+                    ));
+                    known = worse(known, status);
+                }
+            }
+        }
+        (
+            worse(known, assumed.unwrap_or(known)),
+            assumed.is_some() && matches!(known, Status::Active | Status::Degraded),
+        )
+    }
+}
+
+fn worse(one: Status, other: Status) -> Status {
+    std::cmp::max_by_key(one, other, |status| ORDER.iter().position(|it| it == status).unwrap_or(ORDER.len()))
+}

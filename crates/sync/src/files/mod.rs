@@ -1,0 +1,147 @@
+//! Follows the files that define the services of one machine, and runs their checks there.
+//!
+//! Read in this order: `tree` with `hcl`, `definition` with `native`, `consul` and `consul_check`, `directory`, `check`,
+//! `checker`, `health`, `machine`.
+
+mod check;
+mod checker;
+mod consul;
+mod consul_check;
+mod definition;
+mod directory;
+mod hcl;
+mod health;
+mod machine;
+mod native;
+#[cfg(test)]
+mod tests;
+mod tree;
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use rollcall_client::Client;
+use rollcall_client::api::Host;
+use tokio::time::{Instant, sleep_until};
+
+use crate::error::Error;
+use crate::platform::snapshot::{Original, Spared};
+use crate::platform::{Platform, Snapshot};
+use checker::Checker;
+use definition::{Definitions, Service, Url};
+use directory::Directory;
+use health::Health;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// So that a service that is found healthy at once is never shown as failed.
+const FIRST_RESULTS_TIME: Duration = Duration::from_millis(100);
+
+pub struct Files {
+    /// A directory, or one file.
+    pub path: PathBuf,
+    /// For services without an address.
+    pub host_address: Option<Host>,
+    pub allows_scripts: bool,
+    /// False for a dry run: a check can have effects.
+    pub runs_checks: bool,
+    /// To find the machine's address.
+    pub client: Client,
+}
+
+impl Platform for Files {
+    fn kind(&self) -> &'static str {
+        "files"
+    }
+
+    fn follow<'a>(&'a mut self, publish: &'a dyn Fn(Snapshot)) -> LocalBoxFuture<'a, Result<Infallible, Error>> {
+        self.watch(publish).boxed_local()
+    }
+}
+
+impl Files {
+    async fn watch(&self, publish: &dyn Fn(Snapshot)) -> Result<Infallible, Error> {
+        let (mut directory, mut checker, identity) =
+            (Directory::open(&self.path)?, Checker::default(), machine::identity());
+        let (mut routed, mut poll_at) = (None, Instant::now() + POLL_INTERVAL);
+        loop {
+            let files = directory.definitions();
+            let health = Health::new(&files, self.allows_scripts);
+            if self.runs_checks {
+                checker.run(&health.routines());
+                sleep_until(Instant::now() + FIRST_RESULTS_TIME).await;
+            }
+            let mut snapshot =
+                Snapshot { identity: identity.clone(), notes: health.strays().collect(), ..Snapshot::default() };
+            directory.describe(&mut snapshot);
+            let services: Vec<_> = files.iter().flat_map(|file| &file.services).collect();
+            let mut host = self.given_address(&files);
+            let needs_route = host.is_none() && services.iter().any(|it| matches!(it.url, Url::OnMachine(..)));
+            if needs_route {
+                snapshot.notes.insert(self.find_address(&mut routed).await);
+                host = routed.as_ref();
+            }
+            for service in services {
+                add(service, host, &health, &checker, &mut snapshot);
+            }
+            publish(snapshot);
+            loop {
+                tokio::select! {
+                    () = checker.changed() => break,
+                    () = sleep_until(poll_at) => poll_at = Instant::now() + POLL_INTERVAL,
+                }
+                if directory.poll() || needs_route && routed.is_none() {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// As in Consul, a later file comes before an earlier one.
+    fn given_address<'a>(&'a self, files: &[&'a Definitions]) -> Option<&'a Host> {
+        let advertised = files.iter().rev().find_map(|file| file.advertised_address.as_ref());
+        self.host_address
+            .as_ref()
+            .or(advertised)
+            .or_else(|| files.iter().rev().find_map(|file| file.bound_address.as_ref()))
+    }
+
+    /// Returns a note.
+    async fn find_address(&self, routed: &mut Option<Host>) -> String {
+        let host = match routed {
+            Some(host) => host,
+            None => match machine::address(&self.client).await {
+                Ok(host) => routed.insert(host),
+                Err(reason) => {
+                    return format!(
+                        "services without an address need --host-address, or a node that answers: {reason}"
+                    );
+                }
+            },
+        };
+        format!(
+            "services without an address get {host}, from which this machine reaches the nodes; --host-address sets another"
+        )
+    }
+}
+
+fn add<'d>(
+    service: &'d Service,
+    host: Option<&Host>,
+    health: &Health<'d>,
+    checker: &Checker,
+    snapshot: &mut Snapshot,
+) {
+    let (id, (status, is_unchecked)) = (service.id.clone(), health.status(service, checker, &mut snapshot.notes));
+    let url = match (&service.url, host) {
+        (Url::Given(url), _) => url.clone(),
+        (Url::OnMachine(beginning, end), Some(host)) => format!("{beginning}{host}{end}"),
+        (Url::OnMachine(..), None) => {
+            return snapshot.spared.push(Spared::Anywhere { id, status: (!is_unchecked).then_some(status) });
+        }
+    };
+    snapshot.add(id, Original { template: service.template.clone(), url, zone: None, status, is_unchecked });
+}

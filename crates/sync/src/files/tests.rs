@@ -1,0 +1,132 @@
+//! Files as people write them.
+
+use std::collections::BTreeSet;
+
+use rollcall_client::api::Status;
+use serde_json::json;
+
+use super::*;
+
+const WEB: &str = r#"{"service": {"name": "web", "port": 80, "tags": ["b", "a"], "meta": {"cost-center": "7"},
+    "checks": [{"tcp": "localhost:80", "interval": "90s"}, {"args": ["echo", "${A} $${B} %{c}\n"], "interval": "1s"}]}}"#;
+
+fn parse(name: &str, text: &str) -> Definitions {
+    Definitions::parse(name, text).unwrap_or_else(|fault| panic!("{fault:?} in {text}"))
+}
+
+fn url(service: &Service) -> String {
+    match &service.url {
+        Url::Given(url) => url.clone(),
+        Url::OnMachine(beginning, end) => format!("{beginning}HOST{end}"),
+    }
+}
+
+#[test]
+fn all_spellings_of_a_service_mean_the_same() {
+    let blocks = r#"
+        # a comment with a " and a {
+        datacenter = "dc1" // another
+        ports { http = -1 }
+        service {
+          name = "web" /* and
+          another */ port = 80,
+          tags = [
+            "b",
+            "a",
+          ]
+          meta { "cost-center" = 7 }
+          check { tcp = ":80", interval = "1m30s" }
+          check = {
+            args = ["echo", <<-END
+              ${A} $${B} %{c}
+              END
+            ]
+            interval = "10ms"
+          }
+        }"#;
+    let lists = r#"services = [{ name = "web" port = "80" tags = ["b", "a"] meta = { cost-center = "7" } checks = [
+        { tcp = "localhost:80" interval = "1.5m" }, { args = ["echo", "${A} $${B} %{c}\n"] interval = "1s" }, {}] }]"#;
+    let request = r#"{"Name": "web", "ID": "", "Port": 80, "Tags": ["b", "a", "b"], "Meta": {"cost-center": "7"},
+        "Address": null, "EnableTagOverride": false, "Check": {"TCP": "localhost:80", "Interval": "90s"},
+        "Checks": [{"ScriptArgs": ["echo", "${A} $${B} %{c}\n"], "Interval": "1s", "HTTP": ""}]}"#;
+    let expected = parse("web.hcl", WEB).services.remove(0);
+    assert_eq!(json!(expected.template.registration.tags), json!(["b", "a"]));
+    for text in [blocks, &blocks.replace('\n', "\r\n"), &blocks.replace('\n', "\r"), lists, request] {
+        let [service] = &parse("web.hcl", text).services[..] else { panic!("one service in {text}") };
+        assert_eq!((&*service.id, &*url(service)), ("web", "http://HOST:80"));
+        assert_eq!(service.template.registration, expected.template.registration);
+        let [kinds, expected] =
+            [service, &expected].map(|it| Vec::from_iter(it.checks.iter().map(|check| &check.kind)));
+        assert_eq!(kinds, expected);
+    }
+}
+
+#[test]
+fn broken_file_is_named_with_line_and_cause() {
+    let deep = "a = [{".repeat(5_000);
+    let cases = [
+        ("a.json", " \n", 1, "empty"),
+        ("a.json", "{\n\"service\": {\n\"name\": \"a\",}}", 3, "trailing comma"),
+        ("a.json", "{\n// web\n}", 2, "no comments"),
+        ("a.json", "{\n\"servcie\": {}}", 2, "did you mean `service`"),
+        ("a.json", "{\"service\": {\"name\": \"a\",\n\n\"port\": 70000}}", 3, "`port` is `70000`"),
+        ("a.json", "[{\"name\": \"a\", \"url\": \"http://a\",\n\"weight\": \"x\"}]", 2, "`weight`"),
+        ("a.json", "{\"name\": \"a\"}", 1, "`url`"),
+        ("a.json", &"[".repeat(5_000), 1, "recursion"),
+        ("a.hcl", &deep, 1, "too deeply"),
+        ("a.hcl", "\nservice {\nname = \"a\"\n", 2, "no `}`"),
+        ("a.hcl", "service {\nname = web\n}", 2, "quotes"),
+        ("a.hcl", "service {\nname = \"a\n}", 2, "closing quote"),
+        ("a.hcl", "service {\nname \"a\"\n}", 2, "must follow a key"),
+        ("a.hcl", "service {\nname = \"a\"\ntags = [\"a\" \"b\"]\n}", 3, "invalid HCL"),
+        ("a.hcl", "service {\nname = \"a\"\nname = \"b\"}", 3, "twice"),
+        ("a.hcl", "service {\nname = \"a\"\nchek {}\n}", 3, "did you mean `check`"),
+        ("a.hcl", "service {\nname = \"a\"\nmeta { version = 1.10 }\n}", 3, "quotes"),
+        ("a.hcl", "service {\nname = \"a\"\naddress = \"a:80\"}", 3, "without a port"),
+        ("a.hcl", "check {\ntcp = \"a:1\"\ninterval = 10\n}", 3, "such as 10s"),
+        ("a.hcl", "check {\ntcp = \"a:1\"\nhttp = \"http://a\"\n}", 2, "cannot be in one check"),
+    ];
+    for (name, text, line, cause) in cases {
+        let Err(fault) = Definitions::parse(name, text) else { panic!("accepted {text}") };
+        assert!(fault.line == line && fault.message.contains(cause), "{fault:?} in {text}");
+    }
+}
+
+#[test]
+fn urls_claim_only_what_the_file_says() {
+    let text = r#"
+        advertise_addr = "10.0.0.5"
+        bind_addr = "{{ GetPrivateIP }}"
+        service { name = "a" }
+        service { name = "b", address = "fd00::1", port = 1, meta { scheme = "grpc" } }
+        service { name = "c", ports = [{ port = 1 }, { port = 2, default = true }], meta { rollcall-protocol = "mcp" } }
+        service { name = "d", kind = "connect-proxy", port = 1 }
+        service { name = "e", url = "redis://db:6379" }"#;
+    let file = parse("a.hcl", text);
+    let urls = Vec::from_iter(file.services.iter().map(url));
+    assert_eq!(urls, ["tcp://HOST", "grpc://[fd00::1]:1", "http://HOST:2/mcp", "redis://db:6379"]);
+    assert_eq!((file.advertised_address, file.bound_address), (Some(Host::Ip([10, 0, 0, 5].into())), None));
+    assert!(file.notes[0].starts_with("skipped a.hcl, line 7"), "{:?}", file.notes);
+}
+
+#[test]
+fn p16_check_that_cannot_run_keeps_its_services_from_traffic() {
+    let text = r#"
+        service { name = "plain" }
+        service { name = "waits", check { tcp = "a:1", interval = "1s" } }
+        service { name = "hopes", check { tcp = "a:1", interval = "1s", status = "passing" } }
+        service { name = "script", check { args = ["true"], interval = "1s", status = "passing" } }
+        service { name = "ttl", check { alias_service = "alias" } }
+        service { name = "alias", check { alias_service = "ttl" } }
+        check { service_id = "ttl", ttl = "10s" }"#;
+    let (file, machine) = (parse("a.hcl", text), parse("b.hcl", "check { h2ping = \"a:1\" }"));
+    let statuses = |files: &[&Definitions]| {
+        let health = Health::new(files, false);
+        assert_eq!(health.routines().len(), 2);
+        Vec::from_iter(file.services.iter().map(|it| health.status(it, &Checker::default(), &mut BTreeSet::new())))
+    };
+    let failed = (Status::Error, false);
+    let expected = [(Status::Active, false), (Status::Error, true), (Status::Active, true), failed, failed, failed];
+    assert_eq!(statuses(&[&file]), expected);
+    assert_eq!(statuses(&[&file, &machine]), [failed; 6]);
+}

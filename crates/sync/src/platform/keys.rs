@@ -1,0 +1,199 @@
+//! The keys `rollcall/…` of a Service or a container, which say how to register it.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::rc::Rc;
+
+use rollcall_client::api::{Capability, Host, Locality, RegisterRequest, Status};
+use serde_json::{Map, Value};
+
+use super::snapshot::{Agent, MCP_TRANSPORT, Original, Snapshot, Spared, Template};
+
+/// The label by which an object asks to be registered.
+pub(crate) const REGISTER: &str = "rollcall/register";
+
+/// Each can also be for one port, as `name.8080`.
+const OF_PORT: [&str; 10] =
+    ["name", "scheme", "path", "protocol", "zone", "type", "version", "tags", "capabilities", "weight"];
+
+const OF_OBJECT: [&str; 4] = ["register", "port", "address", "network"];
+
+/// A port that an object declares.
+#[derive(Debug, Default)]
+pub(crate) struct Port {
+    /// What keys may call it. If two ports share a name, the one that has it earlier counts.
+    pub(crate) names: Vec<String>,
+    /// What the platform says about its protocol.
+    pub(crate) scheme: Option<String>,
+    pub(crate) agent: Option<Agent>,
+}
+
+/// One replica at one port.
+#[derive(Debug)]
+pub(crate) struct Replica {
+    pub(crate) id: String,
+    pub(crate) host: Host,
+    pub(crate) port: u16,
+    pub(crate) zone: Option<String>,
+    pub(crate) status: Status,
+}
+
+impl Replica {
+    pub(crate) fn spared(self) -> Spared {
+        Spared::Copy { id: self.id, address: format!("{}:{}", self.host, self.port), status: self.status }
+    }
+}
+
+pub(crate) struct Keys {
+    /// The object, for messages.
+    pub(crate) place: String,
+    /// Without `rollcall/`.
+    values: BTreeMap<String, String>,
+}
+
+impl Keys {
+    /// A later pair replaces an earlier one. An empty value is none, because templates leave such.
+    pub(crate) fn new<'p>(place: String, pairs: impl IntoIterator<Item = (&'p String, &'p String)>) -> Self {
+        let own = pairs.into_iter().filter_map(|(key, value)| Some((key.strip_prefix("rollcall/")?, value)));
+        let own = own.filter(|(_, value)| !value.trim().is_empty());
+        Self { place, values: own.map(|(key, value)| (key.to_owned(), value.clone())).collect() }
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        self.values.get(key).map(|value| value.trim())
+    }
+
+    pub(crate) fn set_default(&mut self, key: &str, value: &str) {
+        self.values.entry(key.to_owned()).or_insert_with(|| value.to_owned());
+    }
+
+    /// Whether to register the object. Also notes keys that mean nothing.
+    pub(crate) fn is_chosen(&self, by_default: bool, snapshot: &mut Snapshot) -> bool {
+        let is_chosen = self.get("register").map_or(by_default, |text| {
+            text.to_ascii_lowercase().parse().unwrap_or_else(|_| {
+                snapshot.skip(&self.place, &format!("{REGISTER} is `{text}`, but must be true or false"));
+                false
+            })
+        });
+        let is_known = |key: &str| match key.split_once('.') {
+            Some((first, _)) => first == "metadata" || OF_PORT.contains(&first),
+            None => OF_PORT.contains(&key) || OF_OBJECT.contains(&key),
+        };
+        let unknown = self.values.keys().filter(|key| is_chosen && !is_known(key));
+        snapshot.notes.extend(unknown.map(|key| format!("{}: ignored the unknown key rollcall/{key}", self.place)));
+        is_chosen
+    }
+
+    pub(crate) fn named_ports(&self) -> impl Iterator<Item = &str> {
+        self.get("port").into_iter().chain(self.values.keys().filter_map(|key| key.strip_prefix("name.")))
+    }
+
+    /// Adds the instances of an object to the snapshot, or none and the reason. `replicas` takes a port's position.
+    /// Returns whether it has added them.
+    pub(crate) fn register(
+        &self,
+        default_name: &str,
+        ports: &[Port],
+        replicas: impl Fn(usize) -> Result<Vec<Replica>, String>,
+        snapshot: &mut Snapshot,
+    ) -> bool {
+        let originals = self.choose(ports).and_then(|chosen| {
+            let at_port = |n: usize| self.originals(default_name, ports, n, replicas(n)?);
+            chosen.into_iter().map(at_port).collect::<Result<Vec<_>, _>>()
+        });
+        let is_valid = originals.is_ok();
+        match originals {
+            Ok(all) => all.into_iter().flatten().for_each(|(id, original)| snapshot.add(id, original)),
+            Err(reason) => snapshot.skip(&self.place, &reason),
+        }
+        is_valid
+    }
+
+    fn choose(&self, ports: &[Port]) -> Result<Vec<usize>, String> {
+        let all = Vec::from_iter(ports.iter().filter_map(|port| port.names.first().map(String::as_str))).join(", ");
+        let named = self.named_ports().map(|name| {
+            find(ports, name).ok_or_else(|| {
+                format!("rollcall/port or rollcall/name.PORT names `{name}`, but its ports are: {all}")
+            })
+        });
+        let mut chosen = named.collect::<Result<Vec<_>, _>>()?;
+        chosen.sort_unstable();
+        chosen.dedup();
+        match (chosen.len(), ports.len()) {
+            (0, 0) => Err("it declares no port: add one, or set rollcall/port on a container".to_owned()),
+            (0, 1) => Ok(vec![0]),
+            (0, _) => {
+                Err(format!("it has several ports ({all}): set rollcall/port, or a rollcall/name.PORT for each"))
+            }
+            _ => Ok(chosen),
+        }
+    }
+
+    fn originals(
+        &self,
+        default_name: &str,
+        ports: &[Port],
+        n: usize,
+        replicas: Vec<Replica>,
+    ) -> Result<Vec<(String, Original)>, String> {
+        let port = &ports[n];
+        let text = |key: &str| {
+            let mut names = port.names.iter().filter(|name| find(ports, name) == Some(n));
+            names.find_map(|name| self.get(&format!("{key}.{name}"))).or_else(|| self.get(key))
+        };
+        let list = |key: &str| {
+            let items = text(key).unwrap_or_default().split([',', '\n']).map(str::trim);
+            let mut seen = std::collections::HashSet::new();
+            Vec::from_iter(items.filter(|item| !item.is_empty() && seen.insert(*item)).map(str::to_owned))
+        };
+        let metadata = self.values.iter().filter_map(|(key, value)| Some((key.strip_prefix("metadata.")?, value)));
+        let metadata: Map<_, _> =
+            metadata.map(|(key, value)| (key.to_owned(), Value::from(value.as_str()))).collect();
+        let agent = parse("protocol", text, Agent::parse)?.or(port.agent);
+        let path = url_path(text("path"), agent, metadata.get(MCP_TRANSPORT).and_then(Value::as_str));
+        let scheme = parse("scheme", text, parse_scheme)?.or_else(|| port.scheme.clone());
+        let registration = RegisterRequest {
+            name: text("name").unwrap_or(default_name).to_owned(),
+            kind: parse("type", text, str::parse)?,
+            version: text("version").map(str::to_owned),
+            tags: Some(list("tags")),
+            capabilities: Some(list("capabilities").into_iter().map(Capability::Name).collect()),
+            metadata: Some(metadata),
+            locality: text("zone").map(|zone| Locality { zone: Some(zone.to_owned()), ..Locality::default() }),
+            weight: parse("weight", text, |text| text.parse().map_err(|_| "must be a whole number"))?,
+            ..RegisterRequest::default()
+        };
+        let template = Template::new(self.place.clone(), registration, agent);
+        let template = Rc::new(Template { has_default_name: text("name").is_none(), ..template });
+        let original = |Replica { id, host, port, zone, status }| {
+            let url = format!("{}://{host}:{port}{path}", scheme.as_deref().unwrap_or("http"));
+            (id, Original { template: template.clone(), url, zone, status, is_unchecked: false })
+        };
+        Ok(replicas.into_iter().map(original).collect())
+    }
+}
+
+fn find(ports: &[Port], name: &str) -> Option<usize> {
+    let rank = |(n, port): (usize, &Port)| Some((port.names.iter().position(|own| own == name)?, n));
+    ports.iter().enumerate().filter_map(rank).min().map(|(_, n)| n)
+}
+
+fn parse<'k, T, E: Display>(
+    key: &str,
+    text: impl Fn(&str) -> Option<&'k str>,
+    parse: impl Fn(&str) -> Result<T, E>,
+) -> Result<Option<T>, String> {
+    text(key).map(|text| parse(text).map_err(|rule| format!("rollcall/{key} is `{text}`, but {rule}"))).transpose()
+}
+
+pub(crate) fn parse_scheme(text: &str) -> Result<String, &'static str> {
+    let is_scheme = text.starts_with(|c: char| c.is_ascii_alphabetic())
+        && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b));
+    is_scheme.then(|| text.to_ascii_lowercase()).ok_or("must be a scheme such as https")
+}
+
+/// Empty, or with a slash first. So it cannot change the host of a URL.
+pub(crate) fn url_path(given: Option<&str>, agent: Option<Agent>, transport: Option<&str>) -> String {
+    let usual = (agent == Some(Agent::Mcp)).then_some(if transport == Some("sse") { "sse" } else { "mcp" });
+    given.or(usual).map(|path| format!("/{}", path.strip_prefix('/').unwrap_or(path))).unwrap_or_default()
+}

@@ -1,0 +1,137 @@
+//! What a platform says at one moment.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use rollcall_agents::Transport;
+use rollcall_client::api::{Kind, RegisterRequest, Status};
+use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// In the metadata of an MCP server.
+pub(crate) const MCP_TRANSPORT: &str = "mcp.transport";
+
+/// In the metadata: the name of the file that defines the instance.
+pub(crate) const FILE: &str = "rollcall-file";
+
+/// How a workload says what it can do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Agent {
+    Mcp,
+    A2a,
+}
+
+impl Agent {
+    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
+        match text.to_ascii_lowercase().as_str() {
+            "mcp" => Ok(Self::Mcp),
+            "a2a" => Ok(Self::A2a),
+            _ => Err("must be mcp or a2a"),
+        }
+    }
+}
+
+/// What the replicas of a workload have in common.
+#[derive(Debug)]
+pub(crate) struct Template {
+    /// The object, or the file and line.
+    pub(crate) place: String,
+    pub(crate) registration: RegisterRequest,
+    pub(crate) agent: Option<Agent>,
+    /// None if the server must show it.
+    pub(crate) transport: Option<Transport>,
+    /// Whether the user has not chosen the name.
+    pub(crate) has_default_name: bool,
+    pub(crate) digest: u64,
+}
+
+impl Template {
+    pub(crate) fn new(place: String, mut registration: RegisterRequest, agent: Option<Agent>) -> Self {
+        let kind = agent.map(|agent| if agent == Agent::Mcp { Kind::Tool } else { Kind::Agent });
+        (registration.kind, registration.status) = (registration.kind.or(kind), None);
+        let metadata = registration.metadata.get_or_insert_default();
+        let transport = metadata.get(MCP_TRANSPORT).and_then(Value::as_str).and_then(Transport::parse);
+        let digest = digest(json!([registration, kind]));
+        Self { place, registration, agent, transport, has_default_name: false, digest }
+    }
+}
+
+/// The same for all orders of an object's members.
+pub(super) fn digest(mut value: Value) -> u64 {
+    value.sort_all_objects();
+    xxh3_64(value.to_string().as_bytes())
+}
+
+/// An instance that should be registered.
+#[derive(Debug)]
+pub(crate) struct Original {
+    pub(crate) template: Rc<Template>,
+    pub(crate) url: String,
+    /// Counts if the template has none.
+    pub(crate) zone: Option<String>,
+    pub(crate) status: Status,
+    /// Whether the status is only the one to begin with. A copy at the same address then keeps its own.
+    pub(crate) is_unchecked: bool,
+}
+
+/// Copies that stay registered although their definition is faulty. A typing error must not remove what runs.
+#[derive(Debug)]
+pub(crate) enum Spared {
+    /// The copy with this id, if it has this host and port. It gets this status.
+    Copy { id: String, address: String, status: Status },
+    /// The copy with this id, whatever its address. Without a status, it keeps its own.
+    Anywhere { id: String, status: Option<Status> },
+    /// Those whose ids begin like this.
+    Beginning(String),
+    /// Those from the file with this name.
+    File(String),
+}
+
+/// Everything that should be registered. Ids are without the origin.
+#[derive(Debug, Default)]
+pub struct Snapshot {
+    /// Tells this platform from others of its kind. None if it cannot be read.
+    pub(crate) identity: Option<String>,
+    pub(crate) originals: BTreeMap<String, Rc<Original>>,
+    pub(crate) spared: Vec<Spared>,
+    /// A dry run fails for them.
+    pub(crate) broken_files: Vec<String>,
+    /// The operator is told those that the last snapshot did not have.
+    pub(crate) notes: BTreeSet<String>,
+}
+
+impl Snapshot {
+    pub(crate) fn add(&mut self, id: String, original: Original) {
+        match self.originals.entry(id) {
+            Entry::Vacant(free) => drop(free.insert(Rc::new(original))),
+            Entry::Occupied(taken) => {
+                let reason = format!("{} has the id `{}` already", taken.get().template.place, taken.key());
+                self.skip(&original.template.place, &reason);
+            }
+        }
+    }
+
+    pub(crate) fn skip(&mut self, place: &str, reason: &str) {
+        self.notes.insert(format!("skipped {place}: {reason}"));
+    }
+
+    /// Adds one for default names that DNS cannot find, or cannot tell apart.
+    pub(super) fn take_notes(&mut self) -> BTreeSet<String> {
+        let mut notes = std::mem::take(&mut self.notes);
+        let templates = self.originals.values().map(|original| &original.template);
+        let names: BTreeSet<_> = templates.map(|it| (it.registration.name.as_str(), it.has_default_name)).collect();
+        let mut labels = BTreeMap::new();
+        for (name, is_default) in names {
+            let fault = match rollcall_registry::fold(name).map(|label| labels.insert(label, (name, is_default))) {
+                None if is_default => format!("`{name}` is too long for DNS"),
+                Some(Some((other, was_default))) if other != name && (is_default || was_default) => {
+                    format!("DNS spells `{other}` and `{name}` alike, and answers with both")
+                }
+                _ => continue,
+            };
+            notes.insert(format!("{fault}: set rollcall/name"));
+        }
+        notes
+    }
+}
