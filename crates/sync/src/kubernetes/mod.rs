@@ -1,7 +1,8 @@
 //! Follows the Services and EndpointSlices of a cluster. It sends only `GET`.
 //!
-//! Read in this order: `mirror`, `slice`, `service`.
+//! Read in this order: `mirror`, `slice`, `machines`, `service`.
 
+mod machines;
 mod mirror;
 mod service;
 mod slice;
@@ -9,12 +10,12 @@ mod slice;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
-use futures_util::stream;
-use futures_util::{FutureExt, StreamExt};
-use k8s_openapi::api::core::v1::{Namespace, Node, Service};
+use k8s_openapi::api::core::v1::{Namespace, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config};
@@ -22,9 +23,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::error::{Error, causes};
 use crate::platform::keys::REGISTER;
-use crate::platform::{Platform, Snapshot, in_time, parse_host};
+use crate::platform::{Platform, Snapshot, in_time};
+use machines::Machines;
 use mirror::Mirror;
-use service::{Machines, SYSTEM};
+use service::SYSTEM;
 use slice::{SERVICE_NAME, Slice};
 
 /// A watch is silent both if nothing changes and if the server hangs.
@@ -35,9 +37,6 @@ const WATCH_SECONDS: u32 = 30;
 
 /// An endpoint that moves to another slice causes two events. Between them it seems gone.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
-
-/// Nodes are not watched: they change often, their addresses rarely, and few Services need them.
-const MACHINES_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Kubernetes {
     /// Empty for all.
@@ -62,7 +61,7 @@ impl Platform for Kubernetes {
                 }
                 Err(Error::Platform {
                     action: "follow Kubernetes".to_owned(),
-                    reason: "its identity has changed".to_owned(),
+                    reason: "kube-system has another UID, or the right to read it has changed".to_owned(),
                 })
             };
             tokio::select! {
@@ -102,28 +101,30 @@ impl Kubernetes {
         let mut services = Mirror::new(client, &self.namespaces, label, service::trimmed);
         // Slices that people or other controllers write lack the labels of their Service.
         let mut slices = Mirror::new(client, &self.namespaces, Some(SERVICE_NAME), Slice::new);
-        let (mut machines, mut publish_at, mut forget_at) = (Machines::default(), Instant::now(), Instant::now());
+        let (machines, mut publish_at) = (Machines::new(client), None);
+        let mut machines_changed = pin!(machines.changed());
         loop {
-            let is_complete = services.is_complete() && slices.is_complete();
+            let has_news = publish_at.is_some() && services.is_complete() && slices.is_complete();
             let has_changed = tokio::select! {
                 notice = slices.next() => slices.apply(notice, |slice| services.contains(&slice.service))?,
                 notice = services.next() => services.apply(notice, |_| true)?,
-                () = sleep_until(publish_at), if is_complete => {
-                    if forget_at <= publish_at {
-                        (machines, forget_at) = (Machines::default(), Instant::now() + MACHINES_INTERVAL);
-                    }
+                changed = &mut machines_changed => {
+                    changed?;
+                    machines_changed.set(machines.changed());
+                    true
+                }
+                () = sleep_until(publish_at.unwrap_or_else(Instant::now)), if has_news => {
                     let snapshot = self.snapshot(identity, &services, &slices, &machines);
-                    let missing = machines.missing.take();
-                    if missing.is_empty() {
+                    // Otherwise it lacks instances, and the next turn makes it again.
+                    if !machines.read_missing().await? {
                         publish(snapshot);
-                        publish_at = forget_at;
+                        publish_at = None;
                     }
-                    read_machines(client, missing, &mut machines).await?;
                     false
                 }
             };
             if has_changed {
-                publish_at = publish_at.min(Instant::now() + SETTLE_TIME);
+                publish_at.get_or_insert_with(|| Instant::now() + SETTLE_TIME);
             }
         }
     }
@@ -157,21 +158,6 @@ async fn read_identity(client: &Client) -> Result<Option<String>, Error> {
         Err(kube::Error::Api(status)) if status.code == 403 => Ok(None),
         Err(error) => Err(Error::Platform { action: ACTION.to_owned(), reason: explain(&error) }),
     }
-}
-
-/// Reads the addresses of these machines.
-async fn read_machines(client: &Client, names: BTreeSet<String>, machines: &mut Machines) -> Result<(), Error> {
-    let api = &Api::<Node>::all(client.clone());
-    let reads = stream::iter(names).map(async |name| (in_time("read a Node", api.get_opt(&name)).await, name));
-    for (node, name) in reads.buffer_unordered(16).collect::<Vec<_>>().await {
-        let address = node?.map_err(|error| explain(&error)).map(|node| {
-            let addresses = node?.status?.addresses?;
-            let of_type = |wanted| addresses.iter().find(|address| address.type_ == wanted);
-            parse_host(&of_type("InternalIP").or_else(|| of_type("ExternalIP"))?.address).ok()
-        });
-        machines.known.insert(name, address);
-    }
-    Ok(())
 }
 
 fn explain(error: &kube::Error) -> String {

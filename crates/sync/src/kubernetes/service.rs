@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
 use rollcall_client::api::{Host, Status};
 
+use super::machines::Machines;
 use super::slice::{Endpoint, Slice};
 use crate::platform::keys::{Keys, Port, REGISTER, Replica, parse_scheme};
 use crate::platform::snapshot::{Agent, MCP_TRANSPORT, Spared};
@@ -20,14 +21,6 @@ pub(super) const SYSTEM: &str = "kube-system";
 const KAGENT: &str = "kagent.dev/mcp-service";
 
 const ADDRESSES: [&str; 4] = ["pod", "service", "node-port", "load-balancer"];
-
-/// The addresses of the cluster's machines, by name.
-#[derive(Default)]
-pub(super) struct Machines {
-    pub(super) known: BTreeMap<String, Result<Option<Host>, String>>,
-    /// Those that a snapshot needed, but that have not been read.
-    pub(super) missing: RefCell<BTreeSet<String>>,
-}
 
 /// Drops the large parts that nothing reads.
 pub(super) fn trimmed(mut service: Service) -> Service {
@@ -51,14 +44,23 @@ pub(super) fn add(
     let family =
         families.into_iter().find(|it| spec.selector.is_some() || slices.iter().any(|slice| slice.family == **it));
     let slices = slices.iter().copied().filter(|slice| Some(&slice.family) == family).collect();
-    let parts = Parts { service, spec, slices, machines, beginning: format!("{namespace}:{name}:") };
+    let parts = Parts {
+        service,
+        spec,
+        slices,
+        machines,
+        notes: RefCell::default(),
+        beginning: format!("{namespace}:{name}:"),
+    };
     let declared = parts.declared_ports();
     let ports: Vec<_> = declared.iter().map(|port| parts.port(port)).collect();
     let address = keys.get("address").unwrap_or("pod");
+    snapshot.spared.extend(parts.at_former_ports(&declared).map(Replica::spared));
     if keys.register(&format!("{name}.{namespace}"), &ports, |n| parts.replicas(address, &declared[n]), snapshot) {
+        snapshot.notes.extend(parts.notes.take());
         return;
     }
-    if address == "node-port" && machines.known.values().any(Result::is_err) {
+    if address == "node-port" && machines.are_forbidden() {
         snapshot.spared.push(Spared::Beginning(parts.beginning.clone()));
     }
     // The key that chose the address may be the faulty one.
@@ -87,6 +89,7 @@ struct Parts<'p> {
     spec: &'p ServiceSpec,
     slices: Vec<&'p Slice>,
     machines: &'p Machines,
+    notes: RefCell<BTreeSet<String>>,
     /// Of all ids.
     beginning: String,
 }
@@ -169,28 +172,30 @@ impl Parts<'_> {
         }
     }
 
+    /// A Service has the new name of a port before its slices do. Its pods must not seem gone meanwhile.
+    fn at_former_ports(&self, declared: &[ServicePort]) -> impl Iterator<Item = Replica> {
+        let ports = self.slices.iter().filter(|_| self.spec.selector.is_some()).flat_map(|slice| &slice.ports);
+        let mut names: BTreeSet<_> = ports.map(|port| port.name.as_deref().unwrap_or_default()).collect();
+        names.retain(|name| declared.iter().all(|port| port.name.as_deref().unwrap_or_default() != *name));
+        let former =
+            names.into_iter().map(|name| ServicePort { name: Some(name.to_owned()), ..ServicePort::default() });
+        former.flat_map(|port| self.replicas("pod", &port).unwrap_or_default())
+    }
+
     /// Only machines with a pod, because `externalTrafficPolicy: Local` closes the port on the others.
     fn at_machines(&self, endpoints: &[(&Endpoint, i32)], port: i32) -> Result<Vec<Replica>, String> {
         let (mut by_machine, mut replicas) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for (endpoint, _) in endpoints {
             endpoint.machine.iter().for_each(|machine| by_machine.entry(machine).or_default().push(endpoint));
         }
+        let family = self.slices.first().map_or("IPv4", |slice| &slice.family);
         for (machine, pods) in by_machine {
-            match self.machines.known.get(machine) {
-                None => drop(self.machines.missing.borrow_mut().insert(machine.clone())),
-                Some(Err(reason)) => return Err(format!("cannot read the Node {machine}: {reason}")),
-                Some(Ok(None)) => {}
-                Some(Ok(Some(host))) => {
-                    let (name, status) = (host.to_string(), best(pods.iter().map(|pod| pod.status)));
-                    replicas.extend(self.replica(
-                        name.trim_matches(['[', ']']),
-                        host,
-                        port,
-                        pods[0].zone.clone(),
-                        status,
-                    ));
-                }
-            }
+            let Some(ip) = self.machines.address(machine, family == "IPv6")? else {
+                self.notes.borrow_mut().insert(format!("the Node {machine} has no {family} address for node ports"));
+                continue;
+            };
+            let status = best(pods.iter().map(|pod| pod.status));
+            replicas.extend(self.replica(&ip.to_string(), &Host::Ip(ip), port, pods[0].zone.clone(), status));
         }
         Ok(replicas)
     }
