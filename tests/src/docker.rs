@@ -92,6 +92,16 @@ impl Docker {
         format!("com.docker.compose.project={}", self.name)
     }
 
+    /// The engine's socket. Returns `None` if the engine runs elsewhere; then the test is skipped.
+    pub fn socket(&self, test: &str) -> Option<PathBuf> {
+        let host = self.docker(&["context", "inspect", "--format", "{{.Endpoints.docker.Host}}"]);
+        let path = host.trim().strip_prefix("unix://").map(PathBuf::from);
+        if path.is_none() {
+            skip(test, Missing::Docker("the engine has no socket on this machine".to_owned()));
+        }
+        path
+    }
+
     /// Runs `docker`, which must succeed, and returns its output.
     pub fn docker(&self, arguments: &[&str]) -> String {
         self.expect(Command::new("docker").args(arguments))
