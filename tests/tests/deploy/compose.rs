@@ -18,7 +18,11 @@ const ALL: [&str; 4] = ["at-node1", "while-crashed", "while-cut-off", "still-cut
 
 /// The block of shell lines in the manual that contains this text.
 fn recipe(text: &str) -> String {
-    let page = fs::read_to_string(workspace().join("docs/operate/containers.md")).expect("the page");
+    recipe_in("docs/operate/containers.md", text)
+}
+
+fn recipe_in(page: &str, text: &str) -> String {
+    let page = fs::read_to_string(workspace().join(page)).expect("the page");
     let mut blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     blocks.find(|block| block.contains(text)).unwrap_or_else(|| panic!("no recipe has `{text}`")).to_owned()
 }
@@ -171,4 +175,50 @@ async fn p17_secure_compose_cluster_follows_the_manual() {
     fleet.run(&recipe("cluster recover"));
     fleet.ready().await;
     fleet.wait_for_instances(0, &["web-1"]).await;
+}
+
+#[tokio::test]
+async fn sync_example_registers_the_containers_of_a_service() {
+    const EXAMPLE: &str = "cluster/compose/sync.yml";
+    const WEB: &str = r#"
+services:
+  web:
+    image: ${ROLLCALL_IMAGE}
+    entrypoint: [sleep, infinity]
+    healthcheck: {disable: true}
+    stop_grace_period: 10m
+    labels: {rollcall/register: "true", rollcall/port: "80", rollcall/network: default}
+"#;
+    let Some(fleet) = Compose::prepare("sync", "docker-compose.yml") else { return };
+    let Some(socket) = fleet.docker.socket("sync") else { return };
+    let socket = socket.to_string_lossy();
+    fs::create_dir_all(fleet.path("cluster/compose")).expect("a directory");
+    fs::copy(workspace().join(EXAMPLE), fleet.path(EXAMPLE)).expect("a copy");
+    fs::write(fleet.path("web.yml"), WEB).expect("a file");
+    fs::write(fleet.path(".env"), format!("DOCKER_SOCKET={socket}\n")).expect("a file");
+    fleet.run(&recipe_in("docs/guides/sync-docker.md", EXAMPLE).replace("/var/run/docker.sock", &socket));
+    fleet.run("docker compose -f web.yml run -d web; docker compose -f web.yml up -d --scale web=2");
+    fleet.ready().await;
+
+    let has = async |status: &str, count: usize| {
+        let query = format!("name=web.{}&status={status}", fleet.docker.name());
+        wait_until(&format!("{count} instances are {status}"), DEADLINE, || async {
+            fleet.apis[0].ids(&query).await.ok().filter(|ids| ids.len() == count)
+        })
+        .await
+    };
+    let ids = has("active", 2).await;
+    let container = ids[0].trim_start_matches("docker:local:").trim_end_matches(":80");
+    fleet.docker.docker(&["kill", "-s", "TERM", container]);
+    has("maintenance", 1).await;
+    fleet.docker.docker(&["kill", container]);
+    has("maintenance", 0).await;
+    assert_eq!(has("active", 1).await, ids[1..]);
+
+    let sync = fleet.docker.container("sync");
+    let log = fleet.docker.logs(&sync);
+    assert!(log.contains("it is a command of `docker compose run`"), "{log}");
+    fleet.docker.docker(&["stop", &sync]);
+    let state = "{{.Config.User}} {{.Config.Healthcheck.Test}} {{.RestartCount}} {{.State.ExitCode}}";
+    assert_eq!(fleet.docker.inspect(&sync, state), "10001:10001 [NONE] 0 0");
 }
