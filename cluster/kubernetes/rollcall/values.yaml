@@ -145,6 +145,29 @@ networkPolicy:
   # For such pods of all namespaces: [{namespaceSelector: {}, podSelector: {matchLabels: {rollcall-client: "true"}}}].
   from: []
 
+# Registers the pods of Services with the label `rollcall/register: "true"`. See docs/guides/sync-kubernetes.md.
+sync:
+  enabled: false
+  # The name of this Kubernetes cluster in the ids of instances.
+  source: cluster
+  # Empty: all, with a ClusterRole. Otherwise each gets a Role, and must exist.
+  namespaces: []
+  # Also Services without the label, except those of kube-system.
+  all: false
+  # How long instances stay while the command or the API server is down. Empty: 1h.
+  keep: ""
+  # Empty: the token's tenant, or `default`.
+  tenant: ""
+  # With `auth`: a secret with the key `token`. Empty: tokenSecret, or else firstTokenSecret.
+  tokenSecret: ""
+  # One pod copies. Another one takes over if it fails.
+  replicas: 1
+  resources:
+    requests: {cpu: 20m, memory: 96Mi}
+  # Image, security contexts, node selector, node affinity and tolerations are those of the nodes.
+  podAnnotations: {}
+  podLabels: {}
+
 # For the Prometheus Operator. Name its pods in networkPolicy.from.
 serviceMonitor:
   enabled: false

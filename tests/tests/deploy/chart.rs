@@ -59,6 +59,7 @@ fn chart_takes_every_option_and_refuses_other_values() {
         "networkPolicy": {"from": [{"namespaceSelector": {}}]},
         "serviceMonitor": {"enabled": true, "labels": {"release": "prometheus"}},
         "removeNodes": true,
+        "sync": {"enabled": true, "all": true, "keep": "2h", "replicas": 2, "podAnnotations": {"team": "a"}},
         "image": "example/rollcall:1",
         "firstTokenSecret": "first",
         "serviceAccount": {"create": true},
@@ -73,6 +74,7 @@ fn chart_takes_every_option_and_refuses_other_values() {
         (json!({"autoscaling": {"enabled": true}}), "leave their voters"),
         (json!({"podLabels": {"app": "other"}}), "selects its pods by this label"),
         (json!({"restore": {"claim": "backups"}}), "Only `helm install` can restore"),
+        (json!({"sync": {"enabled": true}, "auth": true}), "set sync.tokenSecret"),
     ];
     let cases: Vec<_> = refused.iter().map(|(values, _)| values).chain([&all]).collect();
     let Some(mut rendered) = render(&json!(cases)) else { return };
@@ -213,4 +215,43 @@ fn usual_values_are_merged_with_the_safety_settings() {
         assert_eq!((&probe["periodSeconds"], &probe["httpGet"]["path"]), (&json!(7), &json!("/readyz")));
         assert_eq!(node["volumes"][0]["persistentVolumeClaim"]["claimName"], "shared");
     }
+}
+
+/// `platforms::kubernetes` runs the pod's command.
+#[test]
+fn sync_is_a_client_of_the_nodes_and_only_reads() {
+    let alone = json!({"sync": {"enabled": true}});
+    let narrow = json!({
+        "sync": {"enabled": true, "namespaces": ["shop"], "tokenSecret": "own", "podLabels": {"app": "rollcall"}},
+        "serviceAccount": {"name": "nodes"},
+        "tls": {"enabled": true},
+        "auth": true,
+        "firstTokenSecret": "first",
+    });
+    let Some(rendered) = render(&json!([alone, narrow])) else { return };
+    for (case, (kind, other)) in rendered.iter().zip([("ClusterRole", "Role"), ("Role", "ClusterRole")]) {
+        let objects = &case["objects"];
+        let pod = &objects["Deployment rollcall-sync"]["spec"]["template"];
+        assert_eq!(pod["spec"]["serviceAccountName"], "rollcall-sync", "{case}");
+        assert_eq!(pod["spec"]["automountServiceAccountToken"], true);
+        for (object, path, is_selected) in [
+            ("Service rollcall", "/selector", false),
+            ("Service rollcall-api", "/selector", false),
+            ("PodDisruptionBudget rollcall", "/selector/matchLabels", false),
+            ("StatefulSet rollcall", "/selector/matchLabels", false),
+            ("NetworkPolicy rollcall", "/ingress/0/from/0/podSelector/matchLabels", false),
+            ("NetworkPolicy rollcall", "/ingress/1/from/0/podSelector/matchLabels", true),
+        ] {
+            let selector = objects[object]["spec"].pointer(path).and_then(Value::as_object).expect("a selector");
+            let selects = selector.iter().all(|(key, value)| pod["metadata"]["labels"][key] == *value);
+            assert_eq!(selects, is_selected, "{object} {path}");
+        }
+        assert!(objects[format!("{other} default:rollcall-sync")].is_null());
+        for rule in objects[format!("{kind} default:rollcall-sync")]["rules"].as_array().expect("rules") {
+            assert!([json!(["get"]), json!(["list", "watch"])].contains(&rule["verbs"]), "{rule}");
+        }
+    }
+    let volumes = &rendered[1]["objects"]["Deployment rollcall-sync"]["spec"]["template"]["spec"]["volumes"];
+    assert_eq!(volumes[0]["secret"]["items"], json!([{"key": "ca.crt", "path": "ca.crt"}]));
+    assert_eq!(volumes[1]["secret"]["secretName"], "own");
 }
