@@ -1,10 +1,14 @@
 //! A real control plane of Kubernetes, without a kubelet. `tests/kubernetes/control-plane` says what runs.
 
 use std::ffi::OsStr;
+use std::fs::File;
 use std::io::{BufRead, BufReader};
+use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
+
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::docker::workspace;
 use crate::python::python_tool;
@@ -52,6 +56,22 @@ impl ControlPlane {
         let mut command = script(&self.name, "run");
         command.arg(program);
         command
+    }
+
+    /// Moves the calling thread into the network namespace, with all threads and programs that it starts from now on.
+    pub fn enter(&self) {
+        let namespace = File::open(format!("/run/netns/{}", self.name)).expect("the network namespace");
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).expect("root may enter it");
+    }
+
+    /// Kills `apiserver`, `etcd`, `controllers` or `scheduler`.
+    pub fn stop_part(&self, part: &str) {
+        assert!(script(&self.name, "stop").arg(part).status().expect("the script starts").success());
+    }
+
+    /// Starts a part again. For the API server, it waits until that is ready.
+    pub fn start_part(&self, part: &str) {
+        assert!(script(&self.name, "start").arg(part).status().expect("the script starts").success());
     }
 }
 
