@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::time::Duration;
 
+use rollcall_client::Error::Refused;
 use rollcall_client::api::{HeartbeatRequest, RegisterRequest, ServiceObject, Status};
 use rollcall_client::{Client, Consistency, DiscoverQuery, Filters, Sort, with_sources};
 use serde_json::Value;
@@ -53,6 +54,8 @@ pub(crate) struct Copies<'c, F> {
     host: &'c dyn Host,
     /// By id. A request with a lease cannot change an instance that has replaced the copy.
     leases: RefCell<HashMap<String, u64>>,
+    /// How many in a row, by lease.
+    failed_renewals: RefCell<HashMap<u64, u32>>,
     /// What the operator was told that a copy lacks, by id.
     lacking: RefCell<HashMap<String, String>>,
 }
@@ -60,7 +63,16 @@ pub(crate) struct Copies<'c, F> {
 impl<'c, F> Copies<'c, F> {
     pub(crate) fn new(form: F, client: Client, origin: &'c str, keep: Duration, host: &'c dyn Host) -> Self {
         let ttl_ms = u32::try_from(keep.as_millis()).unwrap_or(u32::MAX);
-        Self { form, client, origin, ttl_ms, host, leases: RefCell::default(), lacking: RefCell::default() }
+        Self {
+            form,
+            client,
+            origin,
+            ttl_ms,
+            host,
+            leases: RefCell::default(),
+            failed_renewals: RefCell::default(),
+            lacking: RefCell::default(),
+        }
     }
 
     /// Registers as much of an instance as the node accepts, and says once what is missing. `description` has the tools
@@ -91,6 +103,9 @@ impl<'c, F> Copies<'c, F> {
             let parts = if has_large_description { Vec::new() } else { trim(&mut registration, &error) };
             if !parts.is_empty() {
                 lacks.extend(parts);
+            } else if matches!(&error, Refused { problem, .. } if problem.errors.iter().any(|it| it.field == "ttl_ms"))
+            {
+                return Err(Error::rollcall("register a copy, whose ttl_ms is --keep")(error));
             } else if matches!(error.status(), Some(400 | 413)) && description.take().is_some() {
                 lacks.push(format!("its tools or its card ({})", with_sources(&error)));
             } else {
@@ -191,13 +206,20 @@ impl<F: Form> Target for Copies<'_, F> {
     }
 
     async fn renew(&self, copies: &[(&str, &F::Item)]) -> Result<bool, Error> {
-        let (leases, mut is_one_lost) = (Vec::from_iter(copies.iter().filter_map(|(id, _)| self.lease(id))), false);
+        let (leases, mut lost) = (Vec::from_iter(copies.iter().filter_map(|(id, _)| self.lease(id))), Vec::new());
         for leases in leases.chunks(HEARTBEATS_MAX) {
             let answer =
                 self.client.heartbeats(leases).await.map_err(Error::rollcall("renew the leases of copies"))?;
-            is_one_lost |= !answer.not_found.is_empty() || !answer.superseded.is_empty();
+            lost.extend(answer.not_found.into_iter().chain(answer.superseded));
         }
-        Ok(is_one_lost)
+        // The list in between would not have shown a lease that has ended.
+        let before = self.failed_renewals.take();
+        let failed: HashMap<_, _> = lost.iter().map(|lease| (*lease, before.get(lease).unwrap_or(&0) + 1)).collect();
+        if failed.values().any(|count| *count == 2) {
+            self.host.tell("some copies belong to another token, and are replaced only after they expire: go back to that token, or run --remove as an operator");
+        }
+        self.failed_renewals.replace(failed);
+        Ok(!lost.is_empty())
     }
 }
 

@@ -47,7 +47,9 @@ pub enum Error {
     Setup { action: String, reason: String },
     #[error("broken files: {names}")]
     Broken { names: String },
-    #[error("`{origin}` is the name of another cluster, engine or machine ({other}), not of this one ({own})")]
+    #[error(
+        "`{origin}` is the name of another cluster, engine, machine or directory ({other}), not of this one ({own})"
+    )]
     OtherPlatform { origin: String, other: String, own: String },
     #[error("an instance that is no copy from `{origin}` has this id")]
     IdTaken { origin: String },

@@ -337,7 +337,7 @@ mod tests {
         for (question, index, position) in [(&None, 90, 90), (&web, 70, 90), (&web, 80, 90), (&web, 3, 3)] {
             let content = if question.is_none() { names(&["web"]) } else { instances("web", &["a"]) };
             catalog.accept(question.clone(), answer(index, content)).expect("an answer");
-            assert_eq!(catalog.position().index, position, "{question:?} {index}");
+            assert_eq!(catalog.position().unwrap().index, position, "{question:?} {index}");
         }
     }
 

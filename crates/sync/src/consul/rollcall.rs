@@ -226,6 +226,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::plan::Item;
 
     /// The instance as a node returns it after this registration.
     fn service(registration: &Value) -> ServiceObject {

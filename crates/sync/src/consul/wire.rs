@@ -174,6 +174,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::plan::Item;
 
     fn health(item: Value) -> Option<Entry> {
         let item: Health = serde_json::from_value(item).expect("an item of `health/service`");

@@ -1,5 +1,6 @@
 //! What one file defines.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use rollcall_client::api::{Host, RegisterRequest, Status};
@@ -25,10 +26,21 @@ pub(super) struct Service {
     pub(super) checks: Vec<Check>,
 }
 
+impl Service {
+    /// Also names the other files that the copy depends on.
+    pub(super) fn template_with(&self, files: &BTreeSet<&str>) -> Rc<Template> {
+        let mut registration = self.template.registration.clone();
+        let own = &mut registration.metadata.get_or_insert_default()[FILE];
+        let names = own.as_str().into_iter().chain(files.iter().copied().filter(|name| *own != *name));
+        *own = Vec::from_iter(names).join("/").into();
+        Rc::new(Template::new(self.template.place.clone(), registration, self.template.agent))
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Definitions {
     /// The name of the file.
-    name: String,
+    pub(super) name: String,
     pub(super) services: Vec<Service>,
     /// Those outside a service, each with the id of its service. One without counts for all.
     pub(super) checks: Vec<(Option<String>, Check)>,
@@ -82,7 +94,7 @@ impl Definitions {
     }
 
     fn add_service(&mut self, object: Object<'_>, may_be_consuls: bool) -> Result<(), Fault> {
-        let service = match may_be_consuls && !object.has_any(&["url", "mcp", "a2a"]) {
+        let service = match may_be_consuls && !object.has_any(&["url", "mcp", "a2a", "health_check"]) {
             true => consul::parse(object, self)?,
             false => Some(native::parse(object, self)?),
         };

@@ -12,26 +12,28 @@ use super::definition::{Definitions, Service};
 const ORDER: [Status; 4] = [Status::Active, Status::Degraded, Status::Error, Status::Maintenance];
 
 pub(super) struct Health<'d> {
-    /// By id. Of two with one id, the first counts.
+    /// By id. Of two with one id, the last counts, as in Consul.
     services: BTreeMap<&'d str, &'d Service>,
-    /// See [`Definitions::checks`].
-    outer_checks: Vec<&'d (Option<String>, Check)>,
+    files: Vec<&'d Definitions>,
     allows_scripts: bool,
 }
 
 impl<'d> Health<'d> {
     pub(super) fn new(files: &[&'d Definitions], allows_scripts: bool) -> Self {
-        let services = files.iter().flat_map(|file| &file.services).rev().map(|service| (&*service.id, service));
-        Self {
-            services: services.collect(),
-            outer_checks: files.iter().flat_map(|file| &file.checks).collect(),
-            allows_scripts,
-        }
+        let services = files.iter().flat_map(|file| &file.services).map(|service| (&*service.id, service));
+        Self { services: services.collect(), files: files.to_vec(), allows_scripts }
+    }
+
+    /// The checks for a service that stand outside it, with the names of their files.
+    pub(super) fn outer_checks(&self, service: &'d Service) -> impl Iterator<Item = (&'d str, &'d Check)> {
+        self.files.iter().flat_map(|&file| {
+            let own = file.checks.iter().filter(|(id, _)| id.as_ref().is_none_or(|id| *id == service.id));
+            own.map(|(_, check)| (file.name.as_str(), check))
+        })
     }
 
     fn checks(&self, service: &'d Service) -> impl Iterator<Item = &'d Check> {
-        let outer = self.outer_checks.iter().filter(|(id, _)| id.as_ref().is_none_or(|id| *id == service.id));
-        service.checks.iter().chain(outer.map(|(_, check)| check))
+        service.checks.iter().chain(self.outer_checks(service).map(|(_, check)| check))
     }
 
     fn may_run(&self, routine: &Routine) -> bool {
@@ -48,7 +50,7 @@ impl<'d> Health<'d> {
 
     /// Notes for checks whose service does not exist.
     pub(super) fn strays(&self) -> impl Iterator<Item = String> {
-        self.outer_checks.iter().filter_map(|(id, check)| {
+        self.files.iter().flat_map(|file| &file.checks).filter_map(|(id, check)| {
             let id = id.as_deref().filter(|id| !self.services.contains_key(id))?;
             Some(format!("skipped {}: no service has the id `{id}`", check.place))
         })

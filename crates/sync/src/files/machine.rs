@@ -2,16 +2,18 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 
 use rollcall_client::api::{Address, Host};
 use rollcall_client::{Client, with_sources};
 use tokio::net::{UdpSocket, lookup_host};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A hash, because the id itself should not leave the machine.
-pub(super) fn identity() -> Option<String> {
-    let id = std::fs::read_to_string("/etc/machine-id").ok().filter(|id| !id.trim().is_empty())?;
-    Some(format!("{:016x}", xxh3_64(format!("rollcall {}", id.trim()).as_bytes())))
+/// With a hash, because the machine's id should not leave it.
+pub(super) fn identity(directory: &Path) -> String {
+    let id = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
+    let directory: PathBuf = std::path::absolute(directory).unwrap_or_default().components().collect();
+    format!("{:016x} {}", xxh3_64(format!("rollcall {}", id.trim()).as_bytes()), directory.display())
 }
 
 /// The address from which this machine reaches the nodes. It is one of loopback only if all nodes have such a one.

@@ -17,6 +17,7 @@ mod native;
 mod tests;
 mod tree;
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -39,6 +40,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// So that a service that is found healthy at once is never shown as failed.
 const FIRST_RESULTS_TIME: Duration = Duration::from_millis(100);
+
+/// With the name of the file that has it, if one does.
+type MachineAddress<'a> = (&'a Host, Option<&'a str>);
 
 pub struct Files {
     /// A directory, or one file.
@@ -65,7 +69,7 @@ impl Platform for Files {
 impl Files {
     async fn watch(&self, publish: &dyn Fn(Snapshot)) -> Result<Infallible, Error> {
         let (mut directory, mut checker, identity) =
-            (Directory::open(&self.path)?, Checker::default(), machine::identity());
+            (Directory::open(&self.path)?, Checker::default(), Some(machine::identity(&self.path)));
         let (mut routed, mut poll_at) = (None, Instant::now() + POLL_INTERVAL);
         loop {
             let files = directory.definitions();
@@ -82,9 +86,9 @@ impl Files {
             let needs_route = host.is_none() && services.iter().any(|it| matches!(it.url, Url::OnMachine(..)));
             if needs_route {
                 snapshot.notes.insert(self.find_address(&mut routed).await);
-                host = routed.as_ref();
+                host = routed.as_ref().map(|host| (host, None));
             }
-            for service in services {
+            for service in services.into_iter().rev() {
                 add(service, host, &health, &checker, &mut snapshot);
             }
             publish(snapshot);
@@ -101,12 +105,14 @@ impl Files {
     }
 
     /// As in Consul, a later file comes before an earlier one.
-    fn given_address<'a>(&'a self, files: &[&'a Definitions]) -> Option<&'a Host> {
-        let advertised = files.iter().rev().find_map(|file| file.advertised_address.as_ref());
-        self.host_address
-            .as_ref()
-            .or(advertised)
-            .or_else(|| files.iter().rev().find_map(|file| file.bound_address.as_ref()))
+    fn given_address<'a>(&'a self, files: &[&'a Definitions]) -> Option<MachineAddress<'a>> {
+        let bound = files.iter().map(|file| (&file.bound_address, Some(file.name.as_str())));
+        let advertised = files.iter().map(|file| (&file.advertised_address, Some(file.name.as_str())));
+        bound
+            .chain(advertised)
+            .chain([(&self.host_address, None)])
+            .rev()
+            .find_map(|(host, file)| Some((host.as_ref()?, file)))
     }
 
     /// Returns a note.
@@ -117,7 +123,7 @@ impl Files {
                 Ok(host) => routed.insert(host),
                 Err(reason) => {
                     return format!(
-                        "services without an address need --host-address, or a node that answers: {reason}"
+                        "{reason}; services without an address wait for a node's answer, or --host-address"
                     );
                 }
             },
@@ -130,18 +136,22 @@ impl Files {
 
 fn add<'d>(
     service: &'d Service,
-    host: Option<&Host>,
+    host: Option<MachineAddress<'d>>,
     health: &Health<'d>,
     checker: &Checker,
     snapshot: &mut Snapshot,
 ) {
     let (id, (status, is_unchecked)) = (service.id.clone(), health.status(service, checker, &mut snapshot.notes));
+    let mut files: BTreeSet<_> = health.outer_checks(service).map(|(file, _)| file).collect();
     let url = match (&service.url, host) {
         (Url::Given(url), _) => url.clone(),
-        (Url::OnMachine(beginning, end), Some(host)) => format!("{beginning}{host}{end}"),
+        (Url::OnMachine(beginning, end), Some((host, file))) => {
+            files.extend(file);
+            format!("{beginning}{host}{end}")
+        }
         (Url::OnMachine(..), None) => {
             return snapshot.spared.push(Spared::Anywhere { id, status: (!is_unchecked).then_some(status) });
         }
     };
-    snapshot.add(id, Original { template: service.template.clone(), url, zone: None, status, is_unchecked });
+    snapshot.add(id, Original { template: service.template_with(&files), url, zone: None, status, is_unchecked });
 }

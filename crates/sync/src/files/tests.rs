@@ -1,7 +1,5 @@
 //! Files as people write them.
 
-use std::collections::BTreeSet;
-
 use rollcall_client::api::Status;
 use serde_json::json;
 

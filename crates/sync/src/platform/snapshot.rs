@@ -12,7 +12,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// In the metadata of an MCP server.
 pub(crate) const MCP_TRANSPORT: &str = "mcp.transport";
 
-/// In the metadata: the name of the file that defines the instance.
+/// In the metadata: the name of the file that defines the instance. Those of files with its further checks or its address
+/// follow, each after a slash.
 pub(crate) const FILE: &str = "rollcall-file";
 
 /// How a workload says what it can do.
@@ -84,14 +85,15 @@ pub(crate) enum Spared {
     Anywhere { id: String, status: Option<Status> },
     /// Those whose ids begin like this.
     Beginning(String),
-    /// Those from the file with this name.
+    /// Those that depend on the file with this name.
     File(String),
 }
 
 /// Everything that should be registered. Ids are without the origin.
 #[derive(Debug, Default)]
 pub struct Snapshot {
-    /// Tells this platform from others of its kind. None if it cannot be read.
+    /// Tells this platform from others of its kind. None if it cannot be read. What follows a space may change, but not
+    /// while another process has the lock.
     pub(crate) identity: Option<String>,
     pub(crate) originals: BTreeMap<String, Rc<Original>>,
     pub(crate) spared: Vec<Spared>,

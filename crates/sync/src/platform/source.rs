@@ -67,9 +67,22 @@ impl<'o> Originals<'o> {
                 copies.filter(|(id, _)| id.starts_with(&beginning)).for_each(|(id, copy)| keep(id, copy.clone()));
             }
             Spared::File(name) => {
-                copies
-                    .filter(|(_, copy)| copy.file.as_ref() == Some(name))
-                    .for_each(|(id, copy)| keep(id, copy.clone()));
+                for (id, copy) in copies {
+                    let position =
+                        copy.file.as_ref().and_then(|files| files.split('/').position(|file| file == name));
+                    match (position, self.listing.entries.get_mut(id)) {
+                        (Some(0), None) => drop(
+                            self.listing
+                                .entries
+                                .insert(id.clone(), Entry { instance: copy.clone(), copied_from: None }),
+                        ),
+                        // Its other checks can show that it has failed, but not that it is healthy.
+                        (Some(1..), Some(Entry { instance, .. })) => {
+                            *instance = copy.with_status(instance.known_failure().unwrap_or(copy.status))
+                        }
+                        _ => {}
+                    }
+                }
             }
         }
     }

@@ -58,6 +58,11 @@ impl Workload {
         }
     }
 
+    pub(super) fn known_failure(&self) -> Option<Status> {
+        let is_checked = self.original.as_ref().is_none_or(|original| !original.is_unchecked);
+        (is_checked && !self.is_offered()).then_some(self.status)
+    }
+
     pub(super) fn with_status(&self, status: Status) -> Self {
         Self { status, ..self.clone() }
     }
@@ -105,10 +110,14 @@ pub(super) struct WorkloadForm<'o> {
 }
 
 impl WorkloadForm<'_> {
+    fn platform(&self) -> &str {
+        self.identity.as_deref().and_then(|identity| identity.split(' ').next()).unwrap_or_default()
+    }
+
     /// Two platforms with one name would remove each other's copies. `other` is empty if it is not known.
     pub(super) fn check_platform(&self, other: &str) -> Result<(), Error> {
         match &self.identity {
-            Some(own) if !other.is_empty() && other != own => Err(Error::OtherPlatform {
+            Some(own) if !other.is_empty() && other != own && other != self.platform() => Err(Error::OtherPlatform {
                 origin: self.origin.to_owned(),
                 other: other.to_owned(),
                 own: own.clone(),
@@ -127,7 +136,7 @@ impl WorkloadForm<'_> {
         let digests: Vec<_> = digests.map(|digest| format!("{digest:016x}")).collect();
         let metadata = registration.metadata.get_or_insert_default();
         metadata.insert(DIGEST.to_owned(), digests.join("-").into());
-        metadata.insert(PLATFORM.to_owned(), self.identity.as_deref().unwrap_or_default().into());
+        metadata.insert(PLATFORM.to_owned(), self.platform().into());
         if template.agent == Some(Agent::Mcp) && workload.description.is_none() {
             metadata.entry(MCP_TRANSPORT).or_insert(Transport::StreamableHttp.as_str().into());
         }
