@@ -16,6 +16,10 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const UPGRADE: &str = "dpkg-deb -R /rollcall.deb /later && sed -i 's/^Version: .*/&+later/' /later/DEBIAN/control && \
     dpkg-deb -Znone -b /later /later.deb && dpkg -i /later.deb";
 
+const SYNC_FILES: &str = r#"cd /etc/rollcall && echo OPTIONS=--allow-scripts >sync-files.env &&
+    echo 'service { name = "db", port = 5432, check { args = ["true"], interval = "5s" } }' >services.d/db.hcl &&
+    systemctl enable --now rollcall-sync-files"#;
+
 const READY: &str = "rollcall cluster wait --ready --voters 3 --timeout 180s";
 
 /// Containers in which systemd runs, and nothing else.
@@ -75,7 +79,7 @@ impl Machines {
 
     fn assert_complete(&self, number: usize) {
         let found = self.run(number, "rollcall discover --consistency linearizable");
-        assert!(found.contains("alone") && found.contains("together"), "{found}");
+        assert!(["alone", "together", "files:n2:db"].iter().all(|id| found.contains(id)), "{found}");
     }
 }
 
@@ -101,6 +105,12 @@ async fn package_keeps_a_cluster_running_and_its_data() {
     }
     machines.run(1, READY);
     machines.register(3, "together");
+    machines.run(2, SYNC_FILES);
+    wait_until("the file's service is offered at the machine's address", DEADLINE, || async {
+        let found = machines.run(1, "rollcall discover --name db");
+        (found.contains("active") && !found.contains("127.0.0.1")).then_some(())
+    })
+    .await;
 
     for number in 1..=3 {
         let process = "systemctl show --property MainPID rollcall";
@@ -145,7 +155,7 @@ fn unit_finds_its_files_in_the_package() {
         fs::write(file, content).expect("a file");
     }
     fs::create_dir(release.join("systemd")).expect("a new directory");
-    for file in ["rollcall.service", "node.toml"] {
+    for file in ["rollcall.service", "rollcall-sync-files.service", "node.toml"] {
         fs::copy(workspace().join("cluster/systemd").join(file), release.join("systemd").join(file)).expect(file);
     }
     let mut build = Command::new(workspace().join("cluster/debian/build"));
@@ -160,6 +170,10 @@ fn unit_finds_its_files_in_the_package() {
     for path in paths {
         assert!(installed.join(path.trim_start_matches('/')).is_file(), "{path} is not in the package");
     }
+    let unit =
+        fs::read_to_string(installed.join("usr/lib/systemd/system/rollcall-sync-files.service")).expect("the unit");
+    let services = unit.lines().find_map(|line| line.strip_prefix("Environment=DIRECTORY=/")).expect("the directory");
+    assert!(installed.join(services).is_dir() && unit.contains("ExecStart=/usr/bin/rollcall "), "{unit}");
     // For dpkg, the release is newer than its candidate.
     assert_eq!(output(Command::new("dpkg-deb").arg("-f").arg(&package).arg("Version")), "0.3.0~rc.1\n");
 }

@@ -1,4 +1,4 @@
-//! Checks the unit in `cluster/systemd` with systemd's own tools. Tests of the program cover its notifications to
+//! Checks the units in `cluster/systemd` with systemd's own tools. Tests of the program cover its notifications to
 //! systemd.
 
 use std::fs;
@@ -15,23 +15,28 @@ fn analyze(arguments: &[&str], unit: &Path) {
     let output = Command::new("systemd-analyze").args(arguments).arg(unit).output().expect("systemd-analyze starts");
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "systemd-analyze {arguments:?}:\n{out}{err}");
-    assert!(!err.contains("rollcall.service"), "systemd-analyze {arguments:?} complains:\n{err}");
+    assert!(
+        !err.contains(&*unit.file_name().expect("a file").to_string_lossy()),
+        "systemd-analyze {arguments:?} complains:\n{err}"
+    );
 }
 
 #[test]
-fn systemd_accepts_the_unit_as_secure() {
+fn systemd_accepts_the_units_as_secure() {
     if !Command::new("systemd-analyze").arg("--version").output().is_ok_and(|output| output.status.success()) {
         skip("the check of the unit", Missing::Tool("systemd-analyze"));
         return;
     }
     let directory = tempfile::Builder::new().prefix("rollcall-").tempdir().expect("a temporary directory");
-    let unit = directory.path().join("rollcall.service");
-    let text = fs::read_to_string(workspace().join("cluster/systemd/rollcall.service")).expect("the unit");
-    assert!(text.contains("\nType=notify\n"), "{text}");
-    // systemd checks that the unit's program exists.
-    let program = binary_path("rollcall", "rollcall", "ROLLCALL_BIN");
-    let installed = text.replace("/usr/local/bin/rollcall", program.to_str().expect("a path"));
-    fs::write(&unit, installed).expect("a file");
-    analyze(&["verify", "--man=no"], &unit);
-    analyze(&["security", "--offline=true", "--no-pager", "--threshold", EXPOSURE_MAX], &unit);
+    for (name, kind) in [("rollcall.service", "notify"), ("rollcall-sync-files.service", "exec")] {
+        let unit = directory.path().join(name);
+        let text = fs::read_to_string(workspace().join("cluster/systemd").join(name)).expect("the unit");
+        assert!(text.contains(&format!("\nType={kind}\n")), "{text}");
+        // systemd checks that the unit's program exists.
+        let program = binary_path("rollcall", "rollcall", "ROLLCALL_BIN");
+        let installed = text.replace("/usr/local/bin/rollcall", program.to_str().expect("a path"));
+        fs::write(&unit, installed).expect("a file");
+        analyze(&["verify", "--man=no"], &unit);
+        analyze(&["security", "--offline=true", "--no-pager", "--threshold", EXPOSURE_MAX], &unit);
+    }
 }
