@@ -237,9 +237,6 @@ async fn change_address(
     deadline: Instant,
 ) -> Result<(), OperateError> {
     check_address(core, node_id, known, &member).await?;
-    // openraft keeps its connection to the member. The address must be set first: the change may be committed after
-    // its caller has given up.
-    core.network.set_address(node_id, member.peer_address.clone());
     let set = ChangeMembers::SetNodes(BTreeMap::from([(node_id, member)]));
     operate::commit(core, set, true, deadline).await
 }

@@ -164,6 +164,10 @@ impl Core {
         Duration::from_millis(4 * self.options.election_timeout_ms_max)
     }
 
+    pub(crate) fn last_contacting_leader(&self) -> Option<NodeId> {
+        self.leader_contact.lock().map(|contact| contact.leader.node_id)
+    }
+
     pub(crate) fn note_leader_contact(&self, leader: LeaderId) {
         *self.leader_contact.lock() = Some(LeaderContact { leader, at: Instant::now() });
     }

@@ -7,8 +7,6 @@ use rollcall_storage::{ClusterId, DataDirError, NodeId, OpenError, StoreFailure}
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("consensus is safe only on a runtime with one worker thread, and this one has {workers}")]
-    Workers { workers: usize },
     #[error(transparent)]
     DataDir(#[from] DataDirError),
     #[error("open the store in {path}")]

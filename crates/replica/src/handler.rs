@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use rollcall_storage::codec::{self, Kind};
-use rollcall_storage::{ClusterId, NodeId, SnapshotMeta, TypeConfig, Vote};
+use rollcall_storage::stored::Stored;
+use rollcall_storage::{ClusterId, NodeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -25,6 +26,9 @@ use crate::message::{
 };
 use crate::peer::{ByteStream, PeerRefusal, PeerRoute};
 use crate::queue::Request;
+use crate::raft_message::{
+    AppendRequest, AppendResponse, SnapshotRequest, TransferRequest, TransferResponse, VoteRequest, VoteResponse,
+};
 use crate::{admission, announce, operate, read_index, trace};
 
 /// How long the leader keeps a forwarded batch: the longest deadline that a client may set.
@@ -45,17 +49,21 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
             Err(PeerRefusal::Unavailable("this node is stopping".to_owned()))
         }
         PeerRoute::Append => append(core, &body).await,
-        PeerRoute::Vote => {
-            let request: VoteRequest<TypeConfig> = open(core, &body)?.body;
-            answer(&core.raft.vote(request).await.map_err(unavailable)?)
-        }
-        PeerRoute::PreVote => {
-            let request: VoteRequest<TypeConfig> = open(core, &body)?.body;
-            answer(&core.raft.pre_vote(request).await.map_err(unavailable)?)
+        PeerRoute::Vote | PeerRoute::PreVote => {
+            let request: VoteRequest = open(core, &body)?.body;
+            let request =
+                request.for_voter(core.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(unavailable)?);
+            let voted = if route == PeerRoute::Vote {
+                core.raft.vote(request).await
+            } else {
+                core.raft.pre_vote(request).await
+            };
+            answer(&VoteResponse::from(voted.map_err(unavailable)?))
         }
         PeerRoute::TransferLeader => {
-            let request: TransferLeaderRequest<TypeConfig> = open(core, &body)?.body;
-            answer(&core.raft.handle_transfer_leader(request).await.map_err(unavailable)?)
+            let request: TransferRequest = open(core, &body)?.body;
+            let stands = core.raft.handle_transfer_leader(request.into()).await.map_err(unavailable)?;
+            answer::<TransferResponse>(&stands.map_err(Into::into))
         }
         PeerRoute::Propose => {
             let Envelope { from, body: ProposeRequest { commands, once, batch, trace }, .. } = open(core, &body)?;
@@ -136,16 +144,17 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
 }
 
 async fn append(core: &Core, body: &Bytes) -> Result<Bytes, PeerRefusal> {
-    let envelope: Envelope<AppendEntriesRequest<TypeConfig>> = open(core, body)?;
-    let leader = envelope.body.vote.leader_id;
-    let answered = core.raft.append_entries(envelope.body).await.map_err(unavailable)?;
-    if !matches!(answered, AppendEntriesResponse::HigherVote(_)) {
+    let envelope: Envelope<AppendRequest> = open(core, body)?;
+    let request = AppendEntriesRequest::from(envelope.body);
+    let (leader, last) = (request.vote.leader_id, request.last_log_id());
+    let answered = core.raft.append_entries(request).await.map_err(unavailable)?;
+    if !matches!(answered, Err(AppendError::HigherVote(_))) {
         core.note_leader_contact(leader);
     }
-    if answered.is_success() {
+    if answered.is_ok() {
         core.note_leader_report(leader, envelope.report);
     }
-    answer(&Stamped { stamp: core.stamps.at(Instant::now()), answer: answered })
+    answer(&Stamped { stamp: core.stamps.at(Instant::now()), answer: AppendResponse::new(&answered, last) })
 }
 
 async fn propose(core: &Core, request: Request) -> ProposeResponse {
@@ -176,8 +185,8 @@ pub(crate) async fn receive_snapshot(core: &Core, mut body: ByteStream) -> Resul
         head.extend_from_slice(&chunk);
     };
     let rest = head.split_off(SNAPSHOT_LENGTH_BYTES + length).freeze();
-    let envelope: Envelope<(Vote, SnapshotMeta)> = open(core, &head.freeze().slice(SNAPSHOT_LENGTH_BYTES..))?;
-    let (vote, meta) = envelope.body;
+    let envelope: Envelope<SnapshotRequest> = open(core, &head.freeze().slice(SNAPSHOT_LENGTH_BYTES..))?;
+    let SnapshotRequest { vote, meta } = envelope.body;
     let body = futures_util::stream::once(async { Ok(rest) }).chain(body);
     let refused = |error| PeerRefusal::Malformed(format!("cannot receive the snapshot: {error}"));
     let snapshot = core.snapshots.receive(body).await.map_err(refused)?;
@@ -190,7 +199,7 @@ pub(crate) async fn receive_snapshot(core: &Core, mut body: ByteStream) -> Resul
         core.note_leader_contact(vote.leader_id);
         core.note_leader_report(vote.leader_id, envelope.report);
     }
-    answer(&installed)
+    answer(&Stored(installed.vote))
 }
 
 /// Stops this node if its log is shorter than it once acknowledged to the leader that it still follows. After such a
@@ -299,6 +308,7 @@ pub(crate) mod tests {
     use rollcall_registry::{
         BatchId, Command, Condition, InstanceId, LeaseId, LeaseSet, OnceBatch, Registration, ServiceName, TenantId,
     };
+    use rollcall_storage::Vote;
     use tempfile::TempDir;
 
     use super::fuzz::{propose, request, requests};
@@ -499,7 +509,7 @@ pub(crate) mod tests {
         let member = member(&dir).await;
         let target = (member.cluster_id(), member.node_id());
         for (term, reported, known) in [(100, Some(70), 70), (200, None, 70), (300, Some(71), 71)] {
-            let append = AppendEntriesRequest::<TypeConfig> {
+            let append = AppendRequest {
                 vote: Vote::new_committed(term, 2),
                 prev_log_id: None,
                 entries: Vec::new(),

@@ -20,16 +20,16 @@
 //! 2. writes: `submit`, `queue`, `count_notify`, `merged`, `in_flight_batch`, `driver`
 //! 3. cluster time: `clock`, `expiry`; how long a restart takes: `checkpoints`
 //! 4. reads: `freshness`, `read_index`, `barrier`
-//! 5. leadership: `append_timer`, `patience`, `transfer`, `takeover`
+//! 5. leadership: `backoff`, `patience`, `transfer`, `takeover`
 //! 6. membership: `membership`, `membership_lock`, `admission`, `node_ids`, `join_secret`, `token_secret`, `announce`,
 //!    `names`, `autopilot`, `operation`, `operate`, `change_text`, `quorum`, `upgrade`
-//! 7. messages between nodes: `peer`, `message`, `network`, `handler`, `questions`
+//! 7. messages between nodes: `peer`, `message`, `raft_message`, `network`, `handler`, `questions`
 //! 8. for operators: `meters`, `contacts`, `peer_warnings`, `other_cluster`, `wall_clocks`, `backup_reports`, `trace`, [`offline`]
 
 mod admission;
 mod announce;
-mod append_timer;
 mod autopilot;
+mod backoff;
 mod backup_reports;
 mod barrier;
 mod change_text;
@@ -67,6 +67,7 @@ mod pending;
 mod questions;
 mod queue;
 mod quorum;
+mod raft_message;
 mod read_index;
 mod replica;
 mod start;

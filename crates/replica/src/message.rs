@@ -1,9 +1,9 @@
-//! Messages between nodes, apart from openraft's own.
+//! Messages between nodes, apart from Raft's own.
 //!
 //! Nodes of older releases read them, so the order of fields and variants is fixed. Names are not sent.
 
 use rollcall_registry::{ClusterTime, Command, FeatureLevel, OnceBatch, Outcome, Revision, WallTime};
-use rollcall_storage::{ClusterId, LogId, NodeId, Vote};
+use rollcall_storage::{ClusterId, LogId, NodeId, Vote, stored};
 use serde::{Deserialize, Serialize};
 
 use crate::autopilot::AutopilotReport;
@@ -73,6 +73,7 @@ pub enum ProposeResponse {
         outcomes: Vec<Outcome>,
         revision: Revision,
         /// The position of the entry. The leader thereby confirms that it is committed.
+        #[serde(with = "stored")]
         log_id: LogId,
     },
     /// Not proposed. The sender asks `leader`, or waits for a leader.
@@ -180,6 +181,7 @@ pub(crate) enum AnnounceResponse {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Acknowledgement {
     /// The vote under which the member acknowledged it.
+    #[serde(with = "stored")]
     pub vote: Vote,
     /// The last index that the member reported as flushed.
     pub acknowledged: u64,
@@ -192,6 +194,7 @@ pub(crate) struct InfoResponse {
     pub node_id: NodeId,
     pub applied_index: u64,
     /// The end of its log, flushed or not.
+    #[serde(with = "stored")]
     pub last_log_id: Option<LogId>,
     pub version: String,
     pub feature_level: FeatureLevel,

@@ -123,7 +123,7 @@ pub(crate) fn observe(core: &Core) -> Observation {
         committed_index: core.committed_index(),
         applied_index,
         voters: membership.voter_ids().count(),
-        learners: membership.learner_ids().count(),
+        learners: membership.non_write_voter_ids().count(),
         feature_level: cluster_feature_level(core),
         program_feature_level: core.options.feature_level,
         followers: followers.unwrap_or_default(),

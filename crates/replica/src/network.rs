@@ -14,21 +14,24 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use parking_lot::Mutex;
 use rollcall_registry::ClusterTime;
 use rollcall_storage::codec::{self, Kind};
 use rollcall_storage::meter::Counter;
+use rollcall_storage::stored::Stored;
 use rollcall_storage::{ClusterId, LogId, Member, NodeId, Snapshot, SnapshotData, TypeConfig, Vote};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::contacts::ContactError;
 use crate::message::{Acknowledgement, Envelope, LeaderReport, Stamp, Stamped};
 use crate::peer::{ByteStream, PeerRoute, SentFlag, Transport, TransportError};
+use crate::raft_message::{self, AppendRequest, AppendResponse, SnapshotRequest, TransferRequest, TransferResponse};
 
 /// Large snapshots on slow disks and networks take minutes.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -101,15 +104,14 @@ pub(crate) struct Network {
     leader_state: Arc<Mutex<Option<LeaderState>>>,
     /// The stamp from each peer's last answer.
     stamps: Arc<Mutex<BTreeMap<NodeId, Stamp>>>,
-    /// The peers that [`Self::take_started`] returns next.
+    /// The peers that [`Self::started`] returns next.
     started: Arc<Mutex<BTreeSet<NodeId>>>,
-    /// The minimum timeout of an append. A peer answers after its flush, which may take longer than the heartbeat
+    has_started: Arc<Notify>,
+    /// A peer answers after its flush, which may take longer than the heartbeat
     /// interval that openraft allows.
-    append_timeout_min: Duration,
+    append_timeout: Duration,
     /// Whether entries follow each other quickly, so that the next one can carry the last commit.
     busy: Arc<AtomicBool>,
-    /// The current address of each member.
-    addresses: Arc<Mutex<BTreeMap<NodeId, String>>>,
     /// Addresses to try for members that have moved, until the membership has their new address.
     tentative: Arc<Mutex<BTreeMap<NodeId, TentativeAddress>>>,
     /// How far each peer has acknowledged the log to this leader.
@@ -152,9 +154,9 @@ impl Network {
         transport: Arc<dyn AnyTransport>,
         cluster: ClusterId,
         node_id: NodeId,
-        append_timeout_min: Duration,
+        append_timeout: Duration,
     ) -> Self {
-        let (leader_state, stamps, started, busy, addresses, tentative, acknowledged, last_errors, snapshots_sent) =
+        let (leader_state, stamps, started, has_started, busy, tentative, acknowledged, last_errors, snapshots_sent) =
             Default::default();
         Self {
             transport,
@@ -163,9 +165,9 @@ impl Network {
             leader_state,
             stamps,
             started,
-            append_timeout_min,
+            has_started,
+            append_timeout,
             busy,
-            addresses,
             tentative,
             acknowledged,
             last_errors,
@@ -180,11 +182,6 @@ impl Network {
 
     pub(crate) async fn is_gone(&self, address: &str) -> bool {
         self.transport.is_gone(address.to_owned()).await
-    }
-
-    /// Sets the address of a member, for existing connections too.
-    pub(crate) fn set_address(&self, node_id: NodeId, peer_address: String) {
-        self.addresses.lock().insert(node_id, peer_address);
     }
 
     /// Tries another address than the one in the membership, until the member is unreachable there.
@@ -212,12 +209,18 @@ impl Network {
         let before = self.stamps.lock().insert(peer, stamp);
         if before.is_none_or(|before| before.process != stamp.process) {
             self.started.lock().insert(peer);
+            self.has_started.notify_one();
         }
     }
 
-    /// The peers whose processes have answered an append of this node for the first time since the last call.
-    pub(crate) fn take_started(&self) -> BTreeSet<NodeId> {
-        std::mem::take(&mut *self.started.lock())
+    /// Waits for a peer whose process has answered an append of this node for the first time.
+    pub(crate) async fn started(&self) -> NodeId {
+        loop {
+            if let Some(peer) = self.started.lock().pop_first() {
+                return peer;
+            }
+            self.has_started.notified().await;
+        }
     }
 
     fn note_acknowledged(&self, peer: NodeId, vote: Vote, log_id: Option<LogId>) {
@@ -317,8 +320,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Connection;
 
     async fn new_client(&mut self, target: NodeId, member: &Member) -> Connection {
-        self.set_address(target, member.peer_address.clone());
-        Connection { network: self.clone(), target, initial_address: member.peer_address.clone() }
+        Connection { network: self.clone(), target, known_address: member.peer_address.clone() }
     }
 }
 
@@ -326,14 +328,13 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 pub(crate) struct Connection {
     network: Network,
     target: NodeId,
-    initial_address: String,
+    /// In the membership. When that changes, openraft makes another connection.
+    known_address: String,
 }
 
 impl Connection {
-    /// The current address of the peer. openraft keeps a connection as long as the peer is a member.
     fn address(&self) -> String {
-        let known = self.network.addresses.lock().get(&self.target).unwrap_or(&self.initial_address).clone();
-        self.network.address_of(self.target, &known)
+        self.network.address_of(self.target, &self.known_address)
     }
 
     async fn raft_call<Q: Serialize, A: DeserializeOwned>(
@@ -365,8 +366,7 @@ impl Connection {
 /// Leaves out appends that only report a commit if another append follows soon.
 ///
 /// No client waits for them: a follower learns from the leader's answer that its own batch is committed. After
-/// [`COMMIT_WAIT`] they are sent. The answer to the later append also counts for those left out, from the time at
-/// which the later one was sent.
+/// [`COMMIT_WAIT`] they are sent. The answer to the later append also counts for those left out.
 fn skip_commit_only_appends<S>(
     appends: S,
     busy: Arc<AtomicBool>,
@@ -401,7 +401,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
+        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
     >
     where
         S: Stream<Item = Append> + Send + Unpin + 'static,
@@ -412,28 +412,26 @@ impl RaftNetworkV2<TypeConfig> for Connection {
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let timeout = option.hard_ttl().max(self.network.append_timeout_min);
-        let (vote, before) = (request.vote, request.prev_log_id);
-        let last = request.entries.last().map(|entry| entry.log_id).or(before);
-        let stamped: Stamped<AppendEntriesResponse<TypeConfig>> =
-            self.raft_call(PeerRoute::Append, request, timeout).await?;
+        request: Append,
+        _: RPCOption,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let (vote, before, last, timeout) =
+            (request.vote, request.prev_log_id, request.last_log_id(), self.network.append_timeout);
+        let stamped: Stamped<AppendResponse> =
+            self.raft_call(PeerRoute::Append, AppendRequest::from(request), timeout).await?;
         self.network.note_stamp(self.target, stamped.stamp);
-        match &stamped.answer {
-            AppendEntriesResponse::Success => self.network.note_acknowledged(self.target, vote, last),
-            AppendEntriesResponse::PartialSuccess(last) => {
-                self.network.note_acknowledged(self.target, vote, *last);
-            }
-            AppendEntriesResponse::Conflict => {
+        let unfit = || Unreachable::new(&std::io::Error::other("the answer does not fit the append"));
+        let result = stamped.answer.into_result(before, last).ok_or_else(unfit)?;
+        match result {
+            Ok(acknowledged) => self.network.note_acknowledged(self.target, vote, acknowledged),
+            Err(AppendError::Conflict { .. }) => {
                 if let Some(lost) = self.network.lost_acknowledgement(self.target, vote, before) {
                     self.report_log_lost(lost, timeout).await;
                 }
             }
-            AppendEntriesResponse::HigherVote(_) => {}
+            Err(AppendError::HigherVote(_)) => {}
         }
-        Ok(stamped.answer)
+        Ok(result)
     }
 
     async fn vote(
@@ -441,7 +439,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.raft_call(PeerRoute::Vote, request, option.hard_ttl()).await
+        let request = raft_message::VoteRequest::from(request);
+        self.raft_call(PeerRoute::Vote, request, option.hard_ttl()).await.map(raft_message::VoteResponse::into)
     }
 
     async fn pre_vote(
@@ -449,7 +448,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.raft_call(PeerRoute::PreVote, request, option.hard_ttl()).await
+        let request = raft_message::VoteRequest::from(request);
+        self.raft_call(PeerRoute::PreVote, request, option.hard_ttl()).await.map(raft_message::VoteResponse::into)
     }
 
     async fn transfer_leader(
@@ -457,7 +457,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.raft_call(PeerRoute::TransferLeader, request, option.hard_ttl()).await
+        let response: TransferResponse =
+            self.raft_call(PeerRoute::TransferLeader, TransferRequest::from(request), option.hard_ttl()).await?;
+        Ok(response.map_err(Into::into))
     }
 
     async fn full_snapshot(
@@ -469,7 +471,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let unreachable = |error: &CallError| StreamingError::Unreachable(Unreachable::new(error));
         let network = &self.network;
-        let envelope = network.envelope(self.target, (vote, snapshot.meta));
+        let envelope = network.envelope(self.target, SnapshotRequest { vote, meta: snapshot.meta });
         let address = self.address();
         let head = codec::encode(Kind::PeerRequest, &envelope);
         // The stream has no other boundary, so the length of the envelope comes first.
@@ -483,12 +485,14 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         };
         network.snapshots_sent.add(1);
         codec::decode(Kind::PeerResponse, &answer)
+            .map(|Stored(vote)| SnapshotResponse::new(vote))
             .map_err(|source| unreachable(&CallError::Answer { address, source }))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
     use openraft::entry::RaftEntry;
     use rollcall_storage::LogEntry;
 
@@ -535,9 +539,9 @@ mod tests {
     #[test]
     fn each_process_of_a_peer_starts_once() {
         let network = Network::new(Arc::new(NoTransport), ClusterId(1), 1, Duration::ZERO);
-        for (process, started) in [(7, vec![2]), (7, vec![]), (8, vec![2]), (8, vec![])] {
+        for (process, started) in [(7, Some(2)), (7, None), (8, Some(2)), (8, None)] {
             network.note_stamp(2, Stamp { process, ms: 5 });
-            assert_eq!(network.take_started().into_iter().collect::<Vec<_>>(), started, "process {process}");
+            assert_eq!(network.started().now_or_never(), started, "process {process}");
         }
     }
 

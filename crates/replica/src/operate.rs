@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use openraft::ChangeMembers;
 use openraft::errors::{ClientWriteError, RaftError};
-use rollcall_storage::{Member, NodeId};
+use rollcall_storage::{JointStep, Member, NodeId};
 use tokio::time::Instant;
 
 use crate::core::{Core, Metrics};
@@ -537,7 +537,11 @@ pub(crate) async fn commit(
     let before = index(&core.metrics());
     let what = change_text::describe(&change, &nodes(&core.metrics()));
     let agreed = async {
-        let answer = core.raft.change_membership(change, retain).await;
+        let mut answer = core.raft.change_membership(JointStep(change), retain).await;
+        if answer.iter().flat_map(|first| &first.membership).any(|first| first.get_joint_config().len() > 1) {
+            answer =
+                core.raft.change_membership(JointStep(ChangeMembers::AddVoterIds(BTreeSet::new())), retain).await;
+        }
         // The answer holds even if openraft has stopped since.
         let _ = membership_lock::wait_for_metrics(&core.raft).await;
         answer

@@ -56,30 +56,21 @@ impl Options {
 
     /// The configuration of openraft.
     pub(crate) fn raft_config(&self) -> Result<Arc<Config>, StartError> {
-        if self.heartbeat_interval_ms == 0 {
-            return Err(StartError::Timing { reason: "the heartbeat interval must be at least 1 ms".to_owned() });
-        }
         let config = Config {
             cluster_name: "rollcall".to_owned(),
-            // openraft uses this as the timeout for a follower's answer. `append_timer` controls how often a leader
-            // sends appends.
-            heartbeat_interval: self.heartbeat_interval_ms.max(self.election_timeout_ms_min / 4 * 3),
-            enable_heartbeat: false,
+            heartbeat_interval: self.heartbeat_interval_ms,
             election_timeout_min: self.election_timeout_ms_min,
             election_timeout_max: self.election_timeout_ms_max,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_entries),
             max_in_snapshot_log_to_keep: self.log_entries_kept,
-            // A learner this far behind gets a snapshot. The threshold must cover the entries that are kept between
-            // two checkpoints.
-            replication_lag_threshold: self.snapshot_entries.saturating_add(self.log_entries_kept).max(1_000),
             purge_batch_size: (self.log_entries_kept / 8).clamp(1, 1_024),
             max_payload_entries: 256,
             install_snapshot_timeout: 600_000,
             enable_pre_vote: Some(true),
-            // A restarted leader needs a new election, because its old lease no longer holds.
+            // A restarted leader would stand without a pre-vote, and could depose its successor.
             enable_leader_restore: Some(false),
             quorum_loss_probe_interval: Some(2 * self.election_timeout_ms_max),
-            backoff: "50ms 100ms 200ms 400ms ...1s".to_owned(),
+            backoff: Some("50ms 100ms 200ms 400ms ...1s".to_owned()),
             ..Config::default()
         };
         let config = config.validate().map_err(|error| StartError::Timing { reason: error.to_string() })?;

@@ -38,8 +38,8 @@ use crate::questions::Questions;
 use crate::queue::{self, BatchTimings};
 use crate::wall_clocks::{self, WallClocks};
 use crate::{
-    admission, announce, append_timer, checkpoints, driver, expiry, handler, operate, peer_warnings, read_index,
-    start, takeover, transfer,
+    admission, announce, backoff, checkpoints, driver, expiry, handler, operate, peer_warnings, read_index, start,
+    takeover, transfer,
 };
 
 /// The id of the first founder. [`node_ids`](crate::node_ids) assigns those of nodes that join.
@@ -113,11 +113,6 @@ impl Replica {
         transport: Arc<dyn AnyTransport>,
         open: impl FnOnce(&DataDir, rollcall_registry::Options) -> Result<Stores<L>, OpenError> + Send + 'static,
     ) -> Result<Self, StartError> {
-        // With two threads, this version of openraft can let an old leader's stream send a later leader's commit.
-        let workers = tokio::runtime::Handle::current().metrics().num_workers();
-        if workers > 1 {
-            return Err(StartError::Workers { workers });
-        }
         let config = options.raft_config()?;
         let dir = match options.start {
             StartMode::Search(Search { rejoins: true, .. }) => DataDir::lock_even_removed(&options.data_dir)?,
@@ -150,8 +145,8 @@ impl Replica {
             let own = options.feature_level;
             tracing::info!(%own, %level, "the cluster keeps its feature level until an operator finishes the upgrade");
         }
-        let append_timeout_min = Duration::from_millis(options.election_timeout_ms_max);
-        let network = Network::new(transport.clone(), cluster, node_id, append_timeout_min);
+        let append_timeout = Duration::from_millis(options.election_timeout_ms_max);
+        let network = Network::new(transport.clone(), cluster, node_id, append_timeout);
         let raft = Raft::new(node_id, config, network.clone(), opened.log, opened.state_machine)
             .await
             .map_err(|error| StartError::Raft { source: error.into() })?;
@@ -221,7 +216,7 @@ impl Replica {
             watched(Box::pin(barrier::catch_up(core.clone()))),
             watched(Box::pin(expiry::drive(core.clone()))),
             watched(Box::pin(checkpoints::drive(core.clone(), cluster_level))),
-            watched(Box::pin(append_timer::drive(core.clone()))),
+            watched(Box::pin(backoff::drive(core.clone()))),
             watched(Box::pin(membership::drive(core.clone()))),
             watched(Box::pin(announce::drive(core.clone()))),
             watched(Box::pin(crate::names::drive(core.clone()))),

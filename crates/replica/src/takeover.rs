@@ -39,23 +39,16 @@ const VOTE_ROUND_TRIPS: u32 = 2;
 const ATTEMPTS_MAX: u32 = 5;
 
 pub(crate) async fn drive(core: Arc<Core>) {
-    let mut server = core.raft.server_metrics();
-    let mut leader = None;
-    loop {
-        // Kept when another candidate makes openraft forget the leader.
-        leader = server.borrow_watched().current_leader.or(leader);
-        tokio::select! {
-            () = core.stop.cancelled() => return,
-            changed = server.changed() => if changed.is_err() { return },
-            () = core.contact_lost.notified() => {
-                let Some(leader) = server.borrow_watched().current_leader.or(leader) else { continue };
-                tokio::select! {
-                    () = core.stop.cancelled() => return,
-                    () = take_over(&core, leader) => {}
-                }
+    let watching = async {
+        loop {
+            core.contact_lost.notified().await;
+            // Another candidate may have made openraft forget the leader.
+            if let Some(leader) = core.leader_to_ask().or_else(|| core.last_contacting_leader()) {
+                take_over(&core, leader).await;
             }
         }
-    }
+    };
+    core.stop.run_until_cancelled(watching).await;
 }
 
 async fn take_over(core: &Core, leader: NodeId) {

@@ -9,8 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
-use rollcall_storage::{NodeId, TypeConfig};
+use rollcall_storage::NodeId;
 use tokio::time::{Instant, timeout_at};
 
 use crate::core::Core;
@@ -18,6 +17,7 @@ use crate::operate::{acknowledged, index, lag, nodes, voters};
 use crate::operation::{Objection, OperateError, OperationOptions, OperationReport, refused};
 use crate::peer::PeerRoute;
 use crate::quorum::majority;
+use crate::raft_message::{TransferRequest, TransferResponse};
 
 /// How long a leader that stops waits until its successor is up to date. It avoids one that is far behind.
 const SHUTDOWN_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -114,10 +114,10 @@ async fn elect(core: &Core, successor: NodeId) -> TransferOutcome {
         return TransferOutcome::NotTakenOver;
     }
     // The voters ignore this leader's lease in an election that it has asked for.
-    let stand = TransferLeaderRequest::<TypeConfig>::new(core.metrics().vote, successor, last);
+    let stand = TransferRequest { leader: core.metrics().vote, successor, last_log_id: last };
     let timeout = until.saturating_duration_since(Instant::now());
     let response = core.network.call(successor, &address, PeerRoute::TransferLeader, stand, timeout);
-    let response: Result<TransferLeaderResponse<TypeConfig>, _> = response.await;
+    let response: Result<TransferResponse, _> = response.await;
     if !matches!(response, Ok(Ok(()))) {
         tracing::debug!(?response, successor, "the successor did not stand for election");
         return TransferOutcome::NotTakenOver;

@@ -25,6 +25,7 @@ mod offline;
 mod open;
 mod rocks;
 pub mod state;
+pub mod stored;
 pub mod types;
 
 pub use data_dir::{
@@ -44,6 +45,6 @@ pub use state::{
     StateSummary, receive_backup, verify_backup,
 };
 pub use types::{
-    LogEntry, LogId, Member, NodeId, Payload, Reply, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, Vote,
-    log_id, lowest_feature_level,
+    JointStep, LogEntry, LogId, Member, NodeId, Payload, Reply, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
+    Vote, log_id, lowest_feature_level,
 };

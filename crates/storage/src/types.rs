@@ -4,7 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use openraft::Membership;
+use openraft::errors::MembershipError;
+use openraft::membership::{RaftMembership, RaftMembershipEdit};
+use openraft::{ChangeMembers, Membership};
 use rollcall_registry::{FeatureLevel, Outcome, Proposal, Revision};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -19,7 +21,7 @@ openraft::declare_raft_types!(
         R = Reply,
         NodeId = NodeId,
         Node = Member,
-        AsyncRuntime = openraft_rt_tokio::TokioRuntime,
+        MembershipEdit = JointStep,
 );
 
 /// The leader that admits a node assigns its id. No id is assigned twice.
@@ -150,6 +152,33 @@ impl From<StoredMember> for Member {
             None => (api_address, None),
         };
         Self { name, api_address, peer_address, learner, replaces, feature_level }
+    }
+}
+
+/// The next entry of a change of the membership. For other voters, that is always a joint membership.
+///
+/// openraft would add or remove one voter in a single step. A voter that is removed so never gets the entry, and can undo
+/// it as the next leader.
+#[derive(Debug)]
+pub struct JointStep(pub ChangeMembers<NodeId, Member>);
+
+impl RaftMembershipEdit<Membership<NodeId, Member>> for JointStep {
+    type Error = std::convert::Infallible;
+
+    fn apply(
+        self,
+        current: &Membership<NodeId, Member>,
+        retain: bool,
+    ) -> Result<Membership<NodeId, Member>, MembershipError<NodeId, Self::Error>> {
+        let goal = self.0.apply(current, retain)?;
+        let has_new_voters = goal.get_joint_config().last() != current.get_joint_config().last();
+        Ok(if has_new_voters { current.joint_with(&goal) } else { goal })
+    }
+}
+
+impl fmt::Display for JointStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
     }
 }
 

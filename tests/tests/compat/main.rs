@@ -16,6 +16,7 @@ mod backups;
 mod clients;
 mod command_line;
 mod compose;
+mod consensus;
 mod consul;
 mod data;
 mod founding;

@@ -218,7 +218,7 @@ async fn register_and_find(apis: &[Api], writer: usize, n: usize) -> Option<Stri
 }
 
 /// Ends a node by SIGTERM, and starts it with this program. `None` is the current one.
-async fn restart(node: &mut Node, program: Option<&Path>) {
+pub(crate) async fn restart(node: &mut Node, program: Option<&Path>) {
     node.term();
     let status = node.wait_for_exit(DEADLINE).await;
     assert!(status.success(), "{status}");
@@ -265,7 +265,7 @@ async fn assert_can_go_back(apis: &[Api], release: Release) {
     }
 }
 
-async fn transfer_leadership(cluster: &Cluster, index: usize) {
+pub(crate) async fn transfer_leadership(cluster: &Cluster, index: usize) {
     let api = &cluster.nodes[index].api;
     wait_until("the node is the leader", DEADLINE, || async {
         let status = api.status().await?;

@@ -3,9 +3,8 @@
 use std::fmt::Debug;
 
 use openraft::entry::RaftEntry;
-use openraft::raft::{SnapshotResponse, TransferLeaderResponse, VoteResponse};
 use rollcall_registry::{BatchId, ClusterTime, Command, OnceBatch, Proposal, WallTime};
-use rollcall_storage::{LogEntry, Payload, log_id};
+use rollcall_storage::{LogEntry, Payload, SnapshotMeta, Vote, log_id};
 
 use super::*;
 use crate::message::{AnnounceResponse, IdentifyResponse, InfoResponse, JoinResponse, MembershipQueryResponse};
@@ -24,16 +23,16 @@ pub(super) fn propose(target: Target, commands: Vec<Command>, once: Vec<OnceBatc
 /// One request for each route with an envelope.
 pub(super) fn requests(target: Target) -> [(PeerRoute, Bytes); 12] {
     let (old, nothing) = (Vote::new(0, 2), Vec::new());
-    let (vote, transfer) = (VoteRequest::new(old, None), TransferLeaderRequest::new(old, 2, None));
-    let append: AppendEntriesRequest<TypeConfig> =
-        AppendEntriesRequest { vote: old, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-    let head = request(target, (old, SnapshotMeta::default()));
+    let vote = VoteRequest { vote: old, last_log_id: None, ignores_lease: false };
+    let transfer = TransferRequest { leader: old, successor: 2, last_log_id: None };
+    let append = AppendRequest { vote: old, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    let head = request(target, SnapshotRequest { vote: old, meta: SnapshotMeta::default() });
     let length = u32::try_from(head.len()).expect("a small envelope").to_le_bytes();
     [
         (PeerRoute::Append, request(target, append)),
-        (PeerRoute::Vote, request::<VoteRequest<TypeConfig>>(target, vote.clone())),
+        (PeerRoute::Vote, request(target, vote)),
         (PeerRoute::PreVote, request(target, vote)),
-        (PeerRoute::TransferLeader, request::<TransferLeaderRequest<TypeConfig>>(target, transfer)),
+        (PeerRoute::TransferLeader, request(target, transfer)),
         (PeerRoute::Snapshot, [&length[..], &head].concat().into()),
         (PeerRoute::Propose, propose(target, nothing, Vec::new())),
         (PeerRoute::ReadIndex, request(target, ())),
@@ -54,10 +53,10 @@ pub fn seeds(commands: &[Command]) -> Vec<(PeerRoute, Bytes)> {
         let once = OnceBatch { origin: BatchId { node: 2, start: 1, batch: 1 }, commands: commands.clone() };
         seeds.push((PeerRoute::Propose, propose(target, Vec::new(), vec![once])));
         let proposal = Proposal { stamp: ClusterTime(1), wall: WallTime(1), commands, once: Vec::new() };
-        let append = AppendEntriesRequest::<TypeConfig> {
+        let append = AppendRequest {
             vote: Vote::new_committed(1, 2),
             prev_log_id: Some(log_id(1, 2, 1)),
-            entries: vec![LogEntry::new_normal(log_id(1, 2, 2), Payload::new(proposal))],
+            entries: vec![Stored(LogEntry::new_normal(log_id(1, 2, 2), Payload::new(proposal)))],
             leader_commit: None,
         };
         seeds.push((PeerRoute::Append, request(target, append)));
@@ -68,14 +67,10 @@ pub fn seeds(commands: &[Command]) -> Vec<(PeerRoute, Bytes)> {
 /// Reads the body as a request and as a response of this route. Returns whether it is a valid request.
 pub fn check(route: PeerRoute, body: &[u8]) -> bool {
     let check: fn(PeerRoute, &[u8]) -> bool = match route {
-        PeerRoute::Append => {
-            addressed::<AppendEntriesRequest<TypeConfig>, Stamped<AppendEntriesResponse<TypeConfig>>>
-        }
-        PeerRoute::Vote | PeerRoute::PreVote => addressed::<VoteRequest<TypeConfig>, VoteResponse<TypeConfig>>,
-        PeerRoute::TransferLeader => {
-            addressed::<TransferLeaderRequest<TypeConfig>, TransferLeaderResponse<TypeConfig>>
-        }
-        PeerRoute::Snapshot => addressed::<(Vote, SnapshotMeta), SnapshotResponse<TypeConfig>>,
+        PeerRoute::Append => addressed::<AppendRequest, Stamped<AppendResponse>>,
+        PeerRoute::Vote | PeerRoute::PreVote => addressed::<VoteRequest, VoteResponse>,
+        PeerRoute::TransferLeader => addressed::<TransferRequest, TransferResponse>,
+        PeerRoute::Snapshot => addressed::<SnapshotRequest, Stored<Vote>>,
         PeerRoute::Propose => addressed::<ProposeRequest, ProposeResponse>,
         PeerRoute::ReadIndex => addressed::<(), ReadIndexResponse>,
         PeerRoute::Founding => anonymous::<(), Standing>,

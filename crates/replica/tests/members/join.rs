@@ -144,11 +144,3 @@ async fn p13_only_a_node_of_another_cluster_is_refused() {
         member.shutdown().await;
     }
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn member_refuses_a_runtime_with_several_workers() {
-    let (network, dir) = (Network::default(), TempDir::new().expect("a directory"));
-    let endpoint = Endpoint { network: network.clone(), from: "a".to_owned() };
-    let started = Replica::start(network.options(&dir, "a", StartMode::Bootstrap, false), endpoint).await.map(drop);
-    assert!(matches!(started, Err(StartError::Workers { workers: 2 })), "{started:?}");
-}

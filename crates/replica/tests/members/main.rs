@@ -6,6 +6,7 @@ mod join;
 mod late_metrics;
 mod moves;
 mod operate;
+mod raft;
 mod restart;
 mod upgrade;
 
@@ -35,6 +36,12 @@ struct Network {
     answers_to_lose: Arc<AtomicUsize>,
     /// These members receive only small appends. They answer their leader, but fall behind.
     small_appends_only: Arc<Mutex<BTreeSet<String>>>,
+    /// These members receive no empty appends, so nothing tells them of the last commit.
+    large_appends_only: Arc<Mutex<BTreeSet<String>>>,
+    /// How long each append is on its way.
+    append_delay: Arc<Mutex<Option<Duration>>>,
+    /// The number of requests for a vote that will be lost.
+    votes_to_lose: Arc<AtomicUsize>,
     /// Loses the request that makes a successor stand for election.
     loses_transfers: Arc<AtomicBool>,
     /// The number of appends that each of these members will still receive.
@@ -99,12 +106,20 @@ impl Transport for Endpoint {
             let silent = || TransportError::Unreachable { address: address.to_owned(), source: "silent".into() };
             *left = left.checked_sub(1).ok_or_else(silent)?;
         }
-        let only_small = self.network.small_appends_only.lock().contains(address);
-        if only_small && route == PeerRoute::Append && body.len() > SMALL_BYTES {
+        let refusing = if body.len() > SMALL_BYTES {
+            &self.network.small_appends_only
+        } else {
+            &self.network.large_appends_only
+        };
+        if route == PeerRoute::Append && refusing.lock().contains(address) {
             return Err(TransportError::Unreachable { address: address.to_owned(), source: "narrow".into() });
         }
         if route == PeerRoute::TransferLeader && self.network.loses_transfers.load(SeqCst) {
             return Err(lost("the successor was not told".to_owned()));
+        }
+        let lose = |left: usize| left.checked_sub(1);
+        if route == PeerRoute::Vote && self.network.votes_to_lose.fetch_update(SeqCst, SeqCst, lose).is_ok() {
+            return Err(lost("the voter was not asked".to_owned()));
         }
         let stalled_at = self.network.stalled_at.lock().clone().filter(|_| route == PeerRoute::Propose);
         match stalled_at {
@@ -117,9 +132,15 @@ impl Transport for Endpoint {
             }
             None => sent.set(),
         }
-        let answer = tokio::time::timeout(timeout, member.handle_peer(route, body)).await;
+        let delay = self.network.append_delay.lock().filter(|_| route == PeerRoute::Append);
+        let delivery = async {
+            if let Some(delay) = delay {
+                wait_for(delay).await;
+            }
+            member.handle_peer(route, body).await
+        };
+        let answer = tokio::time::timeout(timeout, delivery).await;
         self.member(address).map_err(|_| lost("the answer was lost".to_owned()))?;
-        let lose = |left: usize| left.checked_sub(1);
         if route == PeerRoute::Propose && self.network.answers_to_lose.fetch_update(SeqCst, SeqCst, lose).is_ok() {
             return Err(lost("the answer was lost".to_owned()));
         }

@@ -7,6 +7,7 @@ use rocksdb::{ColumnFamily, DB, DBCompressionType, Options, ReadOptions};
 use super::tail::Tail;
 use crate::codec::{self, CodecError, Kind};
 use crate::rocks::{self, Database, DatabaseError};
+use crate::stored::Stored;
 use crate::types::{LogEntry, LogId, Vote};
 
 pub(super) const LOG: &str = "log";
@@ -123,9 +124,9 @@ pub(super) fn cf<'a>(db: &'a DB, name: &str) -> &'a ColumnFamily {
 /// All entries found are durable, even those that the last process did not flush. While it opens, RocksDB copies the
 /// WAL's content to flushed files.
 pub(super) fn recover(db: &DB) -> Result<LogStatus, LogOpenError> {
-    let purged: Option<LogId> = meta(db, "purged position", PURGED, Kind::LogId)?;
-    let committed = meta(db, "committed position", COMMITTED, Kind::LogId)?;
-    let vote = meta(db, "vote", VOTE, Kind::Vote)?;
+    let purged: Option<LogId> = meta(db, "purged position", PURGED, Kind::LogId)?.map(|Stored(value)| value);
+    let committed = meta(db, "committed position", COMMITTED, Kind::LogId)?.map(|Stored(value)| value);
+    let vote = meta(db, "vote", VOTE, Kind::Vote)?.map(|Stored(value)| value);
     let starts = meta(db, "count of starts", STARTS, Kind::Starts)?.unwrap_or(0);
     let first = purged.map_or(0, |purged| purged.index + 1);
     let tail = Tail::new(TAIL_BYTES_MAX);
@@ -145,7 +146,7 @@ pub(super) fn recover(db: &DB) -> Result<LogStatus, LogOpenError> {
             return Err(LogOpenError::Gap { expected, found: index });
         }
         // The checksum also covers the commands. They are decoded when they are applied.
-        let log_id: LogId = codec::decode_record_head(Kind::LogEntry, key, record)
+        let Stored::<LogId>(log_id) = codec::decode_record_head(Kind::LogEntry, key, record)
             .map_err(|source| LogOpenError::Entry { index, source })?;
         if log_id.index != index {
             return Err(LogOpenError::Gap { expected, found: log_id.index });
@@ -162,7 +163,7 @@ pub(super) fn recover(db: &DB) -> Result<LogStatus, LogOpenError> {
 }
 
 pub(super) fn decode_entry(index: u64, record: &[u8]) -> Result<LogEntry, CodecError> {
-    codec::decode_record(Kind::LogEntry, &index.to_be_bytes(), record)
+    codec::decode_record(Kind::LogEntry, &index.to_be_bytes(), record).map(|Stored(entry)| entry)
 }
 
 fn meta<T: serde::de::DeserializeOwned>(

@@ -40,6 +40,7 @@ use crate::data_dir::DataDir;
 use crate::failure::{DatabaseMonitor, Health, StoreFailure};
 use crate::meter::Histogram;
 use crate::rocks::Database;
+use crate::stored::{HasForm, Stored};
 use crate::types::{LogEntry, LogId, NodeId, TypeConfig, Vote};
 
 /// The maximum size of a read that may return a part of its range: as much as a follower accepts in one request.
@@ -161,9 +162,9 @@ impl LogStore {
         let mut batch = WriteBatch::default();
         let (log, meta) = (cf(&self.shared.db, LOG), cf(&self.shared.db, META));
         batch.delete_range_cf(log, &[][..], &END_KEY[..]);
-        batch.put_cf(meta, PURGED, codec::encode_record(Kind::LogId, PURGED, &upto));
-        batch.put_cf(meta, COMMITTED, codec::encode_record(Kind::LogId, COMMITTED, &upto));
-        batch.put_cf(meta, VOTE, codec::encode_record(Kind::Vote, VOTE, &vote));
+        batch.put_cf(meta, PURGED, codec::encode_record(Kind::LogId, PURGED, &Stored(upto)));
+        batch.put_cf(meta, COMMITTED, codec::encode_record(Kind::LogId, COMMITTED, &Stored(upto)));
+        batch.put_cf(meta, VOTE, codec::encode_record(Kind::Vote, VOTE, &Stored(vote)));
         self.shared.write("reset the log", batch)?;
         self.reader().flush_log()
     }
@@ -377,7 +378,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.shared.put_meta("write the vote", VOTE, codec::encode_record(Kind::Vote, VOTE, vote))?;
+        self.shared.put_meta("write the vote", VOTE, codec::encode_record(Kind::Vote, VOTE, &Stored(*vote)))?;
         self.flusher.wait_durable().await?;
         self.shared.status.lock().vote = Some(*vote);
         Ok(())
@@ -413,14 +414,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 return Err(self.shared.health.fail("append to the log", error).into());
             }
             next = Some(index + 1);
-            let record = codec::encode_record(Kind::LogEntry, &key, &entry);
+            let record = codec::encode_record(Kind::LogEntry, &key, &entry.to_form());
             batch.put_cf(cf(&self.shared.db, LOG), key, &record);
             appended.push((entry, record.len()));
         }
         if committed > self.committed_written
             && let Some(committed) = committed
         {
-            let record = codec::encode_record(Kind::LogId, COMMITTED, &committed);
+            let record = codec::encode_record(Kind::LogId, COMMITTED, &Stored(committed));
             batch.put_cf(cf(&self.shared.db, META), COMMITTED, record);
         }
         self.shared.write("append to the log", batch)?;
@@ -472,7 +473,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             (start.min(end), end)
         };
         let mut batch = WriteBatch::default();
-        batch.put_cf(cf(&self.shared.db, META), PURGED, codec::encode_record(Kind::LogId, PURGED, &upto));
+        batch.put_cf(cf(&self.shared.db, META), PURGED, codec::encode_record(Kind::LogId, PURGED, &Stored(upto)));
         batch.delete_range_cf(cf(&self.shared.db, LOG), start.to_be_bytes(), end.to_be_bytes());
         Ok(self.shared.write("purge the log", batch)?)
     }

@@ -159,7 +159,9 @@ impl Backup {
 #[derive(Deserialize)]
 struct FirstFrame {
     _variant: u32,
+    #[serde(with = "crate::stored")]
     applied: Option<LogId>,
+    #[serde(with = "crate::stored")]
     membership: StoredMembership,
     epoch: Epoch,
     revision: Revision,

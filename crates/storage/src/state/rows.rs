@@ -47,7 +47,9 @@ pub(super) const FAMILIES: [&str; 11] = [
 /// Everything in the state that is not in rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StateHeader {
+    #[serde(with = "crate::stored")]
     pub(crate) applied: Option<LogId>,
+    #[serde(with = "crate::stored")]
     pub(crate) membership: StoredMembership,
     pub(crate) header: Header,
 }

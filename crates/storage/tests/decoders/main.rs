@@ -20,6 +20,7 @@ use rollcall_registry::{
     Options, Outcome, Proposal, Registration, ServiceName, TenantId, WallTime,
 };
 use rollcall_storage::codec::{self, Kind};
+use rollcall_storage::stored::Stored;
 use rollcall_storage::{
     ClusterId, DataDir, Identity, LogEntry, LogId, Payload, Reply, SnapshotReceiver, TypeConfig, Vote,
 };
@@ -105,9 +106,9 @@ fn read_as_everything(frame: &[u8]) {
         if let Some(first) = frame.first_mut() {
             *first = kind.number();
         }
-        read_as::<LogEntry>(kind, &frame);
-        read_as::<Vote>(kind, &frame);
-        read_as::<LogId>(kind, &frame);
+        read_as::<Stored<LogEntry>>(kind, &frame);
+        read_as::<Stored<Vote>>(kind, &frame);
+        read_as::<Stored<LogId>>(kind, &frame);
         read_as::<Instance>(kind, &frame);
         read_as::<Identity>(kind, &frame);
         read_as::<Reply>(kind, &frame);
@@ -181,8 +182,8 @@ proptest! {
     #[test]
     fn p11_changed_frames_are_read_within_bounds(n in 0..1_000u64, changes in vec(mutation(), 1..6)) {
         let frames = [
-            encoded(Kind::LogEntry, &log_entry(n)),
-            encoded(Kind::Vote, &Vote::new_committed(n, 1)),
+            encoded(Kind::LogEntry, &Stored(log_entry(n))),
+            encoded(Kind::Vote, &Stored(Vote::new_committed(n, 1))),
             encoded(Kind::Identity, &Identity { cluster_id: ClusterId(n.into()), node_id: 7, removed: false }),
             encoded(Kind::PeerRequest, &(0..n).collect::<Vec<u64>>()),
         ];

@@ -5,10 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use openraft::entry::RaftEntry;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
-};
 use proptest::prelude::*;
 use rollcall_registry::state::Row;
 use rollcall_registry::{
@@ -19,7 +15,8 @@ use rollcall_registry::{
     WriteScope,
 };
 use rollcall_storage::codec::{self, CodecError, Kind};
-use rollcall_storage::{Identity, LogEntry, LogId, Payload, Reply, TypeConfig, Vote};
+use rollcall_storage::stored::Stored;
+use rollcall_storage::{Identity, LogEntry, LogId, Payload, Reply, Vote};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -118,14 +115,14 @@ fn p13_every_kind_has_its_bytes() {
     let entries = commands.map(|command| {
         let proposal =
             Proposal { stamp: ClusterTime(5), wall: WallTime(6), commands: vec![command], once: Vec::new() };
-        frame(Kind::LogEntry, &LogEntry::new_normal(log_id(7), Payload::new(proposal)))
+        frame(Kind::LogEntry, &Stored(LogEntry::new_normal(log_id(7), Payload::new(proposal))))
     });
     let reply = Reply { outcomes: vec![Outcome::Expired { count: 1, more: false }], revision: Revision(8) };
     let frames = [
-        frame(Kind::LogEntry, &entry(0)),
-        frame(Kind::LogEntry, &entry(23)),
-        frame(Kind::Vote, &Vote::new_committed(3, 1)),
-        frame(Kind::LogId, &log_id(300)),
+        frame(Kind::LogEntry, &Stored(entry(0))),
+        frame(Kind::LogEntry, &Stored(entry(23))),
+        frame(Kind::Vote, &Stored(Vote::new_committed(3, 1))),
+        frame(Kind::LogId, &Stored(log_id(300))),
         frame(Kind::Instance, &instance),
         frame(Kind::Deadline, &ClusterTime(70_000)),
         frame(Kind::Identity, &IDENTITY),
@@ -170,37 +167,6 @@ fn p13_every_kind_has_its_bytes() {
     );
 }
 
-/// Nodes send these types of openraft as they are. So a new version of openraft can change their bytes, and nodes of
-/// two releases would then fail to elect a leader.
-#[test]
-fn p13_messages_of_openraft_have_their_bytes() {
-    let (candidate, leader, at) = (Vote::new(4, 2), Vote::new_committed(3, 1), Some(log_id(9)));
-
-    let vote = VoteRequest::<TypeConfig>::new(candidate, at);
-    assert_eq!(frame(Kind::PeerRequest, &vote), "09010402000103010900");
-    assert_eq!(frame(Kind::PeerRequest, &VoteRequest { leadership_transfer: true, ..vote }), "09010402000103010901");
-    let granted = VoteResponse::<TypeConfig>::new(candidate, at, true);
-    assert_eq!(frame(Kind::PeerResponse, &granted), "0a010402000101030109");
-
-    let entries = vec![LogEntry::new_blank(log_id(10))];
-    let append = AppendEntriesRequest::<TypeConfig> { vote: leader, prev_log_id: at, entries, leader_commit: None };
-    assert_eq!(frame(Kind::PeerRequest, &append), "0901030101010301090103010a0000");
-    let appended = |response: AppendEntriesResponse<TypeConfig>| frame(Kind::PeerResponse, &response);
-    assert_eq!(appended(AppendEntriesResponse::Success), "0a0100");
-    assert_eq!(appended(AppendEntriesResponse::Conflict), "0a0102");
-    assert_eq!(appended(AppendEntriesResponse::HigherVote(candidate)), "0a0103040200");
-    assert_eq!(frame(Kind::PeerResponse, &SnapshotResponse::<TypeConfig>::new(leader)), "0a01030101");
-
-    let transfer = TransferLeaderRequest::<TypeConfig>::new(leader, 2, at);
-    assert_eq!(frame(Kind::PeerRequest, &transfer), "09010301010201030109");
-    let transferred = |response: TransferLeaderResponse<TypeConfig>| frame(Kind::PeerResponse, &response);
-    assert_eq!(transferred(Ok(())), "0a0100");
-    let changed = TransferLeaderError::VoteChanged { expected: leader, actual: candidate };
-    assert_eq!(transferred(Err(changed)), "0a010100030101040200");
-    let behind = TransferLeaderError::LogNotFlushed { expected: at, actual: None };
-    assert_eq!(transferred(Err(behind)), "0a0101010103010900");
-}
-
 #[test]
 fn p13_a_sealed_record_belongs_to_its_key() {
     let record = codec::encode_record(Kind::Deadline, b"key", &ClusterTime(5));
@@ -231,7 +197,7 @@ fn p13_unknown_kinds_and_versions_are_refused_by_name() {
 fn p11_a_frame_longer_than_its_kind_allows_is_refused() {
     let mut frame = vec![Kind::Vote.number(), 1];
     frame.resize(2 + Kind::Vote.bytes_max() + 1, 0);
-    let error = codec::decode::<Vote>(Kind::Vote, &frame).unwrap_err();
+    let error = codec::decode::<Stored<Vote>>(Kind::Vote, &frame).unwrap_err();
     assert!(matches!(error, CodecError::TooLarge { bytes: 257, max: 256, .. }), "{error}");
     // A length beyond the end of the frame allocates nothing.
     let error = codec::decode::<Vec<u64>>(Kind::PeerRequest, &[9, 1, 253, 255, 255, 255, 255, 255, 255, 255, 127]);
@@ -242,9 +208,9 @@ fn decode_as_everything(bytes: &[u8]) {
     for kind in Kind::all() {
         let mut frame = vec![kind.number(), kind.version()];
         frame.extend_from_slice(bytes);
-        drop(codec::decode::<LogEntry>(kind, &frame));
-        drop(codec::decode::<Vote>(kind, &frame));
-        drop(codec::decode::<LogId>(kind, &frame));
+        drop(codec::decode::<Stored<LogEntry>>(kind, &frame));
+        drop(codec::decode::<Stored<Vote>>(kind, &frame));
+        drop(codec::decode::<Stored<LogId>>(kind, &frame));
         drop(codec::decode::<Instance>(kind, &frame));
         drop(codec::decode::<Identity>(kind, &frame));
         drop(codec::decode::<Reply>(kind, &frame));
@@ -255,12 +221,12 @@ proptest! {
     #[test]
     fn p11_random_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         decode_as_everything(&bytes);
-        drop(codec::decode_record::<LogEntry>(Kind::LogEntry, b"", &bytes));
+        drop(codec::decode_record::<Stored<LogEntry>>(Kind::LogEntry, b"", &bytes));
     }
 
     #[test]
     fn p11_changed_entries_never_panic(index in 1u64..500, at in 0usize..1000, byte in any::<u8>()) {
-        let mut frame = codec::encode(Kind::LogEntry, &entry(index));
+        let mut frame = codec::encode(Kind::LogEntry, &Stored(entry(index)));
         let at = 2 + at % (frame.len() - 2);
         frame[at] = byte;
         decode_as_everything(&frame[2..]);

@@ -115,7 +115,11 @@ async fn limited_reads_return_at_most_a_mebibyte() {
 }
 
 fn encoded_bytes(entry: &LogEntry) -> usize {
-    rollcall_storage::codec::encode(rollcall_storage::codec::Kind::LogEntry, entry).len()
+    rollcall_storage::codec::encode(
+        rollcall_storage::codec::Kind::LogEntry,
+        &rollcall_storage::stored::Stored(entry.clone()),
+    )
+    .len()
 }
 
 /// The WAL with the entries, in a closed directory.

@@ -1,0 +1,44 @@
+//! P1, P2: nodes of a release and of the current version elect each other, and install each other's snapshots.
+
+use rollcall_tests::{Cluster, Missing, Node, skip};
+
+use crate::release::Release;
+use crate::upgrade::{restart, transfer_leadership};
+
+/// Only a takeover elects a leader in time, and the log is soon purged.
+const FLAGS: &str =
+    "--election-timeout-ms-min 60000 --election-timeout-ms-max 120000 --snapshot-entries 20 --log-entries-kept 1";
+
+for_each_release!(p1_p2_either_version_takes_over_and_sends_a_snapshot_to_the_other);
+async fn p1_p2_either_version_takes_over_and_sends_a_snapshot_to_the_other(release: Release) {
+    let old = match release.program() {
+        Ok(old) => old,
+        Err(why) => return skip("elections and snapshots between versions", Missing::Release(why)),
+    };
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let flags = || FLAGS.split(' ').map(str::to_owned).collect();
+    let mut nodes = ["a", "b", "c"].map(|name| Node::new(directory.path(), name, flags()));
+    nodes.iter_mut().for_each(|node| node.set_program(Some(&old)));
+    let mut cluster = Cluster::bootstrap(directory, nodes.into()).await;
+    for (round, (program, other)) in [(None, Some(&*old)), (Some(&*old), None)].into_iter().enumerate() {
+        for (index, program) in [other, program, other].into_iter().enumerate() {
+            restart(&mut cluster.nodes[index], program).await;
+            cluster.ready().await;
+        }
+        transfer_leadership(&cluster, 0).await;
+        cluster.assert_equal_digests().await;
+        // Of two equal logs, that with the lower id stands first. It needs the vote of the other version.
+        cluster.nodes[0].kill9();
+        cluster.nodes[2].api.register(&format!("first-{round}"), 600_000).await;
+        transfer_leadership(&cluster, 1).await;
+        for n in 1..100 {
+            cluster.nodes[2].api.register(&format!("web-{round}-{n}"), 600_000).await;
+        }
+        cluster.nodes[0].start();
+        cluster.ready().await;
+        cluster.assert_equal_digests().await;
+        let returned = &cluster.nodes[0].api;
+        assert_eq!(returned.ids("").await.expect("a list").len(), 100 * (round + 1));
+        assert!(returned.metric("rollcall_snapshots_received_total").await > Some(0));
+    }
+}
