@@ -8,7 +8,7 @@ use rollcall_registry::FeatureLevel;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::core::Core;
-use crate::upgrade;
+use crate::membership::upgrade;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use openraft::{Config, SnapshotPolicy};
 use rollcall_registry::{FeatureLevel, HistoryLimits, KeySource};
 
-use crate::autopilot::Autopilot;
 use crate::failure::StartError;
-use crate::patience::Patience;
-use crate::pending::PendingNode;
-use crate::trace::TraceLink;
+use crate::membership::autopilot::Autopilot;
+use crate::membership::pending::PendingNode;
+use crate::observe::trace::TraceLink;
+use crate::peer::patience::Patience;
 
 #[derive(Clone, Debug)]
 pub struct Options {

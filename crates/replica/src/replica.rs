@@ -22,27 +22,30 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::backup_reports::OwnReport;
-use crate::barrier::{self, BarrierError, Consistency, DigestError, Freshness};
+use crate::checkpoints;
 use crate::core::{Core, LogLost, Raft};
 use crate::failure::{Failure, StartError};
-use crate::freshness::Stamps;
+use crate::leader::{backoff, expiry, takeover, transfer};
+use crate::membership::operation::{OperateError, Operation, OperationOptions, OperationReport};
 use crate::membership::{self, ClusterStatus};
-use crate::meters::{self, Meters, Observation};
-use crate::network::{AnyTransport, Network};
-use crate::operation::{OperateError, Operation, OperationOptions, OperationReport};
+use crate::membership::{admission, announce, operate, start};
+use crate::observe::backup_reports::OwnReport;
+use crate::observe::meters::{self, Meters, Observation};
+use crate::observe::other_cluster::OtherCluster;
+use crate::observe::peer_warnings;
+use crate::observe::wall_clocks::{self, WallClocks};
 use crate::options::{Options, Search, StartMode};
-use crate::other_cluster::OtherCluster;
+use crate::peer::handler;
+use crate::peer::network::{AnyTransport, Network};
+use crate::peer::questions::Questions;
 use crate::peer::{ByteStream, PeerRefusal, PeerRoute, Transport};
-use crate::questions::Questions;
-use crate::queue::{self, BatchTimings};
-use crate::wall_clocks::{self, WallClocks};
-use crate::{
-    admission, announce, backoff, checkpoints, driver, expiry, handler, operate, peer_warnings, read_index, start,
-    takeover, transfer,
-};
+use crate::read::barrier::{self, BarrierError, Consistency, DigestError, Freshness};
+use crate::read::freshness::Stamps;
+use crate::read::read_index;
+use crate::write::driver;
+use crate::write::queue::{self, BatchTimings};
 
-/// The id of the first founder. [`node_ids`](crate::node_ids) assigns those of nodes that join.
+/// The id of the first founder. [`node_ids`](crate::membership::node_ids) assigns those of nodes that join.
 pub(crate) const FOUNDER: NodeId = 1;
 
 /// How long a removed node may still answer commands that are already committed. It will never learn about later
@@ -219,7 +222,7 @@ impl Replica {
             watched(Box::pin(backoff::drive(core.clone()))),
             watched(Box::pin(membership::drive(core.clone()))),
             watched(Box::pin(announce::drive(core.clone()))),
-            watched(Box::pin(crate::names::drive(core.clone()))),
+            watched(Box::pin(crate::membership::names::drive(core.clone()))),
             watched(Box::pin(membership::detect_removal(core.clone()))),
             watched(Box::pin(takeover::drive(core.clone()))),
             watched(Box::pin(wall_clocks::drive(core.clone()))),
@@ -496,7 +499,7 @@ async fn bootstrap(raft: &Raft, options: &Options) -> Result<(), StartError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::handler::tests::member;
+    use crate::peer::handler::tests::member;
 
     #[tokio::test]
     async fn member_fails_after_openraft_panics() {
