@@ -139,7 +139,7 @@ impl Api {
     /// The value of a gauge or counter without labels, if the node responds.
     pub async fn metric(&self, name: &str) -> Option<u64> {
         let text = self.request(Method::GET, "/metrics").send().await.ok()?.text().await.ok()?;
-        text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+        text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim_end_matches(".0").parse().ok())
     }
 
     pub async fn post(&self, path: &str, body: &Value) -> Answer {

@@ -27,13 +27,15 @@ async fn p1_p2_either_version_takes_over_and_sends_a_snapshot_to_the_other(relea
         }
         transfer_leadership(&cluster, 0).await;
         cluster.assert_equal_digests().await;
-        // Of two equal logs, that with the lower id stands first. It needs the vote of the other version.
+        // The successor needs the vote of the other version.
         cluster.nodes[0].kill9();
         cluster.nodes[2].api.register(&format!("first-{round}"), 600_000).await;
-        transfer_leadership(&cluster, 1).await;
+        // A follower purges its log at once. A leader waits while it tries to send the entries.
+        transfer_leadership(&cluster, 2).await;
         for n in 1..100 {
             cluster.nodes[2].api.register(&format!("web-{round}-{n}"), 600_000).await;
         }
+        transfer_leadership(&cluster, 1).await;
         cluster.nodes[0].start();
         cluster.ready().await;
         cluster.assert_equal_digests().await;
