@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A program in an environment that `scripts/python-tools.sh` creates. None if it could not install the packages.
+/// A program in an environment that `scripts/lib/python-tools.sh` creates. None if it could not install the packages.
 pub fn python_tool(environment: &str, program: &str) -> Option<PathBuf> {
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
     let home = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache"));

@@ -1,7 +1,7 @@
 //! Reports what a test could not try on this machine.
 //!
 //! Rust's tests only pass or fail. So a skip is a line in the file `$GATE_SKIPS`, and `scripts/test` lists these lines at
-//! its end. `scripts/skips.sh` describes the file, and says how to get each thing that can be missing.
+//! its end. `scripts/lib/skips.sh` describes the file, and says how to get each thing that can be missing.
 
 use std::fs::OpenOptions;
 use std::io::Write;

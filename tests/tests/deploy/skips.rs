@@ -1,4 +1,4 @@
-//! The gate's list of skips, `scripts/skips.sh`.
+//! The gate's list of skips, `scripts/lib/skips.sh`.
 
 use std::fs;
 use std::process::Command;
@@ -10,7 +10,9 @@ fn report(skips: &str, ci: &str, allowed: &str) -> (bool, String) {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     fs::write(&file, skips).expect("a file of ours");
     let mut shell = Command::new("bash");
-    shell.args(["-uc", "source scripts/lib.sh; source scripts/skips.sh; report_skips true"]).current_dir(workspace());
+    shell
+        .args(["-uc", "source scripts/lib/common.sh; source scripts/lib/skips.sh; report_skips true"])
+        .current_dir(workspace());
     shell.env("GATE_SKIPS", file.path()).env("CI", ci).env("GATE_ALLOW_SKIPS", allowed);
     let output = shell.output().expect("a shell starts");
     (output.status.success(), String::from_utf8(output.stdout).expect("text"))

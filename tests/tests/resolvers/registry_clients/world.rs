@@ -23,7 +23,7 @@ const DIRECT: &str = "direct";
 /// The application that the test kills. Its TTL is short.
 const KILLED: &str = "web-ianitor-direct";
 
-/// Python programs: the client, the environment in which `scripts/lib.sh` installs it, and the source.
+/// Python programs: the client, the environment in which `scripts/lib/python-tools.sh` installs it, and the source.
 const APPLICATIONS: [(&str, &str, &str); 4] = [
     ("py-consul", "registry-clients", "consul_application.py"),
     ("python-consul2", "python-consul2", "consul_application.py"),

@@ -50,7 +50,7 @@ find_zookeeper() {
   fi
 }
 
-# Sets CONSUL_BIN if Consul can be downloaded or is installed. Needs scripts/python-tools.sh.
+# Sets CONSUL_BIN if Consul can be downloaded or is installed. Needs scripts/lib/python-tools.sh.
 find_consul() {
   if [[ -n "${CONSUL_BIN:-}" ]]; then return; fi
   if from_conda_forge consul 1.7.3 "for comparison"; then

@@ -192,7 +192,7 @@ want_search_model() {
     mcp==2.4.0 onnxruntime==1.32.0 tokenizers==1.0.1 huggingface-hub==2.8.0
   [[ -r "$home/installed" && ! -e "$home/has-model" ]] || return 0
   say "Downloading the model Xenova/all-MiniLM-L6-v2 (90 MB) from Hugging Face."
-  if HF_HUB_CACHE="$home/models" "$home/bin/python" "$(dirname "${BASH_SOURCE[0]}")/../examples/search/model.py" --fetch; then
+  if HF_HUB_CACHE="$home/models" "$home/bin/python" "$(dirname "${BASH_SOURCE[0]}")/../../examples/search/model.py" --fetch; then
     touch "$home/has-model"
   else
     say "The download failed; $without."
