@@ -75,3 +75,9 @@ pub enum Compacted {
     #[error("the registry was restored: epoch {epoch} has ended, and the current epoch is {current}")]
     Restored { epoch: u64, current: u64 },
 }
+
+/// An error and all its sources, in one line.
+pub fn with_sources(error: &dyn std::error::Error) -> String {
+    let sources = std::iter::successors(error.source(), |source| (*source).source());
+    sources.fold(error.to_string(), |text, source| format!("{text}: {source}"))
+}

@@ -73,7 +73,7 @@ pub use catalog::{Catalog, CatalogEntry, CatalogKey, CatalogSource};
 pub use changes::{ChangeSearch, LatestChanges, ListedChange, RecentChange};
 pub use clusters::{Clusters, PeerTermsId, PeerUsage, Refresh, RefreshResult, mark_refreshed};
 pub use embeddings::{EmbeddingsConfig, WordsOnly};
-pub use error::{Compacted, Error};
+pub use error::{Compacted, Error, with_sources};
 pub use groups::{ChangeMinute, Group, GroupKey, GroupPage, GroupSearch, GroupShare, GroupSort, StatusCounts};
 pub use leases::{HandledLeases, LeaseReport};
 pub use limits::SILENCE_MAX;

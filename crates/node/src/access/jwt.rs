@@ -23,7 +23,8 @@ use serde_json::Value;
 
 use super::claims::{Claims, check_claim};
 use super::keys::{JwtConfigError, Keys, WantedKey};
-use super::{Credential, Principal, PrincipalKind, with_causes};
+use super::{Credential, Principal, PrincipalKind};
+use crate::error::with_sources;
 use crate::secret::Secret;
 
 /// No issuer makes larger tokens, and the size of headers is limited.
@@ -113,7 +114,7 @@ impl JwtConfig {
         if faults.is_empty()
             && let Err(error) = Keys::load(self)
         {
-            faults.push((error.key(), with_causes(&error)));
+            faults.push((error.key(), with_sources(&error)));
         }
         faults
     }
@@ -168,8 +169,9 @@ impl<'t> Jwt<'t> {
         let (message, signature) = token.rsplit_once('.').ok_or(JwtError::Malformed)?;
         let (header, payload) = message.split_once('.').ok_or(JwtError::Malformed)?;
         let object = |part: &str| {
-            let text = BASE64_URL_SAFE_NO_PAD.decode(part).map_err(|_| JwtError::Malformed)?;
-            serde_json::from_slice(&text).map(Value::Object).map_err(|_| JwtError::Malformed)
+            let bytes = BASE64_URL_SAFE_NO_PAD.decode(part).map_err(|_| JwtError::Malformed)?;
+            let text = str::from_utf8(&bytes).map_err(|_| JwtError::Malformed)?;
+            rollcall_api::json::from_str(text).map(Value::Object).map_err(|_| JwtError::Malformed)
         };
         let (header, claims) = (object(header)?, Claims(object(payload)?));
         // RFC 7515, section 4.1.11.
@@ -354,5 +356,21 @@ fn highest_role(claim: &Value) -> Option<AccessRole> {
         Value::String(text) => text.parse().ok(),
         Value::Array(texts) => texts.iter().filter_map(Value::as_str).filter_map(|text| text.parse().ok()).max(),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rollcall_api::json::RESERVED_NAME;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn claims_are_read_as_the_issuer_wrote_them() {
+        let claims = json!({ "role": { RESERVED_NAME: "\"admin\"" } });
+        let encode = |part: &Value| BASE64_URL_SAFE_NO_PAD.encode(part.to_string());
+        let token = format!("{}.{}.AA", encode(&json!({ "alg": "HS256" })), encode(&claims));
+        assert_eq!(Jwt::parse(&token).unwrap().claims.0, claims);
     }
 }

@@ -10,7 +10,7 @@ use rollcall_text_file::{self as text_file, NotText};
 use serde::Deserialize;
 
 use super::keys::{self, KeySet, SetError};
-use super::with_causes;
+use crate::error::with_sources;
 
 /// A request waits for the fetch.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -151,7 +151,7 @@ pub fn issuer_faults(issuer: &Issuer) -> Vec<(&'static str, String)> {
         (None, None, None) => reachable("url", url),
         (Some(url), None, None) => reachable("discovery_url", url),
         (None, Some(url), None) => reachable("jwks_url", url),
-        (None, None, Some(set)) => keys::parse(set).err().map(|error| ("jwks", with_causes(&error))),
+        (None, None, Some(set)) => keys::parse(set).err().map(|error| ("jwks", with_sources(&error))),
         _ => Some(("", "give only one of discovery_url, jwks_url and jwks".to_owned())),
     });
     if let Some(pem) = ca_pem {

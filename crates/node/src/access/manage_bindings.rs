@@ -3,10 +3,10 @@
 use rollcall_registry::binding::{BindingCommand, BindingRule, Issuer};
 use rollcall_registry::{AccessRole, BindingName, Command, Outcome, Reach, Scopes, SettingOutcome};
 
+use super::forbidden;
 use super::key_server::KeyServer;
-use super::{forbidden, with_causes};
 use crate::caller::Caller;
-use crate::error::Error;
+use crate::error::{Error, with_sources};
 use crate::node::Node;
 use crate::write::into_refusal;
 
@@ -53,10 +53,10 @@ impl Node {
         check_administrator(by).ok()?;
         let cause = match KeyServer::of(issuer.filter(|issuer| issuer.jwks.is_none())?) {
             Ok(server) => match tokio::time::timeout_at(by.deadline(), Box::pin(server.fetch())).await {
-                Ok(fetched) => with_causes(&fetched.err()?),
+                Ok(fetched) => with_sources(&fetched.err()?),
                 Err(_) => "the issuer did not answer in time".to_owned(),
             },
-            Err(error) => with_causes(&error),
+            Err(error) => with_sources(&error),
         };
         Some(format!("this node cannot fetch the issuer's keys: {cause}"))
     }

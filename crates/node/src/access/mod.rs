@@ -120,11 +120,6 @@ fn refusal(error: JwtError) -> Error {
     }
 }
 
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(error.source(), |cause| (*cause).source());
-    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
-}
-
 fn unauthorized(code: &'static str, detail: impl Into<String>) -> Error {
     Error::Unauthenticated { code, detail: detail.into() }
 }

@@ -24,6 +24,7 @@ use tokio::task::JoinError;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::error::with_sources;
 use crate::metrics::BackupMetrics;
 pub use directory::cluster_of_backup;
 use directory::{Names, PartialFile};
@@ -289,15 +290,4 @@ impl State {
 
 fn younger(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     [one, other].into_iter().flatten().min()
-}
-
-/// The error with its causes, in one line.
-fn with_sources(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(error) = source {
-        text = format!("{text}: {error}");
-        source = error.source();
-    }
-    text
 }

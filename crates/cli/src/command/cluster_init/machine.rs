@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use rollcall_api::CLIENT_PORT;
+use rollcall_api::node_name::host_and_port;
 use rollcall_client::with_sources;
 
 use super::Hosts;
@@ -22,8 +23,7 @@ impl Machine {
         let mut parts: Vec<&str> = text.split(',').map(str::trim).collect();
         let at = usize::from(parts.len() > 1);
         let mut client_port = CLIENT_PORT;
-        let has_port = |(host, _): &(&str, &str)| host.ends_with(']') || !host.contains(':');
-        if let Some((host, port)) = parts[at].rsplit_once(':').filter(has_port) {
+        if let (host, Some(port)) = host_and_port(parts[at]) {
             let valid = port.parse().ok().filter(|port| (1..u16::MAX).contains(port));
             client_port = valid.ok_or_else(|| format!("`{}` is not HOST or HOST:PORT (1 to 65534)", parts[at]))?;
             parts[at] = host;

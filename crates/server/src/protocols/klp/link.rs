@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rollcall_api::{
     KlpReceived, KlpResponse, KlpStream, PropagationRecord, PropagationResult, ResyncInfo, SendingInfo, SendingState,
 };
-use rollcall_node::{Clusters, PeerTermsId, rfc3339, wall};
+use rollcall_node::{Clusters, PeerTermsId, rfc3339, wall, with_sources};
 use rollcall_registry::federation::sender::{Batch, Next, ResyncProgress, Sender};
 use rollcall_registry::{ClusterTime, Epoch, PeerName, PeerTerms, Received, Resync, Revision, StreamId, WallTime};
 use serde_json::json;
@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::BOOKMARK_INTERVAL;
 use super::message::{self, ClusterIdentity, did};
-use super::nodes::{MESSAGES, PeerNodes, PeerNodesError, with_sources};
+use super::nodes::{MESSAGES, PeerNodes, PeerNodesError};
 use crate::blocking;
 
 /// The answer to a batch has some 60 bytes for each message.

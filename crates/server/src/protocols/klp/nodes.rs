@@ -1,6 +1,5 @@
 //! The nodes of a peer, at the URLs that its terms name.
 
-use std::error::Error as StdError;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use reqwest::{Certificate, Client, StatusCode, Url};
 use rollcall_api::Problem;
 use rollcall_names::Resolver;
 use rollcall_net::tls::machine_authorities;
+use rollcall_node::with_sources;
 use rollcall_registry::PeerTerms;
 use serde::de::DeserializeOwned;
 
@@ -48,17 +48,6 @@ impl PeerNodesError {
     pub(super) fn is_replay(&self) -> bool {
         matches!(self, Self::Refused { code, .. } if code == "message_replayed")
     }
-}
-
-/// An error and all its sources, in one line.
-pub(super) fn with_sources(error: &dyn StdError) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(error) = source {
-        text = format!("{text}: {error}");
-        source = error.source();
-    }
-    text
 }
 
 /// The nodes of a peer. Requests start at the one that answered last.

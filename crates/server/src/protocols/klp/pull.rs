@@ -12,13 +12,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rollcall_api::KlpChanges;
-use rollcall_node::{Clusters, PeerTermsId, Refresh, RefreshResult, wall};
+use rollcall_node::{Clusters, PeerTermsId, Refresh, RefreshResult, wall, with_sources};
 use rollcall_registry::{ClusterSeed, Peer, Revision, TenantId};
 use rollcall_signature::PublicKey;
 use tokio::time::Instant;
 
 use super::message::{self, ChangesRequest, Closing, ClusterIdentity, SignedMessage, did, nonce};
-use super::nodes::{CHANGES, PeerNodes, PeerNodesError, with_sources};
+use super::nodes::{CHANGES, PeerNodes, PeerNodesError};
 use super::receive::receive_messages;
 use crate::blocking;
 use crate::http::{Failure, Faults};
