@@ -3,23 +3,18 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
-use reqwest::Method;
 use rollcall_server::Settings;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::agent::{Agent, Behavior};
 use crate::alertmanager::Alertmanager;
-use crate::node::{Answer, Node, answer};
-
-async fn put(node: &Node, path: &str, body: Value) -> Answer {
-    answer(node.request(Method::PUT, path).json(&body)).await
-}
+use crate::node::Node;
 
 #[tokio::test]
 async fn alert_target_is_listed_without_its_secret() {
     let node = Node::start().await;
     assert_eq!(node.get("/api/alerts").await.body["targets"], json!([]));
-    let set = put(&node, "/api/alerts/pager", json!({"url": "https://hooks.example.org/x"})).await;
+    let set = node.put("/api/alerts/pager", json!({"url": "https://hooks.example.org/x"})).await;
     assert_eq!(set.status, 200, "{set:?}");
     let secret = set.body["secret"].as_str().expect("the node generated one").to_owned();
     assert_eq!(secret.len(), 64);
@@ -29,16 +24,16 @@ async fn alert_target_is_listed_without_its_secret() {
     assert_eq!(shown["targets"], json!([expected]));
     assert!(!shown.to_string().contains(&secret));
     // Without a new secret, the old one stays. The response shows only generated secrets.
-    let again = put(&node, "/api/alerts/pager", json!({"url": "https://hooks.example.org/y"})).await;
+    let again = node.put("/api/alerts/pager", json!({"url": "https://hooks.example.org/y"})).await;
     assert!(again.body.get("secret").is_none());
     let chat = json!({"url": "https://a.example.org", "secret": "0123456789abcdef", "format": "alertmanager"});
-    assert!(put(&node, "/api/alerts/chat", chat).await.body.get("secret").is_none());
+    assert!(node.put("/api/alerts/chat", chat).await.body.get("secret").is_none());
     assert_eq!(node.delete("/api/alerts/chat").await.body, json!({"name": "chat", "removed": true}));
     assert_eq!(node.delete("/api/alerts/chat").await.body["removed"], false);
     for n in 0..7 {
-        put(&node, &format!("/api/alerts/t{n}"), json!({"url": "https://a.example.org"})).await;
+        node.put(&format!("/api/alerts/t{n}"), json!({"url": "https://a.example.org"})).await;
     }
-    let full = put(&node, "/api/alerts/more", json!({"url": "https://a.example.org"})).await;
+    let full = node.put("/api/alerts/more", json!({"url": "https://a.example.org"})).await;
     assert_eq!((full.status, full.code()), (409, "too_many_rulings"));
 }
 
@@ -50,14 +45,14 @@ async fn alert_target_fault_is_named() {
     let port = listener.local_addr().expect("an address").port();
     let private = ["127.0.0.1", "[::ffff:127.0.0.1]"].map(|host| format!("http://{host}:{port}/"));
     for url in ["", "pager", "ftp://a.example.org"].into_iter().chain(private.iter().map(String::as_str)) {
-        let refused = put(&node, "/api/alerts/pager", json!({ "url": url })).await;
+        let refused = node.put("/api/alerts/pager", json!({ "url": url })).await;
         assert_eq!((refused.status, refused.faults()), (400, vec!["url"]), "{url}");
     }
     let long = format!("https://a.example.org/{}", "x".repeat(1_024));
-    assert_eq!(put(&node, "/api/alerts/pager", json!({ "url": long })).await.faults(), ["url"]);
+    assert_eq!(node.put("/api/alerts/pager", json!({ "url": long })).await.faults(), ["url"]);
     let faulty = json!({"url": "https://a.example.org", "secret": "short", "format": "xml", "x": 1});
-    assert_eq!(put(&node, "/api/alerts/pager", faulty).await.faults(), ["format", "secret", "x"]);
-    let named = put(&node, "/api/alerts/a%20b", json!({"url": "https://a.example.org"})).await;
+    assert_eq!(node.put("/api/alerts/pager", faulty).await.faults(), ["format", "secret", "x"]);
+    let named = node.put("/api/alerts/a%20b", json!({"url": "https://a.example.org"})).await;
     assert_eq!(named.faults(), ["name"]);
     assert_eq!(node.get("/api/alerts/pager").await.status, 405);
     let unknown = node.post("/api/alerts/pager/test", &json!(null)).await;
@@ -95,11 +90,11 @@ async fn alertmanager_alert_lasts_as_long_as_the_problem() {
     node.post("/api/services/a/heartbeat", &json!({"status": "degraded"})).await;
     // The new target learns of older problems too.
     let target = json!({"url": manager.url(), "format": "alertmanager", "interval_ms": 0});
-    assert_eq!(put(&node, "/api/alerts/am", target).await.status, 200);
+    assert_eq!(node.put("/api/alerts/am", target).await.status, 200);
     until_active(&node, &["RollcallDegraded a web"]).await;
     let broken = Agent::start(Behavior::Code(500)).await;
     let target = json!({"url": broken.url(), "interval_ms": 0});
-    assert_eq!(put(&node, "/api/alerts/broken", target).await.status, 200);
+    assert_eq!(node.put("/api/alerts/broken", target).await.status, 200);
     node.post("/api/services/a/heartbeat", &json!({"status": "error"})).await;
     until_active(&node, &["RollcallError a web"]).await;
 

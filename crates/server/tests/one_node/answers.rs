@@ -29,13 +29,7 @@ fn address(found: &Answer, n: usize) -> &str {
 
 /// How many lists the node has encoded, and how many clients got one without another encoding.
 pub(crate) async fn encoded_and_shared(node: &Node) -> [u64; 2] {
-    let metrics = node.get("/metrics").await.body;
-    let metrics = metrics.as_str().expect("metrics are text");
-    ["encoded", "shared"].map(|name| {
-        let series = format!("rollcall_answers_{name}_total ");
-        let value = metrics.lines().find_map(|line| line.strip_prefix(&series));
-        value.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{series} in {metrics}"))
-    })
+    [node.metric("rollcall_answers_encoded_total").await, node.metric("rollcall_answers_shared_total").await]
 }
 
 #[tokio::test]

@@ -19,11 +19,8 @@ async fn register(node: &Node, id: &str, name: &str, more: Value) {
     assert!([200, 201].contains(&registered.status), "{registered:?}");
 }
 
-async fn watchers(node: &Node) -> u32 {
-    let metrics = node.get("/metrics").await.body;
-    let mut lines = metrics.as_str().expect("a text").lines();
-    let count = lines.find_map(|line| line.strip_prefix("rollcall_watchers ")).expect("the metric");
-    count.parse().expect("a number")
+async fn watchers(node: &Node) -> u64 {
+    node.metric("rollcall_watchers").await
 }
 
 /// Asks for what has changed since, and waits only briefly.

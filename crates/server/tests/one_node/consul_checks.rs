@@ -1,9 +1,9 @@
 //! Checks of Consul's clients: TTLs that they renew themselves, and checks by the nodes.
 
-use rollcall_server::Settings;
 use serde_json::{Value, json};
 
 use crate::agent::{Agent, Behavior};
+use crate::checks;
 use crate::consul::Machine;
 use crate::node::{Answer, Node};
 
@@ -13,12 +13,6 @@ async fn status(machine: &Machine, name: &str) -> Value {
 
 fn text(answer: &Answer) -> &str {
     answer.body.as_str().expect("a text")
-}
-
-/// Returns a node that may check agents on this machine.
-async fn checking_node() -> Node {
-    let allowed = vec!["127.0.0.0/8".parse().expect("a network")];
-    Node::start_with(Settings { check_allow: Some(allowed), ..Node::founder() }).await
 }
 
 #[tokio::test]
@@ -96,7 +90,7 @@ async fn repeated_registration_keeps_the_state() {
 
 #[tokio::test]
 async fn checks_have_ids_and_names() {
-    let (node, agent) = (checking_node().await, Agent::start(Behavior::Code(500)).await);
+    let (node, agent) = (checks::node().await, Agent::start(Behavior::Code(500)).await);
     let machine = Machine::new(&node, 2);
     let http = json!({"HTTP": agent.url(), "Interval": "1h", "Notes": "n", "Method": "get"});
     machine.register(json!({"ID": "a:1", "Name": "a", "Checks": [{"TTL": "10m"}, http]})).await;
@@ -131,7 +125,7 @@ async fn checks_have_ids_and_names() {
 
 #[tokio::test]
 async fn node_checks_the_url_of_the_check() {
-    let (node, agent) = (checking_node().await, Agent::start(Behavior::Code(500)).await);
+    let (node, agent) = (checks::node().await, Agent::start(Behavior::Code(500)).await);
     let machine = Machine::new(&node, 2);
     // The service itself has another port, which the nodes leave alone.
     let service = Agent::start(Behavior::Code(200)).await;
@@ -243,7 +237,7 @@ async fn vaults_service_is_critical_when_its_reports_stop() {
 
 #[tokio::test]
 async fn several_checks_reach_the_machine_of_the_service() {
-    let node = checking_node().await;
+    let node = checks::node().await;
     let machine = Machine::new(&node, 2);
     let own = tokio::net::TcpListener::bind("127.0.0.2:0").await.expect("a port");
     // The node's machine has this port open, and that of the service has not.

@@ -21,10 +21,7 @@ async fn list(machine: &Machine, path: &str) -> Value {
 }
 
 async fn encodings(node: &Node) -> u64 {
-    let metrics = node.get("/metrics").await.body;
-    let mut lines = metrics.as_str().expect("a text").lines();
-    let count = lines.find_map(|line| line.strip_prefix("rollcall_answers_encoded_total ")).expect("the metric");
-    count.parse().expect("a number")
+    node.metric("rollcall_answers_encoded_total").await
 }
 
 /// Registers services with shared and own IDs, in each status, and an instance of another protocol.

@@ -25,10 +25,7 @@ async fn found(dns: SocketAddr) -> Vec<String> {
 
 /// How many answers the node has given again.
 async fn shared(node: &Node) -> u64 {
-    let metrics = node.get("/metrics").await.body;
-    let metrics = metrics.as_str().expect("metrics are text");
-    let value = metrics.lines().find_map(|line| line.strip_prefix("rollcall_answers_shared_total "));
-    value.and_then(|value| value.parse().ok()).expect("a number")
+    node.metric("rollcall_answers_shared_total").await
 }
 
 async fn register(node: &Node, id: &str, url: &str, more: Value) {

@@ -32,13 +32,6 @@ fn named(name: &str, addresses: &[&str]) -> (String, Vec<String>) {
     (name.to_owned(), addresses.iter().map(|address| (*address).to_owned()).collect())
 }
 
-async fn metric(node: &Node, name: &str) -> u64 {
-    let metrics = node.get("/metrics").await.body;
-    let metrics = metrics.as_str().expect("metrics are text");
-    let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{name} in {metrics}"))
-}
-
 #[tokio::test]
 async fn stream_has_all_endpoints_after_each_change() {
     let node = Node::start().await;
@@ -183,22 +176,22 @@ async fn many_streams_need_one_encoding() {
         stream
     }))
     .await;
-    assert_eq!(metric(&node, "rollcall_answers_encoded_total").await, 1);
+    assert_eq!(node.metric("rollcall_answers_encoded_total").await, 1);
     assert_eq!(node.delete("/api/services/web-0").await.status, 200);
     join_all(streams.iter_mut().map(async |stream| assert_eq!(stream.endpoints().await.1[0].1.len(), 199))).await;
-    assert_eq!(metric(&node, "rollcall_answers_encoded_total").await, 2);
+    assert_eq!(node.metric("rollcall_answers_encoded_total").await, 2);
 }
 
 #[tokio::test]
 async fn stream_counts_as_a_watcher_for_each_name() {
     let node = Node::start_with(Settings { tenant_watchers_max: Some(3), ..Node::founder() }).await;
     let mut stream = Stream::open(&node, STREAM_ENDPOINTS).await.expect("a stream");
-    assert_eq!(metric(&node, "rollcall_watchers").await, 1);
+    assert_eq!(node.metric("rollcall_watchers").await, 1);
     for names in [&["a", "b", "c", "c?limit=1"][..], &["a"], &["a", "b"]] {
         stream.request(ENDPOINTS, names, "");
         stream.endpoints().await;
         let valid = names.iter().filter(|name| !name.contains('?')).count();
-        assert_eq!(metric(&node, "rollcall_watchers").await, valid as u64);
+        assert_eq!(node.metric("rollcall_watchers").await, valid as u64);
     }
     let mut other = Stream::open(&node, STREAM_ENDPOINTS).await.expect("there is room for one");
     let refused = Stream::open(&node, STREAM_ENDPOINTS).await.err().map(|ended| ended.code);

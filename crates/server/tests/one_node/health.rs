@@ -4,11 +4,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::events::Events;
-use crate::node::{Answer, Node, answer};
-
-async fn put(node: &Node, path: &str, body: Value) -> Answer {
-    answer(node.request(Method::PUT, path).json(&body)).await
-}
+use crate::node::{Node, answer};
 
 async fn registered(node: &Node, id: &str) -> u64 {
     let body = json!({"id": id, "name": "web", "url": "http://a", "ttl_ms": 60_000});
@@ -23,12 +19,12 @@ async fn maintenance_lasts_until_an_operator_ends_it() {
     let revision = registered(&node, "a").await;
     assert!(node.get("/api/services/a").await.body.get("reported_status").is_none());
 
-    let ordered = put(&node, "/api/services/a/maintenance", json!({"reason": "a new disk"})).await;
+    let ordered = node.put("/api/services/a/maintenance", json!({"reason": "a new disk"})).await;
     assert_eq!((ordered.status, ordered.revision()), (200, revision + 1), "{ordered:?}");
     assert_eq!(ordered.body["status"], "maintenance");
     assert_eq!((&ordered.body["changed"], &ordered.body["present"]), (&json!(true), &json!(true)));
     assert_eq!(ordered.body["operator"]["maintenance"]["reason"], "a new disk");
-    let again = put(&node, "/api/services/a/maintenance", json!({"reason": "a new disk"})).await;
+    let again = node.put("/api/services/a/maintenance", json!({"reason": "a new disk"})).await;
     assert_eq!((&again.body["changed"], again.revision()), (&json!(false), revision + 1));
 
     let heartbeat = node.post("/api/services/a/heartbeat", &json!({"status": "degraded"})).await;
@@ -70,10 +66,10 @@ async fn drain_ends_when_its_instance_is_gone() {
 async fn faulty_order_is_refused() {
     let node = Node::start().await;
     for path in ["/api/services/a/maintenance", "/api/services/a/drain"] {
-        let refused = put(&node, path, json!({})).await;
+        let refused = node.put(path, json!({})).await;
         assert_eq!((refused.status, refused.code()), (404, "not_found"));
         assert_eq!(node.delete(path).await.code(), "not_found");
-        let faulty = put(&node, path, json!({"reason": "x".repeat(257), "why": 1})).await;
+        let faulty = node.put(path, json!({"reason": "x".repeat(257), "why": 1})).await;
         assert_eq!((faulty.status, faulty.faults()), (400, vec!["reason", "why"]));
     }
     assert_eq!(node.get("/api/services/a/maintenance").await.status, 405);
@@ -84,9 +80,9 @@ async fn faulty_order_is_refused() {
 async fn watch_reports_each_status_change_once() {
     let node = Node::start().await;
     let begin = registered(&node, "a").await;
-    put(&node, "/api/services/a/maintenance", json!({})).await;
+    node.put("/api/services/a/maintenance", json!({})).await;
     node.post("/api/services/a/heartbeat", &json!({"status": "error"})).await;
-    put(&node, "/api/services/a/maintenance", json!({"reason": "more"})).await;
+    node.put("/api/services/a/maintenance", json!({"reason": "more"})).await;
     node.delete("/api/services/a/maintenance").await;
     node.post("/api/services/a/heartbeat", &json!({"status": "active", "metadata": {"load": 1}})).await;
     let mut events = Events::watch(&node, &format!("?from_revision={begin}")).await;

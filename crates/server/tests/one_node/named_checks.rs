@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::agent::{Agent, Behavior, GrpcAgent};
 use crate::checks::{get_service, node, tls_acceptor};
-use crate::node::{Answer, Node, answer, reserve_address};
+use crate::node::{Node, answer, reserve_address};
 
 /// A test that waits for the second check at this interval fails.
 const HOUR_MS: u32 = 3_600_000;
@@ -16,13 +16,9 @@ async fn node_with_instance() -> Node {
     node
 }
 
-async fn put(node: &Node, path: &str, body: Value) -> Answer {
-    answer(node.request(Method::PUT, path).json(&body)).await
-}
-
 async fn add(node: &Node, id: &str, interval_ms: u32, mut check: Value) {
     check["interval_ms"] = interval_ms.into();
-    let added = put(node, &format!("/api/services/a/checks/{id}"), check).await;
+    let added = node.put(&format!("/api/services/a/checks/{id}"), check).await;
     assert_eq!(added.status, 204, "{added:?}");
 }
 
@@ -100,7 +96,7 @@ async fn certificate_must_have_the_server_name() {
             .await;
         until_state(&node, name, state, "").await;
     }
-    let refused = put(&node, "/api/services/a/checks/c", json!({"url": "tcp://127.0.0.2:1"})).await;
+    let refused = node.put("/api/services/a/checks/c", json!({"url": "tcp://127.0.0.2:1"})).await;
     assert!(refused.status == 400 && refused.body.to_string().contains("check_allow"), "{refused:?}");
 }
 
@@ -134,7 +130,7 @@ async fn p16_check_that_no_longer_runs_does_not_stay_passing() {
     let (node, agent) = (node_with_instance().await, Agent::start(Behavior::Code(200)).await);
     add(&node, "c", HOUR_MS, json!({"url": agent.url()})).await;
     assert_eq!(until_state(&node, "c", "passing", "").await, "active");
-    put(&node, "/api/checks", json!({"scope": "none"})).await;
+    node.put("/api/checks", json!({"scope": "none"})).await;
     assert_eq!(until_state(&node, "c", "unchecked", "checks are off").await, "error");
     node.delete("/api/checks").await;
     assert_eq!(until_state(&node, "c", "passing", "").await, "active");
@@ -143,9 +139,9 @@ async fn p16_check_that_no_longer_runs_does_not_stay_passing() {
 #[tokio::test]
 async fn nodes_run_the_check_of_a_machine_until_it_is_removed() {
     let (node, agent) = (node().await, Agent::start(Behavior::Code(429)).await);
-    assert_eq!(put(&node, "/v1/agent/service/register", json!({"Name": "a", "Port": 80})).await.status, 200);
+    assert_eq!(node.put("/v1/agent/service/register", json!({"Name": "a", "Port": 80})).await.status, 200);
     let check = json!({"Name": "disk", "HTTP": agent.url(), "Interval": "1h"});
-    assert_eq!(put(&node, "/v1/agent/check/register", check).await.status, 200);
+    assert_eq!(node.put("/v1/agent/check/register", check).await.status, 200);
     assert_eq!(until_state(&node, "disk", "warning", "HTTP code 429").await, "degraded");
     assert_eq!(answer(node.request(Method::PUT, "/v1/agent/check/deregister/disk")).await.status, 200);
     let is_idle = async || node.get("/metrics").await.body.to_string().contains("rollcall_check_targets 0");
@@ -168,7 +164,7 @@ async fn invalid_check_is_refused_without_its_secrets() {
             vec!["headers", "tls_server_name"],
         ),
     ] {
-        let refused = put(&node, "/api/services/a/checks/c", check).await;
+        let refused = node.put("/api/services/a/checks/c", check).await;
         assert_eq!(refused.faults(), faults);
         assert!(!refused.body.to_string().contains("hunter2"), "{refused:?}");
     }

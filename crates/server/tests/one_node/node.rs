@@ -159,6 +159,18 @@ impl Node {
         answer(self.request(Method::GET, path)).await
     }
 
+    /// The value of a series that counts in whole numbers.
+    pub(crate) async fn metric(&self, series: &str) -> u64 {
+        let metrics = self.get("/metrics").await.body;
+        let metrics = metrics.as_str().expect("metrics are text");
+        let value = metrics.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+        value.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{series} in {metrics}"))
+    }
+
+    pub(crate) async fn put(&self, path: &str, body: Value) -> Answer {
+        answer(self.request(Method::PUT, path).json(&body)).await
+    }
+
     pub(crate) async fn post(&self, path: &str, body: &Value) -> Answer {
         answer(self.request(Method::POST, path).json(body)).await
     }

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::node::{Answer, Node, answer};
+use crate::node::{Answer, Node};
 
 const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guides/picking.md");
 
@@ -14,10 +13,6 @@ const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guides/p
 const QUESTION: &str = "/api/services?sort=rank&explain=true&limit=1000&status=active,degraded,maintenance,error,offline\
     &preferred_capabilities=ocr,translate&requester_region=eu&requester_zone=eu-1\
     &requester_latitude=52.52&requester_longitude=13.405";
-
-async fn put(node: &Node, path: &str, body: Value) -> Answer {
-    answer(node.request(Method::PUT, path).json(&body)).await
-}
 
 fn ids(answer: &Answer) -> Vec<&str> {
     let services = answer.body["services"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -57,7 +52,7 @@ fn registration(id: &str, case: &BTreeMap<String, String>) -> Value {
 async fn worked_cases_in_the_ranking_page_are_correct() {
     let node = Node::start().await;
     for (owner, trust) in [("ours", 10), ("theirs", 0)] {
-        assert_eq!(put(&node, &format!("/api/trust/{owner}"), json!({ "trust": trust })).await.status, 200);
+        assert_eq!(node.put(&format!("/api/trust/{owner}"), json!({ "trust": trust })).await.status, 200);
     }
     let cases = worked_cases();
     assert!(cases.len() >= 12, "{cases:?}");
@@ -104,7 +99,7 @@ async fn query_weights_override_tenant_weights() {
     assert_eq!(ranked("&rank_weights=proximity:1").await, "b a");
     let shown = node.get("/api/ranking").await.body;
     assert_eq!((&shown["weights"]["capability"], &shown["default"]), (&json!(0.4), &json!(true)));
-    let set = put(&node, "/api/ranking", json!({"weights": {"proximity": 0.5}})).await;
+    let set = node.put("/api/ranking", json!({"weights": {"proximity": 0.5}})).await;
     assert_eq!((set.status, &set.body["default"]), (200, &json!(false)));
     assert_eq!(ranked("").await, "b a");
     assert_eq!(ranked("&rank_weights=health:1").await, "a b");
@@ -116,7 +111,7 @@ async fn query_weights_override_tenant_weights() {
         (json!({"weights": {}}), "weights"),
         (json!({"weights": {"speed": 1}}), "weights.speed"),
     ] {
-        assert_eq!(put(&node, "/api/ranking", body.clone()).await.faults(), [field], "{body}");
+        assert_eq!(node.put("/api/ranking", body.clone()).await.faults(), [field], "{body}");
     }
     for query in ["rank_weights=health:1", "explain=true", "preferred_capabilities=x"] {
         let refused = node.get(&format!("/api/services?{query}")).await;
@@ -157,7 +152,7 @@ async fn ranked_cursor_expires_when_the_order_changes() {
     assert_eq!(ids(&next().await), ["b"]);
     let elsewhere = node.get(&format!("/api/services?sort=rank&limit=1&requester_zone=x&cursor={cursor}")).await;
     assert_eq!((elsewhere.status, elsewhere.code()), (400, "bad_cursor"));
-    put(&node, "/api/trust/c", json!({"trust": 9.5})).await;
+    node.put("/api/trust/c", json!({"trust": 9.5})).await;
     let expired = next().await;
     assert_eq!((expired.status, expired.code()), (410, "cursor_expired"));
     assert_eq!(ids(&node.get("/api/services?sort=rank&limit=1").await), ["c"]);
@@ -165,7 +160,7 @@ async fn ranked_cursor_expires_when_the_order_changes() {
     assert_eq!(node.delete("/api/trust/c").await.body, json!({"owner": "c"}));
     assert_eq!(ids(&next().await), ["b"], "the order is as before");
     for bad in [json!({"trust": 11}), json!({}), json!({"trust": "5"})] {
-        assert_eq!(put(&node, "/api/trust/c", bad.clone()).await.faults(), ["trust"], "{bad}");
+        assert_eq!(node.put("/api/trust/c", bad.clone()).await.faults(), ["trust"], "{bad}");
     }
 }
 
@@ -216,7 +211,7 @@ async fn pick_selects_by_strategy() {
     assert!((2..50).contains(&canaries), "{canaries} of 400");
 
     // A drained instance is not picked, and its version range gets no share.
-    put(&node, "/api/services/c/drain", json!({})).await;
+    node.put("/api/services/c/drain", json!({})).await;
     assert_eq!(picked(split).await.body["version_range"], "^1.4");
     assert_eq!(picked("version=%5E1").await.body["candidates"], 2);
     for id in ["a", "b"] {

@@ -12,10 +12,7 @@ use crate::node::{Node, answer};
 const TENANTS: [&str; 2] = ["one", "two"];
 
 async fn shared_pages(node: &Node) -> u64 {
-    let metrics = node.get("/metrics").await.body;
-    let mut lines = metrics.as_str().expect("metrics are text").lines();
-    let value = lines.find_map(|line| line.strip_prefix("rollcall_pages_shared_total "));
-    value.and_then(|value| value.parse().ok()).expect("a number")
+    node.metric("rollcall_pages_shared_total").await
 }
 
 /// Changes the tenant's instance, and returns the revision. Its page is long enough to be shared and compressed.
