@@ -57,6 +57,7 @@ macro_rules! protocols {
 // `rustfmt --edition 2024 crates/server/src/protocols/*/mod.rs`.
 protocols! {
     native,
+    console,
     klp,
     protolink,
     soorma,

@@ -1,19 +1,14 @@
-//! The native API: `/api/…`, the pages, and the routes for operators and orchestrators.
+//! The native API: `/api/…`, and the routes for operators and orchestrators.
 //!
 //! `translate` converts between the types of the API and those of the registry. [`render`] writes instances, the most
 //! frequent output, directly as JSON text.
 //!
 //! Read in this order: `params` and `parse` for input, then `signing`; `translate`, [`render`], `cursor` and `frame`
-//! for output; then the handlers. `setting` has the code that all tenant settings share.
+//! for output; then the handlers, with those for operators in `admin`.
 
-mod access_mode;
-mod access_tokens;
-mod alerts;
-mod backup;
-mod bindings;
+mod admin;
 mod changes;
 mod check_results;
-mod checks;
 mod cluster;
 mod cursor;
 mod deregistrations;
@@ -22,29 +17,20 @@ mod frame;
 mod groups;
 pub(super) mod health;
 mod heartbeats;
-mod join_tokens;
-mod members;
 mod named_checks;
 mod openapi;
 mod orders;
-mod pages;
 mod params;
 mod parse;
 mod pick;
-mod protection;
-mod quota;
-mod ranking;
 mod search;
 mod services;
-mod setting;
 mod signatures;
 mod signing;
 mod socket;
 mod sources;
 mod tenants;
 pub(crate) mod translate;
-mod trust;
-mod upgrade;
 mod watch;
 mod whoami;
 
@@ -69,6 +55,10 @@ use crate::metrics::Exposition;
 use crate::registration::RegistrationLimits;
 use crate::render::Renderer;
 use crate::settings::settings;
+use admin::{
+    access_mode, access_tokens, alerts, backup, bindings, checks, join_tokens, members, protection, quota, ranking,
+    trust, upgrade,
+};
 use frame::EventEncoding;
 use params::Federated;
 
@@ -193,10 +183,6 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         Endpoint(Access::Probe, Always, routes!(health::livez)),
         Endpoint(metrics, Diagnostics, with(&native, routes!(health::metrics))),
         Endpoint(Access::Open, Read, routes!(openapi::document)),
-        Endpoint(Access::Open, Read, routes!(pages::root)),
-        Endpoint(Access::Open, Read, routes!(pages::docs)),
-        Endpoint(Access::Open, Read, routes!(pages::page_file)),
-        Endpoint(Access::Open, Read, routes!(pages::docs_file)),
     ];
     Protocol {
         path_prefixes: &["/"],

@@ -6,7 +6,7 @@ use axum::response::Response;
 use rollcall_api::{Identity, Problem, WhoAmIResponse};
 use rollcall_node::{Node, Rights};
 
-use super::access_tokens::{role_out, services_out, verb_out, with_scopes};
+use super::admin::access_tokens::{role_out, services_out, verb_out, with_scopes};
 use super::params;
 use crate::http::{Failure, RequestCaller, json};
 

@@ -69,7 +69,7 @@ pub(super) struct Writer {
 }
 
 /// The protocols by which no client registers or changes an instance.
-pub(super) const READ_ONLY: &[&str] = &["ard", "dns", "envoy", "klp", "mcp", "mdns", "prometheus"];
+pub(super) const READ_ONLY: &[&str] = &["ard", "console", "dns", "envoy", "klp", "mcp", "mdns", "prometheus"];
 
 pub(super) const WRITERS: &[Writer] = &[
     NATIVE,

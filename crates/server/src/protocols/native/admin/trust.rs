@@ -8,17 +8,17 @@ use rollcall_node::Node;
 use rollcall_registry::{OwnerName, SettingChange, Trust};
 use serde_json::Value;
 
-use super::{change_setting, params, read_body, setting_response, translate};
 use crate::http::{
     Failure, Faults, LatestRefusals, PathParam, RequestCaller, WriteRefusals, json, object, with_read_headers,
 };
+use crate::protocols::native::{change_setting, params, read_body, setting_response, translate};
 
 /// List the owners with a trust setting
 #[utoipa::path(
     get, path = "/api/trust", tag = "operators", operation_id = "listTrust",
     responses(LatestRefusals, (status = 200, description = "Sorted by name", body = TrustsResponse)),
 )]
-pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
+pub(crate) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     params::none(&uri)?;
     let shown = node.wait_for_latest(&by).await?;
     let owners = node.read(&by, |view| view.trusted().map(|(owner, trust)| info(owner, Some(trust))).collect());
@@ -38,7 +38,7 @@ pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) 
         (status = 409, description = "`too_many_rulings`: the tenant has settings for 10000 owners; `feature_level_too_low`", body = Problem),
     ),
 )]
-pub(super) async fn put(
+pub(crate) async fn put(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(owner): PathParam<OwnerName>,
@@ -64,7 +64,7 @@ pub(super) async fn put(
         (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
-pub(super) async fn remove(
+pub(crate) async fn remove(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(owner): PathParam<OwnerName>,

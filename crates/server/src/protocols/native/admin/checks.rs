@@ -7,10 +7,10 @@ use rollcall_registry::{SettingChange, TenantChecks};
 use serde_json::Value;
 
 use super::setting::Setting;
-use super::translate;
 use crate::http::{Faults, RequestCaller, object};
+use crate::protocols::native::translate;
 
-pub(super) static CHECKS: Setting<ChecksRequest, ChecksResponse> = Setting {
+pub(crate) static CHECKS: Setting<ChecksRequest, ChecksResponse> = Setting {
     path: "/api/checks",
     get: ("getChecks", "Show which of the tenant's instances are checked"),
     put: (

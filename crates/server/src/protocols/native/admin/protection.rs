@@ -9,10 +9,10 @@ use rollcall_registry::{ProtectionStatus, SettingChange};
 use serde_json::Value;
 
 use super::setting::Setting;
-use super::{change_setting, params, setting_response, translate};
 use crate::http::{Failure, Faults, RequestCaller, WriteRefusals, object};
+use crate::protocols::native::{change_setting, params, setting_response, translate};
 
-pub(super) static PROTECTION: Setting<ProtectionRequest, ProtectionResponse> = Setting {
+pub(crate) static PROTECTION: Setting<ProtectionRequest, ProtectionResponse> = Setting {
     path: "/api/protection",
     get: ("getProtection", "Show the tenant's protection from a mass expiry"),
     put: (
@@ -43,7 +43,7 @@ pub(super) static PROTECTION: Setting<ProtectionRequest, ProtectionResponse> = S
         (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
-pub(super) async fn release(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
+pub(crate) async fn release(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     params::none(&uri)?;
     let outcome = change_setting(&node, &by, SettingChange::EndProtection).await?;
     Ok(setting_response(outcome, &answer(&node, &by)))

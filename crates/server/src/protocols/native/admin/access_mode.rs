@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::setting::Setting;
 use crate::http::{Faults, RequestCaller, object};
 
-pub(super) static ACCESS: Setting<TenantAccess, TenantAccess> = Setting {
+pub(crate) static ACCESS: Setting<TenantAccess, TenantAccess> = Setting {
     path: "/api/access",
     get: ("getAccessMode", "Show whether the tenant denies by default"),
     put: (

@@ -13,14 +13,14 @@ use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::{ContentBuilder, PathItem, Ref, Required, ResponsesBuilder};
 use utoipa::{IntoResponses, ToSchema};
 
-use super::{change_setting, params, read_json};
 use crate::http::{
     Failure, Faults, LatestRefusals, RequestCaller, Routes, Schemas, WriteRefusals, documented_answer, json,
     set_revision_header, with, with_read_headers,
 };
+use crate::protocols::native::{change_setting, params, read_json};
 
 /// One tenant setting, as data. PUT takes a `Wanted`; all three methods return an `Answer`.
-pub(super) struct Setting<Wanted, Answer> {
+pub(crate) struct Setting<Wanted, Answer> {
     pub(super) path: &'static str,
     /// The operation's id and description in the API's document. An empty line ends the summary.
     pub(super) get: (&'static str, &'static str),
@@ -103,7 +103,7 @@ where
     Answer: ToSchema + Serialize + 'static,
 {
     /// GET.
-    pub(super) fn reads(&'static self, node: &Node) -> Routes {
+    pub(crate) fn reads(&'static self, node: &Node) -> Routes {
         let describe = || {
             let get = self.operation::<LatestRefusals>(self.get, self.shows);
             (PathItem::new(HttpMethod::Get, get), Self::schemas())
@@ -114,7 +114,7 @@ where
     }
 
     /// PUT and DELETE.
-    pub(super) fn writes(&'static self, node: &Node) -> Routes {
+    pub(crate) fn writes(&'static self, node: &Node) -> Routes {
         let describe = || {
             let wanted = ContentBuilder::new().schema(Some(Ref::from_schema_name(Wanted::name()))).build();
             let wanted = RequestBodyBuilder::new().content("application/json", wanted).required(Some(Required::True));

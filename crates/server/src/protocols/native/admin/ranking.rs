@@ -6,10 +6,10 @@ use rollcall_registry::SettingChange;
 use serde_json::Value;
 
 use super::setting::Setting;
-use super::translate;
 use crate::http::{Failure, Faults, Fields, RequestCaller, object};
+use crate::protocols::native::translate;
 
-pub(super) static RANKING: Setting<RankingRequest, RankingResponse> = Setting {
+pub(crate) static RANKING: Setting<RankingRequest, RankingResponse> = Setting {
     path: "/api/ranking",
     get: ("getRanking", "Show the weights by which the tenant's results are ranked"),
     put: (

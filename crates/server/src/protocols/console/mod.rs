@@ -8,11 +8,25 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use bytes::Bytes;
 use rollcall_api::Problem;
-use rollcall_node::Node;
+use rollcall_node::{Load, Node};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::http::{Failure, Path, accepts_gzip, compressed_body, text_response};
-use crate::protocols::soorma;
+use super::{NoSettings, ProtocolContext, soorma};
+use crate::http::{Access, Endpoint, Failure, Path, Protocol, accepts_gzip, compressed_body, routes, text_response};
+
+pub(crate) type Settings = NoSettings;
+
+pub(crate) fn protocol(_: &Settings, _: &mut ProtocolContext<'_>) -> Protocol {
+    Protocol {
+        endpoints: vec![
+            Endpoint(Access::Open, Load::Read, routes!(root)),
+            Endpoint(Access::Open, Load::Read, routes!(docs)),
+            Endpoint(Access::Open, Load::Read, routes!(page_file)),
+            Endpoint(Access::Open, Load::Read, routes!(docs_file)),
+        ],
+        ..Protocol::default()
+    }
+}
 
 /// Scripts and styles come only from this server, and nothing is inline. So no text of a registration can run as a
 /// script.
@@ -85,7 +99,7 @@ fn join(module: &str) -> String {
     get, path = "/", tag = "pages", operation_id = "dashboard",
     responses((status = 200, description = "A page", content_type = "text/html", body = String)),
 )]
-pub(super) async fn root(State(node): State<Node>, request: Request) -> Result<Response, Failure> {
+async fn root(State(node): State<Node>, request: Request) -> Result<Response, Failure> {
     if wants_json(request.headers()) {
         let (mut parts, _) = request.into_parts();
         let caller = soorma::SoormaCaller::from_request_parts(&mut parts, &node).await?;
@@ -107,7 +121,7 @@ fn wants_json(headers: &HeaderMap) -> bool {
     get, path = "/docs", tag = "pages", operation_id = "docs",
     responses((status = 200, description = "A page", content_type = "text/html", body = String)),
 )]
-pub(super) async fn docs(headers: HeaderMap) -> Response {
+async fn docs(headers: HeaderMap) -> Response {
     answer(PAGES[1], &headers)
 }
 
@@ -120,7 +134,7 @@ pub(super) async fn docs(headers: HeaderMap) -> Response {
         (status = 404, description = "`no_such_route`", body = Problem),
     ),
 )]
-pub(super) async fn page_file(Path(name): Path<String>, headers: HeaderMap) -> Response {
+async fn page_file(Path(name): Path<String>, headers: HeaderMap) -> Response {
     match PARTS.iter().find(|file| file.name == name) {
         Some(file) => answer(*file, &headers),
         None => Failure::no_route(&format!("/pages/{name}")).into_response(),
@@ -139,7 +153,7 @@ pub(super) async fn page_file(Path(name): Path<String>, headers: HeaderMap) -> R
         (status = 404, description = "`no_such_route`", body = Problem),
     ),
 )]
-pub(super) async fn docs_file(Path(name): Path<String>) -> Response {
+async fn docs_file(Path(name): Path<String>) -> Response {
     match PARTS.iter().find(|file| file.name == name) {
         Some(file) => Redirect::permanent(&format!("../../pages/{}", file.name)).into_response(),
         None => Failure::no_route(&format!("/docs/pages/{name}")).into_response(),
@@ -180,7 +194,7 @@ mod tests {
 
     #[test]
     fn pages_have_all_files_and_stay_small() {
-        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/protocols/native/pages");
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/protocols/console/pages");
         let files = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
         let files: BTreeSet<String> = files.collect();
         let served = PAGES.iter().chain(PARTS);

@@ -14,17 +14,17 @@ use rollcall_registry::ids::check_name;
 use rollcall_registry::{AccessRole, BindingName, NameError, SettingOutcome, Verb};
 use serde_json::Value;
 
-use super::{params, read_body, setting_response};
 use crate::http::{
     Failure, Faults, Fields, LatestRefusals, PathParam, RequestCaller, WriteRefusals, json, object, with_read_headers,
 };
+use crate::protocols::native::{params, read_body, setting_response};
 
 /// List the issuers of JSON Web Tokens
 #[utoipa::path(
     get, path = "/api/issuers", tag = "tokens", operation_id = "listIssuers",
     responses(LatestRefusals, (status = 200, description = "The issuers, without their tokens", body = IssuerList)),
 )]
-pub(super) async fn issuers(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
+pub(crate) async fn issuers(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     params::none(&uri)?;
     let shown = node.wait_for_latest(&by).await?;
     let mut list = IssuerList::default();
@@ -49,7 +49,7 @@ pub(super) async fn issuers(State(node): State<Node>, by: RequestCaller, uri: Ur
         (status = 409, description = "`too_many_rulings`: there are 64 issuers already; `feature_level_too_low`", body = Problem),
     ),
 )]
-pub(super) async fn set_issuer(
+pub(crate) async fn set_issuer(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(name): PathParam<BindingName>,
@@ -70,7 +70,7 @@ pub(super) async fn set_issuer(
         (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
-pub(super) async fn remove_issuer(
+pub(crate) async fn remove_issuer(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(name): PathParam<BindingName>,
@@ -85,7 +85,7 @@ pub(super) async fn remove_issuer(
     get, path = "/api/binding-rules", tag = "tokens", operation_id = "listBindingRules",
     responses(LatestRefusals, (status = 200, description = "The rules", body = BindingRuleList)),
 )]
-pub(super) async fn rules(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
+pub(crate) async fn rules(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     params::none(&uri)?;
     let shown = node.wait_for_latest(&by).await?;
     let mut list = BindingRuleList::default();
@@ -114,7 +114,7 @@ pub(super) async fn rules(State(node): State<Node>, by: RequestCaller, uri: Uri)
         (status = 409, description = "`too_many_rulings`: there are 256 rules already; `feature_level_too_low`", body = Problem),
     ),
 )]
-pub(super) async fn set_rule(
+pub(crate) async fn set_rule(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(name): PathParam<BindingName>,
@@ -145,7 +145,7 @@ pub(super) async fn set_rule(
         (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
-pub(super) async fn remove_rule(
+pub(crate) async fn remove_rule(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(name): PathParam<BindingName>,

@@ -12,11 +12,11 @@ use rollcall_registry::state::{JOIN_TOKEN_TTL_MS_MAX, JOIN_TOKEN_USES_MAX};
 use rollcall_registry::{ClusterTime, JoinToken, JoinTokenId};
 use serde_json::Value;
 
-use super::params;
 use crate::http::{
     Failure, Faults, LatestRefusals, PathParam, RequestCaller, WriteRefusals, json, object, parse_body,
     with_read_headers,
 };
+use crate::protocols::native::params;
 
 /// Long enough to start several machines, and short enough that a forgotten token soon expires.
 const TTL_MS_DEFAULT: u64 = 3_600_000;
@@ -37,7 +37,7 @@ const TTL_MS_MIN: u64 = 1_000;
         (status = 504, description = "`outcome_unknown`: the token may exist, but its secret is lost", body = Problem),
     ),
 )]
-pub(super) async fn create(
+pub(crate) async fn create(
     State(node): State<Node>,
     by: RequestCaller,
     request: Request,
@@ -60,7 +60,7 @@ pub(super) async fn create(
     get, path = "/api/cluster/tokens", tag = "cluster", operation_id = "listJoinTokens",
     responses(LatestRefusals, (status = 200, description = "Sorted by id", body = JoinTokensResponse)),
 )]
-pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
+pub(crate) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     params::none(&uri)?;
     let shown = node.wait_for_latest(&by).await?;
     let tokens = node.read(&by, |view| view.join_tokens().map(|token| info(token, view.now())).collect());
@@ -80,7 +80,7 @@ pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) 
         (status = 504, description = "`outcome_unknown`: the token may have been revoked", body = Problem),
     ),
 )]
-pub(super) async fn revoke(
+pub(crate) async fn revoke(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(id): PathParam<JoinTokenId>,

@@ -14,9 +14,9 @@ use rollcall_replica::StateSummary;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::params;
 use crate::http::{Failure, RequestCaller, set_read_headers};
 use crate::limits::BACKUP_TIMEOUT;
+use crate::protocols::native::params;
 
 const BACKUP: HeaderValue = HeaderValue::from_static("application/octet-stream");
 
@@ -35,7 +35,7 @@ const BACKUP: HeaderValue = HeaderValue::from_static("application/octet-stream")
         (status = 503, description = "`not_ready`", body = Problem),
     ),
 )]
-pub(super) async fn backup(
+pub(crate) async fn backup(
     State(node): State<Node>,
     by: RequestCaller,
     uri: Uri,

@@ -18,11 +18,11 @@ use rollcall_registry::{
 };
 use serde_json::Value;
 
-use super::{params, read_body};
 use crate::http::{
     Failure, Faults, LatestRefusals, PathParam, RequestCaller, WriteRefusals, json, object, parse_body,
     with_read_headers,
 };
+use crate::protocols::native::{params, read_body};
 
 /// A token with a shorter TTL would expire before a client could use it.
 const TTL_MS_MIN: u64 = 1_000;
@@ -44,7 +44,7 @@ const EVERY_TENANT: &str = "*";
         (status = 504, description = "`outcome_unknown`: the token may exist, but its secret is lost", body = Problem),
     ),
 )]
-pub(super) async fn create(
+pub(crate) async fn create(
     State(node): State<Node>,
     by: RequestCaller,
     request: Request,
@@ -62,7 +62,7 @@ pub(super) async fn create(
     get, path = "/api/tokens", tag = "tokens", operation_id = "listTokens",
     responses(LatestRefusals, (status = 200, description = "Sorted by id", body = TokensResponse)),
 )]
-pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
+pub(crate) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     params::none(&uri)?;
     let shown = node.wait_for_latest(&by).await?;
     let tokens = node.read(&by, |view| {
@@ -88,7 +88,7 @@ pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) 
         (status = 504, description = "`outcome_unknown`: the token may have a new secret, which is lost", body = Problem),
     ),
 )]
-pub(super) async fn rotate(
+pub(crate) async fn rotate(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(id): PathParam<AccessTokenId>,
@@ -113,7 +113,7 @@ pub(super) async fn rotate(
         (status = 504, description = "`outcome_unknown`: the token may have been revoked", body = Problem),
     ),
 )]
-pub(super) async fn revoke(
+pub(crate) async fn revoke(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(id): PathParam<AccessTokenId>,
@@ -164,7 +164,7 @@ fn info(token: &AccessToken, now: ClusterTime) -> TokenInfo {
     }
 }
 
-pub(super) fn role_out(role: AccessRole) -> api::AccessRole {
+pub(crate) fn role_out(role: AccessRole) -> api::AccessRole {
     match role {
         AccessRole::Reader => api::AccessRole::Reader,
         AccessRole::Agent => api::AccessRole::Agent,
@@ -174,11 +174,11 @@ pub(super) fn role_out(role: AccessRole) -> api::AccessRole {
 }
 
 /// Also has the exact names, because released clients take an empty list for no limit.
-pub(super) fn services_out(scopes: &Scopes) -> Vec<String> {
+pub(crate) fn services_out(scopes: &Scopes) -> Vec<String> {
     scopes.services.texts().map(String::from).collect()
 }
 
-pub(super) fn with_scopes<T>(answer: T, verbs: &[Verb], scopes: &Scopes) -> WithMoreVerbs<T> {
+pub(crate) fn with_scopes<T>(answer: T, verbs: &[Verb], scopes: &Scopes) -> WithMoreVerbs<T> {
     let more = verbs.iter().filter(|verb| verb_out(**verb).is_none());
     let mut answer = WithMoreVerbs::new(answer, more.map(ToString::to_string).collect());
     answer.exact_services = scopes.services.exact.iter().map(ToString::to_string).collect();
@@ -187,7 +187,7 @@ pub(super) fn with_scopes<T>(answer: T, verbs: &[Verb], scopes: &Scopes) -> With
 }
 
 /// None for a verb that released clients cannot parse.
-pub(super) fn verb_out(verb: Verb) -> Option<api::Verb> {
+pub(crate) fn verb_out(verb: Verb) -> Option<api::Verb> {
     Some(match verb {
         Verb::Read => api::Verb::Read,
         Verb::Watch => api::Verb::Watch,

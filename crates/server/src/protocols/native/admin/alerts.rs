@@ -14,10 +14,10 @@ use rollcall_registry::{
 };
 use serde_json::Value;
 
-use super::{change_setting, params, read_body, setting_response, translate};
 use crate::http::{
     Failure, Faults, LatestRefusals, PathParam, RequestCaller, WriteRefusals, json, object, with_read_headers,
 };
+use crate::protocols::native::{change_setting, params, read_body, setting_response, translate};
 use crate::registration::check_url;
 
 /// The default time between two alerts about one instance.
@@ -31,7 +31,7 @@ const INTERVAL_MS_DEFAULT: u32 = 60_000;
         (status = 200, description = "The targets without their secrets, and the problems that the caller may see", body = AlertTargetsResponse),
     ),
 )]
-pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
+pub(crate) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     params::none(&uri)?;
     let shown = node.wait_for_latest(&by).await?;
     let (deliveries, problems) = tokio::join!(node.deliveries(&by), node.problems(&by));
@@ -62,7 +62,7 @@ pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) 
         (status = 409, description = "`too_many_rulings`: the tenant has 8 targets already; `feature_level_too_low`", body = Problem),
     ),
 )]
-pub(super) async fn set_target(
+pub(crate) async fn set_target(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(name): PathParam<TargetName>,
@@ -115,7 +115,7 @@ pub(super) async fn set_target(
         (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
-pub(super) async fn remove(
+pub(crate) async fn remove(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(name): PathParam<TargetName>,
@@ -140,7 +140,7 @@ pub(super) async fn remove(
         (status = 404, description = "`not_found`", body = Problem),
     ),
 )]
-pub(super) async fn test(
+pub(crate) async fn test(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(name): PathParam<TargetName>,

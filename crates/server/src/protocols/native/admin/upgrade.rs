@@ -6,8 +6,8 @@ use axum::response::Response;
 use rollcall_api::{FinishUpgradeResponse, Problem};
 use rollcall_node::Node;
 
-use super::params;
 use crate::http::{Failure, MembershipRefusals, RequestCaller, json};
+use crate::protocols::native::params;
 
 /// Finish an upgrade
 ///
@@ -23,7 +23,7 @@ use crate::http::{Failure, MembershipRefusals, RequestCaller, json};
         (status = 409, description = "`feature_level_too_low`: a node runs an older program, `node_unreachable`, `membership_changed`, `change_in_progress`", body = Problem),
     ),
 )]
-pub(super) async fn finish(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
+pub(crate) async fn finish(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     let terms = params::terms(&uri, false)?;
     let (before, after) = node.finish_upgrade(&by, terms).await?;
     let answer =

@@ -18,11 +18,11 @@ use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use super::params;
 use crate::http::{
     Failure, Faults, Fields, FromPathParam, MembershipRefusals, PathParam, RequestCaller, body_missing, json, object,
     parse_body,
 };
+use crate::protocols::native::params;
 
 /// Add a node
 ///
@@ -39,7 +39,7 @@ use crate::http::{
         (status = 409, description = "`already_member`, `foreign_node`, `node_unreachable`, `membership_changed`, `change_in_progress`", body = Problem),
     ),
 )]
-pub(super) async fn add(State(node): State<Node>, by: RequestCaller, request: Request) -> Result<Response, Failure> {
+pub(crate) async fn add(State(node): State<Node>, by: RequestCaller, request: Request) -> Result<Response, Failure> {
     let terms = params::terms(request.uri(), false)?;
     let request = parse_body(request, by.deadline(), parse_add).await?.ok_or_else(body_missing)?;
     let AddMemberRequest { peer_address, api_address, role } = request;
@@ -60,7 +60,7 @@ pub(super) async fn add(State(node): State<Node>, by: RequestCaller, request: Re
         (status = 409, description = "`ambiguous_node`, `not_caught_up`, `quorum_at_risk`, `membership_changed`, `change_in_progress`", body = Problem),
     ),
 )]
-pub(super) async fn promote(
+pub(crate) async fn promote(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(MemberId(member)): PathParam<MemberId>,
@@ -84,7 +84,7 @@ pub(super) async fn promote(
         (status = 409, description = "`ambiguous_node`, `quorum_at_risk`, `last_voter`, `membership_changed`, `change_in_progress`", body = Problem),
     ),
 )]
-pub(super) async fn demote(
+pub(crate) async fn demote(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(MemberId(member)): PathParam<MemberId>,
@@ -109,7 +109,7 @@ pub(super) async fn demote(
         (status = 409, description = "`ambiguous_node`, `quorum_at_risk`, `last_voter`, `membership_changed`, `change_in_progress`", body = Problem),
     ),
 )]
-pub(super) async fn remove(
+pub(crate) async fn remove(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(MemberId(member)): PathParam<MemberId>,
@@ -135,7 +135,7 @@ pub(super) async fn remove(
         (status = 409, description = "`ambiguous_node`, `already_member`, `foreign_node`, `node_unreachable`, `not_a_voter`: the new node must stay a learner, `quorum_at_risk`, `membership_changed`, `change_in_progress`", body = Problem),
     ),
 )]
-pub(super) async fn replace(
+pub(crate) async fn replace(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(MemberId(member)): PathParam<MemberId>,
@@ -164,7 +164,7 @@ pub(super) async fn replace(
         (status = 409, description = "`ambiguous_node`, `already_member`: another node has the address, `foreign_node`, `node_unreachable`, `membership_changed`, `change_in_progress`", body = Problem),
     ),
 )]
-pub(super) async fn relocate(
+pub(crate) async fn relocate(
     State(node): State<Node>,
     by: RequestCaller,
     PathParam(MemberId(member)): PathParam<MemberId>,
@@ -192,7 +192,7 @@ pub(super) async fn relocate(
         (status = 409, description = "`ambiguous_node`, `not_a_voter`, `node_unreachable`, `membership_changed`", body = Problem),
     ),
 )]
-pub(super) async fn transfer(
+pub(crate) async fn transfer(
     State(node): State<Node>,
     by: RequestCaller,
     request: Request,
@@ -207,7 +207,7 @@ pub(super) async fn transfer(
 
 /// `POST /api/cluster/leader`: the next leader, by its id or its name.
 #[derive(Default, Serialize, ToSchema)]
-pub(super) struct NextLeader {
+pub(crate) struct NextLeader {
     #[serde(flatten)]
     by_id: TransferLeaderRequest,
     /// Its name or address, in place of `node_id`.
@@ -255,7 +255,7 @@ fn answer(operated: OperationReport, dry_run: bool) -> ClusterChangeResponse {
 }
 
 /// A node's id, name or address in a path.
-pub(super) struct MemberId(String);
+pub(crate) struct MemberId(String);
 
 impl FromPathParam for MemberId {
     const PARAMETER: &'static str = "id";

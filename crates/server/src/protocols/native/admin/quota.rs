@@ -6,13 +6,13 @@ use rollcall_registry::SettingChange;
 use serde_json::Value;
 
 use super::setting::Setting;
-use super::translate;
 use crate::http::{Faults, RequestCaller, object};
+use crate::protocols::native::translate;
 
 /// More than a node can answer.
 const REQUESTS_PER_SECOND_MAX: u32 = 1_000_000;
 
-pub(super) static QUOTA: Setting<QuotaLimits, QuotaResponse> = Setting {
+pub(crate) static QUOTA: Setting<QuotaLimits, QuotaResponse> = Setting {
     path: "/api/quota",
     get: ("getQuota", "Show the tenant's quotas and its use"),
     put: (
