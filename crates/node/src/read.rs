@@ -70,11 +70,9 @@ impl Node {
         Ok(self.running(by).replica.barrier(consistency, by.deadline).await?)
     }
 
-    /// Fails until this node has caught up after its start. Never waits, and needs no caller.
-    pub async fn check_caught_up(&self) -> Result<(), Error> {
-        let replica = &self.try_running()?.replica;
-        replica.barrier(Consistency::default(), Instant::now()).await?;
-        Ok(())
+    /// Fails until this node has caught up after its start. Needs no caller.
+    pub fn check_caught_up(&self) -> Result<(), Error> {
+        if self.try_running()?.replica.has_caught_up() { Ok(()) } else { Err(BarrierError::NotReady.into()) }
     }
 
     /// Like [`Self::wait_for`], but ends when the node shuts down. For callers that may wait long.

@@ -242,6 +242,11 @@ impl Replica {
         }
     }
 
+    /// Whether this node has been current at some time since its start.
+    pub fn has_caught_up(&self) -> bool {
+        self.core.staleness().is_some()
+    }
+
     /// Waits until this node was removed, and then for answers that are about to arrive.
     pub(crate) async fn removed_from_cluster(&self) {
         self.core.removed.cancelled().await;

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use futures_util::FutureExt;
 use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -96,7 +95,7 @@ impl Default for PreparedAnswers {
 
 impl PreparedAnswers {
     /// The latest that cluster time can be now. None if the node does not know the registry's state.
-    fn latest_time(&self, node: &Node, replica: &Replica) -> Option<ClusterTime> {
+    fn latest_time(&self, replica: &Replica) -> Option<ClusterTime> {
         let mut clock = self.clock.lock();
         if let Some(reading) = *clock
             && reading.read_at.elapsed() < Duration::from_millis(CLOCK_AGE_MS_MAX)
@@ -104,9 +103,7 @@ impl PreparedAnswers {
             return reading.latest;
         }
         let read_at = Instant::now();
-        // A task that has used up its turn gets no result. That says nothing about the node, so others ask again.
-        let is_caught_up = node.check_caught_up().now_or_never()?.is_ok();
-        let latest = is_caught_up.then(|| replica.cluster_time().plus_ms(CLOCK_AGE_MS_MAX));
+        let latest = replica.has_caught_up().then(|| replica.cluster_time().plus_ms(CLOCK_AGE_MS_MAX));
         *clock = Some(ClockReading { read_at, latest });
         latest
     }
@@ -139,7 +136,7 @@ impl Node {
         let prepared = &self.answers().prepared;
         let Some(kept) = prepared.by_question.get(question) else { return Ok(None) };
         let Running { replica, quotas, .. } = self.try_running()?;
-        let is_in_time = prepared.latest_time(self, replica).is_some_and(|latest| latest <= kept.until);
+        let is_in_time = prepared.latest_time(replica).is_some_and(|latest| latest <= kept.until);
         if !is_in_time || !replica.registry().read(|state| kept.is_unchanged(state)) {
             prepared.by_question.remove(question);
             return Ok(None);

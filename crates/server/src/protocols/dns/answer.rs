@@ -70,12 +70,12 @@ impl Zone {
         transport: QueryTransport,
         octets: Vec<u8>,
     ) -> Option<Vec<u8>> {
-        let draft = self.draft(node, query, from, transport, octets).await?;
+        let draft = self.draft(node, query, from, transport, octets)?;
         Some(self.finish(node, draft).await)
     }
 
     /// The part of [`Self::answer`] that never waits.
-    pub(super) async fn draft(
+    pub(super) fn draft(
         &self,
         node: &Node,
         query: &[u8],
@@ -99,7 +99,7 @@ impl Zone {
         };
         let mut response = Response::new(octets, message.header_section(), question.as_ref(), edns, bytes_max);
         let opcode = message.header().opcode();
-        let resolved = self.resolve(node, opcode, question, edns, from, &mut response).await;
+        let resolved = self.resolve(node, opcode, question, edns, from, &mut response);
         let unresolved = resolved.unwrap_or_else(|Refusal(code, reason)| {
             response.set_code(code, reason);
             None
@@ -107,14 +107,21 @@ impl Zone {
         Some(Draft { response, from, transport, unresolved })
     }
 
-    pub(super) async fn finish(&self, node: &Node, draft: Draft) -> Vec<u8> {
-        let Draft { mut response, from, transport, unresolved } = draft;
-        if let Some((known, place)) = unresolved
+    /// Adds the addresses of host names, and encodes the draft.
+    pub(super) async fn finish(&self, node: &Node, mut draft: Draft) -> Vec<u8> {
+        if let Some((known, place)) = draft.unresolved.take()
             && let Some(hosts) = &known.hosts
         {
-            hosts.write(node, &known.records, &mut response, place).await;
-            close(&mut response, known.labels);
+            hosts.write(node, &known.records, &mut draft.response, place).await;
+            close(&mut draft.response, known.labels);
         }
+        self.encode(draft)
+    }
+
+    /// Encodes a draft that has all its records.
+    pub(super) fn encode(&self, draft: Draft) -> Vec<u8> {
+        debug_assert!(!draft.may_wait(), "the draft lacks addresses");
+        let Draft { mut response, from, transport, .. } = draft;
         match transport {
             QueryTransport::Udp => {
                 let is_large = response.len() > UDP_BYTES_MAX_WITHOUT_EDNS;
@@ -130,7 +137,7 @@ impl Zone {
     }
 
     /// Writes the records. Returns them instead if they need the addresses of host names.
-    async fn resolve(
+    fn resolve(
         &self,
         node: &Node,
         opcode: Opcode,
@@ -159,7 +166,7 @@ impl Zone {
                 let name = QueriedName::parse(question.qname(), &self.domains, &self.datacenter);
                 let asked = Asked { name: name.ok_or(refused(NOT_AUTHORITATIVE))?, record_type, key };
                 // A name that this node does not know may exist.
-                node.check_caught_up().await.map_err(|_| refused(NOT_READY))?;
+                node.check_caught_up().map_err(|_| refused(NOT_READY))?;
                 (asked.name.labels, self.write(node, &asked, place, response).map_err(refused)?)
             }
             Err(error) => return Err(refused(reason_of(&error))),

@@ -94,9 +94,9 @@ fn serve_udp(socket: UdpSocket, node: &Node, zone: &Arc<Zone>, tasks: &TaskTrack
             }
         };
         let draft = zone.draft(node, &query[..bytes], from.ip(), QueryTransport::Udp, std::mem::take(&mut octets));
-        let Some(draft) = draft.now_or_never().flatten() else { continue };
+        let Some(draft) = draft else { continue };
         if !draft.may_wait() {
-            octets = zone.finish(node, draft).now_or_never().expect("the draft has all its records");
+            octets = zone.encode(draft);
             send(&socket, &octets, from, zone);
             continue;
         }

@@ -70,7 +70,7 @@ pub(super) async fn serve<M: ClientMessage>(
     // A stream waits nearly all the time, which does not count as work.
     work.release_slot();
     let requests = grpc_messages::<M>(request, REQUEST_BYTES_MAX)?;
-    envoy.node.check_caught_up().await?;
+    envoy.node.check_caught_up()?;
     let connection = Arc::new(envoy.node.open_watch_connection(&by)?);
     let session = Session {
         envoy,
