@@ -306,6 +306,27 @@ fn protocols_never_bypass_the_node() {
     assert_none(faults);
 }
 
+/// What differs between protocols is a field of `Protocol`. So a new protocol changes no file of the HTTP layer.
+#[test]
+fn http_layer_names_no_protocol() {
+    // The library for metrics, and the transports that an instance can have.
+    const OTHER_MEANINGS: [&str; 2] = ["prometheus_client", "ws, klp, grpc"];
+    const TOP: &str = "crates/server/src/protocols/";
+    let files = sources(TOP);
+    let protocols: BTreeSet<_> = files.keys().filter_map(|path| Some(path[TOP.len()..].split_once('/')?.0)).collect();
+    assert!(protocols.contains("consul"), "{protocols:?}");
+    let mut faults = Vec::new();
+    for (path, source) in sources("crates/server/src/http").iter().filter(|(path, _)| !is_test(path)) {
+        for line in without_tests(source).lines().map(str::trim).filter(|line| !line.starts_with("//")) {
+            let code = OTHER_MEANINGS.iter().fold(line.to_lowercase(), |code, other| code.replace(other, ""));
+            if protocols.iter().any(|name| names_word(&code.replace('_', " "), &name.replace('_', " "))) {
+                faults.push(format!("{path} names a protocol: {line}"));
+            }
+        }
+    }
+    assert_none(faults);
+}
+
 /// Commands that send requests to a cluster use only the HTTP API.
 #[test]
 fn client_commands_do_not_use_the_server_crate() {

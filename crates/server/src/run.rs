@@ -152,9 +152,9 @@ impl ProtocolSet {
             assert!(fault.is_none(), "the protocol must check {} with its settings", port.name);
         }
         let ports = all.iter_mut().flat_map(|protocol| std::mem::take(&mut protocol.ports)).collect();
-        let origins: Vec<_> = all.iter_mut().flat_map(|protocol| std::mem::take(&mut protocol.origins)).collect();
+        let cross_origin = CrossOrigin::new(&all);
         let (table, handlers) = EndpointTable::new(all);
-        let (table, cross_origin) = (Arc::new(table), CrossOrigin::new(&origins));
+        let table = Arc::new(table);
         (Self { table, handlers, cross_origin, background_tasks, metrics, exposition }, http_ports, ports)
     }
 }

@@ -9,11 +9,12 @@ use axum::response::Response;
 use tower::{Layer, ServiceExt, service_fn};
 use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer, ExposeHeaders};
 
+use super::endpoint::Protocol;
 use super::endpoint_table::{EndpointTable, Route};
 use super::reply::Failure;
 
-/// The response headers that a page may read.
-const EXPOSED: [&str; 11] = [
+/// The response headers that a page may read, besides those that protocols add.
+const EXPOSED: [&str; 10] = [
     "etag",
     "location",
     "retry-after",
@@ -23,7 +24,6 @@ const EXPOSED: [&str; 11] = [
     "rollcall-node",
     "rollcall-revision",
     "rollcall-staleness-ms",
-    "x-consul-index",
     "x-request-id",
 ];
 
@@ -34,14 +34,16 @@ pub(crate) struct CrossOrigin {
 }
 
 impl CrossOrigin {
-    pub(crate) fn new(allowed: &[HeaderValue]) -> Self {
+    pub(crate) fn new(protocols: &[Protocol]) -> Self {
+        let allowed: Vec<_> = protocols.iter().flat_map(|protocol| &protocol.origins).cloned().collect();
+        let exposed = EXPOSED.iter().chain(protocols.iter().flat_map(|protocol| protocol.exposed_headers));
         let layer = CorsLayer::new()
             .allow_origin(AllowOrigin::list(allowed.iter().cloned()))
             .allow_credentials(true)
             .allow_methods(AllowMethods::mirror_request())
             .allow_headers(AllowHeaders::mirror_request())
-            .expose_headers(ExposeHeaders::list(EXPOSED.map(|name| name.parse().expect("a header's name"))));
-        Self { allowed: allowed.to_vec(), layer }
+            .expose_headers(ExposeHeaders::list(exposed.map(|name| name.parse().expect("a header's name"))));
+        Self { allowed, layer }
     }
 
     /// Answers preflight requests, and adds to every other response whether the page may read it.

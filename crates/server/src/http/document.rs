@@ -8,10 +8,11 @@ use rollcall_api::watch::{Reached, ServiceUpdate, Snapshot, WsRequest, WsRespons
 use utoipa::openapi::path::{Operation, Parameter, ParameterBuilder, ParameterIn};
 use utoipa::openapi::schema::{ObjectBuilder, Type};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
+use utoipa::openapi::tag::TagBuilder;
 use utoipa::openapi::{Components, ContentBuilder, PathItem, Paths, Ref, RefOr, Required, Response, ResponseBuilder};
 use utoipa::{IntoResponses, OpenApi};
 
-use super::endpoint::{Access, Endpoint, Protocol};
+use super::endpoint::{Access, Endpoint, ErrorForm, Protocol, WithoutToken};
 use super::endpoint_table::in_namespace;
 use super::routes::Routes;
 
@@ -24,25 +25,7 @@ use super::routes::Routes;
             Reads also have `Rollcall-Staleness-Ms`.",
         license(name = "Apache-2.0", identifier = "Apache-2.0"),
     ),
-    components(schemas(ServiceUpdate, Snapshot, Reached, WsRequest, WsResponse)),
-    tags(
-        (name = "services", description = "Registered instances"),
-        (name = "heartbeats", description = "Renew leases"),
-        (name = "tokens", description = "Access tokens, if the cluster requires them"),
-        (name = "operators", description = "An operator's orders and settings for a tenant"),
-        (name = "cluster", description = "The nodes of the cluster"),
-        (name = "signatures", description = "Signed registrations, and the keys of owners"),
-        (name = "federation", description = "Instances of other clusters: docs/guides/federation.md"),
-        (name = "protolink", description = "The registry protocol of Protolink. Each path also exists below `/ns/{tenant}`"),
-        (name = "health", description = "For orchestrators and load balancers"),
-        (name = "pages", description = "Web pages"),
-        (name = "soorma", description = "The registry protocol of Soorma: PROTOCOLS.md"),
-        (name = "a2a", description = "Agents that speak A2A: PROTOCOLS.md. Each path also exists below `/ns/{tenant}`"),
-        (name = "ard", description = "Search for agents by AI Catalog and ARD: PROTOCOLS.md. Each path also exists below `/ns/{tenant}`"),
-        (name = "mcp", description = "The MCP registry API, and tools for models: PROTOCOLS.md. Each path also exists below `/ns/{tenant}`"),
-        (name = "consul", description = "A part of Consul's HTTP API: PROTOCOLS.md. Each path also exists below `/ns/{tenant}`"),
-        (name = "eureka", description = "The REST API of Netflix Eureka: PROTOCOLS.md. Each path also exists below `/ns/{tenant}`"),
-    ),
+    components(schemas(ServiceUpdate, Snapshot, Reached, WsRequest, WsResponse))
 )]
 struct Document;
 
@@ -54,6 +37,9 @@ pub(crate) fn document(protocols: Vec<Protocol>) -> String {
     components.add_security_scheme("bearer", SecurityScheme::Http(bearer));
     components.parameters = common_parameters();
     for mut protocol in protocols {
+        let tags =
+            protocol.tags.iter().map(|&(name, text)| TagBuilder::new().name(name).description(Some(text)).build());
+        document.tags.get_or_insert_default().extend(tags);
         for Endpoint(access, _, Routes { path, describe, .. }) in std::mem::take(&mut protocol.endpoints) {
             let (mut item, schemas) = describe();
             components.schemas.extend(schemas);
@@ -63,7 +49,7 @@ pub(crate) fn document(protocols: Vec<Protocol>) -> String {
             }
             // OpenAPI does not know `{*name}`.
             let template = path.replace("{*", "{");
-            operations(&mut item).for_each(|operation| complete(operation, access));
+            operations(&mut item).for_each(|operation| complete(operation, access, &protocol));
             let is_namespaced = protocol.is_in_namespaces(&template);
             let namespaced = is_namespaced.then(|| (in_namespace(&template), namespaced(item.clone())));
             for (template, item) in [(template, item)].into_iter().chain(namespaced) {
@@ -98,9 +84,9 @@ fn namespaced(mut item: PathItem) -> PathItem {
     item
 }
 
-fn complete(operation: &mut Operation, access: Access) {
+fn complete(operation: &mut Operation, access: Access, protocol: &Protocol) {
     if let Access::Token(_) = access {
-        require_token(operation);
+        require_token(operation, protocol);
         operation.parameters.get_or_insert_default().extend(HEADERS.map(|(name, ..)| common_parameter(name)));
     }
     if operation.request_body.is_some() {
@@ -108,8 +94,7 @@ fn complete(operation: &mut Operation, access: Access) {
         let too_large = ResponseBuilder::new().description("The body is larger than the node accepts");
         operation.responses.responses.entry("413".to_owned()).or_insert_with(|| too_large.build().into());
     }
-    // The errors of these protocols are plain JSON.
-    if operation.tags.iter().flatten().any(|tag| matches!(tag.as_str(), "soorma" | "ard")) {
+    if protocol.error_form == ErrorForm::Json {
         return;
     }
     for (status, response) in &mut operation.responses.responses {
@@ -124,33 +109,29 @@ fn complete(operation: &mut Operation, access: Access) {
 
 const BEARER: &str = "A token of the cluster (`rctoken-…`) or a JSON Web Token, if `auth` is set.";
 
+const NO_VALID_TOKEN: &str =
+    "`token_missing`, `token_invalid`, `token_expired`, `token_revoked`: the request has no valid token";
+
 /// Adds the token and the errors that the edge returns before the handler runs.
-fn require_token(operation: &mut Operation) {
+fn require_token(operation: &mut Operation, protocol: &Protocol) {
     let bearer = SecurityRequirement::new::<_, [String; 0], String>("bearer", []);
     operation.security = Some(vec![bearer, SecurityRequirement::default()]);
-    let has_tag = |name: &str| operation.tags.iter().flatten().any(|tag| tag == name);
-    let (is_protolink, is_consul) = (has_tag("protolink"), has_tag("consul"));
-    // The errors of these protocols are no problem documents.
-    let has_own_errors = ["soorma", "consul", "eureka", "ard", "mcp"].into_iter().any(has_tag);
-    let unauthenticated = match is_protolink {
-        true => "`{\"error\": …}`: the request has no valid token",
-        false => "`token_missing`, `token_invalid`, `token_expired`, `token_revoked`: the request has no valid token",
+    let error = |description| match protocol.error_form {
+        ErrorForm::Problem => documented_answer("Problem", description),
+        ErrorForm::Json | ErrorForm::Other => Response::new(description),
     };
-    for (status, description) in [
-        ("400", "A header is invalid"),
-        ("401", unauthenticated),
-        ("403", "`forbidden`: the caller may not do this. The detail names what it needs"),
-        ("421", "`other_cluster`: the node does not belong to the cluster in `Rollcall-Cluster`"),
-        ("429", "`quota_exceeded`: the tenant has used up a quota"),
-    ] {
-        // Consul's clients get 403 instead.
-        if is_consul && status == "401" {
-            continue;
-        }
-        let response = match has_own_errors || is_protolink && status == "401" {
-            true => ResponseBuilder::new().description(description).build(),
-            false => documented_answer("Problem", description),
-        };
+    let without_token = match protocol.without_token {
+        WithoutToken::Unauthorized => Some(error(NO_VALID_TOKEN)),
+        WithoutToken::OwnBody(description) => Some(Response::new(description)),
+        WithoutToken::Forbidden => None,
+    };
+    let errors = [
+        ("400", error("A header is invalid")),
+        ("403", error("`forbidden`: the caller may not do this. The detail names what it needs")),
+        ("421", error("`other_cluster`: the node does not belong to the cluster in `Rollcall-Cluster`")),
+        ("429", error("`quota_exceeded`: the tenant has used up a quota")),
+    ];
+    for (status, response) in errors.into_iter().chain(without_token.map(|response| ("401", response))) {
         match operation.responses.responses.entry(status.to_owned()) {
             Entry::Vacant(entry) => {
                 entry.insert(RefOr::T(response));
@@ -158,8 +139,8 @@ fn require_token(operation: &mut Operation) {
             // The endpoint's own description covers headers too.
             Entry::Occupied(_) if status == "400" => {}
             Entry::Occupied(mut entry) => {
-                if let RefOr::T(response) = entry.get_mut() {
-                    response.description = format!("{}; {description}", response.description);
+                if let RefOr::T(own) = entry.get_mut() {
+                    own.description = format!("{}; {}", own.description, response.description);
                 }
             }
         }

@@ -42,6 +42,8 @@ pub(crate) struct Protocol {
     pub(crate) background_tasks: Vec<BackgroundTask>,
     /// Origins whose web pages may call this node from a browser.
     pub(crate) origins: Vec<HeaderValue>,
+    /// Headers of this protocol's responses that such pages may read, in lower case.
+    pub(crate) exposed_headers: &'static [&'static str],
     /// Reads the token of a request. If clients send it in the query, `secret_params` must list the parameter.
     pub(crate) credential: fn(&HeaderMap, &Uri) -> Option<Zeroizing<String>>,
     /// Query parameters that contain secrets. The edge removes them before a handler, a log or a trace gets the URI.
@@ -51,6 +53,32 @@ pub(crate) struct Protocol {
     pub(crate) refuse: fn(&Failure) -> Option<ErrorBody>,
     /// A header that each response copies from its request. It is empty if the request has none.
     pub(crate) echo: Option<HeaderName>,
+    /// The name and description of each tag that this protocol adds to the API document.
+    pub(crate) tags: &'static [(&'static str, &'static str)],
+    pub(crate) error_form: ErrorForm,
+    pub(crate) without_token: WithoutToken,
+}
+
+/// How the API document describes the bodies of a protocol's errors. [`Protocol::refuse`] makes them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ErrorForm {
+    /// Problem documents.
+    Problem,
+    /// Plain JSON, with the schema that an endpoint names.
+    Json,
+    /// Not described. Where an endpoint names a JSON body, that is a problem document.
+    Other,
+}
+
+/// How the API document describes the response to a request without a valid token.
+#[derive(Clone, Copy)]
+pub(crate) enum WithoutToken {
+    /// 401, in the form of the other errors.
+    Unauthorized,
+    /// 401, with a body that this text describes.
+    OwnBody(&'static str),
+    /// 403, as for a token that allows too little.
+    Forbidden,
 }
 
 impl Protocol {
@@ -74,10 +102,14 @@ impl Default for Protocol {
             ports: Vec::new(),
             background_tasks: Vec::new(),
             origins: Vec::new(),
+            exposed_headers: &[],
             credential: |headers, _| bearer(headers),
             secret_params: &[],
             refuse: |_| None,
             echo: None,
+            tags: &[],
+            error_form: ErrorForm::Problem,
+            without_token: WithoutToken::Unauthorized,
         }
     }
 }

@@ -8,9 +8,10 @@
 //! Read in this order: `endpoint`, `routes`, `endpoint_table`, `active_request` with `byte_budget`, `edge` with `uri`
 //! and `cross_origin`, `event_source`, `slow_log` and `metrics`. Then `path_params`, `filters` with `query_pairs`,
 //! `request`, `body`, `json` and `fault` for requests, `reply`, `compression`, `refusals` and `node_url` for responses,
-//! `header_names`, and `document`.
+//! `header_names`, `basic_auth`, and `document`.
 
 mod active_request;
+mod basic_auth;
 mod body;
 mod byte_budget;
 mod compression;
@@ -40,6 +41,7 @@ mod tests;
 mod uri;
 
 pub(crate) use active_request::{ActiveRequest, EdgeContext};
+pub(crate) use basic_auth::{basic_password, decode_password};
 pub(crate) use body::{
     JsonBody, body_missing, parse as parse_json, parse_body, parse_body_up_to, read_json_body, read_json_within,
     read_text_body,
@@ -51,7 +53,7 @@ pub(crate) use document::{
     LatestRefusals, MembershipRefusals, ReadRefusals, WriteRefusals, document, documented_answer,
 };
 pub(crate) use edge::{API_KEY, Edge};
-pub(crate) use endpoint::{Access, BackgroundTask, Endpoint, HttpPort, Protocol};
+pub(crate) use endpoint::{Access, BackgroundTask, Endpoint, ErrorForm, HttpPort, Protocol, WithoutToken};
 pub(crate) use endpoint_table::EndpointTable;
 pub(crate) use event_source::is_event_source;
 #[cfg(test)]

@@ -62,6 +62,7 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
             Endpoint(Access::REGISTER, Load::Write, with(&a2a, routes!(register))),
             Endpoint(Access::READ, Load::Read, routes!(agent_card)),
         ],
+        tags: &[("a2a", "Agents that speak A2A: PROTOCOLS.md. Each path also exists below `/ns/{tenant}`")],
         ..Protocol::default()
     }
 }

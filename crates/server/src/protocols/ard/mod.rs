@@ -27,7 +27,7 @@ use self::entry::Entries;
 pub(super) use self::identifier::HASHED_NAME;
 use self::identifier::Publisher;
 use super::{NoSettings, ProtocolContext};
-use crate::http::{Access, Endpoint, ErrorBody, Failure, NodeUrl, Protocol, routes, with};
+use crate::http::{Access, Endpoint, ErrorBody, ErrorForm, Failure, NodeUrl, Protocol, routes, with};
 
 pub(crate) type Settings = NoSettings;
 
@@ -75,6 +75,11 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
         in_namespaces: true,
         endpoints: manifests.into_iter().chain(registry).collect(),
         refuse: |failure| Some(error_body(failure)),
+        tags: &[(
+            "ard",
+            "Search for agents by AI Catalog and ARD: PROTOCOLS.md. Each path also exists below `/ns/{tenant}`",
+        )],
+        error_form: ErrorForm::Json,
         ..Protocol::default()
     }
 }

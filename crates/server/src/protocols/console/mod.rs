@@ -24,6 +24,7 @@ pub(crate) fn protocol(_: &Settings, _: &mut ProtocolContext<'_>) -> Protocol {
             Endpoint(Access::Open, Load::Read, routes!(page_file)),
             Endpoint(Access::Open, Load::Read, routes!(docs_file)),
         ],
+        tags: &[("pages", "Web pages")],
         ..Protocol::default()
     }
 }

@@ -20,7 +20,8 @@ use super::params::Parameters;
 use crate::http::{ActiveRequest, Failure, set_read_headers, text_response};
 use crate::limits::POLL_MS_MAX;
 
-const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
+pub(super) const INDEX_NAME: &str = "x-consul-index";
+const INDEX: HeaderName = HeaderName::from_static(INDEX_NAME);
 const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
 const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
 const CONSISTENCY: HeaderName = HeaderName::from_static("x-consul-effective-consistency");

@@ -43,7 +43,7 @@ use axum::http::StatusCode;
 use rollcall_node::{Load, Node};
 
 use super::{CommonSettings, ProtocolContext, SettingRules};
-use crate::http::{Access, Endpoint, ErrorBody, Failure, HttpPort, Protocol, routes, with};
+use crate::http::{Access, Endpoint, ErrorBody, ErrorForm, Failure, HttpPort, Protocol, WithoutToken, routes, with};
 use crate::registration::REAP_AFTER_MS_MAX;
 use crate::settings::{address, settings};
 #[cfg(any(test, fuzzing))]
@@ -179,6 +179,10 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         credential: caller::credential,
         secret_params: &[caller::TOKEN],
         refuse: |failure| Some(refuse(failure)),
+        exposed_headers: &[blocking::INDEX_NAME],
+        tags: &[("consul", "A part of Consul's HTTP API: PROTOCOLS.md. Each path also exists below `/ns/{tenant}`")],
+        error_form: ErrorForm::Other,
+        without_token: WithoutToken::Forbidden,
         ..Protocol::default()
     }
 }

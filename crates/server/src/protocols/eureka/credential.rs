@@ -1,26 +1,22 @@
 //! Reads the token of a request. Clients have it in their URL as a password, and send it as `Basic`. The name before
 //! it is anything.
 
-use axum::http::{HeaderMap, Uri, header};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use rollcall_node::{bearer, single_header};
+use axum::http::{HeaderMap, Uri};
+use rollcall_node::bearer;
 use zeroize::Zeroizing;
 
+use crate::http::basic_password;
+
 pub(super) fn credential(headers: &HeaderMap, _: &Uri) -> Option<Zeroizing<String>> {
-    bearer(headers).or_else(|| {
-        let (scheme, encoded) = single_header(headers, header::AUTHORIZATION.as_str())??.trim().split_once(' ')?;
-        let encoded = Some(encoded.trim()).filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
-        let decoded = Zeroizing::new(STANDARD.decode(encoded).ok()?);
-        let (_, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
-        (!password.is_empty()).then(|| Zeroizing::new(password.to_owned()))
-    })
+    bearer(headers).or_else(|| basic_password(headers))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use axum::http::HeaderValue;
+    use axum::http::{HeaderValue, header};
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD;
 
     #[test]
     fn credential_reads_basic_and_bearer_tokens() {

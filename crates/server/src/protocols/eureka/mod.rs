@@ -33,7 +33,7 @@ use axum::http::{StatusCode, Uri};
 use rollcall_node::{Load, Node};
 
 use super::{NoSettings, ProtocolContext};
-use crate::http::{Access, Endpoint, ErrorBody, Failure, Params, PathTexts, Protocol, routes, with};
+use crate::http::{Access, Endpoint, ErrorBody, ErrorForm, Failure, Params, PathTexts, Protocol, routes, with};
 use crate::registration::RegistrationLimits;
 pub(super) use lookup::CLIENT_ID;
 pub(super) use vips::vip_of_tag;
@@ -77,6 +77,11 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
         endpoints: endpoints.into_iter().flat_map(|row| row.at_both_paths(("/eureka", "/eureka/v2"), "V2")).collect(),
         credential: credential::credential,
         refuse: |failure| Some(refuse(failure)),
+        tags: &[(
+            "eureka",
+            "The REST API of Netflix Eureka: PROTOCOLS.md. Each path also exists below `/ns/{tenant}`",
+        )],
+        error_form: ErrorForm::Other,
         ..Protocol::default()
     }
 }

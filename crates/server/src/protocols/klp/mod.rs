@@ -101,6 +101,7 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
             Endpoint(Access::Open, Write, with(&klp, routes!(changes))),
         ],
         background_tasks: vec![lead],
+        tags: &[("federation", "Instances of other clusters: docs/guides/federation.md")],
         ..Protocol::default()
     }
 }

@@ -23,7 +23,9 @@ use rollcall_node::{Load, Node};
 use tokio_util::sync::CancellationToken;
 
 use super::{NoSettings, ProtocolContext};
-use crate::http::{Access, Endpoint, Failure, NodeUrl, Protocol, RequestCaller, read_text_body, routes, with};
+use crate::http::{
+    Access, Endpoint, ErrorForm, Failure, NodeUrl, Protocol, RequestCaller, read_text_body, routes, with,
+};
 use crate::limits::BODY_BYTES_MAX;
 use tools::{ToolCaller, Tools};
 
@@ -53,7 +55,13 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
     let service =
         StreamableHttpService::new(move || Ok(tools.clone()), Arc::new(NeverSessionManager::default()), config);
     let endpoints = vec![Endpoint(Access::READ, Load::Read, with(&Mcp { node, service }, routes!(message)))];
-    Protocol { path_prefixes: &["/mcp"], in_namespaces: true, endpoints, ..Protocol::default() }
+    Protocol {
+        path_prefixes: &["/mcp"],
+        in_namespaces: true,
+        endpoints,
+        error_form: ErrorForm::Other,
+        ..Protocol::default()
+    }
 }
 
 /// Find agents as a model

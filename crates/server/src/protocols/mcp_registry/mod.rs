@@ -24,8 +24,8 @@ use serde_json::{Value, json};
 
 use super::{AVAILABLE, NoSettings, ProtocolContext};
 use crate::http::{
-    Access, Endpoint, ErrorBody, Failure, Params, Protocol, RequestCaller, body_missing, json as answer, parse_body,
-    path_param, routes, with, with_read_headers,
+    Access, Endpoint, ErrorBody, ErrorForm, Failure, Params, Protocol, RequestCaller, body_missing, json as answer,
+    parse_body, path_param, routes, with, with_read_headers,
 };
 use crate::registration::{Namespace, REAP_AFTER_MS_MAX, RegistrationLimits, source};
 use catalog::{Catalog, History, ServerKey};
@@ -78,6 +78,11 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
         in_namespaces: true,
         endpoints: endpoints.into_iter().flat_map(|row| row.at_both_paths(("/v0.1", "/v0"), "V0")).collect(),
         refuse: |failure| Some(ErrorBody::json(json!({ "error": failure.detail() }))),
+        tags: &[(
+            "mcp",
+            "The MCP registry API, and tools for models: PROTOCOLS.md. Each path also exists below `/ns/{tenant}`",
+        )],
+        error_form: ErrorForm::Other,
         ..Protocol::default()
     }
 }

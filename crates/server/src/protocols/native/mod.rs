@@ -194,6 +194,15 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
             "/api/sources",
         ],
         endpoints,
+        tags: &[
+            ("services", "Registered instances"),
+            ("heartbeats", "Renew leases"),
+            ("tokens", "Access tokens, if the cluster requires them"),
+            ("operators", "An operator's orders and settings for a tenant"),
+            ("cluster", "The nodes of the cluster"),
+            ("signatures", "Signed registrations, and the keys of owners"),
+            ("health", "For orchestrators and load balancers"),
+        ],
         ..Protocol::default()
     }
 }

@@ -2,33 +2,24 @@
 //! the job sets no type.
 
 use axum::http::{HeaderMap, header};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use rollcall_node::{TOKEN_PREFIX, bearer, single_header};
 use zeroize::Zeroizing;
 
-pub(super) fn credential(headers: &HeaderMap) -> Option<Zeroizing<String>> {
-    bearer(headers).or_else(|| {
-        let text = single_header(headers, header::AUTHORIZATION.as_str())??;
-        let text = text.trim();
-        match text.split_once(' ') {
-            None => text.starts_with(TOKEN_PREFIX).then(|| Zeroizing::new(text.to_owned())),
-            Some((scheme, value)) if scheme.eq_ignore_ascii_case("basic") => password(value.trim()),
-            Some(_) => None,
-        }
-    })
-}
+use crate::http::basic_password;
 
-fn password(encoded: &str) -> Option<Zeroizing<String>> {
-    let decoded = Zeroizing::new(STANDARD.decode(encoded).ok()?);
-    let (_, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
-    (!password.is_empty()).then(|| Zeroizing::new(password.to_owned()))
+pub(super) fn credential(headers: &HeaderMap) -> Option<Zeroizing<String>> {
+    bearer(headers).or_else(|| basic_password(headers)).or_else(|| {
+        let text = single_header(headers, header::AUTHORIZATION.as_str())??.trim();
+        (text.starts_with(TOKEN_PREFIX) && !text.contains(' ')).then(|| Zeroizing::new(text.to_owned()))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use axum::http::HeaderValue;
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD;
 
     #[test]
     fn credential_reads_bearer_basic_and_bare_tokens() {

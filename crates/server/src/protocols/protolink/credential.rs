@@ -2,12 +2,10 @@
 //! `Basic`.
 
 use axum::http::{HeaderMap, header};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use rollcall_node::{TOKEN_PREFIX, single_header};
 use zeroize::Zeroizing;
 
-use crate::http::API_KEY;
+use crate::http::{API_KEY, decode_password};
 
 /// Returns the token of a request. Clients send an API key in two headers at once. If these differ, or one of them is
 /// repeated, the request has no token.
@@ -40,17 +38,18 @@ fn password(value: &str) -> Option<Zeroizing<String>> {
     if value.starts_with(TOKEN_PREFIX) {
         return Some(Zeroizing::new(value.to_owned()));
     }
-    let after_name = |text: &str| text.split_once(':').map(|(_, password)| Zeroizing::new(password.to_owned()));
-    after_name(value).or_else(|| {
-        let decoded = Zeroizing::new(STANDARD.decode(value).ok()?);
-        after_name(std::str::from_utf8(&decoded).ok()?)
-    })
+    match value.split_once(':') {
+        Some((_, password)) => Some(Zeroizing::new(password.to_owned())),
+        None => decode_password(value),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use axum::http::{HeaderName, HeaderValue};
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD;
 
     fn token_of(pairs: &[(&'static str, &str)]) -> Option<String> {
         let mut headers = HeaderMap::new();

@@ -27,8 +27,8 @@ use self::filter::{CardFields, CardQuery};
 use super::native::health::{self, Health};
 use super::{CommonSettings, ProtocolContext, SettingRules};
 use crate::http::{
-    Access, ActiveRequest, Endpoint, ErrorBody, Failure, Protocol, RequestCaller, WriteRefusals, body_missing,
-    json as answer, json_text, read_text_body, routes, set_revision_header, with, with_read_headers,
+    Access, ActiveRequest, Endpoint, ErrorBody, Failure, Protocol, RequestCaller, WithoutToken, WriteRefusals,
+    body_missing, json as answer, json_text, read_text_body, routes, set_revision_header, with, with_read_headers,
 };
 use crate::limits::{BODY_BYTES_MAX, CARD_BYTES_MAX, CARDS_BYTES_MAX, CARDS_MAX, STATUS_AGENTS_MAX};
 use crate::settings::settings;
@@ -88,6 +88,8 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         credential: |headers, _| credential::credential(headers),
         refuse,
         echo: Some(REQUEST_ID),
+        tags: &[("protolink", "The registry protocol of Protolink. Each path also exists below `/ns/{tenant}`")],
+        without_token: WithoutToken::OwnBody("`{\"error\": …}`: the request has no valid token"),
         ..Protocol::default()
     }
 }

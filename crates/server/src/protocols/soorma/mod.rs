@@ -28,8 +28,8 @@ use serde_json::{Value, json};
 
 use super::{CommonSettings, ProtocolContext, SettingRules};
 use crate::http::{
-    Access, Endpoint, ErrorBody, Failure, PathTexts, Protocol, RequestCaller, json as answer, read_json_body, routes,
-    with,
+    Access, Endpoint, ErrorBody, ErrorForm, Failure, PathTexts, Protocol, RequestCaller, json as answer,
+    read_json_body, routes, with,
 };
 use crate::limits::BODY_BYTES_MAX;
 use crate::registration::{REAP_AFTER_MS_MAX, RegistrationLimits};
@@ -129,6 +129,8 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         ],
         origins: config.soorma_origins.iter().map(|Origin(origin)| origin.clone()).collect(),
         refuse: |failure| Some(error_body(failure)),
+        tags: &[("soorma", "The registry protocol of Soorma: PROTOCOLS.md")],
+        error_form: ErrorForm::Json,
         ..Protocol::default()
     }
 }
