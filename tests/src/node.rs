@@ -183,6 +183,13 @@ impl Node {
         self.process.pid()
     }
 
+    /// A size from `/proc/PID/status`: `VmRSS` is the resident set, and `VmHWM` its peak.
+    pub fn memory_bytes(&self, field: &str) -> u64 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("a running process");
+        let size = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')).expect("the field");
+        size.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") << 10
+    }
+
     /// Sends SIGKILL, and waits until the process has ended.
     pub fn kill9(&mut self) {
         self.process.kill9();

@@ -1,9 +1,10 @@
 //! A child process that dies with the thread that started it.
 
+use std::borrow::BorrowMut;
 use std::fs::File;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
@@ -79,6 +80,14 @@ impl Drop for Process {
             let _ = child.wait();
         }
     }
+}
+
+/// Runs a short command, which must succeed, and returns its output.
+pub fn succeeds(mut command: impl BorrowMut<Command>) -> String {
+    let command: &mut Command = command.borrow_mut();
+    let Output { status, stdout, stderr } = command.output().expect("the program starts");
+    assert!(status.success(), "{command:?}: {status}\n{}", String::from_utf8_lossy(&[stdout, stderr].concat()));
+    String::from_utf8(stdout).expect("output in UTF-8")
 }
 
 /// Runs a script or an example, which must succeed, and returns its output. If it fails or does not end in time, the

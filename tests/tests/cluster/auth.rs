@@ -3,7 +3,7 @@
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use rollcall_tests::{Cluster, Node, rollcall, wait_until};
+use rollcall_tests::{Cluster, Node, rollcall, succeeds, wait_until};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -15,12 +15,6 @@ fn user(cluster: &Cluster, token: &str, arguments: &[&str]) -> Command {
     command.args(arguments).args(["--endpoint", &endpoints.join(","), "--token", token]);
     command.arg("--ca").arg(cluster.certificates().join("client-ca.pem"));
     command
-}
-
-fn succeeds(mut command: Command) -> String {
-    let Output { status, stdout, stderr } = command.output().expect("the program starts");
-    assert!(status.success(), "{command:?}: {}", String::from_utf8_lossy(&stderr));
-    String::from_utf8(stdout).expect("text")
 }
 
 fn fails(mut command: Command, code: i32) -> String {

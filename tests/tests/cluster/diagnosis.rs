@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
-use rollcall_tests::{Cluster, Node, rollcall, wait_until};
+use rollcall_tests::{Cluster, Node, rollcall, succeeds, wait_until};
 use serde_json::{Value, json};
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -48,8 +48,7 @@ async fn certificate_of_another_authority_is_found_before_a_restart() {
     assert_eq!(code, Some(0), "{err}");
     // The third node gets files of its own, because the others share one `peer-ca.pem`.
     let [own, foreign] = ["own", "foreign"].map(|name| cluster.directory().join(name));
-    let made = rollcall().args(["tls", "init"]).arg(&foreign).args(["--node", "node-3,127.0.0.1"]).output();
-    assert!(made.expect("the program starts").status.success());
+    succeeds(rollcall().args(["tls", "init"]).arg(&foreign).args(["--node", "node-3,127.0.0.1"]));
     fs::create_dir_all(own.join("node-3")).expect("a directory");
     let install = |from: &std::path::Path, files: [&str; 3]| {
         for file in files {

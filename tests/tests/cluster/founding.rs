@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use rollcall_tests::{Cluster, Node, rollcall, wait_until};
+use rollcall_tests::{Cluster, Node, rollcall, succeeds, wait_until};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -67,10 +67,12 @@ async fn voters(nodes: &[Node]) -> Vec<u64> {
 }
 
 fn operate(at: &Node, arguments: &[&str]) {
-    let mut command = rollcall();
-    command.arg("cluster").args(arguments).args(["--timeout", "60s", "--endpoint", &at.client_address()]);
-    let output = command.output().expect("the program starts");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    succeeds(rollcall().arg("cluster").args(arguments).args([
+        "--timeout",
+        "60s",
+        "--endpoint",
+        &at.client_address(),
+    ]));
 }
 
 #[tokio::test]
@@ -160,9 +162,7 @@ async fn p17_cluster_grows_shrinks_and_grows_on_the_same_directories() {
 async fn p17_founders_need_no_join_token_but_their_successors_do() {
     let directory = tempfile::tempdir().unwrap();
     let (tls, file) = (directory.path().join("tls"), directory.path().join("first.token"));
-    assert!(
-        rollcall().args(["tls", "init"]).arg(&tls).args(["--node", "n,127.0.0.1"]).output().unwrap().status.success()
-    );
+    succeeds(rollcall().args(["tls", "init"]).arg(&tls).args(["--node", "n,127.0.0.1"]));
     fs::write(&file, token() + "\n").unwrap();
     let arguments =
         ["--auth", "--join-token-required", "--replace-lost", "--first-token-file", file.to_str().unwrap()];

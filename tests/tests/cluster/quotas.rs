@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use reqwest::Method;
-use rollcall_tests::{Api, Cluster, Node, pace, rollcall, wait_until};
+use rollcall_tests::{Api, Cluster, Node, pace, rollcall, succeeds, wait_until};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -23,12 +23,6 @@ fn user(cluster: &Cluster, token: &str, line: &str) -> Command {
     command.args(line.split(' ')).env("ROLLCALL_ENDPOINTS", endpoints.join(","));
     command.args(["--token", token, "--ca"]).arg(cluster.certificates().join("client-ca.pem"));
     command
-}
-
-fn succeeds(mut command: Command) -> String {
-    let Output { status, stdout, stderr } = command.output().expect("the program starts");
-    assert!(status.success(), "{command:?}: {}", String::from_utf8_lossy(&stderr));
-    String::from_utf8(stdout).expect("text")
 }
 
 fn fails(mut command: Command, code: i32) -> String {

@@ -1,10 +1,10 @@
 //! Clusters with TLS at every port. Nodes without a valid certificate cannot join.
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 use std::time::Duration;
 
-use rollcall_tests::{Cluster, Node, rollcall, wait_until};
+use rollcall_tests::{Cluster, Node, rollcall, succeeds, wait_until};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -16,12 +16,6 @@ fn user(cluster: &Cluster, arguments: &[&str]) -> Command {
     command.args(arguments).args(["--endpoint", &endpoints.join(",")]);
     command.arg("--ca").arg(cluster.certificates().join("client-ca.pem"));
     command
-}
-
-fn succeeds(mut command: Command) -> String {
-    let Output { status, stdout, stderr } = command.output().expect("the program starts");
-    assert!(status.success(), "{command:?}: {}", String::from_utf8_lossy(&stderr));
-    String::from_utf8(stdout).expect("text")
 }
 
 #[tokio::test]

@@ -2,11 +2,11 @@
 //! Consul's API.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Command;
 use std::time::Duration;
 
 use reqwest::Method;
-use rollcall_tests::{Api, Cluster, Port, Process, rollcall, wait_until};
+use rollcall_tests::{Api, Cluster, Port, Process, rollcall, succeeds, wait_until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -53,12 +53,6 @@ pub(crate) fn command(endpoint: &str, url: &str, arguments: &[&str]) -> Command 
     command.env_remove("CONSUL_HTTP_TOKEN");
     command.args(["--endpoint", endpoint, "sync", "consul", url]).args(arguments);
     command
-}
-
-fn succeeds(mut command: Command) -> String {
-    let Output { status, stdout, stderr } = command.output().expect("the program starts");
-    assert!(status.success(), "{}", String::from_utf8_lossy(&stderr));
-    String::from_utf8(stdout).expect("text")
 }
 
 pub(crate) async fn put(api: &Api, path: &str, body: &Value) {

@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 use reqwest::Method;
-use rollcall_tests::{Api, Cluster, Port, rollcall, run_program, wait_until};
+use rollcall_tests::{Api, Cluster, Port, dns_query, rollcall, run_program, wait_until};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -148,12 +148,7 @@ async fn by_dns(server: &str, name: &str) -> Vec<Offer> {
     let mut stream = TcpStream::connect(server).await.expect("the DNS port");
     let mut offers = Vec::new();
     for (form, record_type) in [("NAME.service", A), ("_NAME._tcp.service", SRV), ("NAME.capability", A)] {
-        let mut query = vec![0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-        for label in form.replace("NAME", name).split('.').chain(["rollcall", "internal", ""]) {
-            query.push(label.len() as u8);
-            query.extend(label.bytes());
-        }
-        query.extend([0, record_type, 0, 1]);
+        let query = dns_query(&form.replace("NAME", name), record_type);
         let length = (query.len() as u16).to_be_bytes();
         stream.write_all(&[&length[..], &query[..]].concat()).await.expect("a connection");
         let mut answer = vec![0; stream.read_u16().await.expect("a length").into()];

@@ -3,14 +3,12 @@
 use std::process::Command;
 use std::time::Duration;
 
-use rollcall_tests::{Cluster, Missing, Node, clean_command, rollcall, skip, wait_until};
+use rollcall_tests::{Cluster, Missing, Node, clean_command, rollcall, skip, succeeds, wait_until};
 
 use crate::release::Release;
 
 fn succeed(mut program: Command, node: &Node, arguments: &[&str]) {
-    let output = program.args(["--endpoint", &node.client_address(), "cluster"]).args(arguments).output();
-    let output = output.expect("the program runs");
-    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    succeeds(program.args(["--endpoint", &node.client_address(), "cluster"]).args(arguments));
 }
 
 for_each_release!(cluster_of_the_release_shrinks_and_gets_names);

@@ -48,9 +48,7 @@ fn is_open(stream: &TcpStream) -> bool {
 }
 
 fn resident_bytes(node: &Node) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("a running process");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("the resident set");
-    line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") << 10
+    node.memory_bytes("VmRSS")
 }
 
 /// Writes and reads as another client, on a new connection.

@@ -10,9 +10,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 
 /// The most memory that the node has had.
 fn peak_bytes(node: &Node) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("a running process");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("the peak of the resident set");
-    line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") << 10
+    node.memory_bytes("VmHWM")
 }
 
 /// The node's child processes that have not ended.

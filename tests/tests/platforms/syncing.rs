@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use rollcall_tests::{Api, Cluster, Node, Process, rollcall, wait_until};
+use rollcall_tests::{Api, Cluster, Node, Process, dns_query, rollcall, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::net::UdpSocket;
@@ -78,12 +78,8 @@ impl Registry {
 
     /// How many SRV records DNS has for a service. The name is as DNS spells it.
     pub(crate) async fn dns_records(&self, service: &str) -> u16 {
-        let mut query = vec![0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-        for label in [service, "service", "rollcall", "internal", ""] {
-            query.push(label.len() as u8);
-            query.extend(label.bytes());
-        }
-        query.extend([0, 33, 0, 1]);
+        const SRV: u8 = 33;
+        let query = dns_query(&format!("{service}.service"), SRV);
         let (socket, mut answer) = (UdpSocket::bind("127.0.0.1:0").await.expect("a port"), [0; 512]);
         socket.send_to(&query, self.cluster.nodes[0].dns_address()).await.expect("sent");
         timeout(DEADLINE, socket.recv(&mut answer)).await.expect("in time").expect("an answer");
