@@ -72,7 +72,7 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 conflict, 5 not allowed, 6 unavailable, 7 timeout, 8 this node was removed from its cluster, 9 `cluster doctor` found something to do";
+const EXIT_CODES: &str = "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 conflict, 5 not allowed, 6 unavailable, 7 timeout, 8 this node was removed from its cluster, 9 `cluster doctor` or `tls renew` found something to do";
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Global options")]

@@ -356,6 +356,7 @@ async fn labels_choose_containers_and_ports() {
         ("each", "--expose 80-82 -l rollcall/name.80=shop -l rollcall/name.81=metrics"),
         ("dns", "--expose 53/udp --expose 53/tcp"),
         ("heavy", "--expose 80 -l rollcall/weight=much"),
+        ("shy", "--expose 80 -l rollcall/visibility=nobody"),
         ("silent", "--expose 80 -l rollcall/register="),
         ("private", "--expose 80 -l rollcall/register=false"),
     ] {
@@ -373,6 +374,7 @@ async fn labels_choose_containers_and_ports() {
             "@each:81  metrics ",
             "@dns:53  @dns ",
             "@heavy: rollcall/weight is `much`",
+            "@shy: rollcall/visibility is `nobody`",
         ],
     );
     assert_eq!(output.matches("docker:here:").count(), 4, "{output}");

@@ -15,8 +15,7 @@ use hyper_util::rt::TokioIo;
 use rollcall_registry::TenantId;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Shared;
-use super::dial::ResolvedTarget;
+use super::dial::{Dialer, ResolvedTarget};
 use super::finding::{Failure, Fault};
 use super::http::ms;
 use super::plan::{Options, Target, TargetError, plain_target};
@@ -93,7 +92,7 @@ impl Connector {
     }
 }
 
-impl Shared {
+impl Dialer {
     pub(super) async fn connector(
         &self,
         tenant: &TenantId,
@@ -101,7 +100,7 @@ impl Shared {
         timeout_ms: u32,
     ) -> Result<Connector, Failure> {
         let options = Options::default();
-        let resolved = self.dialer.prepare(tenant, to, &options, timeout_ms).await?.into_owned();
+        let resolved = self.prepare(tenant, to, &options, timeout_ms).await?.into_owned();
         Ok(Connector { resolved, authority: to.authority.parse().map_err(|_| Fault::Unreachable)? })
     }
 }
@@ -125,7 +124,7 @@ impl Node {
         let timeout_ms = ms(timeout);
         let fetch = async {
             let _permit = checker.fetches.acquire().await.expect("the semaphore is never closed");
-            let connector = checker.connector(&by.tenant, &target, timeout_ms).await?;
+            let connector = checker.dialer.connector(&by.tenant, &target, timeout_ms).await?;
             Ok::<_, Failure>(read(connector).await)
         };
         let fetched = tokio::time::timeout(timeout, fetch).await;

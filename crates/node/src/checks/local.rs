@@ -8,8 +8,9 @@ use rollcall_registry::{TenantId, Verdict};
 
 use super::attempt;
 use super::dial::Dialer;
+use super::fetch::{Connector, FetchError, RequestError};
 use super::headers::ProbeHeaders;
-use super::plan::{Plan, TargetError};
+use super::plan::{Plan, TargetError, plain_target};
 use super::probe::Probe;
 use super::verdict::{Streak, Thresholds};
 
@@ -35,12 +36,20 @@ impl Default for LocalProber {
     }
 }
 
+fn tenant() -> TenantId {
+    TenantId::parse("local").expect("a valid name")
+}
+
 impl LocalProber {
+    /// For requests to the server of an `http` or `https` URL.
+    pub async fn connector(&self, url: &str, timeout: Duration) -> Result<Connector, FetchError> {
+        Ok(self.0.connector(&tenant(), &plain_target(url)?, super::http::ms(timeout)).await.map_err(RequestError)?)
+    }
+
     /// Returns the result, and its cause unless it is healthy. A check that cannot run has failed.
     pub async fn run(&self, LocalProbe(plan): &LocalProbe, timeout: Duration) -> (Verdict, String) {
         let plan = Plan { timeout_ms: super::http::ms(timeout), ..Plan::clone(plan) };
-        let tenant = TenantId::parse("local").expect("a valid name");
-        match attempt::run(&self.0, &tenant, &plan).await {
+        match attempt::run(&self.0, &tenant(), &plan).await {
             Ok(finding) => {
                 (finding.result, finding.faults().next().map(|(_, fault)| fault.to_string()).unwrap_or_default())
             }

@@ -175,7 +175,7 @@ impl Shared {
         let _permits = self.source_reads.acquire(&instance.tenant).await;
         let started_at = Instant::now();
         let read = with_timeout(&plan, async {
-            let connector = self.connector(&instance.tenant, &plan.target, plan.timeout_ms).await?;
+            let connector = self.dialer.connector(&instance.tenant, &plan.target, plan.timeout_ms).await?;
             follower.reader.read(connector, &spec.source, instance).await.map_err(|error| error.0)
         });
         let read = read.await;
@@ -215,7 +215,7 @@ impl Shared {
             // A registration renews the lease, and a card at another server does not show that its agent runs (P16).
             let target = tcp_target(url).ok_or(Fault::NewUrlUnreachable)?;
             let connect =
-                async { self.connector(tenant, &target, plan.timeout_ms).await?.resolved.connect(b"").await };
+                async { self.dialer.connector(tenant, &target, plan.timeout_ms).await?.resolved.connect(b"").await };
             with_timeout(plan, connect).await.map_err(|_| Fault::NewUrlUnreachable)?;
         }
         let mode = follower.signatures;

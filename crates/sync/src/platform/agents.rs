@@ -1,17 +1,16 @@
 //! Reads the tools of MCP servers and the cards of A2A agents, once they are ready and then now and again.
 
 use std::collections::HashMap;
-use std::io;
 use std::rc::{Rc, Weak};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, StreamExt, TryStreamExt};
-use reqwest::{Client, Url, redirect};
+use reqwest::Url;
 use rollcall_agents::{Body, ConnectionError, Http, McpServer, Transport, card_content, read_card, read_server};
 use rollcall_client::api::{self, Status};
+use rollcall_node::checks::{Connector, LocalProber};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -30,12 +29,8 @@ const QUIET_FAILURES: u32 = 5;
 /// As much as a node accepts.
 const CARD_BYTES_MAX: usize = 256 << 10;
 
-/// A workload must not lead this program to another address.
-static CLIENT: LazyLock<reqwest::Result<Client>> = LazyLock::new(|| {
-    let builder = || Client::builder().no_proxy().redirect(redirect::Policy::none()).pool_max_idle_per_host(0);
-    // A machine without certificate authorities can still read by `http`.
-    builder().build().or_else(|_| builder().tls_certs_only([]).build())
-});
+/// A workload must not lead this program to another address, or to a cloud's metadata service.
+static PROBER: LazyLock<LocalProber> = LazyLock::new(LocalProber::default);
 
 /// What an agent says about itself.
 #[derive(Debug)]
@@ -156,10 +151,7 @@ impl<'h> Agents<'h> {
 
 async fn read(question: &Question) -> Result<Description, String> {
     let url = Url::parse(&question.url).map_err(|error| error.to_string())?;
-    let server = Server {
-        client: CLIENT.as_ref().map_err(|error| causes(error))?,
-        origin: url.origin().ascii_serialization(),
-    };
+    let server = Server(PROBER.connector(url.as_str(), READ_TIMEOUT).await.map_err(|error| error.to_string())?);
     if question.agent == Agent::A2a {
         let card = read_card(&server, &url, CARD_BYTES_MAX).await.map_err(|missing| causes(&missing.cause))?.text;
         let digest = digest(card_content(&card).unwrap_or_default());
@@ -179,22 +171,10 @@ async fn read(question: &Question) -> Result<Description, String> {
     Ok(Description { body: json!({"mcp": server}), digest })
 }
 
-struct Server {
-    client: &'static Client,
-    origin: String,
-}
+struct Server(Connector);
 
 impl Http for Server {
     fn send(&self, request: http::Request<Bytes>) -> BoxFuture<'_, Result<http::Response<Body>, ConnectionError>> {
-        let (head, body) = request.into_parts();
-        let request = self.client.request(head.method, format!("{}{}", self.origin, head.uri)).headers(head.headers);
-        async move {
-            let mut answer = request.body(body).send().await.map_err(reqwest::Error::without_url)?;
-            let (status, headers) = (answer.status(), std::mem::take(answer.headers_mut()));
-            let mut response = http::Response::new(answer.bytes_stream().map_err(io::Error::other).boxed());
-            (*response.status_mut(), *response.headers_mut()) = (status, headers);
-            Ok(response)
-        }
-        .boxed()
+        Box::pin(async move { Ok(self.0.send(request).await?) })
     }
 }

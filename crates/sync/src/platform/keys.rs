@@ -13,8 +13,8 @@ use super::snapshot::{Agent, MCP_TRANSPORT, Original, Snapshot, Spared, Template
 pub(crate) const REGISTER: &str = "rollcall/register";
 
 /// Each can also be for one port, as `name.8080`.
-const OF_PORT: [&str; 10] =
-    ["name", "scheme", "path", "protocol", "zone", "type", "version", "tags", "capabilities", "weight"];
+const OF_PORT: [&str; 11] =
+    ["name", "scheme", "path", "protocol", "zone", "type", "version", "tags", "capabilities", "weight", "visibility"];
 
 const OF_OBJECT: [&str; 4] = ["register", "port", "address", "network"];
 
@@ -155,6 +155,7 @@ impl Keys {
         let registration = RegisterRequest {
             name: text("name").unwrap_or(default_name).to_owned(),
             kind: parse("type", text, str::parse)?,
+            visibility: parse("visibility", text, str::parse)?,
             version: text("version").map(str::to_owned),
             tags: Some(list("tags")),
             capabilities: Some(list("capabilities").into_iter().map(Capability::Name).collect()),

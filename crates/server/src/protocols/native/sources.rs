@@ -80,7 +80,8 @@ pub(super) async fn register(
         match parse_body_up_to(request, BODY_BYTES_MAX, by.deadline(), parse).await?.ok_or_else(body_missing)? {
             Body::Address(request) => request,
             Body::Described(mut request, description) => {
-                request.visibility.get_or_insert(visibility);
+                // As for a registration without tools, which this one often replaces.
+                request.visibility = request.visibility.or(by.is_authenticated().then_some(visibility));
                 return register_described(&native, &by, *request, &description).await;
             }
         };
