@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
+use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::bitmap::Bitmap;
 use crate::ids::InstanceId;
 use crate::index::{Index, Slot};
 use crate::registration::RegistrationView;
@@ -49,11 +49,11 @@ pub fn begins_in_any_case(name: &str, lower_case: &str) -> bool {
 /// The ids of one tenant, in order.
 pub(crate) trait OrderedIds {
     /// Adds the slots of the instances whose ids begin with a text.
-    fn add_beginning_with(&self, text: &str, slots: &mut Bitmap);
+    fn add_beginning_with(&self, text: &str, slots: &mut RoaringBitmap);
 }
 
 impl OrderedIds for BTreeMap<ById, Slot> {
-    fn add_beginning_with(&self, text: &str, slots: &mut Bitmap) {
+    fn add_beginning_with(&self, text: &str, slots: &mut RoaringBitmap) {
         // All ids before this one begin with the text, and need not be read.
         let late = format!("{text}{}", char::MAX);
         slots.extend(self.range::<str, _>((Included(text), Excluded(&*late))).map(|(_, slot)| *slot));
@@ -64,7 +64,7 @@ impl OrderedIds for BTreeMap<ById, Slot> {
 
 /// Several peers can have an instance with the same id.
 impl OrderedIds for BTreeMap<InstanceId, SmallVec<[Slot; 1]>> {
-    fn add_beginning_with(&self, text: &str, slots: &mut Bitmap) {
+    fn add_beginning_with(&self, text: &str, slots: &mut RoaringBitmap) {
         let following = self.range::<str, _>((Included(text), Unbounded));
         slots.extend(
             following.take_while(|(id, _)| id.as_str().starts_with(text)).flat_map(|(_, slots)| slots).copied(),
@@ -79,7 +79,7 @@ impl Beginning {
 
     /// The slots of all matching instances.
     pub(crate) fn slots(&self, index: &Index, ids: &dyn OrderedIds) -> Slots {
-        let mut slots = Bitmap::default();
+        let mut slots = RoaringBitmap::default();
         ids.add_beginning_with(&self.text, &mut slots);
         let groups = Slots::union(&index.with_names_beginning(&self.lower_case).collect::<Vec<_>>());
         Slots::union(&[&Slots::Many(slots), &index.members(&groups)].map(Posting::List))

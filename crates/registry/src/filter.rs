@@ -1,11 +1,11 @@
 //! Filters of queries and watches.
 
+use roaring::RoaringBitmap;
 use semver::{Version, VersionReq};
 use serde::{Deserialize, Serialize};
 use smallvec::{SmallVec, smallvec};
 
 use crate::beginning::{Beginning, OrderedIds};
-use crate::bitmap::Bitmap;
 use crate::folding::FoldedText;
 use crate::history::Loads;
 use crate::index::Index;
@@ -218,7 +218,7 @@ impl Filter {
             [first, rest @ ..] => {
                 // The intersection of two bitmaps needs no copy of either.
                 let (mut groups, rest) = match (first.as_bitmap(), rest.first().and_then(Clause::as_bitmap)) {
-                    (Some(a), Some(b)) => (Slots::Many(a.and(b)), &rest[1..]),
+                    (Some(a), Some(b)) => (Slots::Many(a & b), &rest[1..]),
                     _ => (Slots::union(&first.any_of), rest),
                 };
                 rest.iter().for_each(|clause| groups.intersect(&clause.any_of));
@@ -397,7 +397,7 @@ impl<'a> Clause<'a> {
     }
 
     /// The bitmap of the only posting list, if it has one.
-    fn as_bitmap(&self) -> Option<&'a Bitmap> {
+    fn as_bitmap(&self) -> Option<&'a RoaringBitmap> {
         match self.any_of.as_slice() {
             [Posting::List(Slots::Many(slots))] => Some(slots),
             _ => None,

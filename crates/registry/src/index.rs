@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 use hashbrown::{HashTable, hash_table};
+use roaring::RoaringBitmap;
 
-use crate::bitmap::{Bitmap, Gatherer};
 use crate::folding::other_case;
 use crate::instance::Instance;
 use crate::lists::{Lists, OneOrList};
@@ -56,12 +56,12 @@ struct Entry {
 pub(crate) struct Index {
     seeds: Seeds,
     /// The slots of all instances.
-    all: Bitmap,
+    all: RoaringBitmap,
     /// The number of instances with each status, in the order of [`Status::ALL`].
     statuses: [u64; Status::ALL.len()],
     /// By number. Unused ones are in `free`, and not in `in_use`.
     groups: Vec<Group>,
-    in_use: Bitmap,
+    in_use: RoaringBitmap,
     free: Vec<GroupNumber>,
     by_content: HashTable<GroupNumber>,
     properties: HashTable<Entry>,
@@ -98,10 +98,10 @@ impl Index {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             seeds: Seeds::new(seed),
-            all: Bitmap::default(),
+            all: RoaringBitmap::default(),
             statuses: Default::default(),
             groups: Vec::new(),
-            in_use: Bitmap::default(),
+            in_use: RoaringBitmap::default(),
             free: Vec::new(),
             by_content: HashTable::new(),
             properties: HashTable::new(),
@@ -241,12 +241,12 @@ impl Index {
     }
 
     /// The slots of all instances.
-    pub(crate) fn all(&self) -> &Bitmap {
+    pub(crate) fn all(&self) -> &RoaringBitmap {
         &self.all
     }
 
     /// The numbers of all groups.
-    pub(crate) fn all_groups(&self) -> &Bitmap {
+    pub(crate) fn all_groups(&self) -> &RoaringBitmap {
         &self.in_use
     }
 
@@ -287,16 +287,12 @@ impl Index {
         }
         let are_few = || self.members_of_each(groups).map(Posting::len).sum::<u64>() <= SORTED_MAX;
         if groups.len() <= SORTED_MAX && are_few() {
-            let mut slots: Vec<Slot> = self.members_of_each(groups).flat_map(Posting::iter).collect();
+            let mut slots = Vec::new();
+            self.members_of_each(groups).for_each(|posting| posting.for_each(|slot| slots.push(slot)));
             slots.sort_unstable();
             return Slots::from_sorted(slots);
         }
-        let mut gatherer = Gatherer::default();
-        self.members_of_each(groups).for_each(|posting| match posting {
-            Posting::List(Slots::Many(slots)) => gatherer.join(slots),
-            posting => posting.iter().for_each(|slot| gatherer.insert(slot)),
-        });
-        Slots::Many(gatherer.finish())
+        Slots::gather(self.members_of_each(groups), self.all.max().unwrap_or(0))
     }
 
     pub(crate) fn texts_from(&self, field: TextField, first: &str) -> impl Iterator<Item = &str> {

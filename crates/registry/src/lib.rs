@@ -18,7 +18,7 @@
 //! 1. [`registration`], `packed`, `packed_registration` and `instance`: what a client registers, and what the state
 //!    stores of it.
 //! 2. [`command`] and `stored`: commands, outcomes, and their form in the log. Then [`state`], which applies them.
-//! 3. [`query`], `filter`, `property`, `index` and `matches`: how queries find instances. `slots`, `bitmap` and `lists`
+//! 3. [`query`], `filter`, `property`, `index` and `matches`: how queries find instances. `slots` and `lists`
 //!    have the sets for it. [`rank`] sorts the result, and `mark` skips most earlier versions. `filter_index` finds the
 //!    watchers of a change, and [`escaping`] has the syntax of filter values. `folding` finds other spellings of a
 //!    name, and `beginning` names that begin with a text. `keys` indexes what only a protocol can read.
@@ -34,7 +34,6 @@ pub mod access;
 mod alerting;
 mod beginning;
 pub mod binding;
-mod bitmap;
 pub mod checks;
 pub mod command;
 mod coordinates;

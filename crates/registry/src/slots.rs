@@ -1,8 +1,8 @@
 //! A set of slots: a sorted list while it is small, and a bitmap otherwise.
 
+use roaring::{MultiOps, RoaringBitmap};
 use smallvec::{SmallVec, smallvec};
 
-use crate::bitmap::{Bitmap, Gatherer};
 use crate::index::Slot;
 
 /// The longest list. A bitmap takes some 40 bytes for each 65,536 slots of its range, so it pays off only for more
@@ -13,7 +13,7 @@ const FEW_MAX: usize = 128;
 pub(crate) enum Slots {
     /// In ascending order.
     Few(SmallVec<[Slot; 4]>),
-    Many(Bitmap),
+    Many(RoaringBitmap),
 }
 
 impl Default for Slots {
@@ -28,9 +28,18 @@ impl Slots {
         if slots.len() <= FEW_MAX {
             return Self::Few(slots.into());
         }
-        let mut many = Bitmap::default();
-        many.extend(slots);
-        Self::Many(many)
+        Self::Many(RoaringBitmap::from_sorted_iter(slots).expect("slots in ascending order"))
+    }
+
+    /// The union of many postings, with no slot above `highest`. Meanwhile it takes a bit for each possible slot, so it
+    /// pays off only for many slots.
+    pub(crate) fn gather<'a>(postings: impl Iterator<Item = Posting<'a>>, highest: Slot) -> Self {
+        let (mut bits, mut bitmaps) = (vec![0u8; highest as usize / 8 + 1], Vec::new());
+        postings.for_each(|posting| match posting {
+            Posting::List(Self::Many(slots)) => bitmaps.push(slots),
+            posting => posting.for_each(|slot| bits[slot as usize / 8] |= 1 << (slot % 8)),
+        });
+        Self::Many(bitmaps.union() | RoaringBitmap::from_lsb0_bytes(0, &bits))
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -43,7 +52,7 @@ impl Slots {
     pub(crate) fn is_empty(&self) -> bool {
         match self {
             Self::Few(slots) => slots.is_empty(),
-            Self::Many(slots) => slots.has_at_most(0),
+            Self::Many(slots) => slots.is_empty(),
         }
     }
 
@@ -76,12 +85,12 @@ impl Slots {
                 if slots.len() < FEW_MAX {
                     slots.insert(at, slot);
                 } else {
-                    let mut many = Bitmap::default();
+                    let mut many = RoaringBitmap::default();
                     many.extend(slots.iter().copied().chain([slot]));
                     *self = Self::Many(many);
                 }
             }
-            Self::Many(slots) => slots.insert(slot),
+            Self::Many(slots) => _ = slots.insert(slot),
         }
     }
 
@@ -95,7 +104,7 @@ impl Slots {
             Self::Many(slots) => {
                 slots.remove(slot);
                 // At half the threshold, so that a set near the threshold does not convert with each change.
-                if slots.has_at_most(FEW_MAX / 2) {
+                if slots.len() <= FEW_MAX as u64 / 2 {
                     *self = Self::Few(slots.iter().collect());
                 }
             }
@@ -110,10 +119,10 @@ impl Slots {
             [Posting::One(slot)] => Self::Few(smallvec![*slot]),
             [Posting::List(slots)] => (*slots).clone(),
             _ => {
-                let mut union = Bitmap::default();
+                let mut union = RoaringBitmap::default();
                 any_of.iter().for_each(|posting| match posting {
-                    Posting::List(Self::Many(slots)) => union.join(slots),
-                    posting => union.extend(posting.iter()),
+                    Posting::List(Self::Many(slots)) => union |= slots,
+                    posting => posting.for_each(|slot| _ = union.insert(slot)),
                 });
                 Self::Many(union)
             }
@@ -126,11 +135,11 @@ impl Slots {
             // A range of versions can have a posting for each instance. Each slot would be compared with all.
             (Self::Few(_), _) if any_of.len() > FEW_MAX => self.intersect(&[Posting::List(&Self::union(any_of))]),
             (Self::Few(slots), _) => slots.retain(|slot| any_of.iter().any(|posting| posting.contains(*slot))),
-            (Self::Many(slots), [Posting::List(Self::Many(other))]) => *slots = slots.and(other),
+            (Self::Many(slots), [Posting::List(Self::Many(other))]) => *slots &= other,
             (Self::Many(slots), _) => {
-                let mut kept = Bitmap::default();
+                let mut kept = RoaringBitmap::default();
                 any_of.iter().for_each(|posting| match posting {
-                    Posting::List(Self::Many(other)) => kept.join(&slots.and(other)),
+                    Posting::List(Self::Many(other)) => kept |= &*slots & other,
                     posting => kept.extend(posting.iter().filter(|slot| slots.contains(*slot))),
                 });
                 *slots = kept;
@@ -141,16 +150,28 @@ impl Slots {
     pub(crate) fn subtract(&mut self, other: Posting<'_>) {
         match (&mut *self, other) {
             (Self::Few(slots), _) => slots.retain(|slot| !other.contains(*slot)),
-            (Self::Many(slots), Posting::List(Self::Many(other))) => slots.subtract(other),
-            (Self::Many(slots), _) => other.iter().for_each(|slot| slots.remove(slot)),
+            (Self::Many(slots), Posting::List(Self::Many(other))) => *slots -= other,
+            (Self::Many(slots), _) => other.for_each(|slot| _ = slots.remove(slot)),
+        }
+    }
+
+    /// In ascending order. It is faster than an iterator.
+    fn for_each(&self, mut each: impl FnMut(Slot)) {
+        match self {
+            Self::Few(slots) => slots.iter().copied().for_each(each),
+            Self::Many(slots) => {
+                let (mut rest, mut buffer) = (slots.iter(), [0; 256]);
+                while let batch @ [_, ..] = rest.next_many(&mut buffer) {
+                    batch.iter().copied().for_each(&mut each);
+                }
+            }
         }
     }
 
     /// A value for each slot, in ascending order of slots.
     pub(crate) fn map<T>(&self, mut value: impl FnMut(Slot) -> T) -> Vec<T> {
         let mut values = Vec::with_capacity(self.len() as usize);
-        // This compiles to plain loops, and `collect` does not.
-        self.iter().for_each(|slot| values.push(value(slot)));
+        self.for_each(|slot| values.push(value(slot)));
         values
     }
 
@@ -159,9 +180,9 @@ impl Slots {
         match self {
             Self::Few(slots) => Self::Few(slots.iter().copied().filter(|slot| is_kept(*slot)).collect()),
             Self::Many(slots) => {
-                let mut kept = Gatherer::default();
-                slots.iter().filter(|slot| is_kept(*slot)).for_each(|slot| kept.insert(slot));
-                Self::Many(kept.finish())
+                let mut kept = slots.clone();
+                kept.retain(is_kept);
+                Self::Many(kept)
             }
         }
     }
@@ -173,11 +194,14 @@ impl Slots {
 
     /// In ascending order, without the first `skipped`. It does not go through those.
     pub(crate) fn iter_from(&self, skipped: u64) -> impl Iterator<Item = Slot> {
-        let (few, many) = match self {
+        let (few, mut many) = match self {
             Self::Few(slots) => (slots.get(skipped as usize..).unwrap_or_default(), None),
-            Self::Many(slots) => (&[][..], Some(slots)),
+            Self::Many(slots) => {
+                let first = u32::try_from(skipped).ok().and_then(|skipped| slots.select(skipped));
+                (&[][..], first.map(|first| slots.range(first..)))
+            }
         };
-        few.iter().copied().chain(many.into_iter().flat_map(move |slots| slots.iter_from(skipped)))
+        few.iter().copied().chain(std::iter::from_fn(move || many.as_mut()?.next()))
     }
 }
 
@@ -200,6 +224,13 @@ impl<'a> Posting<'a> {
         match self {
             Self::One(one) => one == slot,
             Self::List(slots) => slots.contains(slot),
+        }
+    }
+
+    pub(crate) fn for_each(self, mut each: impl FnMut(Slot)) {
+        match self {
+            Self::One(slot) => each(slot),
+            Self::List(slots) => slots.for_each(each),
         }
     }
 
@@ -267,6 +298,15 @@ mod tests {
             joined.insert(one * 500);
             prop_assert_eq!(set(&Slots::union(&any_of)), joined.clone());
             prop_assert_eq!(set(&Slots::union(&any_of[..1])), sets[0].clone());
+            let gathered = Slots::gather(any_of.iter().copied(), *joined.last().unwrap());
+            prop_assert_eq!(gathered.map(|slot| slot), Vec::from_iter(joined.clone()));
+            let mut asked = Vec::new();
+            let kept = gathered.filter(|slot| {
+                asked.push(slot);
+                slot % 3 == 0
+            });
+            prop_assert!(asked.iter().eq(&joined));
+            prop_assert!(kept.iter().eq(asked.into_iter().filter(|slot| slot % 3 == 0)));
             for other in others {
                 let (mut cut, mut cut_by_one) = (slots(&other), slots(&other));
                 cut.intersect(&any_of);

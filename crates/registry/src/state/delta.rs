@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
+use roaring::RoaringBitmap;
+
 use super::checkpoint::{Header, InstanceKey};
 use super::stored_history::HistoryDelta;
 use super::tables::TablesDelta;
 use super::{State, push_for_instance};
-use crate::bitmap::Bitmap;
 use crate::ids::{ClusterTime, LeaseId, Revision};
 use crate::index::Slot;
 use crate::instance::Instance;
@@ -60,7 +61,7 @@ pub(super) struct Dirty {
     /// The revision of the last checkpoint.
     pub(super) saved_revision: Revision,
     /// A slot stays in the set if its instance is removed.
-    instances: Bitmap,
+    instances: RoaringBitmap,
     /// Each lease is in the list at most once, and stays there if it ends.
     deadlines: Vec<(LeaseId, ClusterTime)>,
     removed: Vec<InstanceKey>,
