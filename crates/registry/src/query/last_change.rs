@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use crate::filter::Filter;
-use crate::history::Loads;
 use crate::ids::{Revision, TenantId};
 use crate::instance::Instance;
 use crate::state::{Lookup, State};
@@ -14,17 +13,9 @@ const READ_MAX: u64 = 8_192;
 impl State {
     /// Returns the revision of the last change of an instance that matched the filter before or after the change.
     /// Returns `known` if none changed after `known`. If the history no longer tells, or if the search would take too
-    /// long, returns the present revision.
-    pub fn last_match_change(&self, tenant: &TenantId, filter: &Filter, known: Revision) -> Revision {
-        self.last_change(tenant, filter, known, Loads::Included)
-    }
-
-    /// Like [`Self::last_match_change`], but changes of the load alone count only if the filter reads the load.
+    /// long, returns the present revision. Changes of the load alone count only if the filter reads the load.
     pub fn last_match_change_except_loads(&self, tenant: &TenantId, filter: &Filter, known: Revision) -> Revision {
-        self.last_change(tenant, filter, known, filter.loads())
-    }
-
-    fn last_change(&self, tenant: &TenantId, filter: &Filter, known: Revision, loads: Loads) -> Revision {
+        let loads = filter.loads();
         let Some(records) = self.history().records_after(known, loads) else { return self.revision() };
         if records.len() == 0 {
             return known;
@@ -92,7 +83,7 @@ mod tests {
         Filter { names: vec![name.into()], ..Filter::default() }
     }
 
-    /// What [`State::last_match_change`] must return while the history is complete.
+    /// What [`State::last_match_change_except_loads`] must return while the history is complete.
     fn last_change(state: &State, filter: &Filter, known: Revision) -> Revision {
         let matches = |instance: Option<&Arc<Instance>>| instance.is_some_and(|instance| filter.matches(instance));
         let mut newest_first = state.changes_after(known).unwrap().rev();
@@ -116,16 +107,20 @@ mod tests {
         register(&mut state, "db-1", "db", "http://c");
         let expected = [("web", 15), ("cache", 17), ("db", 18), ("none", 0)];
         for (name, last) in expected {
-            assert_eq!(state.last_match_change(&tenant(), &named(name), Revision(0)), Revision(last), "{name}");
+            assert_eq!(
+                state.last_match_change_except_loads(&tenant(), &named(name), Revision(0)),
+                Revision(last),
+                "{name}"
+            );
         }
         for known in (0..=state.revision().0).map(Revision) {
             for filter in [named("web"), named("db"), named("cache"), named("none"), Filter::default()] {
-                let found = state.last_match_change(&tenant(), &filter, known);
+                let found = state.last_match_change_except_loads(&tenant(), &filter, known);
                 assert_eq!(found, last_change(&state, &filter, known), "{filter:?} after {known}");
             }
         }
         let other = TenantId::parse("other").unwrap();
-        assert_eq!(state.last_match_change(&other, &Filter::default(), Revision(3)), Revision(3));
+        assert_eq!(state.last_match_change_except_loads(&other, &Filter::default(), Revision(3)), Revision(3));
     }
 
     #[test]
@@ -135,7 +130,7 @@ mod tests {
         for n in 0..4 {
             register(&mut state, &format!("db-{n}"), "db", "http://a");
         }
-        assert_eq!(state.last_match_change(&tenant(), &named("web"), Revision(1)), Revision(4));
-        assert_eq!(state.last_match_change(&tenant(), &named("web"), Revision(2)), Revision(2));
+        assert_eq!(state.last_match_change_except_loads(&tenant(), &named("web"), Revision(1)), Revision(4));
+        assert_eq!(state.last_match_change_except_loads(&tenant(), &named("web"), Revision(2)), Revision(2));
     }
 }

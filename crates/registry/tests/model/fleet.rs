@@ -166,7 +166,6 @@ fn p9_load_alone_has_a_revision_and_can_be_skipped() {
         let others = state.changes_except_loads_after(Revision(1)).unwrap();
         assert_eq!(Vec::from_iter(others.map(|change| change.revision.0)), [3, 5, 6]);
         for known in (0..7).map(Revision) {
-            assert_eq!(filters().map(|filter| state.last_match_change(&tenant(), &filter, known).0), [7; 3]);
             let last = filters().map(|filter| state.last_match_change_except_loads(&tenant(), &filter, known).0);
             assert_eq!(last, [6, 6, 7]);
         }
