@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClusterTime, Epoch, InstanceId, PeerName, Revision, TenantId, WallTime};
 use crate::instance::Instance;
+use crate::query::selector::{Requirement, Selector};
 use crate::rank::Trust;
 use crate::registration::{PackedRegistration, Status, Visibility, text_enum};
-use crate::selector::{Requirement, Selector};
 
 /// Most peers. The leader runs a task for each.
 pub const PEERS_MAX: usize = 64;
@@ -136,7 +136,7 @@ impl PeerTerms {
             && (1..=PEER_TENANTS_MAX).contains(&tenants.len())
             && distinct(|pair| &pair.local)
             && distinct(|pair| &pair.remote)
-            && selector.0.len() <= crate::selector::REQUIREMENTS_MAX
+            && selector.0.len() <= crate::query::selector::REQUIREMENTS_MAX
             && labels <= PEER_CA_BYTES_MAX
     }
 

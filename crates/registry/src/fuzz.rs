@@ -1,7 +1,7 @@
 //! What holds for every selector, and samples of commands. For unit tests and `scripts/fuzz`.
 
-use crate::escaping::{escaped, values};
-use crate::selector::{REQUIREMENTS_MAX, Requirement, Selector};
+use crate::query::escaping::{escaped, values};
+use crate::query::selector::{REQUIREMENTS_MAX, Requirement, Selector};
 pub use crate::stored::samples::commands;
 
 pub const SELECTORS: &[&str] = &[

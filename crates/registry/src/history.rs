@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{PrincipalId, Revision, WallTime};
 use crate::instance::{BYTES_BESIDE_TEXTS, Instance};
-use crate::mark::{Mark, MarkFilter};
+use crate::query::mark::{Mark, MarkFilter};
 
 /// The kind of event that watchers get. The position of a variant is the stored format. New variants go to the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

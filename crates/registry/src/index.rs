@@ -7,20 +7,29 @@
 //! A slot is the position of an instance in this node's memory. Slots and the numbers of groups differ between nodes,
 //! so no snapshot, digest or answer has them.
 
+pub(crate) mod folding;
+pub(crate) mod host;
+pub(crate) mod keys;
+pub(crate) mod lists;
+pub(crate) mod numbers;
+pub(crate) mod property;
+pub(crate) mod slots;
+pub(crate) mod texts;
+
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 use hashbrown::{HashTable, hash_table};
 use roaring::RoaringBitmap;
 
-use crate::folding::other_case;
+use crate::index::folding::other_case;
+use crate::index::lists::{Lists, OneOrList};
+use crate::index::property::{Property, Seeds, content_key};
+use crate::index::slots::{Posting, Slots};
+use crate::index::texts::TextField;
 use crate::instance::Instance;
-use crate::lists::{Lists, OneOrList};
-use crate::mark::{Mark, mark_bits};
-use crate::property::{Property, Seeds, content_key};
+use crate::query::mark::{Mark, mark_bits};
 use crate::registration::Status;
-use crate::slots::{Posting, Slots};
-use crate::texts::TextField;
 
 /// The position of an instance in this node's memory.
 pub(crate) type Slot = u32;

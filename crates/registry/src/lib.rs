@@ -18,63 +18,48 @@
 //! 1. [`registration`], `packed`, `packed_registration` and `instance`: what a client registers, and what the state
 //!    stores of it.
 //! 2. [`command`] and `stored`: commands, outcomes, and their form in the log. Then [`state`], which applies them.
-//! 3. [`query`], `filter`, `property`, `index` and `matches`: how queries find instances. `slots` and `lists`
-//!    have the sets for it. [`rank`] sorts the result, and `mark` skips most earlier versions. `filter_index` finds the
-//!    watchers of a change, and [`escaping`] has the syntax of filter values. `folding` finds other spellings of a
-//!    name, and `beginning` names that begin with a text. `keys` indexes what only a protocol can read.
+//! 3. `index`: the instances that have a `property`. In its folder, `slots` and `lists` have the sets.
+//!    `folding` finds other spellings of a name, `keys` indexes what only a protocol can read, and `numbers` has what
+//!    picks and sorts compare. Then [`query`]: how a `filter` finds its `matches`. In its folder, `mark` skips most
+//!    earlier versions, `filter_index` finds the watchers of a change, `beginning` finds names that begin with a text,
+//!    and [`escaping`] has the syntax of filter values. [`rank`] sorts the result.
 //! 4. [`health`], [`checks`] and `protection`: the status that clients see, and what prevents a mass expiry.
 //! 5. [`access`], [`quota`], [`tenant_setting`], `alerting` and [`definition`]: tokens, tenant settings, and schemas of
 //!    agents. [`binding`] has the rules for identities from outside the cluster.
 //! 6. [`federation`]: other clusters, and the copies of their instances.
 //!
-//! `numbers` has what picks and sorts compare.
 //! `tally` counts changes for metrics, and `wall_clock` converts cluster time to wall time.
 
 pub mod access;
 mod alerting;
-mod beginning;
 pub mod binding;
 pub mod checks;
 pub mod command;
 mod coordinates;
 pub mod definition;
 pub mod digest;
-pub mod escaping;
 pub mod federation;
-mod filter;
-mod filter_index;
-mod folding;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 pub mod health;
 mod history;
-mod host;
 pub mod ids;
 mod index;
 mod instance;
 mod instance_reader;
-mod keys;
-mod lists;
-mod mark;
-mod matches;
 mod metadata;
-mod numbers;
 mod packed;
 mod packed_registration;
-mod property;
 mod protection;
 pub mod query;
 pub mod quota;
 pub mod rank;
 pub mod registration;
 mod scopes;
-pub mod selector;
-mod slots;
 pub mod state;
 mod stored;
 mod tally;
 pub mod tenant_setting;
-mod texts;
 pub mod visibility;
 mod wall_clock;
 
@@ -86,7 +71,6 @@ pub use alerting::{
     AlertForm, AlertProgress, AlertSecret, AlertTarget, TARGET_INTERVAL_MS_MAX, TARGET_SECRET_BYTES,
     TARGET_URL_BYTES_MAX, TARGETS_MAX,
 };
-pub use beginning::{Beginning, begins_in_any_case};
 pub use checks::{
     Check, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, HealthChange, Lifetime, NewCheck,
     RegisteredChecks, Subject,
@@ -106,25 +90,27 @@ pub use federation::{
     FederationRow, ForeignBatch, ForeignChange, ForeignInstance, ForeignKey, ForeignMessage, MessageResult, Offered,
     Peer, PeerTerms, Received, ReceivedInstance, Resync, StreamId, Sweep, TenantPair, Unreadable,
 };
-pub use filter::{Filter, VersionRange};
-pub use filter_index::FilterIndex;
-pub use folding::{FoldedText, fold};
 pub use health::{CheckScope, Health, Observed, Order, OrderKind, Orders, TenantChecks, Verdict};
 pub use history::{Change, ChangeKind, HistoryLimits};
-pub use host::HostKind;
 pub use ids::{
     BindingName, ClusterTime, DefinitionName, Edition, Epoch, FEATURE_LEVEL, FeatureLevel, InstanceId, LeaseId,
     NameError, OwnerName, PeerName, PrincipalId, Revision, ServiceName, TargetName, TenantId, Term, WallTime,
 };
+pub use index::folding::{FoldedText, fold};
+pub use index::host::HostKind;
+pub use index::keys::{Key, KeySource};
+pub use index::texts::TextField;
 pub use instance::{Instance, Presence, RareFields};
 pub use instance_reader::InstanceReader;
-pub use keys::{Key, KeySource};
 pub use metadata::{Metadata, MetadataValue, Pair, Pairs};
 pub use packed::{PackedList, Texts};
 pub use protection::{Protection, ProtectionError, ProtectionState, ProtectionStatus};
+pub use query::beginning::{Beginning, begins_in_any_case};
+pub use query::filter::{Filter, VersionRange};
+pub use query::filter_index::FilterIndex;
 pub use query::{
     FederatedPage, ForeignOrigin, ForeignPage, InstanceView, Page, PickStrategy, Picked, Position, Query, Selection,
-    Sort,
+    Sort, escaping, selector,
 };
 pub use quota::{Quota, QuotaKind, Usage};
 pub use rank::{Location, RankWeights, RankWeightsError, Ranking, Score, Trust, TrustError};
@@ -137,6 +123,5 @@ pub use state::{
 };
 pub use tally::{MARGIN_PARTS, Tally};
 pub use tenant_setting::{SettingChange, SettingContent, SettingKey, SettingOutcome, TenantSetting};
-pub use texts::TextField;
 pub use visibility::Viewer;
 pub use wall_clock::WallClock;

@@ -1,12 +1,19 @@
 //! Discovery: queries and their results, from the posting lists of the index.
 
+pub(crate) mod beginning;
+pub mod escaping;
 mod federated;
+pub(crate) mod filter;
+pub(crate) mod filter_index;
 mod foreign;
 mod last_change;
+pub(crate) mod mark;
+pub(crate) mod matches;
 mod order;
 mod past;
 mod pick;
 mod selection;
+pub mod selector;
 mod worst;
 
 use std::cmp::Reverse;
@@ -14,10 +21,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::filter::Filter;
 use crate::ids::{ClusterTime, InstanceId, LeaseId, Revision, TenantId};
 use crate::instance::Instance;
-use crate::matches::Matches;
+use crate::query::filter::Filter;
+use crate::query::matches::Matches;
 use crate::rank::{Location, Ranker, Ranking, Score};
 use crate::state::{State, StatusStart};
 

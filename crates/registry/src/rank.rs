@@ -10,13 +10,13 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::coordinates::{Coordinates, PERMILLE, nearness};
 use crate::ids::TenantId;
+use crate::index::numbers::Numbers;
+use crate::index::property::Property;
+use crate::index::slots::Slots;
 use crate::instance::Instance;
-use crate::matches::Matches;
-use crate::numbers::Numbers;
-use crate::property::Property;
 use crate::query::Source;
+use crate::query::matches::Matches;
 use crate::registration::{RegistrationView, Status};
-use crate::slots::Slots;
 use crate::state::SettingsTable;
 
 /// Proximity in thousandths.

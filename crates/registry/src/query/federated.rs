@@ -9,10 +9,10 @@ use super::{Forgotten, InstanceView, Page, Query, Sorter, Source};
 use crate::federation::{ForeignInstance, Peer, Received};
 use crate::ids::{ClusterTime, InstanceId, PeerName, Revision, TenantId, WallTime};
 use crate::index::Slot;
+use crate::index::slots::Posting;
 use crate::instance::Instance;
-use crate::matches::Matches;
+use crate::query::matches::Matches;
 use crate::registration::Status;
-use crate::slots::Posting;
 use crate::state::State;
 use crate::visibility::Viewer;
 

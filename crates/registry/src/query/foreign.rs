@@ -2,10 +2,10 @@
 
 use super::federated::view_with_origin;
 use super::{ForeignOrigin, InstanceView, Source};
-use crate::filter::Filter;
 use crate::ids::{ClusterTime, InstanceId, TenantId};
 use crate::index::Slot;
-use crate::slots::{Posting, Slots};
+use crate::index::slots::{Posting, Slots};
+use crate::query::filter::Filter;
 use crate::state::{PeerChange, State};
 
 /// Most copies that are checked for one page. A page may therefore end before it is full.

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::filter::Filter;
 use crate::ids::{Revision, TenantId};
 use crate::instance::Instance;
+use crate::query::filter::Filter;
 use crate::state::{Lookup, State};
 
 /// Most instances that one search reads. It takes about a millisecond, and apply waits that long.

@@ -6,11 +6,11 @@ use std::ops::Bound::{Excluded, Unbounded};
 use super::{Query, Sort, lowest, registration_order};
 use crate::ids::TenantId;
 use crate::index::Slot;
+use crate::index::numbers::Numbers;
+use crate::index::slots::Slots;
 use crate::instance::Instance;
-use crate::matches::Matches;
-use crate::numbers::Numbers;
+use crate::query::matches::Matches;
 use crate::rank::Ranker;
-use crate::slots::Slots;
 use crate::state::State;
 
 /// Instances by slot: this cluster's own, or the copies of its peers' instances.

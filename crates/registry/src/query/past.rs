@@ -9,9 +9,9 @@ use super::{Forgotten, Page, Query, Sort, Sorter, Source};
 use crate::history::Loads;
 use crate::ids::Revision;
 use crate::index::Slot;
+use crate::index::slots::Slots;
 use crate::instance::Instance;
-use crate::matches::Matches;
-use crate::slots::Slots;
+use crate::query::matches::Matches;
 use crate::state::State;
 
 impl State {

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use super::selection::{Candidate, Candidates};
 use super::{ForeignOrigin, PickStrategy, Picked, Query, Selection, Sorter, Source};
 use crate::ids::ClusterTime;
-use crate::numbers::Numbers;
+use crate::index::numbers::Numbers;
 use crate::rank::Ranker;
 use crate::state::State;
 

@@ -2,12 +2,12 @@
 
 use super::federated::view_with_origin;
 use super::{ForeignOrigin, InstanceView, Query};
-use crate::host::HostKind;
 use crate::ids::ClusterTime;
 use crate::index::Slot;
-use crate::matches::Matches;
-use crate::property::Property;
-use crate::slots::{Posting, Slots};
+use crate::index::host::HostKind;
+use crate::index::property::Property;
+use crate::index::slots::{Posting, Slots};
+use crate::query::matches::Matches;
 use crate::state::State;
 
 /// The instances from which [`State::pick`] chooses. A selection reads no instance before [`Self::window`], so it costs

@@ -2,9 +2,9 @@
 
 use super::order::{Sorter, Source};
 use crate::index::Slot;
+use crate::index::property::Property;
 use crate::instance::Instance;
-use crate::matches::Matches;
-use crate::property::Property;
+use crate::query::matches::Matches;
 use crate::registration::Status;
 
 /// All severities, the highest first, with the property of their instances. If an instance has several of these

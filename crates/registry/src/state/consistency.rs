@@ -3,7 +3,7 @@
 
 use super::State;
 use crate::digest::{self, RowSum};
-use crate::numbers::Numbers;
+use crate::index::numbers::Numbers;
 use crate::quota::instance_bytes;
 
 impl State {

@@ -28,8 +28,8 @@ use crate::federation::{
 use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, InstanceId, LeaseId, PeerName, Revision, TenantId, WallTime};
 use crate::instance::{Instance, Presence, RareFields};
+use crate::query::selector::Requirement;
 use crate::registration::Visibility;
-use crate::selector::Requirement;
 
 impl Row for FederationRow {
     // Nine addresses of 2 KiB, certificate authorities of 64 KiB, a selector of the same size, and 256 pairs of

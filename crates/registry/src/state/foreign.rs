@@ -13,15 +13,15 @@ use crate::digest::{self, DigestFields};
 use crate::federation::{
     FOREIGN_BYTES_MAX, FOREIGN_BYTES_MAX_OF_PEER, FOREIGN_MAX, FOREIGN_MAX_OF_PEER, ForeignInstance, ForeignKey,
 };
-use crate::filter::Filter;
 use crate::history::ChangeKind;
 use crate::ids::{InstanceId, PeerName, TenantId, WallTime};
+use crate::index::numbers::Numbers;
+use crate::index::slots::Slots;
 use crate::index::{Index, Slot};
 use crate::instance::Instance;
-use crate::matches::Matches;
-use crate::numbers::Numbers;
 use crate::query::Source;
-use crate::slots::Slots;
+use crate::query::filter::Filter;
+use crate::query::matches::Matches;
 
 impl Row for ForeignInstance {
     // A registration takes at most 512 KiB. Metadata from heartbeats comes on top.

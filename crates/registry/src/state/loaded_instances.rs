@@ -10,10 +10,10 @@ use super::shared_texts::TextHasher;
 use super::{ById, Options, StateLoadError};
 use crate::digest::{self, RowSum};
 use crate::ids::TenantId;
+use crate::index::keys::{KeyHashes, key_hashes};
+use crate::index::numbers::Numbers;
+use crate::index::property::{Seeds, content_key};
 use crate::instance::Instance;
-use crate::keys::{KeyHashes, key_hashes};
-use crate::numbers::Numbers;
-use crate::property::{Seeds, content_key};
 use crate::quota::instance_bytes;
 
 /// Instances that follow each other in the order of tenants and ids.

@@ -6,15 +6,15 @@ use serde::Serialize;
 
 use super::{State, Tenant};
 use crate::access::Actor;
-use crate::folding::{fold, other_case};
 use crate::ids::TenantId;
 use crate::index::Slot;
+use crate::index::folding::{fold, other_case};
+use crate::index::keys::Key;
+use crate::index::property::Property;
+use crate::index::slots::{Posting, Slots};
 use crate::instance::Instance;
-use crate::keys::Key;
 use crate::metadata::MetadataValue;
-use crate::property::Property;
 use crate::registration::RegistrationView;
-use crate::slots::{Posting, Slots};
 
 /// A condition that the indexes answer. A protocol with its own query language translates as much of a query as it
 /// can, and tests only the instances that this finds.

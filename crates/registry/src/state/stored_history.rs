@@ -11,10 +11,10 @@ use super::State;
 use super::checkpoint::StateLoadError;
 use crate::history::{Change, ChangeKind, History, Loads, Record};
 use crate::ids::{FeatureLevel, Revision, WallTime};
+use crate::index::property::Seeds;
 use crate::instance::Instance;
-use crate::mark::Mark;
 use crate::metadata::Metadata;
-use crate::property::Seeds;
+use crate::query::mark::Mark;
 
 /// From this level on, a node can read [`StoredChange::Load`].
 const SHORT_LOADS_LEVEL: FeatureLevel = FeatureLevel(7);

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use super::loaded_instances::LoadedTenant;
 use super::{ById, Options, Tenant};
 use crate::ids::TenantId;
+use crate::index::keys::KeyIndex;
 use crate::index::{GroupNumber, Index, Slot};
 use crate::instance::Instance;
-use crate::keys::KeyIndex;
 
 #[derive(Debug)]
 pub(super) struct TenantsLoader {

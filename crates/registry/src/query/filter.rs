@@ -5,18 +5,18 @@ use semver::{Version, VersionReq};
 use serde::{Deserialize, Serialize};
 use smallvec::{SmallVec, smallvec};
 
-use crate::beginning::{Beginning, OrderedIds};
-use crate::folding::FoldedText;
 use crate::history::Loads;
 use crate::index::Index;
+use crate::index::folding::FoldedText;
+use crate::index::property::{Property, Seeds};
+use crate::index::slots::{Posting, Slots};
 use crate::instance::{Instance, LOAD};
-use crate::mark::MarkFilter;
-use crate::matches::Matches;
 use crate::packed::Texts;
-use crate::property::{Property, Seeds};
+use crate::query::beginning::{Beginning, OrderedIds};
+use crate::query::mark::MarkFilter;
+use crate::query::matches::Matches;
+use crate::query::selector::{Requirement, Selector};
 use crate::registration::{Kind, Protocol, RegistrationView, Status, Visibility};
-use crate::selector::{Requirement, Selector};
-use crate::slots::{Posting, Slots};
 use crate::state::Lookup;
 use crate::visibility::{Viewer, in_json};
 

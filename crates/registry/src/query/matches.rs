@@ -1,8 +1,8 @@
 //! The instances that match a filter, before they are read.
 
 use crate::index::Index;
-use crate::property::Property;
-use crate::slots::{Posting, Slots};
+use crate::index::property::Property;
+use crate::index::slots::{Posting, Slots};
 
 /// The matches of a filter, as groups of instances with the same properties. So it can be narrowed without touching
 /// single instances.

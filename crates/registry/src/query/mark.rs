@@ -2,8 +2,8 @@
 
 use smallvec::SmallVec;
 
+use crate::index::property::{Property, Seeds};
 use crate::instance::Instance;
-use crate::property::{Property, Seeds};
 
 /// A summary of an instance's properties in seven bytes. It lets a query skip most old versions without reading them.
 /// Two bytes are from the hash of the name. Every other property sets one of the remaining 40 bits, and the secret

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::ids::InstanceId;
+use crate::index::slots::{Posting, Slots};
 use crate::index::{Index, Slot};
 use crate::registration::RegistrationView;
-use crate::slots::{Posting, Slots};
 use crate::state::ById;
 
 /// Matches an instance if its id begins with a text, or if the name of its service does. Upper and lower case differ
@@ -92,8 +92,8 @@ mod tests {
 
     use super::*;
     use crate::ServiceName;
-    use crate::filter::Filter;
     use crate::instance::Instance;
+    use crate::query::filter::Filter;
     use crate::registration::Registration;
 
     proptest! {

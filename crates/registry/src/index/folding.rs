@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 use smallvec::{SmallVec, smallvec};
 
-use crate::property::Property;
+use crate::index::property::Property;
 use crate::registration::RegistrationView;
 
 /// The longest label of a DNS name, in bytes.
@@ -122,9 +122,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::filter::Filter;
     use crate::index::{Index, Slot};
     use crate::instance::Instance;
+    use crate::query::filter::Filter;
     use crate::registration::Registration;
     use crate::{InstanceId, ServiceName};
 

@@ -14,10 +14,10 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::index::Slot;
+use crate::index::lists::{Lists, OneOrList};
+use crate::index::slots::Posting;
 use crate::instance::Instance;
-use crate::lists::{Lists, OneOrList};
 use crate::registration::RegistrationView;
-use crate::slots::Posting;
 use crate::state::Options;
 
 /// Calls its last argument with each key of an instance.

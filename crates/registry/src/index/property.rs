@@ -2,9 +2,9 @@
 
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
-use crate::folding::{other_case, other_label};
-use crate::host::HostKind;
 use crate::ids::PrincipalId;
+use crate::index::folding::{other_case, other_label};
+use crate::index::host::HostKind;
 use crate::instance::Instance;
 use crate::metadata::Metadata;
 use crate::registration::{FirstFields, Kind, Protocol, RegistrationView, Status, Visibility};

@@ -1,6 +1,6 @@
 //! Many sets of numbers, most of which have only one.
 
-use crate::slots::{Posting, Slots};
+use crate::index::slots::{Posting, Slots};
 
 /// The sets with several numbers.
 #[derive(Debug, Default)]

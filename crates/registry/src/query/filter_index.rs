@@ -3,9 +3,9 @@
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 
-use crate::filter::Filter;
+use crate::index::property::{Property, Seeds};
 use crate::instance::Instance;
-use crate::property::{Property, Seeds};
+use crate::query::filter::Filter;
 
 /// An index of filters. Each filter is listed under the properties of one of its clauses. A filter without a
 /// selective clause is a candidate for every instance.
@@ -107,7 +107,7 @@ fn selective_properties(filter: &Filter) -> SmallVec<[Property<'_>; 2]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::folding::FoldedText;
+    use crate::index::folding::FoldedText;
     use crate::metadata::{Metadata, MetadataValue};
     use crate::registration::{Kind, Registration, Visibility};
     use crate::{InstanceId, ServiceName};

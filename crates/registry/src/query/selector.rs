@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::escaping::{FilterChar, escaped, filter_chars, trim, value};
 use crate::instance::Instance;
+use crate::query::escaping::{FilterChar, escaped, filter_chars, trim, value};
 
 /// Most requirements in one selector. Each costs an operation on posting lists.
 pub const REQUIREMENTS_MAX: usize = 32;
