@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use rollcall_registry::{QuotaKind, Refusal, Revision, TenantId};
+pub use rollcall_replica::with_sources;
 use rollcall_replica::{BarrierError, DigestError, OperateError, SubmitError};
 
 #[derive(Debug, thiserror::Error)]
@@ -74,10 +75,4 @@ pub enum Compacted {
     Forgotten { oldest_known: Revision },
     #[error("the registry was restored: epoch {epoch} has ended, and the current epoch is {current}")]
     Restored { epoch: u64, current: u64 },
-}
-
-/// An error and all its sources, in one line.
-pub fn with_sources(error: &dyn std::error::Error) -> String {
-    let sources = std::iter::successors(error.source(), |source| (*source).source());
-    sources.fold(error.to_string(), |text, source| format!("{text}: {source}"))
 }

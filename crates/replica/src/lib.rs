@@ -61,6 +61,7 @@ pub use observe::trace::{TraceContext, TraceLink};
 pub use options::{Options, Search, StartMode};
 #[cfg(any(test, fuzzing))]
 pub use peer::handler::fuzz;
+pub use peer::network::with_sources;
 pub use peer::patience::Patience;
 pub use peer::{ByteStream, Cause, Diagnosis, PeerRefusal, PeerRoute, SentFlag, Transport, TransportError};
 pub use read::barrier::{BarrierError, Consistency, DigestError, Freshness};

@@ -293,7 +293,7 @@ impl Network {
 }
 
 /// The error with its sources. For a bad certificate, only the last source names the problem.
-pub(crate) fn with_sources(error: &dyn std::error::Error) -> String {
+pub fn with_sources(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(error) = source {
