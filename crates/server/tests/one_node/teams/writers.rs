@@ -118,7 +118,8 @@ const BY_ADDRESS: Writer = Writer {
 const DESCRIBED: Writer = Writer {
     register: with("POST /api/sources", |it| {
         let own = json!({"url": it.url(), "id": it.id, "name": it.name, "owner": it.owner, "tags": it.tags()});
-        json!({"registration": own, "mcp": {"transport": "sse"}})
+        let tools = it.each_capability(|name| json!({"name": name}).to_string().into());
+        json!({"registration": own, "mcp": {"transport": "sse", "tools": tools}})
     }),
     ..BY_ADDRESS
 };
