@@ -41,6 +41,18 @@ fn health_and_readiness_checks_have_separate_schemas() {
     assert!(schemas["ReadinessCheck"]["properties"]["ok"].is_object());
 }
 
+/// `/docs` shows the operations of the tags that the document lists, and no others.
+#[test]
+fn each_operation_has_a_listed_tag() {
+    let document = document();
+    let listed: Vec<_> = document["tags"].as_array().expect("tags").iter().map(|tag| &tag["name"]).collect();
+    for (path, item) in document["paths"].as_object().expect("paths") {
+        for (method, operation) in item.as_object().expect("operations") {
+            assert!(listed.contains(&&operation["tags"][0]), "{method} {path} has the tags {}", operation["tags"]);
+        }
+    }
+}
+
 /// Generated clients name their functions after the operation ids.
 #[test]
 fn operation_ids_are_unique() {

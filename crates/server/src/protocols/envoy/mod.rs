@@ -79,6 +79,7 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
             Endpoint(Access::WATCH, Load::Read, with(&envoy, routes!(methods::stream_endpoints))),
             Endpoint(Access::WATCH, Load::Read, with(&envoy, routes!(methods::delta_endpoints))),
         ],
+        tags: &[("envoy", "Endpoints for Envoy and gRPC clients: PROTOCOLS.md")],
         ..Protocol::default()
     }
 }

@@ -57,6 +57,7 @@ pub(crate) fn protocol(_: &Settings, _: &mut ProtocolContext<'_>) -> Protocol {
         in_namespaces: true,
         endpoints: vec![Endpoint(Access::READ, Load::Read, routes!(targets))],
         credential: |headers, _| credential::credential(headers),
+        tags: &[("prometheus", "Scrape targets: PROTOCOLS.md. Each path also exists below `/ns/{tenant}`")],
         ..Protocol::default()
     }
 }
