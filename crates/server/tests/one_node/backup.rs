@@ -177,7 +177,10 @@ async fn p9_restore_invalidates_resume_points_and_cursors() {
     let status = node.get("/api/cluster/status").await.body;
     assert_eq!((&status["epoch"], &status["revision"]), (&json!(1), &json!(3)));
     assert_eq!(status["cluster_id"], restored.cluster_id.to_string());
-    assert_eq!(status["members"][0]["peer_address"], "127.0.0.1:2");
+    node.until("the node has replaced the address that the restore gave it", async || {
+        node.get("/api/cluster/status").await.body["members"][0]["peer_address"] == node.peer_address
+    })
+    .await;
 
     let watch = |query: &str| node.request(Method::GET, &format!("/api/services/watch{query}"));
     for refused in [
