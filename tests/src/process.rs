@@ -12,8 +12,8 @@ use tokio::io::AsyncReadExt;
 
 use crate::wait::wait_until;
 
-/// Longer than any script takes, even on a busy machine.
-const PROGRAM_DEADLINE: Duration = Duration::from_secs(300);
+/// Longer than any script takes, even on a busy machine: there, the console's scenarios need over five minutes.
+const PROGRAM_DEADLINE: Duration = Duration::from_secs(900);
 
 /// A process that may be running. All functions except [`Self::start`] and [`Self::exit_status`] need a running one.
 #[derive(Debug, Default)]
