@@ -72,6 +72,13 @@ fn is_number(label: &str) -> bool {
     }
 }
 
+/// Whether the full parser accepts a name and leaves it as it is, with any scheme.
+fn is_plain_name(name: &str) -> bool {
+    name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'))
+        && name.rsplit('.').next().is_some_and(|last| !is_number(last))
+        && !name.contains("xn--")
+}
+
 impl Address {
     /// The address in a URL, if it [is usable](Self::is_usable).
     pub fn usable(url: &str) -> Option<Self> {
@@ -88,8 +95,8 @@ impl Address {
         Self::parse_plain(url).or_else(|| Self::from_url(&Url::parse(url).ok()?))
     }
 
-    /// Reads a URL with a usual scheme and an IPv4 address. Most URLs are like this, and the full parser would take a
-    /// quarter of the time of a DNS answer. None for all other URLs.
+    /// Reads a URL with a usual scheme and an IPv4 address or a plain name. Most URLs are like this, and the full
+    /// parser would take a quarter of the time of a DNS answer. None for all other URLs.
     fn parse_plain(url: &str) -> Option<Self> {
         let (scheme, rest) = url.split_once("://")?;
         let (default_port, is_secured) = match scheme {
@@ -98,7 +105,11 @@ impl Address {
         };
         let authority = rest.split(['/', '?', '#']).next()?;
         let (host, port) = authority.split_once(':').unwrap_or((authority, ""));
-        let host = Host::Ip(host.parse::<Ipv4Addr>().ok()?.into());
+        let host = match host.parse::<Ipv4Addr>() {
+            Ok(ip) => Host::Ip(ip.into()),
+            Err(_) if is_plain_name(host) => Host::Name(host.to_owned()),
+            Err(_) => return None,
+        };
         let port = match port {
             "" => None,
             port if port.bytes().all(|byte| byte.is_ascii_digit()) => Some(port.parse().ok()?),
@@ -183,6 +194,21 @@ mod tests {
                 }
             }
         }
-        assert_eq!(plain, 8 * 9, "each usual scheme, with each valid end");
+        assert_eq!(plain, 2 * 8 * 9, "two hosts with each usual scheme, and each valid end");
+    }
+
+    #[test]
+    fn plain_names_are_read_as_by_the_full_parser() {
+        let parts = ["", "a", "A", "0", "9", "0x", "-", "_", ".", "xn--", "%41", "é", " ", "@", ":"];
+        let pairs: Vec<_> = parts.iter().flat_map(|first| parts.map(|second| format!("{first}{second}"))).collect();
+        for (beginning, end) in pairs.iter().flat_map(|beginning| pairs.iter().map(move |end| (beginning, end))) {
+            for url in ["http", "grpc"].map(|scheme| format!("{scheme}://{beginning}{end}")) {
+                assert_eq!(
+                    Address::parse(&url),
+                    Url::parse(&url).ok().and_then(|url| Address::from_url(&url)),
+                    "{url}"
+                );
+            }
+        }
     }
 }
