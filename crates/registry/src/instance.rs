@@ -278,15 +278,21 @@ impl Instance {
 
     /// One metadata value as clients see it. A value from a heartbeat replaces that of the registration.
     pub fn metadata_value(&self, key: &str) -> Option<MetadataValue<'_>> {
-        let reported = self.rare.reported_metadata().and_then(|reported| reported.pairs().get(key));
-        reported.or_else(|| self.registration().metadata.get(key))
+        self.reported_value(key).or_else(|| self.registration().metadata.get(key))
+    }
+
+    fn reported_value(&self, key: &str) -> Option<MetadataValue<'_>> {
+        self.rare.reported_metadata()?.pairs().get(key)
     }
 
     /// How busy the instance is, in thousandths. It reports `load` in its metadata, from 0 to 1. More counts as 1.
     pub fn load(&self) -> u32 {
-        let reported = self.metadata_value(LOAD).and_then(MetadataValue::label);
-        let load = reported.and_then(|text| text.parse::<f64>().ok()).filter(|load| *load >= 0.0);
-        load.map_or(LOAD_UNKNOWN, |load| (load.min(1.0) * 1_000.0).round() as u32)
+        load_in(self.metadata_value(LOAD))
+    }
+
+    /// Like [`Self::load`], for callers that already have the view of the registration.
+    pub(crate) fn load_over(&self, registration: &RegistrationView<'_>) -> u32 {
+        load_in(self.reported_value(LOAD).or_else(|| registration.metadata.get(LOAD)))
     }
 
     /// Whether the next version differs only in the load that a heartbeat has reported.
@@ -318,6 +324,11 @@ impl Instance {
         let reported = self.rare.reported_metadata().map(Metadata::pairs).unwrap_or_default();
         registration.metadata.merge(reported)
     }
+}
+
+fn load_in(value: Option<MetadataValue<'_>>) -> u32 {
+    let load = value.and_then(MetadataValue::label).and_then(|text| text.parse::<f64>().ok());
+    load.filter(|load| *load >= 0.0).map_or(LOAD_UNKNOWN, |load| (load.min(1.0) * 1_000.0).round() as u32)
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ impl Numbers {
             changed: instance.revision,
             origin,
             weight: registration.weight,
-            load: instance.load() as u16,
+            load: instance.load_over(&registration) as u16,
             status: instance.status(),
             is_suspect: instance.is_suspect(),
         }
