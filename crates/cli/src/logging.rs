@@ -25,7 +25,7 @@ pub(crate) fn start(
     telemetry: Option<&Telemetry>,
     audit_file: Option<&Path>,
 ) -> Result<(), Failure> {
-    let filter = filter(level);
+    let filter = filter(level.as_str());
     if telemetry.is_none() && audit_file.is_none() {
         // A filter for the whole registry is cheaper than one for each layer.
         tracing_subscriber::registry().with(filter).with(lines(format)).init();
@@ -80,8 +80,7 @@ fn has_colours(is_terminal: bool, no_color: Option<&OsStr>) -> bool {
 /// `info` and `warn` are for operators. They leave out the Raft library's warnings, because the node itself reports the
 /// lasting problems. They leave out warnings about requests of models too, which concern only the client. They also
 /// leave out audit events, which belong in the audit file, and failed requests to MCP servers, which checks show.
-fn filter(level: &LogLevel) -> EnvFilter {
-    let level = level.as_str();
+fn filter(level: &str) -> EnvFilter {
     let is_for_operators = ["info", "warn"].contains(&level);
     let others = if is_for_operators {
         ",openraft=error,rmcp=error,rmcp::transport::worker=off,rmcp::transport::streamable_http_client=off,audit=warn"
@@ -91,12 +90,23 @@ fn filter(level: &LogLevel) -> EnvFilter {
     } else {
         ""
     };
-    EnvFilter::new(format!("{level}{others}"))
+    // openraft logs an error for each request that a clean stop interrupts. The node itself reports a real failure.
+    let interrupted = if is_for_operators || level == "error" { ",openraft::raft::raft_inner=off" } else { "" };
+    EnvFilter::new(format!("{level}{others}{interrupted}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn requests_that_a_stop_interrupts_are_logged_only_for_developers() {
+        for (level, is_logged) in [("error", false), ("warn", false), ("info", false), ("debug", true)] {
+            let _default = tracing_subscriber::registry().with(filter(level)).set_default();
+            assert_eq!(tracing::enabled!(target: "openraft::raft::raft_inner", Level::ERROR), is_logged, "{level}");
+            assert!(tracing::enabled!(target: "openraft::core::raft_core", Level::ERROR), "{level}");
+        }
+    }
 
     #[test]
     fn colours_need_a_terminal_and_the_users_consent() {
