@@ -112,3 +112,17 @@ async fn p1_keep_leaves_exactly_the_named_voters_or_changes_nothing() {
     assert_none_lost(&b.api, &load.stop().await).await;
     assert_eq!(cluster.nodes[0].wait_for_exit(DEADLINE).await.code(), Some(REMOVED));
 }
+
+#[tokio::test]
+async fn numbers_are_consecutive_after_a_founder_with_a_name() {
+    let directory = tempfile::tempdir().unwrap();
+    let founder = Node::new(directory.path(), "n1", ["--node-name", "n1"].map(str::to_owned).to_vec());
+    let mut cluster = Cluster::bootstrap(directory, vec![founder]).await;
+    for n in 0..100 {
+        cluster.nodes[0].api.register(&format!("web-{n}"), 600_000).await;
+    }
+    cluster.add_nodes(2).await;
+    let status = cluster.nodes[0].api.status().await.unwrap();
+    let ids: Vec<_> = status["members"].as_array().unwrap().iter().map(|member| member["node_id"].clone()).collect();
+    assert_eq!(ids, [1, 2, 3]);
+}

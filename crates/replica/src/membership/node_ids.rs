@@ -46,11 +46,11 @@ pub(crate) async fn record(core: &Core, number: NodeId, deadline: Instant) -> Re
     })
 }
 
-/// Records the founders' ids before the first change of the membership, which may remove the highest of them.
+/// Records the founders' ids before the first change of the membership. Later, nothing shows that there were no others.
 pub(crate) async fn record_founders(core: &Core, deadline: Instant) -> Result<(), OperateError> {
     let metrics = core.metrics();
     match nodes(&metrics).into_keys().max() {
-        Some(last) if index(&metrics) == 0 && last > FOUNDER => record(core, last, deadline).await,
+        Some(last) if index(&metrics) == 0 => record(core, last, deadline).await,
         _ => Ok(()),
     }
 }
