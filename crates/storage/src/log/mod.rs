@@ -21,7 +21,8 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures_util::{Stream, stream};
 use openraft::entry::RaftEntry;
@@ -29,6 +30,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use rocksdb::{Direction, IteratorMode, ReadOptions, WriteBatch};
+use tokio::task::JoinHandle;
 
 pub use db::LogOpenError;
 use db::{COMMITTED, END_KEY, LOG, LogStatus, META, PURGED, STARTS, VOTE, cf};
@@ -45,6 +47,9 @@ use crate::types::{LogEntry, LogId, NodeId, TypeConfig, Vote};
 
 /// The maximum size of a read that may return a part of its range: as much as a follower accepts in one request.
 const READ_BYTES_MAX: usize = 1 << 20;
+
+/// How long the committed position waits for an append that stores it too.
+const COMMIT_WAIT: Duration = Duration::from_millis(10);
 
 #[derive(Debug, thiserror::Error)]
 enum LogReadError {
@@ -90,8 +95,8 @@ pub(crate) trait FlushLog: Send + Sync {
 pub struct LogStore {
     flusher: Flusher,
     shared: Arc<Shared>,
-    /// The committed position that is stored in the database.
-    committed_written: Option<LogId>,
+    /// Stores the committed position unless an append does so soon.
+    commit_writer: Option<JoinHandle<()>>,
 }
 
 /// Reads the log, also while the [`LogStore`] writes. Cheap to clone.
@@ -114,6 +119,8 @@ struct Shared {
     db: Database,
     health: Health,
     status: Arc<Mutex<LogStatus>>,
+    /// The committed position that is stored in the database.
+    committed_written: Mutex<Option<LogId>>,
     /// Keeps the data directory locked while the log is open.
     _dir: DataDir,
 }
@@ -140,8 +147,7 @@ impl LogStore {
 
     fn with_flush(shared: Arc<Shared>, flush: impl Flush) -> Result<Self, LogOpenError> {
         let flusher = Flusher::spawn(flush, shared.health.clone()).map_err(LogOpenError::Thread)?;
-        let committed_written = shared.status.lock().committed;
-        Ok(Self { flusher, shared, committed_written })
+        Ok(Self { flusher, shared, commit_writer: None })
     }
 
     pub(crate) fn reader(&self) -> LogReader {
@@ -224,6 +230,7 @@ impl Shared {
             _monitor: health.monitor(&db),
             db,
             health,
+            committed_written: Mutex::new(status.committed),
             status: Arc::new(Mutex::new(status)),
             _dir: dir,
         }))
@@ -238,6 +245,26 @@ impl Shared {
         let mut batch = WriteBatch::default();
         batch.put_cf(cf(&self.db, META), key, record);
         self.write(attempted, batch)
+    }
+
+    /// Adds the committed position to a write, unless it is stored already.
+    fn put_committed(&self, batch: &mut WriteBatch) {
+        let Some(committed) = self.status.lock().committed else { return };
+        if self.committed_written.lock().replace(committed) != Some(committed) {
+            let record = codec::encode_record(Kind::LogId, COMMITTED, &Stored(committed));
+            batch.put_cf(cf(&self.db, META), COMMITTED, record);
+        }
+    }
+
+    async fn write_committed_soon(shared: Weak<Self>) {
+        tokio::time::sleep(COMMIT_WAIT).await;
+        let Some(shared) = shared.upgrade() else { return };
+        let mut batch = WriteBatch::default();
+        shared.put_committed(&mut batch);
+        if !batch.is_empty() {
+            // A failure is recorded, and ends the node.
+            let _ = shared.write("write the committed position", batch);
+        }
     }
 
     /// Limits a range to the entries that the log has.
@@ -384,11 +411,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Stores the position with the next append. An older position is harmless after a crash: fewer entries are
-    /// replayed at the start, and the leader sends the current position.
+    /// Raft could do with an older position after a crash. But a node defends only those entries against a leader with
+    /// old data that it knows to be committed. So the position is stored soon, though without a flush.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.shared.health.check()?;
         self.shared.status.lock().committed = committed;
+        if self.commit_writer.as_ref().is_none_or(JoinHandle::is_finished) {
+            self.commit_writer = Some(tokio::spawn(Shared::write_committed_soon(Arc::downgrade(&self.shared))));
+        }
         Ok(())
     }
 
@@ -401,10 +431,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = LogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let (mut next, committed) = {
-            let status = self.shared.status.lock();
-            (status.next(), status.committed)
-        };
+        let mut next = self.shared.status.lock().next();
         let mut appended = Vec::new();
         let mut batch = WriteBatch::default();
         for entry in entries {
@@ -418,14 +445,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             batch.put_cf(cf(&self.shared.db, LOG), key, &record);
             appended.push((entry, record.len()));
         }
-        if committed > self.committed_written
-            && let Some(committed) = committed
-        {
-            let record = codec::encode_record(Kind::LogId, COMMITTED, &Stored(committed));
-            batch.put_cf(cf(&self.shared.db, META), COMMITTED, record);
-        }
+        self.shared.put_committed(&mut batch);
         self.shared.write("append to the log", batch)?;
-        self.committed_written = self.committed_written.max(committed);
         {
             let mut status = self.shared.status.lock();
             for (entry, bytes) in appended {
