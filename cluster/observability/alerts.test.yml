@@ -122,3 +122,18 @@ tests:
               summary: "a: clients ask for more long lists than the node can make"
               description: These reads wait or get 503. Heartbeats go first, so no lease is at risk.
               runbook: docs/OPERATIONS.md#rollcallreadersoverloaded
+
+  - name: a node whose state begins to differ
+    interval: 15s
+    input_series:
+      - {series: 'rollcall_digest_mismatches{job="rollcall", instance="a"}', values: "0x8 2x8"}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RollcallStateDiffers, exp_alerts: []}
+      - eval_time: 3m
+        alertname: RollcallStateDiffers
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rollcall, instance: a}
+            exp_annotations:
+              summary: a has another registry than 2 of its peers
+              description: Their digests differ at the same log index, so answers depend on the node. Keep the data of all.
+              runbook: docs/OPERATIONS.md#rollcallstatediffers

@@ -194,6 +194,14 @@ groups:
           description: Without free descriptors, it cannot accept connections.
           runbook: docs/OPERATIONS.md#rollcallfewfiles
 
+      - alert: RollcallStateDiffers
+        expr: rollcall_digest_mismatches > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{$labels.instance}} has another registry than {{$value}} of its peers"
+          description: Their digests differ at the same log index, so answers depend on the node. Keep the data of all.
+          runbook: docs/OPERATIONS.md#rollcallstatediffers
+
       - alert: RollcallClockOff
         expr: abs(rollcall_clock_offset_seconds) > 1
         for: 5m

@@ -322,6 +322,7 @@ impl Node {
         let member_warnings = self.0.running.get().map(|Running { replica, .. }| {
             [
                 replica.other_cluster().map(|detail| Warning { name: "other_cluster", detail }),
+                replica.state_differs().map(|detail| Warning { name: "state_differs", detail }),
                 environment::clock_offset(replica.observe().clock_offset_ms),
                 replica.registry().read(|state| environment::auth_off(state, self.requires_auth())),
             ]

@@ -8,11 +8,15 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics};
 use parking_lot::{Mutex, MutexGuard};
 use rollcall_registry::{ClusterTime, WallTime};
-use rollcall_storage::{Backups, ClusterId, LogEnd, NodeId, SnapshotReceiver, StateHandle, StateMachine, TypeConfig};
+use rollcall_storage::{
+    Backups, ClusterId, LogEnd, NodeId, SnapshotReceiver, StateHandle, StateMachine, TypeConfig, WeakDataDir,
+};
 use tokio::sync::{Notify, SetOnce};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::failure::Failure;
+use crate::integrity::digests::Comparisons;
 use crate::leader::clock::{ClockOptions, LeadershipClock, ReceivedClock};
 use crate::membership::autopilot;
 use crate::observe::backup_reports::OwnReport;
@@ -37,6 +41,7 @@ pub(crate) struct Core {
     pub options: Options,
     pub cluster: ClusterId,
     pub node_id: NodeId,
+    pub dir: WeakDataDir,
     pub raft: Raft,
     pub registry: StateHandle,
     pub log_end: LogEnd,
@@ -50,8 +55,9 @@ pub(crate) struct Core {
     pub stop: CancellationToken,
     /// Cancelled when this node learns that it was removed from the cluster.
     pub removed: CancellationToken,
-    /// Set when this node learns that its log has lost acknowledged entries.
-    pub log_lost: SetOnce<LogLost>,
+    /// Set when this node learns that its log is not the cluster's.
+    pub quarantine: SetOnce<Failure>,
+    pub comparisons: Comparisons,
     /// Locked during a change of the membership, so that only one runs at a time.
     pub membership: tokio::sync::Mutex<()>,
     pub leadership_clock: Mutex<LeadershipClock<LeaderId>>,
@@ -81,15 +87,6 @@ pub(crate) struct Core {
 pub(crate) struct LeaderContact {
     leader: LeaderId,
     at: Instant,
-}
-
-/// How much of its log this node has lost.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct LogLost {
-    /// The last index that the node had acknowledged as flushed.
-    pub acknowledged: u64,
-    /// The last index in its log.
-    pub last: u64,
 }
 
 /// This node's wall clock, for people to read. No decision depends on it.
@@ -278,8 +275,11 @@ impl Core {
         freshness
     }
 
-    /// The maximum age of the local state. None if this node has not been current since its start.
+    /// The maximum age of the local state. None if this node has not been current since its start, or is in quarantine.
     pub(crate) fn staleness(&self) -> Option<Duration> {
+        if self.quarantine.initialized() {
+            return None;
+        }
         self.freshness().staleness(Instant::now(), self.registry.applied_index())
     }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use rollcall_registry::FeatureLevel;
-use rollcall_storage::{ClusterId, DataDirError, NodeId, OpenError, StoreFailure};
+use rollcall_storage::{ClusterId, DataDirError, NodeId, OpenError, Quarantined, StateOpenError, StoreFailure};
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -45,6 +45,14 @@ pub enum StartError {
 }
 
 impl StartError {
+    /// `own` is the feature level of this program.
+    pub(crate) fn open(path: PathBuf, own: FeatureLevel, source: OpenError) -> Self {
+        match source {
+            OpenError::State(StateOpenError::TooOld { level }) => Self::TooOld { own, level },
+            source => Self::Open { path, source },
+        }
+    }
+
     /// Whether the directory belongs to a node that was removed from its cluster.
     pub fn is_removed(&self) -> bool {
         matches!(self, Self::DataDir(DataDirError::Removed { .. }))
@@ -73,12 +81,10 @@ pub enum Failure {
     },
     #[error("this node was removed from its cluster, but its directory cannot be marked: {0}")]
     Unmarked(String),
-    #[error(
-        "node {node_id} had acknowledged the log up to entry {acknowledged}, and its log in {path} ends with entry \
-         {last}: the disk lost data that was written; do not start the node on this directory again: start a new \
-         node on an empty one, and replace this one with `rollcall cluster replace {node_id}`"
-    )]
-    LogLost { node_id: NodeId, acknowledged: u64, last: u64, path: PathBuf },
+    #[error(transparent)]
+    Quarantined(Quarantined),
+    #[error("do not start this node again, because its directory cannot be marked ({error})")]
+    QuarantineUnmarked { error: String, source: Quarantined },
 }
 
 impl Failure {

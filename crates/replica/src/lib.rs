@@ -12,14 +12,16 @@
 //!   back.
 //! - A lease expires only by a log entry, which goes through the same queue as heartbeats.
 //! - After its start, a member answers no read until it has caught up with the leader once.
+//! - A member whose log is proven not to be the cluster's never votes or answers again.
 //! - Every request between members names the cluster and the target node.
 //!
-//! Read in this order: [`Options`], [`Replica`], `core`, then the folders `write`, `read`, `leader`, `membership`, `peer`
-//! and `observe`. `checkpoints` bounds the time of a restart, and [`offline`] works on a stopped node.
+//! Read in this order: [`Options`], [`Replica`], `core`, then the folders `write`, `read`, `leader`, `membership`, `peer`,
+//! `integrity` and `observe`. `checkpoints` bounds the time of a restart, and [`offline`] works on a stopped node.
 
 mod checkpoints;
 mod core;
 mod failure;
+mod integrity;
 mod leader;
 mod membership;
 mod observe;

@@ -7,8 +7,8 @@ use std::path::Path;
 use rollcall_registry::Options;
 pub use rollcall_registry::{Epoch, FEATURE_LEVEL};
 pub use rollcall_storage::{
-    BackupError, BackupSummary, ClusterId, DataDirError, DroppedMember, Member, NodeId, RecoveryError, RecoveryPlan,
-    RestoreError, StateSummary, receive_backup,
+    BackupError, BackupSummary, ClusterId, DataDirError, DroppedMember, Member, NodeId, Quarantine, RecoveryError,
+    RecoveryPlan, RestoreError, StateSummary, receive_backup,
 };
 use rollcall_storage::{DataDir, Identity, OfflineOperation, Recovery as Directory};
 
@@ -45,7 +45,7 @@ pub fn restore(
 pub fn has_node(path: &Path) -> Result<bool, RestoreError> {
     match DataDir::lock(path) {
         Ok(dir) => Ok(dir.identity().is_some()),
-        Err(DataDirError::Removed { .. }) => Ok(true),
+        Err(DataDirError::Removed { .. } | DataDirError::Quarantined(_)) => Ok(true),
         Err(DataDirError::Unfinished { unfinished: OfflineOperation::Restore, .. }) => Ok(false),
         Err(error) => Err(error.into()),
     }

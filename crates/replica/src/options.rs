@@ -108,7 +108,7 @@ pub struct Search {
     pub token: Option<String>,
     /// The peers found a cluster if all of them are empty. This node may be one of them.
     pub founds: bool,
-    /// The node takes the place of a voter that had its peer address.
+    /// The node takes the place of a voter that had its peer address, also on a directory that has lost data.
     pub replaces_lost: bool,
     /// On the directory of a removed node, the node joins as a new one.
     pub rejoins: bool,

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use rollcall_registry::{ClusterTime, Digest, Outcome, Revision};
 use rollcall_storage::{
     Backup, ClusterId, DataDir, FailureWatch, Identity, Member, NodeId, NodeLog, OpenError, ReleaseNotice,
-    StateHandle, Stores, WeakDataDir, lowest_feature_level,
+    StateHandle, Stores, lowest_feature_level,
 };
 use tokio::sync::{Notify, SetOnce};
 use tokio::task::JoinHandle;
@@ -23,12 +23,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::checkpoints;
-use crate::core::{Core, LogLost, Raft};
+use crate::core::{Core, Raft};
 use crate::failure::{Failure, StartError};
+use crate::integrity::digests::{self, Comparisons};
+use crate::integrity::quarantine;
 use crate::leader::{backoff, expiry, takeover, transfer};
 use crate::membership::operation::{OperateError, Operation, OperationOptions, OperationReport};
 use crate::membership::{self, ClusterStatus};
-use crate::membership::{admission, announce, operate, start};
+use crate::membership::{admission, announce, operate, start, succession};
 use crate::observe::backup_reports::OwnReport;
 use crate::observe::meters::{self, Meters, Observation};
 use crate::observe::other_cluster::OtherCluster;
@@ -36,7 +38,7 @@ use crate::observe::peer_warnings;
 use crate::observe::wall_clocks::{self, WallClocks};
 use crate::options::{Options, Search, StartMode};
 use crate::peer::handler;
-use crate::peer::network::{AnyTransport, Network};
+use crate::peer::network::{AnyTransport, Connector, Network};
 use crate::peer::questions::Questions;
 use crate::peer::{ByteStream, PeerRefusal, PeerRoute, Transport};
 use crate::read::barrier::{self, BarrierError, Consistency, DigestError, Freshness};
@@ -84,7 +86,6 @@ pub struct Replica {
     failure: FailureWatch,
     tasks: Arc<Mutex<Vec<JoinHandle<()>>>>,
     release: Arc<Mutex<Option<ReleaseNotice>>>,
-    dir: WeakDataDir,
     broken: CancellationToken,
     /// Whether the directory had its identity before this start.
     has_resumed: bool,
@@ -118,10 +119,12 @@ impl Replica {
     ) -> Result<Self, StartError> {
         let config = options.raft_config()?;
         let dir = match options.start {
-            StartMode::Search(Search { rejoins: true, .. }) => DataDir::lock_even_removed(&options.data_dir)?,
+            StartMode::Search(Search { rejoins, replaces_lost, .. }) => {
+                DataDir::lock_for_successor(&options.data_dir, rejoins, replaces_lost)?
+            }
             _ => DataDir::lock(&options.data_dir)?,
         };
-        let (identity, has_resumed) = match dir.identity().filter(|identity| !identity.removed) {
+        let (identity, has_resumed) = match dir.identity().filter(|_| dir.former_identity().is_none()) {
             Some(identity) => (identity, true),
             None => (start::new_identity(&options, &*transport, &dir).await?, false),
         };
@@ -129,10 +132,9 @@ impl Replica {
         let registry =
             rollcall_registry::Options { seed: rand::random(), history: options.history, keys: options.keys };
         let (mut opened, start) = {
-            let (dir, path) = (dir.clone(), options.data_dir.clone());
+            let (dir, path, level) = (dir.clone(), options.data_dir.clone(), options.feature_level);
             let opening = tokio::task::spawn_blocking(move || {
-                let opened =
-                    open(&dir, registry).map_err(|source| StartError::Open { path: path.clone(), source })?;
+                let opened = open(&dir, registry).map_err(|source| StartError::open(path.clone(), level, source))?;
                 let start =
                     driver::count_start(&opened, node_id).map_err(|source| StartError::Count { path, source })?;
                 Ok::<_, StartError>((opened, start))
@@ -150,7 +152,8 @@ impl Replica {
         }
         let append_timeout = Duration::from_millis(options.election_timeout_ms_max);
         let network = Network::new(transport.clone(), cluster, node_id, append_timeout);
-        let raft = Raft::new(node_id, config, network.clone(), opened.log, opened.state_machine)
+        let connector = Connector { network: network.clone(), state: opened.state.clone() };
+        let raft = Raft::new(node_id, config, connector, opened.log, opened.state_machine)
             .await
             .map_err(|error| StartError::Raft { source: error.into() })?;
         let members = membership::at_start(&raft).await.map_err(|error| StartError::Raft { source: error.into() })?;
@@ -175,6 +178,7 @@ impl Replica {
             options,
             cluster,
             node_id,
+            dir: dir.downgrade(),
             raft,
             registry: opened.state,
             log_end: opened.log_end,
@@ -186,7 +190,8 @@ impl Replica {
             read_index_queue,
             stop: CancellationToken::new(),
             removed: CancellationToken::new(),
-            log_lost: SetOnce::new(),
+            quarantine: SetOnce::new(),
+            comparisons: Comparisons::default(),
             membership: tokio::sync::Mutex::new(()),
             leadership_clock: Mutex::default(),
             freshness: Mutex::default(),
@@ -225,12 +230,14 @@ impl Replica {
             watched(Box::pin(crate::membership::names::drive(core.clone()))),
             watched(Box::pin(membership::detect_removal(core.clone()))),
             watched(Box::pin(takeover::drive(core.clone()))),
+            watched(Box::pin(quarantine::drive(core.clone()))),
+            watched(Box::pin(digests::drive(core.clone()))),
             watched(Box::pin(wall_clocks::drive(core.clone()))),
             watched(Box::pin(peer_warnings::drive(core.clone()))),
         ];
         tracing::info!(%cluster, node = node_id, "the member runs");
         let (tasks, release) = (Arc::new(Mutex::new(tasks)), Arc::new(Mutex::new(Some(dir.release_notice()))));
-        Ok(Self { core, failure: opened.failure, tasks, release, dir: dir.downgrade(), broken, has_resumed })
+        Ok(Self { core, failure: opened.failure, tasks, release, broken, has_resumed })
     }
 
     /// Waits until [`Self::registry`] meets the requirement.
@@ -320,6 +327,11 @@ impl Replica {
         self.core.other_cluster.warning(self.core.cluster)
     }
 
+    /// A warning while another member has another state.
+    pub fn state_differs(&self) -> Option<String> {
+        self.core.comparisons.warning()
+    }
+
     pub fn meters(&self) -> &Meters {
         &self.core.meters
     }
@@ -342,14 +354,27 @@ impl Replica {
         self.core.backups.take(self.core.cluster, self.core.node_id, self.core.options.version).await
     }
 
-    /// The conditions under which this node can serve requests.
+    /// The conditions under which this node can serve requests, and an operator can go on to the next node.
     pub fn readiness(&self) -> Vec<Check> {
+        let checks = self.conditions_for_work();
+        // An old membership proves nothing.
+        let members = self.has_caught_up().then(|| self.core.metrics().committed_membership_config);
+        let succession = members.and_then(|members| succession::unfinished(members.membership(), self.core.node_id));
+        checks.into_iter().chain(succession.map(|detail| Check { name: "vote", ok: false, detail })).collect()
+    }
+
+    /// Whether this node follows the log, so that it can do its share of the cluster's work. It needs no vote for that.
+    pub fn can_work(&self) -> bool {
+        self.conditions_for_work().iter().all(|check| check.ok)
+    }
+
+    fn conditions_for_work(&self) -> [Check; 3] {
         // A leader without a quorum still considers itself the leader.
         let staleness = self.core.staleness();
         let has_quorum = staleness.is_none_or(|staleness| staleness <= self.core.silence_max());
         let leader = self.core.current_leader().filter(|_| has_quorum);
         let failure = self.failure.get();
-        vec![
+        [
             Check {
                 name: "leader",
                 ok: leader.is_some(),
@@ -423,22 +448,18 @@ impl Replica {
             }
         };
         tokio::select! {
-            // If several parts fail, the store's error names the cause.
+            // If several parts fail, the first of these names the cause.
             biased;
+            failure = self.core.quarantine.wait() => failure.clone(),
             failure = self.failure.failed() => Failure::Store(failure),
             fatal = raft => self.failure.get().map_or(Failure::Raft(fatal), Failure::Store),
             () = self.broken.cancelled() => Failure::Task,
             () = self.core.removed.cancelled() => self.removed(),
-            lost = self.core.log_lost.wait() => self.log_lost(*lost),
         }
     }
 
-    fn log_lost(&self, LogLost { acknowledged, last }: LogLost) -> Failure {
-        Failure::LogLost { node_id: self.core.node_id, acknowledged, last, path: self.core.options.data_dir.clone() }
-    }
-
     fn removed(&self) -> Failure {
-        let marked = self.dir.upgrade().map(|dir| dir.mark_removed());
+        let marked = self.core.dir.upgrade().map(|dir| dir.mark_removed());
         if let Some(Err(error)) = marked {
             return Failure::Unmarked(error.to_string());
         }

@@ -81,6 +81,11 @@ impl RunError {
         matches!(self, Self::Replica(Failure::Removed { while_down: true, .. }))
     }
 
+    /// Whether the running node has learnt that its disk lost data, and has marked its directory.
+    pub fn has_lost_data(&self) -> bool {
+        matches!(self, Self::Replica(Failure::Quarantined(quarantined)) if quarantined.is_replaceable())
+    }
+
     /// Whether the cluster has removed this node. No node will run on its data directory again.
     pub fn is_removed(&self) -> bool {
         match self {

@@ -99,6 +99,10 @@ kinds! {
     HistoryWithLoads = 56, 8 << 20;
     /// What founders have agreed on. It may come from a peer, so it has room for any response.
     Founding = 90, (5 << 20) + 256;
+    /// Like `Identity`, with the reason why the node must not run again.
+    QuarantinedIdentity = 91, 256;
+    /// Where the last terms begin and end in the log.
+    TermBounds = 92, 16 << 10;
 }
 
 impl Kind {

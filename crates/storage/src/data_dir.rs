@@ -2,36 +2,34 @@
 //!
 //! ```text
 //! LOCK        locked by the process that uses the directory
-//! IDENTITY    format version, cluster id, node id, whether the node was removed
+//! IDENTITY    format version, cluster id, node id, whether the node was removed or is in quarantine
 //! UNFINISHED  an offline operation that has not finished
-//! FOUNDING    what this node has agreed with other founders, until its log has that
+//! FOUNDING    until a first start has created the stores, with what this node has agreed with other founders
 //! log/        the Raft log
 //! state/      the checkpointed state
 //! snapshots/  snapshots that are being received
-//! removed/    the data of the removed node that this one followed
+//! removed/    the data of the node that had this directory before
 //! ```
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use rollcall_registry::Epoch;
-use rustix::fs::{AtFlags, Dir, FlockOperation, Gid, Mode, OFlags, Uid};
-use rustix::io::Errno;
-use rustix::path::Arg;
+use rustix::fs::FlockOperation;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::codec::{self, CodecError, Kind};
-use crate::founding::Founding;
+use crate::founding::{DiskId, Founding};
 use crate::fs::{create_dir, create_dir_all, read_if_present, remove, replace, sync_dir};
+use crate::ownership::give_to_owner;
+use crate::quarantine::{Quarantine, Quarantined};
 use crate::types::NodeId;
 
 const LOCK: &str = "LOCK";
@@ -95,6 +93,10 @@ pub struct Identity {
     pub removed: bool,
 }
 
+/// The content of the file `IDENTITY`. A quarantine is part of it, in a record of another kind. So it ends only with the
+/// identity, and earlier releases refuse the directory too.
+type IdentityRecord = (Identity, Option<Quarantine>);
+
 /// An operation on a data directory while no node uses it. No node starts on the directory before the operation has
 /// finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,6 +152,8 @@ pub enum DataDirError {
     },
     #[error("data directory {path} belongs to node {node_id}, which was removed from cluster {cluster_id}")]
     Removed { path: PathBuf, cluster_id: ClusterId, node_id: NodeId },
+    #[error(transparent)]
+    Quarantined(Quarantined),
     #[error("a {unfinished} in data directory {path} was cut short: run it again")]
     Unfinished { path: PathBuf, unfinished: OfflineOperation },
     #[error("flush data directory {path}")]
@@ -200,7 +204,7 @@ impl WeakDataDir {
 #[derive(Debug)]
 struct Inner {
     path: PathBuf,
-    identity: Mutex<Option<Identity>>,
+    identity: Mutex<Option<IdentityRecord>>,
     unfinished: Mutex<Option<OfflineOperation>>,
     _lock: Lock,
     /// Notifies waiters when it is dropped. That happens after `_lock` is dropped.
@@ -222,7 +226,9 @@ impl Drop for Lock {
 impl Drop for Inner {
     /// By now the stores are closed, and the directory is still locked.
     fn drop(&mut self) {
-        if let Err(error) = give_to_owner(&self.path) {
+        // Other files are not Rollcall's to give away.
+        let names = EARLY_FILES.into_iter().chain([IDENTITY, LOG, STATE, SNAPSHOTS, REMOVED]);
+        if let Err(error) = give_to_owner(&self.path, names) {
             let path = self.path.display();
             tracing::warn!(%error, %path, "cannot give files that root wrote to the owner of the directory");
         }
@@ -245,27 +251,33 @@ impl DataDir {
     /// Locks a directory for this process, and creates it if it does not exist.
     ///
     /// Refuses a directory that another process uses, or that contains something else. Also refuses one with a newer
-    /// format, a removed node or an unfinished operation.
+    /// format, a removed node, a quarantine or an unfinished operation.
     pub fn lock(path: impl AsRef<Path>) -> Result<Self, DataDirError> {
-        Self::lock_even_removed(path.as_ref())?.unless_removed()
+        Self::lock_for_successor(path.as_ref(), false, false)
     }
 
-    /// As [`Self::lock`], but accepts the directory of a removed node, so that it can get a new identity.
-    pub fn lock_even_removed(path: &Path) -> Result<Self, DataDirError> {
+    /// As [`Self::lock`], but may accept the directory of a node that was removed or has lost data, so that it can get a
+    /// new identity.
+    pub fn lock_for_successor(path: &Path, of_removed: bool, of_lost: bool) -> Result<Self, DataDirError> {
         let dir = Self::lock_any(path)?;
-        match dir.unfinished() {
-            Some(unfinished) => Err(DataDirError::Unfinished { path: dir.path().to_owned(), unfinished }),
-            None => Ok(dir),
+        if let Some(unfinished) = dir.unfinished() {
+            return Err(DataDirError::Unfinished { path: dir.path().to_owned(), unfinished });
+        }
+        match dir.quarantined() {
+            Some(quarantined) if of_lost && quarantined.is_replaceable() => Ok(dir),
+            Some(quarantined) => Err(DataDirError::Quarantined(quarantined)),
+            None if of_removed => Ok(dir),
+            None => dir.unless_removed(),
         }
     }
 
-    /// As [`Self::lock`], but accepts a directory with an unfinished operation.
+    /// As [`Self::lock`], but accepts a directory in quarantine, or with an unfinished operation.
     pub(crate) fn lock_unfinished(path: &Path) -> Result<Self, DataDirError> {
         Self::lock_any(path)?.unless_removed()
     }
 
     fn unless_removed(self) -> Result<Self, DataDirError> {
-        let Some(Identity { cluster_id, node_id, .. }) = self.removed_identity() else { return Ok(self) };
+        let Some(Identity { cluster_id, node_id, removed: true }) = self.identity() else { return Ok(self) };
         Err(DataDirError::Removed { path: self.0.path.clone(), cluster_id, node_id })
     }
 
@@ -307,12 +319,17 @@ impl DataDir {
 
     /// Returns none for a new directory.
     pub fn identity(&self) -> Option<Identity> {
-        *self.0.identity.lock()
+        self.0.identity.lock().map(|(identity, _)| identity)
     }
 
-    /// The identity, if the cluster has removed its node.
-    pub fn removed_identity(&self) -> Option<Identity> {
-        self.identity().filter(|identity| identity.removed)
+    pub(crate) fn quarantined(&self) -> Option<Quarantined> {
+        let (Identity { node_id, .. }, why) = (*self.0.identity.lock())?;
+        Some(Quarantined { path: self.0.path.clone(), node_id, why: why? })
+    }
+
+    /// The identity, if its node never runs again: the cluster has removed it, or it is in quarantine.
+    pub fn former_identity(&self) -> Option<Identity> {
+        self.identity().filter(|identity| identity.removed || self.quarantined().is_some())
     }
 
     pub fn founding(&self) -> Result<Option<Founding>, DataDirError> {
@@ -378,22 +395,26 @@ impl DataDir {
     }
 
     /// Assigns a new directory to a node, durably. Also creates the directories of the stores, so a directory that is
-    /// missing later was lost. Writing the same identity again has no effect. The data of a removed node is set aside.
+    /// missing later was lost. Writing the same identity again has no effect. The data of a former node is set aside.
     pub fn write_identity(&self, identity: Identity) -> Result<(), DataDirError> {
         let mut current = self.0.identity.lock();
         match *current {
-            Some(own) if own == identity => Ok(()),
-            Some(Identity { cluster_id, node_id, removed: false }) => {
-                Err(DataDirError::Taken { path: self.0.path.clone(), cluster_id, node_id })
-            }
-            removed => {
-                if removed.is_some() {
+            Some((own, None)) if own == identity => Ok(()),
+            Some((
+                Identity { cluster_id, node_id, removed: false },
+                None | Some(Quarantine::Contradicted { .. }),
+            )) => Err(DataDirError::Taken { path: self.0.path.clone(), cluster_id, node_id }),
+            former => {
+                if former.is_some() {
                     set_aside(&self.0.path)
                         .map_err(|source| DataDirError::Clear { path: self.0.path.clone(), source })?;
                 }
                 self.create_store_dirs()?;
-                self.save_identity(identity)?;
-                *current = Some(identity);
+                if !self.has_state() && !self.is_in_first_start() {
+                    self.write_founding(&Founding { disk: DiskId(rand::random()), agreement: None })?;
+                }
+                self.save_identity((identity, None))?;
+                *current = Some((identity, None));
                 Ok(())
             }
         }
@@ -401,26 +422,33 @@ impl DataDir {
 
     /// Records durably that the cluster removed the node. From now on, [`Self::lock`] refuses the directory.
     pub fn mark_removed(&self) -> Result<(), DataDirError> {
-        let mut current = self.0.identity.lock();
-        let identity = current.ok_or_else(|| DataDirError::NoIdentity { path: self.0.path.clone() })?;
-        let identity = Identity { removed: true, ..identity };
-        self.save_identity(identity)?;
-        *current = Some(identity);
-        Ok(())
+        // A quarantine says more, and allows a recovery.
+        self.change_identity(|(identity, why)| (Identity { removed: why.is_none(), ..identity }, why))
     }
 
-    /// Assigns the directory to another cluster, durably.
+    /// Records a quarantine durably. From now on, [`Self::lock`] refuses the directory.
+    pub fn quarantine(&self, why: Quarantine) -> Result<(), DataDirError> {
+        self.change_identity(|(identity, _)| (Identity { removed: false, ..identity }, Some(why)))
+    }
+
+    /// Assigns the directory to another cluster, durably. Its data is right there, so a quarantine ends.
     pub(crate) fn set_cluster_id(&self, cluster_id: ClusterId) -> Result<(), DataDirError> {
+        self.change_identity(|(identity, _)| (Identity { cluster_id, ..identity }, None))
+    }
+
+    fn change_identity(&self, change: impl FnOnce(IdentityRecord) -> IdentityRecord) -> Result<(), DataDirError> {
         let mut current = self.0.identity.lock();
-        let identity = current.ok_or_else(|| DataDirError::NoIdentity { path: self.0.path.clone() })?;
-        let identity = Identity { cluster_id, ..identity };
-        self.save_identity(identity)?;
-        *current = Some(identity);
+        let changed = change(current.ok_or_else(|| DataDirError::NoIdentity { path: self.0.path.clone() })?);
+        self.save_identity(changed)?;
+        *current = Some(changed);
         Ok(())
     }
 
-    fn save_identity(&self, identity: Identity) -> Result<(), DataDirError> {
-        let record = codec::encode_record(Kind::Identity, IDENTITY.as_bytes(), &identity);
+    fn save_identity(&self, (identity, why): IdentityRecord) -> Result<(), DataDirError> {
+        let record = match why {
+            Some(why) => codec::encode_record(Kind::QuarantinedIdentity, IDENTITY.as_bytes(), &(identity, why)),
+            None => codec::encode_record(Kind::Identity, IDENTITY.as_bytes(), &identity),
+        };
         replace(&self.0.path, IDENTITY, &record)
             .map_err(|source| DataDirError::WriteIdentity { path: self.0.path.clone(), source })
     }
@@ -439,6 +467,11 @@ impl DataDir {
         self.0.path.join(STATE)
     }
 
+    /// Whether the node has never run. Only then may its stores be missing.
+    pub(crate) fn is_in_first_start(&self) -> bool {
+        self.0.path.join(FOUNDING).exists()
+    }
+
     /// Whether a state was ever opened here.
     pub(crate) fn has_state(&self) -> bool {
         self.state_path().join(crate::state::CURRENT).exists()
@@ -449,7 +482,7 @@ impl DataDir {
     }
 }
 
-/// Moves the stores of a removed node to `removed/`, in place of earlier ones. Its identity stays until the next one
+/// Moves the stores of a former node to `removed/`, in place of earlier ones. Its identity stays until the next one
 /// replaces it, so the directory never looks empty, and a start after a crash continues here.
 fn set_aside(path: &Path) -> io::Result<()> {
     let aside = path.join(REMOVED);
@@ -461,8 +494,10 @@ fn set_aside(path: &Path) -> io::Result<()> {
             if fs::exists(&to)? {
                 fs::remove_dir_all(&to)?;
             }
-            fs::rename(from, to)?;
+            fs::rename(from, &to)?;
         }
+        // A recovery needs all three.
+        create_dir(&to)?;
     }
     sync_dir(&aside)?;
     sync_dir(path)
@@ -477,50 +512,13 @@ fn bytes_below(dir: &Path) -> u64 {
     fs::read_dir(dir).into_iter().flatten().flatten().map(bytes).sum()
 }
 
-/// Gives the files to the owner of the directory, if this process is root. Otherwise a node that runs as another user
-/// could not open what an operator wrote as root.
-fn give_to_owner(path: &Path) -> io::Result<()> {
-    if !rustix::process::geteuid().is_root() {
-        return Ok(());
-    }
-    let dir = File::open(path)?;
-    let metadata = dir.metadata()?;
-    let (owner, group) = (Uid::from_raw(metadata.uid()), Gid::from_raw(metadata.gid()));
-    if owner.is_root() {
-        return Ok(());
-    }
-    // Other files are not Rollcall's to give away.
-    for name in EARLY_FILES.into_iter().chain([IDENTITY, LOG, STATE, SNAPSHOTS, REMOVED]) {
-        match chown_recursively(dir.as_fd(), name, owner, group) {
-            Err(Errno::NOENT) => {}
-            given => given?,
-        }
-    }
-    Ok(())
-}
-
-/// Changes the owner of a file, or of a directory with its content. Works on open directories instead of paths,
-/// because the owner could replace a path by a link to another user's files.
-fn chown_recursively(dir: BorrowedFd<'_>, name: impl Arg + Copy, owner: Uid, group: Gid) -> rustix::io::Result<()> {
-    rustix::fs::chownat(dir, name, Some(owner), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
-    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let inner = match rustix::fs::openat(dir, name, flags, Mode::empty()) {
-        Err(Errno::NOTDIR | Errno::LOOP) => return Ok(()),
-        opened => opened?,
-    };
-    for entry in Dir::read_from(&inner)? {
-        let entry = entry?;
-        if ![c".", c".."].contains(&entry.file_name()) {
-            chown_recursively(inner.as_fd(), entry.file_name(), owner, group)?;
-        }
-    }
-    Ok(())
-}
-
 /// Reads the files `IDENTITY` and `UNFINISHED`.
-fn read_records(path: &Path) -> Result<(Option<Identity>, Option<OfflineOperation>), DataDirError> {
+fn read_records(path: &Path) -> Result<(Option<IdentityRecord>, Option<OfflineOperation>), DataDirError> {
     let unfinished = read_record(path, UNFINISHED, Kind::Unfinished)?;
-    let identity = read_record(path, IDENTITY, Kind::Identity)?;
+    let identity = match read_record(path, IDENTITY, Kind::QuarantinedIdentity) {
+        Ok(record) => record.map(|(identity, why)| (identity, Some(why))),
+        Err(_) => read_record(path, IDENTITY, Kind::Identity)?.map(|identity| (identity, None)),
+    };
     if identity.is_none() {
         check_unused(path, unfinished.is_some())?;
     }

@@ -23,6 +23,8 @@ pub mod log;
 pub mod meter;
 mod offline;
 mod open;
+mod ownership;
+mod quarantine;
 mod rocks;
 pub mod state;
 pub mod stored;
@@ -36,13 +38,14 @@ pub use founding::{Agreement, DiskId, Founder, Founding};
 pub use log::{FlushDelay, LogEnd, LogOpenError, LogReader, LogStore, NodeLog, SimulatedDisk, SimulatedLog};
 pub use offline::{DroppedMember, Recovery, RecoveryError, RecoveryPlan, RestoreError, restore};
 pub use open::{OpenError, Stores, open, open_simulated};
+pub use quarantine::{Quarantine, Quarantined};
 #[cfg(any(test, fuzzing))]
 pub use rocks::fuzz;
 pub use rocks::{DatabaseError, UnflushedError};
 pub use state::{
     Backup, BackupError, BackupSummary, Backups, CheckpointBuilder, GenerationError, ReceiveError, RestoreStateError,
     SnapshotData, SnapshotError, SnapshotReceiver, StateHandle, StateMachine, StateMeters, StateOpenError,
-    StateSummary, receive_backup, verify_backup,
+    StateSummary, TermBounds, receive_backup, verify_backup,
 };
 pub use types::{
     JointStep, LogEntry, LogId, Member, NodeId, Payload, Reply, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,

@@ -21,8 +21,9 @@ use rollcall_registry::{Epoch, FEATURE_LEVEL, FeatureLevel, Options};
 use crate::data_dir::{ClusterId, DataDir, DataDirError, Identity, OfflineOperation};
 use crate::failure::{Health, StoreFailure};
 use crate::log::{LogOpenError, LogStore};
-use crate::open::{OpenError, Stores, open};
-use crate::state::{self, BackupReader, BackupSummary, RestoreStateError, StateSummary};
+use crate::open::{OpenError, Stores, open_for_recovery};
+use crate::quarantine::Quarantine;
+use crate::state::{self, BackupReader, BackupSummary, RestoreStateError, StateOpenError, StateSummary};
 use crate::types::{LogId, Member, NodeId, StoredMembership, lowest_feature_level};
 
 #[derive(Debug, thiserror::Error)]
@@ -189,6 +190,8 @@ pub struct RecoveryPlan {
     pub dropped: Vec<DroppedMember>,
     /// This recovery continues one that was interrupted.
     pub continues_earlier: bool,
+    /// Why the node could not go on in its cluster. Other members have writes that it lacks.
+    pub quarantine: Option<Quarantine>,
 }
 
 /// A directory that is ready for recovery. Its log was applied in memory, and nothing on disk has changed.
@@ -214,11 +217,12 @@ impl Recovery {
         let Some(Identity { cluster_id, node_id, .. }) = dir.identity() else {
             return Err(DataDirError::NoIdentity { path }.into());
         };
-        let stores = open(&dir, options).map_err(|source| RecoveryError::Open { path: path.clone(), source })?;
-        let level = lowest_feature_level(stores.state.membership().membership());
-        if let Some(level) = level.filter(|level| *level > FEATURE_LEVEL) {
-            return Err(RecoveryError::TooOld { path, own: FEATURE_LEVEL, level });
-        }
+        let stores = open_for_recovery(&dir, options).map_err(|source| match source {
+            OpenError::State(StateOpenError::TooOld { level }) => {
+                RecoveryError::TooOld { path: path.clone(), own: FEATURE_LEVEL, level }
+            }
+            source => RecoveryError::Open { path: path.clone(), source },
+        })?;
         let known = stores.log.committed().max(stores.state.applied());
         let (unknown_entries, unknown_commands) =
             apply_remaining(&stores, known).map_err(|source| RecoveryError::Store { path: path.clone(), source })?;
@@ -248,6 +252,7 @@ impl Recovery {
             unknown_commands,
             dropped: dropped.collect(),
             continues_earlier,
+            quarantine: dir.quarantined().map(|quarantined| quarantined.why),
         };
         let feature_level = lowest_feature_level(&membership).unwrap_or(FEATURE_LEVEL);
         Ok(Self { dir, stores, applied, feature_level, plan })

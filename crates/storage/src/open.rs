@@ -24,6 +24,11 @@ pub enum OpenError {
     NoIdentity { path: PathBuf },
     #[error("directory {path} is missing")]
     Missing { path: PathBuf },
+    #[error(
+        "{path} has lost its data, although this node has run before: mount its disk; if the data is gone for good, \
+         move the whole data directory aside, and replace the node (`rollcall cluster replace`)"
+    )]
+    Emptied { path: PathBuf },
     #[error("remove old snapshots in {path}")]
     Snapshots {
         path: PathBuf,
@@ -61,13 +66,28 @@ pub struct Stores<L = LogStore> {
 /// Blocks until everything is read.
 pub fn open(dir: &DataDir, options: Options) -> Result<Stores, OpenError> {
     check_directories(dir)?;
+    check_state(dir)?;
+    open_stores(dir, options)
+}
+
+/// As [`open`], but a log that reaches back to its first entry may stand in for a lost state.
+pub(crate) fn open_for_recovery(dir: &DataDir, options: Options) -> Result<Stores, OpenError> {
+    check_directories(dir)?;
+    open_stores(dir, options)
+}
+
+fn open_stores(dir: &DataDir, options: Options) -> Result<Stores, OpenError> {
+    // RocksDB would leave files there.
+    if !dir.is_in_first_start() && dir.log_path().read_dir().is_ok_and(|mut files| files.next().is_none()) {
+        return Err(OpenError::Emptied { path: dir.log_path() });
+    }
     let health = Health::new();
     // The log is created before the state. So if there is a state but no log, the log was lost, and must not be
     // created again.
     let (log, loaded) = if dir.has_state() {
         open_log_and_state(dir, options, &health)?
     } else {
-        (LogStore::open(dir, true, health.clone())?, state::load(dir, options)?)
+        (LogStore::open(dir, dir.is_in_first_start(), health.clone())?, state::load(dir, options)?)
     };
     let state_machine = StateMachine::new(dir, options, loaded, Arc::new(log.reader()), health.clone());
     let parts = LogParts { end: log.end(), purged: log.purged(), flush_durations: log.flush_durations() };
@@ -81,6 +101,7 @@ pub fn open_simulated(
     disk: &SimulatedDisk,
 ) -> Result<Stores<SimulatedLog>, OpenError> {
     check_directories(dir)?;
+    check_state(dir)?;
     let health = Health::new();
     let log = SimulatedLog::open(disk, health.clone()).map_err(OpenError::SimulatedDisk)?;
     let loaded = state::load(dir, options)?;
@@ -99,6 +120,15 @@ fn check_directories(dir: &DataDir) -> Result<(), OpenError> {
         }
     }
     Ok(())
+}
+
+/// With new stores, a node would have forgotten its votes, and node 1 would found a cluster under the old id (P17).
+fn check_state(dir: &DataDir) -> Result<(), OpenError> {
+    if dir.has_state() || dir.is_in_first_start() {
+        Ok(())
+    } else {
+        Err(OpenError::Emptied { path: dir.state_path() })
+    }
 }
 
 /// The parts of a log that are shared with others than openraft.

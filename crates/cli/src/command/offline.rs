@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::Stream;
 use rollcall_api::{CLIENT_PORT, PEER_PORT};
 use rollcall_server::offline::{
-    self, BackupError, BackupSummary, Epoch, FEATURE_LEVEL, Member, Recovery, RecoveryPlan,
+    self, BackupError, BackupSummary, Epoch, FEATURE_LEVEL, Member, Quarantine, Recovery, RecoveryPlan,
 };
 use serde::Serialize;
 use serde_json::json;
@@ -203,6 +203,8 @@ struct Plan {
     digest: String,
     unknown_entries: u64,
     unknown_commands: u64,
+    /// Null unless the node is known to lack writes.
+    warning: Option<String>,
     dropped: Vec<DroppedMember>,
     /// The new cluster. Null for a dry run.
     recovered: Option<NewCluster>,
@@ -235,9 +237,23 @@ impl From<&RecoveryPlan> for Plan {
             digest: plan.state.digest.to_string(),
             unknown_entries: plan.unknown_entries,
             unknown_commands: plan.unknown_commands,
+            warning: plan.quarantine.map(missing_writes),
             dropped: dropped.collect(),
             recovered: None,
         }
+    }
+}
+
+fn missing_writes(why: Quarantine) -> String {
+    match why {
+        Quarantine::Lost { acknowledged, last } => format!(
+            "this disk lost data: the node had acknowledged the log up to entry {acknowledged}, and has it up to \
+             {last}; prefer another node or a backup with a higher log index"
+        ),
+        Quarantine::Contradicted { leader, committed } => format!(
+            "node {leader} contradicted this node's entry {committed}: each may have acknowledged writes that the other \
+             lacks; back up its cluster too"
+        ),
     }
 }
 
@@ -254,6 +270,7 @@ fn describe(plan: &RecoveryPlan, member: Option<&Member>) -> String {
         ),
         ("digest", kept.digest.to_string()),
     ];
+    fields.extend(plan.quarantine.map(|why| ("warning", missing_writes(why))));
     if plan.unknown_entries > 0 {
         fields.push((
             "uncertain",

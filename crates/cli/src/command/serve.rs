@@ -46,7 +46,7 @@ fn show_first_token(file: Option<PathBuf>) -> ShowToken {
     })
 }
 
-/// What outlives a server. A process starts another one if its node was removed and is to rejoin.
+/// What outlives a server. A process starts another one if its node was removed or lost data, and is to rejoin.
 struct Process {
     config: Config,
     consensus: Handle,
@@ -63,6 +63,10 @@ impl Process {
         loop {
             let error = match self.serve(stays_away).await {
                 Err(error) if error.is_removed() => error,
+                Err(error) if self.replaces(&error) => {
+                    tracing::warn!("this node's disk lost data that was written; starting again as a new node");
+                    continue;
+                }
                 ended => return ended,
             };
             match self.config.when_removed {
@@ -90,6 +94,10 @@ impl Process {
         }
     }
 
+    fn replaces(&self, error: &RunError) -> bool {
+        error.has_lost_data() && self.config.replace_lost && !self.config.join.is_empty()
+    }
+
     async fn serve(&mut self, stays_away: bool) -> Result<(), RunError> {
         let Self { config, consensus, watchdog, traced, signals, hangups } = self;
         let server = Server::bind(config.clone())
@@ -113,8 +121,10 @@ impl Process {
             supervisor::extend_stop_timeout(end_timeout).await;
         };
         let ended = watchdog.watch(&probe, end_timeout, server.serve(shutdown)).await;
-        // A node that is removed just after the signal must not wait for another one.
-        ended.or_else(|error| if is_stopped && error.is_removed() { Ok(()) } else { Err(error) })
+        // A node that is removed or replaced just after the signal must not wait for another one.
+        ended.or_else(
+            |error| if is_stopped && (error.is_removed() || self.replaces(&error)) { Ok(()) } else { Err(error) },
+        )
     }
 }
 

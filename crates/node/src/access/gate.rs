@@ -99,7 +99,7 @@ impl Gate {
         // Administrators may have JSON Web Tokens, and a node that is not ready may not know all tokens.
         auth.0.verifier.is_none()
             && !replica.registry().read(|state| self.has_administrator(state))
-            && replica.readiness().iter().all(|check| check.ok)
+            && replica.can_work()
     }
 
     /// Searches the tokens only after they have changed, because anyone can cause a refusal (P15).

@@ -156,7 +156,7 @@ impl Backups {
         self.0.state.lock().update(|report| *report = times.saved());
         loop {
             // A node that is cut off would back up an old state, and believe that the others are gone.
-            while !replica.readiness().iter().all(|check| check.ok) {
+            while !replica.can_work() {
                 tokio::time::sleep(START_INTERVAL).await;
             }
             self.step(replica, permits).await;

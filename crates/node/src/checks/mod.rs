@@ -357,7 +357,7 @@ impl Shared {
                 tracing::debug!(?probers, "the nodes that share the checks have changed");
                 *self.probers.write() = probers;
             }
-            let is_ready = self.replica.readiness().iter().all(|check| check.ok);
+            let is_ready = self.replica.can_work();
             self.is_ready.store(is_ready, Ordering::Relaxed);
         }
     }

@@ -83,6 +83,8 @@ fn raft(writer: &mut Writer<'_>, observed: &Observation) -> fmt::Result {
     let staleness = observed.staleness.map_or(f64::NAN, |staleness| staleness.as_secs_f64());
     let help = "How old the registry that this node shows may be. NaN before it has caught up.";
     writer.gauge("staleness", help, Some(Unit::Seconds), staleness)?;
+    let help = "Members whose state differed from this node's at their last comparison.";
+    writer.gauge("digest_mismatches", help, None, observed.differing_peers.len() as f64)?;
     let offset = observed.clock_offset_ms.map_or(f64::NAN, |ms| ms as f64 / 1_000.0);
     let help = "Offset of the peer whose wall clock differs most. NaN before this node has asked one.";
     writer.gauge("clock_offset", help, Some(Unit::Seconds), offset)
@@ -112,6 +114,7 @@ fn work(writer: &mut Writer<'_>, replica: &Replica, observed: &Observation) -> f
         snapshots_sent,
         snapshots_received,
         autopilot_removals,
+        digest_comparisons,
     } = replica.meters();
     let state = replica.registry().meters();
     for (name, help, histogram) in [
@@ -134,6 +137,7 @@ fn work(writer: &mut Writer<'_>, replica: &Replica, observed: &Observation) -> f
             "Nodes that this leader removed because it could not reach them for too long.",
             autopilot_removals,
         ),
+        ("digest_comparisons", "Comparisons of this node's state with that of another member.", digest_comparisons),
     ] {
         writer.counter(name, help, None, counter.get() as f64)?;
     }

@@ -244,8 +244,8 @@ impl NewNode<'_> {
     }
 
     fn first_standing(&self, search: &Search) -> Result<Standing, StartError> {
-        if let Some(Identity { cluster_id: cluster, node_id: node, .. }) = self.dir.removed_identity() {
-            tracing::info!(%cluster, node, "the node of this directory was removed; joining as a new node");
+        if let Some(Identity { cluster_id: cluster, node_id: node, .. }) = self.dir.former_identity() {
+            tracing::info!(%cluster, node, "the node of this directory was removed or lost data; joining as a new node");
             return Ok(Standing::Removed(cluster));
         }
         if !search.founds || self.options.learner {

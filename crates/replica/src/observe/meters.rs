@@ -23,6 +23,7 @@ pub struct Meters {
     pub snapshots_sent: Arc<Counter>,
     pub snapshots_received: Counter,
     pub autopilot_removals: Counter,
+    pub digest_comparisons: Counter,
 }
 
 impl Meters {
@@ -36,6 +37,7 @@ impl Meters {
             snapshots_sent,
             snapshots_received: Counter::default(),
             autopilot_removals: Counter::default(),
+            digest_comparisons: Counter::default(),
         }
     }
 }
@@ -75,6 +77,8 @@ pub struct Observation {
     pub waiting_bytes: usize,
     /// The largest difference between this node's wall clock and a peer's, in ms. None before the first measurement.
     pub clock_offset_ms: Option<i64>,
+    /// The members that had another state at their last comparison with this node.
+    pub differing_peers: Vec<NodeId>,
 }
 
 /// Another member as the leader sees it.
@@ -139,5 +143,6 @@ pub(crate) fn observe(core: &Core) -> Observation {
         waiting_requests,
         waiting_bytes,
         clock_offset_ms: core.wall_clocks.farthest(),
+        differing_peers: core.comparisons.equal_and_different().1,
     }
 }

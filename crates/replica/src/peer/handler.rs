@@ -10,13 +10,14 @@ use futures_util::StreamExt;
 use openraft::raft::{AppendEntriesRequest, AppendError};
 use rollcall_storage::codec::{self, Kind};
 use rollcall_storage::stored::Stored;
-use rollcall_storage::{ClusterId, NodeId};
+use rollcall_storage::{ClusterId, LogId, NodeId, TypeConfig};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-use crate::core::{Core, LogLost};
+use crate::core::Core;
+use crate::integrity::{digests, quarantine};
 use crate::membership;
 use crate::membership::founding::Standing;
 use crate::membership::{admission, announce, operate};
@@ -24,7 +25,7 @@ use crate::observe::contacts::{self, ContactsRequest};
 use crate::observe::trace;
 use crate::peer::message::{
     Acknowledgement, Announcement, AssignIdRequest, Envelope, EnvelopeHead, JoinRequest, OperateRequest,
-    ProposeRequest, ProposeResponse, ReadIndexResponse, Stamped,
+    ProposeRequest, ProposeResponse, ReadIndexResponse, Stamped, TermsRequest,
 };
 use crate::peer::raft_message::{
     AppendRequest, AppendResponse, SnapshotRequest, TransferRequest, TransferResponse, VoteRequest, VoteResponse,
@@ -43,12 +44,13 @@ const SNAPSHOT_LENGTH_BYTES: usize = 4;
 const SNAPSHOT_HEAD_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result<Bytes, PeerRefusal> {
+    refuse_in_quarantine(core)?;
     match route {
         // Once openraft has stopped, it logs each of these as an error.
         PeerRoute::Append | PeerRoute::Vote | PeerRoute::PreVote | PeerRoute::TransferLeader
             if core.stop.is_cancelled() =>
         {
-            Err(PeerRefusal::Unavailable("this node is stopping".to_owned()))
+            Err(stopping())
         }
         PeerRoute::Append => append(core, &body).await,
         PeerRoute::Vote | PeerRoute::PreVote => {
@@ -126,8 +128,17 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
         }
         PeerRoute::LogLost => {
             let acknowledgement: Acknowledgement = open(core, &body)?.body;
-            check_log_lost(core, acknowledgement);
+            quarantine::check_acknowledged(core, acknowledgement).await;
             answer(&())
+        }
+        PeerRoute::Terms => {
+            let TermsRequest { vote, terms } = open(core, &body)?.body;
+            quarantine::check_entries(core, vote, terms.entries()).await;
+            answer(&())
+        }
+        PeerRoute::Digest => {
+            let applied: u64 = open(core, &body)?.body;
+            answer(&digests::answer(core, applied).await.ok_or_else(stopping)?)
         }
         PeerRoute::Backups => {
             let () = open(core, &body)?.body;
@@ -149,6 +160,8 @@ async fn append(core: &Core, body: &Bytes) -> Result<Bytes, PeerRefusal> {
     let envelope: Envelope<AppendRequest> = open(core, body)?;
     let request = AppendEntriesRequest::from(envelope.body);
     let (leader, last) = (request.vote.leader_id, request.last_log_id());
+    quarantine::check_entries(core, request.vote, named_entries(&request)).await;
+    refuse_in_quarantine(core)?;
     let answered = core.raft.append_entries(request).await.map_err(unavailable)?;
     if !matches!(answered, Err(AppendError::HigherVote(_))) {
         core.note_leader_contact(leader);
@@ -157,6 +170,11 @@ async fn append(core: &Core, body: &Bytes) -> Result<Bytes, PeerRefusal> {
         core.note_leader_report(leader, envelope.report);
     }
     answer(&Stamped { stamp: core.stamps.at(Instant::now()), answer: AppendResponse::new(&answered, last) })
+}
+
+/// The entries of the leader's log that an append shows.
+fn named_entries(request: &AppendEntriesRequest<TypeConfig>) -> impl Iterator<Item = LogId> + Send {
+    request.entries.iter().map(|entry| entry.log_id).chain(request.prev_log_id).chain(request.leader_commit)
 }
 
 async fn propose(core: &Core, request: Request) -> ProposeResponse {
@@ -189,6 +207,8 @@ pub(crate) async fn receive_snapshot(core: &Core, mut body: ByteStream) -> Resul
     let rest = head.split_off(SNAPSHOT_LENGTH_BYTES + length).freeze();
     let envelope: Envelope<SnapshotRequest> = open(core, &head.freeze().slice(SNAPSHOT_LENGTH_BYTES..))?;
     let SnapshotRequest { vote, meta } = envelope.body;
+    quarantine::check_entries(core, vote, meta.last_log_id).await;
+    refuse_in_quarantine(core)?;
     let body = futures_util::stream::once(async { Ok(rest) }).chain(body);
     let refused = |error| PeerRefusal::Malformed(format!("cannot receive the snapshot: {error}"));
     let snapshot = core.snapshots.receive(body).await.map_err(refused)?;
@@ -204,14 +224,8 @@ pub(crate) async fn receive_snapshot(core: &Core, mut body: ByteStream) -> Resul
     answer(&Stored(installed.vote))
 }
 
-/// Stops this node if its log is shorter than it once acknowledged to the leader that it still follows. After such a
-/// loss it might vote for a leader that lacks the same entries (P1).
-fn check_log_lost(core: &Core, Acknowledgement { vote, acknowledged }: Acknowledgement) {
-    let last = core.log_end.last().map_or(0, |last| last.index());
-    if core.metrics().vote == vote && last < acknowledged {
-        // Only the first report counts.
-        let _ = core.log_lost.set(LogLost { acknowledged, last });
-    }
+fn refuse_in_quarantine(core: &Core) -> Result<(), PeerRefusal> {
+    core.quarantine.get().map_or(Ok(()), |failure| Err(unavailable(failure)))
 }
 
 /// Whether a request starts with an envelope for this node. The rest is not checked.
@@ -246,6 +260,8 @@ pub(crate) fn sender_address(core: &Core, route: PeerRoute, body: &[u8]) -> Opti
         | PeerRoute::LogLost
         | PeerRoute::Backups
         | PeerRoute::Contacts
+        | PeerRoute::Digest
+        | PeerRoute::Terms
         | PeerRoute::Question => {
             let EnvelopeHead { cluster, from, .. } = envelope_head(route, body)?;
             // Another cluster uses the same ids for other nodes.
@@ -296,6 +312,10 @@ fn answer<T: Serialize>(answer: &T) -> Result<Bytes, PeerRefusal> {
     Ok(Bytes::from(codec::encode(Kind::PeerResponse, answer)))
 }
 
+fn stopping() -> PeerRefusal {
+    PeerRefusal::Unavailable("this node is stopping".to_owned())
+}
+
 fn unavailable(error: impl std::error::Error) -> PeerRefusal {
     PeerRefusal::Unavailable(error.to_string())
 }
@@ -310,7 +330,7 @@ pub(crate) mod tests {
     use rollcall_registry::{
         BatchId, Command, Condition, InstanceId, LeaseId, LeaseSet, OnceBatch, Registration, ServiceName, TenantId,
     };
-    use rollcall_storage::Vote;
+    use rollcall_storage::{Quarantine, Quarantined, Vote};
     use tempfile::TempDir;
 
     use super::fuzz::{propose, request, requests};
@@ -445,14 +465,16 @@ pub(crate) mod tests {
             Command::register(tenant.clone(), registration, Condition::None)
         };
         let mut member = member(&dir).await;
+        let mut starts = Vec::new();
         for _ in 0..2 {
             member.shutdown().await;
             member = self::member(&dir).await;
             member.submit(register("a"), Instant::now() + Duration::from_secs(60)).await.unwrap();
+            starts.push(member.registry().read(|state| state.last_start(member.node_id())));
         }
         let (target, node) = ((member.cluster_id(), member.node_id()), member.node_id());
-        // The process is in its third start. Each start numbers its batches from 1.
-        for (start, id, refused) in [(1, "b", true), (2, "b", true), (3, "c", false)] {
+        // Each start numbers its batches from 1.
+        for (start, id, refused) in [(1, "b", true), (starts[0], "b", true), (starts[1], "c", false)] {
             let once = OnceBatch { origin: BatchId { node, start, batch: 1_000 }, commands: vec![register(id)] };
             let answer =
                 member.handle_peer(PeerRoute::Propose, propose(target, Vec::new(), vec![once])).await.unwrap();
@@ -497,7 +519,9 @@ pub(crate) mod tests {
             let body = request(target, Acknowledgement { vote, acknowledged });
             member.handle_peer(PeerRoute::LogLost, body).await.unwrap();
             let lost = member.failed().now_or_never().map(|failure| match failure {
-                Failure::LogLost { acknowledged, last, .. } => (acknowledged, last),
+                Failure::Quarantined(Quarantined { why: Quarantine::Lost { acknowledged, last }, .. }) => {
+                    (acknowledged, last)
+                }
                 failure => panic!("{failure}"),
             });
             assert_eq!(lost, ends.then_some((acknowledged, last)), "{vote}");

@@ -3,7 +3,7 @@
 //! Nodes of older releases read them, so the order of fields and variants is fixed. Names are not sent.
 
 use rollcall_registry::{ClusterTime, Command, FeatureLevel, OnceBatch, Outcome, Revision, WallTime};
-use rollcall_storage::{ClusterId, LogId, NodeId, Vote, stored};
+use rollcall_storage::{ClusterId, LogId, NodeId, TermBounds, Vote, stored};
 use serde::{Deserialize, Serialize};
 
 use crate::membership::autopilot::AutopilotReport;
@@ -185,6 +185,14 @@ pub(crate) struct Acknowledgement {
     pub vote: Vote,
     /// The last index that the member reported as flushed.
     pub acknowledged: u64,
+}
+
+/// Lets a member check that the leader's snapshot has all that the member has committed.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct TermsRequest {
+    #[serde(with = "stored")]
+    pub vote: Vote,
+    pub terms: TermBounds,
 }
 
 /// Who a node is, and how far its log reaches.

@@ -61,6 +61,10 @@ pub enum PeerRoute {
     JoinInstead = 20,
     /// Asks a member why it does not reach others, or to connect to them anew.
     Contacts = 25,
+    /// Asks a member for the digest of its state.
+    Digest = 26,
+    /// Before a snapshot, the leader shows where its terms begin and end.
+    Terms = 27,
 }
 
 impl PeerRoute {
@@ -86,6 +90,8 @@ impl PeerRoute {
         Self::Founding,
         Self::JoinInstead,
         Self::Contacts,
+        Self::Digest,
+        Self::Terms,
     ];
 
     pub fn number(self) -> u8 {

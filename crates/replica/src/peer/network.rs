@@ -22,14 +22,14 @@ use rollcall_registry::ClusterTime;
 use rollcall_storage::codec::{self, Kind};
 use rollcall_storage::meter::Counter;
 use rollcall_storage::stored::Stored;
-use rollcall_storage::{ClusterId, LogId, Member, NodeId, Snapshot, SnapshotData, TypeConfig, Vote};
+use rollcall_storage::{ClusterId, LogId, Member, NodeId, Snapshot, SnapshotData, StateHandle, TypeConfig, Vote};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::observe::contacts::ContactError;
-use crate::peer::message::{Acknowledgement, Envelope, LeaderReport, Stamp, Stamped};
+use crate::peer::message::{Acknowledgement, Envelope, LeaderReport, Stamp, Stamped, TermsRequest};
 use crate::peer::raft_message::{
     self, AppendRequest, AppendResponse, SnapshotRequest, TransferRequest, TransferResponse,
 };
@@ -281,6 +281,22 @@ impl Network {
         answer
     }
 
+    /// Like `call`, for a route that earlier releases refuse. That gives none, and is no error of the peer.
+    pub(crate) async fn call_if_known<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        target: NodeId,
+        address: &str,
+        route: PeerRoute,
+        body: Q,
+        timeout: Duration,
+    ) -> Result<Option<A>, CallError> {
+        match call(&*self.transport, address, route, &self.envelope(target, body), timeout, SentFlag::default()).await
+        {
+            Err(CallError::Transport(TransportError::Refused { .. })) => Ok(None),
+            answer => answer.map(Some),
+        }
+    }
+
     fn note_failure(&self, target: NodeId, address: &str, error: &CallError) {
         self.last_errors.lock().insert(target, (Instant::now(), ContactError::new(self.node_id, target, error)));
         if error.was_not_sent() {
@@ -318,17 +334,29 @@ pub(crate) async fn call<Q: Serialize, A: DeserializeOwned>(
     codec::decode(Kind::PeerResponse, &answer).map_err(|source| CallError::Answer { address: owned(), source })
 }
 
-impl RaftNetworkFactory<TypeConfig> for Network {
+/// Makes openraft's connections.
+pub(crate) struct Connector {
+    pub network: Network,
+    pub state: StateHandle,
+}
+
+impl RaftNetworkFactory<TypeConfig> for Connector {
     type Network = Connection;
 
     async fn new_client(&mut self, target: NodeId, member: &Member) -> Connection {
-        Connection { network: self.clone(), target, known_address: member.peer_address.clone() }
+        Connection {
+            network: self.network.clone(),
+            state: self.state.clone(),
+            target,
+            known_address: member.peer_address.clone(),
+        }
     }
 }
 
 /// Sends openraft's requests to one peer.
 pub(crate) struct Connection {
     network: Network,
+    state: StateHandle,
     target: NodeId,
     /// In the membership. When that changes, openraft makes another connection.
     known_address: String,
@@ -473,8 +501,11 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let unreachable = |error: &CallError| StreamingError::Unreachable(Unreachable::new(error));
         let network = &self.network;
-        let envelope = network.envelope(self.target, SnapshotRequest { vote, meta: snapshot.meta });
         let address = self.address();
+        let terms = TermsRequest { vote, terms: self.state.term_bounds() };
+        let shown = network.call_if_known(self.target, &address, PeerRoute::Terms, terms, network.append_timeout);
+        let _: Option<()> = shown.await.map_err(|error| unreachable(&error))?;
+        let envelope = network.envelope(self.target, SnapshotRequest { vote, meta: snapshot.meta });
         let head = codec::encode(Kind::PeerRequest, &envelope);
         // The stream has no other boundary, so the length of the envelope comes first.
         let length = u32::try_from(head.len()).expect("an envelope is small").to_le_bytes();

@@ -104,6 +104,9 @@ impl Core {
     pub(crate) async fn barrier(&self, wanted: Consistency, deadline: Instant) -> Result<Freshness, BarrierError> {
         let mut confirmed = false;
         loop {
+            if self.quarantine.initialized() {
+                return Err(BarrierError::NotReady);
+            }
             let staleness = self.staleness();
             let (current, at) = self.registry.read(|state| (state.epoch(), state.revision()));
             let need = wanted.need(confirmed, staleness, at)?;

@@ -30,10 +30,10 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Counts the starts of this node's process. The state machine needs the number to order the batches of different
 /// processes. A restored directory has not counted the starts in the backup, so the state's count is the minimum.
-/// Blocks.
+/// So is the wall clock: an old copy of the disk would repeat a number, and its batches would count as applied. Blocks.
 pub(crate) fn count_start<L: NodeLog>(opened: &Stores<L>, node_id: NodeId) -> Result<u64, StoreFailure> {
     let least = opened.state.read(|state| state.last_start(node_id));
-    opened.log.count_start(least)
+    opened.log.count_start(least.max(wall_time().0))
 }
 
 /// `start` is the result of [`count_start`].

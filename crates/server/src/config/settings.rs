@@ -41,8 +41,8 @@ settings! {
         /// Join the cluster of these members, named by their peer addresses. This has no effect if the data directory
         /// already belongs to a node.
         join: Vec<String> = "", "HOST:PORT,…" ("none") in addresses(), usual;
-        /// If this node is empty and a voter has its peer address, it takes that voter's place under a new number,
-        /// without `rollcall cluster replace`.
+        /// If this node is empty or has lost data, and a voter has its peer address, it takes that voter's place under a
+        /// new number, without `rollcall cluster replace`.
         replace_lost: bool = false, "BOOL";
         /// The token that allows this node to join.
         join_token: Secret, "TOKEN", usual;

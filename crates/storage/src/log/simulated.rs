@@ -91,6 +91,13 @@ impl SimulatedDisk {
         lost
     }
 
+    /// Another disk with all that this one has flushed, like a snapshot of a volume.
+    pub fn copy(&self) -> Self {
+        let DiskState { durable, flush_delay, .. } = &*self.0.lock();
+        let (written, durable, flush_delay) = (durable.clone(), durable.clone(), flush_delay.clone());
+        Self(Arc::new(Mutex::new(DiskState { written, durable, process: 0, flush_delay, ignores_flushes: false })))
+    }
+
     /// Starts a new process on the disk. The earlier one gets errors from now on.
     fn acquire(&self) -> DiskHandle {
         let mut state = self.0.lock();

@@ -14,8 +14,9 @@ use super::frames::{Frame, Row, SnapshotError};
 use super::generation::{Generation, GenerationError};
 use super::handle::{ReplicatedState, StateHandle};
 use super::loader;
-use super::rows::{StateHeader, delta_bytes, put_delta, put_header, put_past, put_wall_clock};
+use super::rows::{StateHeader, delta_bytes, put_delta, put_header, put_past, put_terms, put_wall_clock};
 use super::snapshot::{CheckpointView, SnapshotData, Source};
+use super::terms::TermBounds;
 use crate::data_dir::DataDir;
 use crate::failure::{Health, StoreFailure};
 use crate::log::FlushLog;
@@ -42,6 +43,7 @@ enum InstallError {
 struct PendingCheckpoint {
     header: StateHeader,
     wall_clock: WallClock,
+    terms: TermBounds,
     delta: UnsortedDelta,
 }
 
@@ -95,8 +97,8 @@ impl Checkpoints {
                 membership: replicated.membership.clone(),
                 header: delta.header().clone(),
             };
-            let wall_clock = replicated.state.wall_clock();
-            self.pending.lock().push_back(PendingCheckpoint { header, wall_clock, delta });
+            let (wall_clock, terms) = (replicated.state.wall_clock(), replicated.terms.clone());
+            self.pending.lock().push_back(PendingCheckpoint { header, wall_clock, terms, delta });
         });
     }
 
@@ -117,6 +119,7 @@ impl Checkpoints {
         let generation = self.current.lock().clone();
         if let Some(newest) = pending.back() {
             let (begun, header, wall_clock) = (Instant::now(), newest.header.clone(), newest.wall_clock);
+            let terms = newest.terms.clone();
             let deltas: Vec<_> = pending.into_iter().map(|pending| pending.delta.sort()).collect();
             // A batch that grows would take twice the memory, and keep it.
             let bytes = deltas.iter().map(delta_bytes).sum();
@@ -128,6 +131,7 @@ impl Checkpoints {
             }
             put_header(&generation.db, &mut batch, &header);
             put_wall_clock(&generation.db, &mut batch, &wall_clock);
+            put_terms(&generation.db, &mut batch, &terms);
             // openraft may apply entries before they are flushed. A power loss must not leave a checkpoint that is
             // ahead of the log.
             self.log.flush_log()?;

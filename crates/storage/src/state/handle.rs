@@ -11,6 +11,7 @@ use rollcall_registry::{ClusterTime, Digest, FeatureLevel, State, Term};
 use tokio::sync::watch;
 
 use super::rows::StateHeader;
+use super::terms::TermBounds;
 use crate::meter::Histogram;
 use crate::types::{LogEntry, LogId, Reply, StoredMembership, lowest_feature_level};
 
@@ -45,6 +46,7 @@ pub(super) struct ReplicatedState {
     pub(super) state: State,
     pub(super) applied: Option<LogId>,
     pub(super) membership: StoredMembership,
+    pub(super) terms: TermBounds,
     digests: Digests,
 }
 
@@ -68,8 +70,10 @@ impl Digests {
 
 impl ReplicatedState {
     pub(super) fn new(state: State, applied: Option<LogId>, membership: StoredMembership) -> Self {
-        let mut replicated = Self { state, applied, membership, digests: Digests::default() };
+        let mut replicated =
+            Self { state, applied, membership, terms: TermBounds::default(), digests: Digests::default() };
         if let Some(applied) = applied {
+            replicated.terms.note(applied);
             replicated.digests.push(applied.index, replicated.state.digest());
         }
         replicated.store_for_members();
@@ -101,6 +105,7 @@ impl ReplicatedState {
             }
         };
         self.applied = Some(log_id);
+        self.terms.note(log_id);
         self.digests.push(log_id.index, self.state.digest());
         Reply { outcomes, revision: self.state.revision() }
     }
@@ -144,6 +149,10 @@ impl StateHandle {
     /// The membership after the last applied entry.
     pub fn membership(&self) -> StoredMembership {
         self.0.replicated.read().membership.clone()
+    }
+
+    pub fn term_bounds(&self) -> TermBounds {
+        self.0.replicated.read().terms.clone()
     }
 
     /// The receiver gets the applied index after each batch of applied entries, before the callers get their replies.

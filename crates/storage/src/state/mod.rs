@@ -12,7 +12,7 @@
 //! - The state in memory is never older than the checkpoint, and the log has all entries between the two.
 //! - Revisions and cluster time never go back, not even by a snapshot.
 //!
-//! Read in this order: `handle`, `rows`, `checkpoints`, `frames`, `snapshot`, `receive`, `backup`.
+//! Read in this order: `handle`, `terms`, `rows`, `checkpoints`, `frames`, `snapshot`, `receive`, `backup`.
 
 mod backup;
 mod checkpoints;
@@ -23,6 +23,7 @@ mod loader;
 mod receive;
 mod rows;
 mod snapshot;
+mod terms;
 #[cfg(test)]
 mod tests;
 
@@ -32,7 +33,7 @@ use std::sync::Arc;
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use rollcall_registry::{Command, Epoch, Options, State};
+use rollcall_registry::{Command, Epoch, FEATURE_LEVEL, FeatureLevel, Options, State};
 
 pub(crate) use backup::BackupReader;
 pub use backup::{Backup, BackupError, BackupSummary, Backups, StateSummary, receive_backup, verify_backup};
@@ -47,6 +48,7 @@ pub use receive::{ReceiveError, SnapshotReceiver};
 use rows::StateHeader;
 use snapshot::CheckpointView;
 pub use snapshot::SnapshotData;
+pub use terms::TermBounds;
 
 use crate::data_dir::DataDir;
 use crate::failure::{Health, StoreFailure};
@@ -59,6 +61,8 @@ pub enum StateOpenError {
     Generation(#[from] GenerationError),
     #[error("load the checkpointed state")]
     Load(#[from] SnapshotError),
+    #[error("this program has feature level {FEATURE_LEVEL}, but the state is at {level}")]
+    TooOld { level: FeatureLevel },
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -117,12 +121,19 @@ pub(crate) fn restore_backup<R: io::Read>(
 /// Loads the last checkpoint. openraft then applies the log entries after it.
 pub(crate) fn load(dir: &DataDir, options: Options) -> Result<LoadedCheckpoint, StateOpenError> {
     let generation = Arc::new(Generation::open_current(&dir.state_path())?);
-    let loaded: Result<_, SnapshotError> =
-        loader::load(options, |take| CheckpointView::open(generation.clone()).read(take));
-    let replicated = match loaded? {
+    let view = CheckpointView::open(generation.clone());
+    // Before all else, because the records of a later level would look damaged.
+    if let Some(level) = view.feature_level()?.filter(|level| *level > FEATURE_LEVEL) {
+        return Err(StateOpenError::TooOld { level });
+    }
+    let loaded: Result<_, SnapshotError> = loader::load(options, |take| view.read(take));
+    let mut replicated = match loaded? {
         Some((replicated, _)) => replicated,
         None => ReplicatedState::new(State::new(options), None, StoredMembership::default()),
     };
+    if let Some(terms) = view.terms()? {
+        replicated.terms = terms;
+    }
     Ok(LoadedCheckpoint { generation, replicated })
 }
 

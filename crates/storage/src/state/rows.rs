@@ -20,12 +20,14 @@ use rollcall_registry::state::{
 use rollcall_registry::{FeatureLevel, Instance, LeaseId, Revision, TenantId, WallClock};
 use serde::{Deserialize, Serialize};
 
+use super::terms::TermBounds;
 use crate::codec::{self, Kind};
 use crate::types::{LogId, SnapshotMeta, StoredMembership};
 
 pub(super) const META: &str = "meta";
 pub(super) const HEADER: &[u8] = b"header";
 pub(super) const WALL_CLOCK: &[u8] = b"wall_clock";
+pub(super) const TERMS: &[u8] = b"terms";
 
 /// The column families of release 6e6da21. That release cannot open a database that has any other. For this reason,
 /// later tables share the default family, and their keys start with the table's name. Until such a row is written, an
@@ -275,6 +277,10 @@ pub(super) fn put_past(db: &DB, batch: &mut WriteBatch, past: &HistoryDelta) -> 
 
 pub(super) fn put_wall_clock(db: &DB, batch: &mut WriteBatch, clock: &WallClock) {
     batch.put_cf(cf(db, META), WALL_CLOCK, codec::encode_record(Kind::WallClock, WALL_CLOCK, clock));
+}
+
+pub(super) fn put_terms(db: &DB, batch: &mut WriteBatch, terms: &TermBounds) {
+    batch.put_cf(cf(db, META), TERMS, codec::encode_record(Kind::TermBounds, TERMS, terms));
 }
 
 pub(super) fn put_header(db: &DB, batch: &mut WriteBatch, header: &StateHeader) {

@@ -8,15 +8,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 use rocksdb::{PrefixRange, ReadOptions};
-use rollcall_registry::WallClock;
+use rollcall_registry::{FeatureLevel, WallClock};
+use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::frames::{FRAME_BYTES, Frame, FrameReader, FrameWriter, Row, Rows, SnapshotError};
 use super::generation::Generation;
-use super::rows::{HEADER, META, StateHeader, Table, WALL_CLOCK, cf};
+use super::rows::{HEADER, META, StateHeader, TERMS, Table, WALL_CLOCK, cf};
+use super::terms::TermBounds;
 use crate::codec::{self, Kind};
 use crate::rocks;
+use crate::stored::Stored;
+use crate::types::{LogId, StoredMembership, lowest_feature_level};
 
 /// Maximum size of a streamed chunk.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -42,17 +46,31 @@ impl CheckpointView {
 
     /// Returns none if there is no checkpoint yet.
     pub(super) fn header(&self) -> Result<Option<StateHeader>, SnapshotError> {
-        self.meta(HEADER)?
-            .map(|record| codec::decode_record(Kind::StateHeader, HEADER, &record))
-            .transpose()
-            .map_err(|source| SnapshotError::Row { table: META, source })
+        self.decode_meta(Kind::StateHeader, HEADER)
+    }
+
+    /// Reads only the beginning of the header, which is the same at every level.
+    pub(super) fn feature_level(&self) -> Result<Option<FeatureLevel>, SnapshotError> {
+        let Some(record) = self.meta(HEADER)? else { return Ok(None) };
+        let (_, Stored(members)): (Stored<Option<LogId>>, Stored<StoredMembership>) =
+            codec::decode_record_head(Kind::StateHeader, HEADER, &record)
+                .map_err(|source| SnapshotError::Row { table: META, source })?;
+        Ok(lowest_feature_level(members.membership()))
     }
 
     /// Returns none if an older program wrote the checkpoint.
     fn wall_clock(&self) -> Result<Option<WallClock>, SnapshotError> {
-        let record = self.meta(WALL_CLOCK)?;
-        let clock = record.map(|record| codec::decode_record(Kind::WallClock, WALL_CLOCK, &record)).transpose();
-        clock.map_err(|source| SnapshotError::Row { table: META, source })
+        self.decode_meta(Kind::WallClock, WALL_CLOCK)
+    }
+
+    /// Returns none if an older program wrote the checkpoint, or if it came as a snapshot.
+    pub(super) fn terms(&self) -> Result<Option<TermBounds>, SnapshotError> {
+        self.decode_meta(Kind::TermBounds, TERMS)
+    }
+
+    fn decode_meta<T: DeserializeOwned>(&self, kind: Kind, key: &[u8]) -> Result<Option<T>, SnapshotError> {
+        let decoded = self.meta(key)?.map(|record| codec::decode_record(kind, key, &record)).transpose();
+        decoded.map_err(|source| SnapshotError::Row { table: META, source })
     }
 
     fn meta(&self, key: &[u8]) -> Result<Option<Vec<u8>>, SnapshotError> {

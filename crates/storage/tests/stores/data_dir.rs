@@ -3,7 +3,7 @@ use std::os::unix::fs::MetadataExt;
 
 use crate::common::{IDENTITY, lock, memory_dir};
 use rollcall_registry::Options;
-use rollcall_storage::{ClusterId, DataDir, DataDirError, Identity, OpenError};
+use rollcall_storage::{ClusterId, DataDir, DataDirError, Identity, OpenError, Quarantine};
 
 #[test]
 fn cluster_id_is_displayed_as_a_uuid() {
@@ -112,6 +112,28 @@ fn p13_a_removed_node_does_not_come_back() {
     drop(data);
     let error = DataDir::lock(dir.path()).unwrap_err();
     assert!(matches!(error, DataDirError::Removed { node_id: 7, .. }), "{error}");
+}
+
+#[test]
+fn p1_quarantine_ends_only_with_a_successor_of_lost_data() {
+    let lost = Quarantine::Lost { acknowledged: 9, last: 5 };
+    for (why, stored) in [(lost, [0, 9, 5]), (Quarantine::Contradicted { leader: 2, committed: 9 }, [1, 2, 9])] {
+        let dir = tempfile::tempdir().unwrap();
+        drop(crate::common::open(dir.path()));
+        let data = lock(dir.path());
+        data.quarantine(why).unwrap();
+        data.mark_removed().unwrap();
+        drop(data);
+        let record = fs::read(dir.path().join("IDENTITY")).unwrap();
+        assert!(record.starts_with(&[91, 1]) && record[..record.len() - 4].ends_with(&stored), "{record:?}");
+        let refused = DataDir::lock_for_successor(dir.path(), true, false).unwrap_err();
+        assert!(matches!(&refused, DataDirError::Quarantined(found) if found.why == why), "{refused}");
+
+        let successor = Identity { node_id: 8, ..IDENTITY };
+        let replaced =
+            DataDir::lock_for_successor(dir.path(), false, true).and_then(|data| data.write_identity(successor));
+        assert_eq!((replaced.is_ok(), DataDir::lock(dir.path()).is_ok()), (why == lost, why == lost));
+    }
 }
 
 #[test]

@@ -66,6 +66,10 @@ fn remedy(warning: &str) -> (Severity, &'static str) {
             (Severity::Critical, "renew it, as by `rollcall tls renew DIR`; the node reads new files by itself")
         }
         "other_cluster" => (Severity::Critical, "run `rollcall cluster doctor` at a node of the other cluster too"),
+        "state_differs" => (
+            Severity::Critical,
+            "run `rollcall cluster backup` at each side, then replace the wrong one: docs/OPERATIONS.md#rollcallstatediffers",
+        ),
         "slow_flush" => (Severity::Warning, "set `data_dir` to a directory on a faster disk"),
         "open_files" => {
             (Severity::Warning, "raise the limit: `LimitNOFILE=` of systemd, `ulimits:` of Compose, `ulimit -n`")

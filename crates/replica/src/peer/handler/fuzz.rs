@@ -21,7 +21,7 @@ pub(super) fn propose(target: Target, commands: Vec<Command>, once: Vec<OnceBatc
 }
 
 /// One request for each route with an envelope.
-pub(super) fn requests(target: Target) -> [(PeerRoute, Bytes); 12] {
+pub(super) fn requests(target: Target) -> [(PeerRoute, Bytes); 14] {
     let (old, nothing) = (Vote::new(0, 2), Vec::new());
     let vote = VoteRequest { vote: old, last_log_id: None, ignores_lease: false };
     let transfer = TransferRequest { leader: old, successor: 2, last_log_id: None };
@@ -40,6 +40,8 @@ pub(super) fn requests(target: Target) -> [(PeerRoute, Bytes); 12] {
         (PeerRoute::LogLost, request(target, Acknowledgement { vote: old, acknowledged: 1 })),
         (PeerRoute::Backups, request(target, ())),
         (PeerRoute::Contacts, request(target, ContactsRequest::LastErrors)),
+        (PeerRoute::Digest, request(target, 1u64)),
+        (PeerRoute::Terms, request(target, TermsRequest { vote: old, terms: Default::default() })),
         (PeerRoute::Question, request(target, Vec::<u8>::new())),
     ]
 }
@@ -85,6 +87,8 @@ pub fn check(route: PeerRoute, body: &[u8]) -> bool {
         PeerRoute::LogLost => addressed::<Acknowledgement, ()>,
         PeerRoute::Backups => addressed::<(), BackupReport>,
         PeerRoute::Contacts => addressed::<ContactsRequest, Vec<contacts::ContactError>>,
+        PeerRoute::Digest => addressed::<u64, digests::DigestResponse>,
+        PeerRoute::Terms => addressed::<TermsRequest, ()>,
         PeerRoute::Question => addressed::<Vec<u8>, Option<Vec<u8>>>,
     };
     check(route, body)

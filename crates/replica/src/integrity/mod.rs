@@ -1,0 +1,6 @@
+//! Checks what Raft takes for granted: that no disk forgets, and that all members have one state (P1, P2).
+//!
+//! Read in this order: `quarantine`, `digests`.
+
+pub(crate) mod digests;
+pub(crate) mod quarantine;
