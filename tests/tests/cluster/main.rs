@@ -41,3 +41,4 @@ mod traces;
 mod tutorial;
 mod unhealthy;
 mod watches;
+mod wrong_data;

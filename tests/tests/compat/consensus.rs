@@ -1,6 +1,8 @@
 //! P1, P2: nodes of a release and of the current version elect each other, and install each other's snapshots.
 
-use rollcall_tests::{Cluster, Missing, Node, skip};
+use std::time::Duration;
+
+use rollcall_tests::{Cluster, Missing, Node, skip, wait_until};
 
 use crate::release::Release;
 use crate::upgrade::{restart, transfer_leadership};
@@ -43,4 +45,12 @@ async fn p1_p2_either_version_takes_over_and_sends_a_snapshot_to_the_other(relea
         assert_eq!(returned.ids("").await.expect("a list").len(), 100 * (round + 1));
         assert!(returned.metric("rollcall_snapshots_received_total").await > Some(0));
     }
+    // The first node has its state from the release, and the last one has applied each entry.
+    let first = &cluster.nodes[0];
+    wait_until("the nodes of this version compare their states", Duration::from_secs(60), || async {
+        (first.api.metric("rollcall_digest_comparisons_total").await > Some(0)).then_some(())
+    })
+    .await;
+    assert_eq!(first.api.metric("rollcall_digest_mismatches").await, Some(0));
+    assert!(cluster.nodes.iter().all(|node| !node.log().contains("differs from a peer's")));
 }

@@ -7,6 +7,7 @@
 //!
 //! The same members also show what one machine cannot: `reads` gives each node a processor of its own, and `moves` moves
 //! a tenant between two clusters while their leaders fail. In `founding`, the faults hit a cluster as it begins.
+//! In `old_disks`, a machine gets back an old copy of its disk.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking and says where it was")]
 
@@ -17,6 +18,7 @@ mod founding;
 mod member;
 mod moves;
 mod network;
+mod old_disks;
 mod reads;
 mod world;
 
