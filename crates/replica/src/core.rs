@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::failure::Failure;
-use crate::integrity::digests::Comparisons;
+use crate::integrity::comparison::Comparisons;
 use crate::leader::clock::{ClockOptions, LeadershipClock, ReceivedClock};
 use crate::membership::autopilot;
 use crate::observe::backup_reports::OwnReport;

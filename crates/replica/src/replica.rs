@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use crate::checkpoints;
 use crate::core::{Core, Raft};
 use crate::failure::{Failure, StartError};
-use crate::integrity::digests::{self, Comparisons};
+use crate::integrity::comparison::{self, Comparisons};
 use crate::integrity::quarantine;
 use crate::leader::{backoff, expiry, takeover, transfer};
 use crate::membership::operation::{OperateError, Operation, OperationOptions, OperationReport};
@@ -156,6 +156,8 @@ impl Replica {
         let raft = Raft::new(node_id, config, connector, opened.log, opened.state_machine)
             .await
             .map_err(|error| StartError::Raft { source: error.into() })?;
+        // Until the first round of `comparison`.
+        raft.runtime_config().elect(false);
         let members = membership::at_start(&raft).await.map_err(|error| StartError::Raft { source: error.into() })?;
         if has_resumed {
             let (patience, path, peers) = (options.patience(), &options.data_dir, options.start.peers());
@@ -231,7 +233,7 @@ impl Replica {
             watched(Box::pin(membership::detect_removal(core.clone()))),
             watched(Box::pin(takeover::drive(core.clone()))),
             watched(Box::pin(quarantine::drive(core.clone()))),
-            watched(Box::pin(digests::drive(core.clone()))),
+            watched(Box::pin(comparison::drive(core.clone()))),
             watched(Box::pin(wall_clocks::drive(core.clone()))),
             watched(Box::pin(peer_warnings::drive(core.clone()))),
         ];

@@ -14,6 +14,7 @@
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::{Arc, Weak};
@@ -264,7 +265,7 @@ impl DataDir {
             return Err(DataDirError::Unfinished { path: dir.path().to_owned(), unfinished });
         }
         match dir.quarantined() {
-            Some(quarantined) if of_lost && quarantined.is_replaceable() => Ok(dir),
+            Some(quarantined) if of_lost && quarantined.is_replaceable() && !has_store_elsewhere(path) => Ok(dir),
             Some(quarantined) => Err(DataDirError::Quarantined(quarantined)),
             None if of_removed => Ok(dir),
             None => dir.unless_removed(),
@@ -480,6 +481,13 @@ impl DataDir {
     pub(crate) fn snapshots_path(&self) -> PathBuf {
         self.0.path.join(SNAPSHOTS)
     }
+}
+
+/// Whether a store is a link or on another disk. [`set_aside`] would fail, or leave the new store on the wrong disk.
+fn has_store_elsewhere(path: &Path) -> bool {
+    let device = fs::metadata(path).map(|dir| dir.dev()).ok();
+    let mut stores = [LOG, STATE].into_iter().flat_map(|store| fs::symlink_metadata(path.join(store)));
+    stores.any(|store| store.is_symlink() || Some(store.dev()) != device)
 }
 
 /// Moves the stores of a former node to `removed/`, in place of earlier ones. Its identity stays until the next one

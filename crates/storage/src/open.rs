@@ -13,6 +13,7 @@ use crate::data_dir::DataDir;
 use crate::failure::{FailureWatch, Health};
 use crate::log::{LogEnd, LogOpenError, LogStore, SimulatedDisk, SimulatedLog};
 use crate::meter::Histogram;
+use crate::quarantine::START_EMPTY;
 use crate::state::{self, Backups, LoadedCheckpoint, SnapshotReceiver, StateHandle, StateMachine, StateOpenError};
 use crate::types::LogId;
 
@@ -26,7 +27,7 @@ pub enum OpenError {
     Missing { path: PathBuf },
     #[error(
         "{path} has lost its data, although this node has run before: mount its disk; if the data is gone for good, \
-         move the whole data directory aside, and replace the node (`rollcall cluster replace`)"
+         move the whole data directory aside, {START_EMPTY}, and run `rollcall cluster replace`"
     )]
     Emptied { path: PathBuf },
     #[error("remove old snapshots in {path}")]

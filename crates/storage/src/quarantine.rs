@@ -7,13 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::NodeId;
 
+/// With `bootstrap`, an empty node would found a second cluster. With `join` alone, it would be refused and end.
+pub(crate) const START_EMPTY: &str = "start the node with `bootstrap_expect` or with neither `bootstrap` nor `join`";
+
 /// What a node has learnt about its data. It is stored, so the order of fields and variants is fixed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Quarantine {
     /// The log ends at `last`, before an entry that the node had acknowledged. With its vote, a node without that entry
     /// could become the leader (P1).
     Lost { acknowledged: u64, last: u64 },
-    /// The leader lacks the entry `committed`. So another disk has lost data, and this one may be right (P2).
+    /// The leader lacks the entry `committed`. So a disk has lost data, and either side may be right (P2).
     Contradicted { leader: NodeId, committed: u64 },
 }
 
@@ -40,14 +43,15 @@ impl fmt::Display for Quarantined {
                 f,
                 "node {node_id} had acknowledged the log up to entry {acknowledged}, and its log in {path} ends with \
                  entry {last}: the disk lost data that was written, so this directory never votes again; once the \
-                 other nodes have a leader, move it aside, start the node, and run `rollcall cluster replace \
-                 {node_id}`; if their data is gone, `rollcall cluster recover` can use it"
+                 other nodes have a leader, move it aside, {START_EMPTY}, and run `rollcall cluster replace {node_id}`; \
+                 if their data is gone, `rollcall cluster recover` can use it"
             ),
             Quarantine::Contradicted { leader, committed } => write!(
                 f,
                 "node {node_id} has committed the log up to entry {committed}, and its leader, node {leader}, \
-                 contradicts that: the cluster went on from older data; keep {path}, which may hold the only copy of \
-                 acknowledged writes; this node stays stopped, and docs/operate/disks.md says how to get them back"
+                 contradicts that: one side went on from old data; keep the data of both, because {path} may hold the \
+                 only copy of acknowledged writes; this node stays stopped, and docs/operate/disks.md says how to \
+                 choose a side"
             ),
         }
     }

@@ -1,6 +1,6 @@
 //! Checks what Raft takes for granted: that no disk forgets, and that all members have one state (P1, P2).
 //!
-//! Read in this order: `quarantine`, `digests`.
+//! Read in this order: `quarantine`, `comparison`.
 
-pub(crate) mod digests;
+pub(crate) mod comparison;
 pub(crate) mod quarantine;

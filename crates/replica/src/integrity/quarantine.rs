@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use rollcall_storage::{LogId, Quarantine, Quarantined, Vote};
+use tokio::sync::oneshot;
 
 use crate::core::Core;
 use crate::failure::Failure;
@@ -32,27 +33,42 @@ pub(crate) async fn check_entries(core: &Core, leader: Vote, entries: impl IntoI
 
 /// Stops this node, unless the leader was deposed. Only then may it lack a committed entry.
 pub(crate) async fn leader_lacks(core: &Core, leader: Vote, committed: u64) {
-    if vote_and_last_index(core).await.is_some_and(|(own, _)| leader.committed && leader >= own) {
+    if Position::read(core).await.is_some_and(|own| leader.committed && leader >= own.vote) {
         begin(core, Quarantine::Contradicted { leader: leader.leader_id.node_id, committed });
     }
 }
 
-/// Stops this node if its log is shorter than it once acknowledged to the leader that it still follows. A later leader
-/// may have removed the entries.
+/// Stops this node if its log is shorter than it once acknowledged to a leader. Only a later leader may have removed
+/// the entries.
 pub(crate) async fn check_acknowledged(core: &Core, Acknowledgement { vote, acknowledged }: Acknowledgement) {
-    if let Some((own, last)) = vote_and_last_index(core).await
-        && own == vote
+    if let Some(Position { vote: own, last_log_index: last, .. }) = Position::read(core).await
+        && own.leader_id <= vote.leader_id
         && last < acknowledged
     {
         begin(core, Quarantine::Lost { acknowledged, last });
     }
 }
 
-/// Both of this moment, unlike openraft's metrics. None if openraft has stopped.
-async fn vote_and_last_index(core: &Core) -> Option<(Vote, u64)> {
-    let read =
-        core.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().map_or(0, |last| last.index)));
-    read.await.ok()
+/// Where openraft is at this moment. Its metrics may lag behind.
+pub(super) struct Position {
+    pub vote: Vote,
+    pub leads: bool,
+    pub last_log_index: u64,
+}
+
+impl Position {
+    /// None if openraft has stopped.
+    pub(super) async fn read(core: &Core) -> Option<Self> {
+        let (answer, answered) = oneshot::channel();
+        let asked = core.raft.external_request(|state| {
+            let last_log_index = state.log_ids.last().map_or(0, |last| last.index);
+            // The caller may have given up, which `with_raft_state` would log as an error.
+            let _ =
+                answer.send(Self { vote: *state.vote_ref(), leads: state.server_state.is_leader(), last_log_index });
+        });
+        asked.await.ok()?;
+        answered.await.ok()
+    }
 }
 
 /// Blocks until the directory is marked, so that nothing can cancel that.

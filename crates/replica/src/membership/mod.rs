@@ -33,6 +33,7 @@ use rollcall_storage::{Member, NodeId, TypeConfig};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::core::{Core, Raft, wall_time};
+use crate::integrity::comparison;
 use crate::leader::transfer;
 use crate::leader::transfer::TransferOutcome;
 use crate::membership::autopilot::AutopilotReport;
@@ -244,6 +245,9 @@ pub(crate) async fn detect_removal(core: Arc<Core>) {
         let leaders = answers.iter().filter_map(led_by).filter(|(id, _)| !known.contains_key(id)).collect();
         let of_leaders = query_membership(&core, &leaders).await;
         if answers.iter().chain(&of_leaders).any(|answer| matches!(answer, MembershipQueryResponse::Removed)) {
+            // A removed node gets no appends. It must not give up its directory if the cluster lacks its writes.
+            join_all(known.iter().chain(&leaders).map(|(id, address)| comparison::compare(&core, *id, address)))
+                .await;
             core.removed.cancel();
             return;
         }

@@ -17,15 +17,15 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use crate::core::Core;
-use crate::integrity::{digests, quarantine};
+use crate::integrity::{comparison, quarantine};
 use crate::membership;
 use crate::membership::founding::Standing;
 use crate::membership::{admission, announce, operate};
 use crate::observe::contacts::{self, ContactsRequest};
 use crate::observe::trace;
 use crate::peer::message::{
-    Acknowledgement, Announcement, AssignIdRequest, Envelope, EnvelopeHead, JoinRequest, OperateRequest,
-    ProposeRequest, ProposeResponse, ReadIndexResponse, Stamped, TermsRequest,
+    Acknowledgement, Announcement, AssignIdRequest, Envelope, EnvelopeHead, JoinRequest, LeaderTerms, OperateRequest,
+    ProposeRequest, ProposeResponse, ReadIndexResponse, Stamped,
 };
 use crate::peer::raft_message::{
     AppendRequest, AppendResponse, SnapshotRequest, TransferRequest, TransferResponse, VoteRequest, VoteResponse,
@@ -44,6 +44,9 @@ const SNAPSHOT_LENGTH_BYTES: usize = 4;
 const SNAPSHOT_HEAD_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result<Bytes, PeerRefusal> {
+    if matches!(route, PeerRoute::Vote | PeerRoute::PreVote) {
+        core.stop.run_until_cancelled(core.comparisons.first_round.cancelled()).await;
+    }
     refuse_in_quarantine(core)?;
     match route {
         // Once openraft has stopped, it logs each of these as an error.
@@ -132,13 +135,13 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
             answer(&())
         }
         PeerRoute::Terms => {
-            let TermsRequest { vote, terms } = open(core, &body)?.body;
+            let LeaderTerms { vote, terms } = open(core, &body)?.body;
             quarantine::check_entries(core, vote, terms.entries()).await;
             answer(&())
         }
-        PeerRoute::Digest => {
-            let applied: u64 = open(core, &body)?.body;
-            answer(&digests::answer(core, applied).await.ok_or_else(stopping)?)
+        PeerRoute::Compare => {
+            let Envelope { from, body: applied, .. } = open(core, &body)?;
+            answer(&comparison::answer(core, from, applied).await.ok_or_else(stopping)?)
         }
         PeerRoute::Backups => {
             let () = open(core, &body)?.body;
@@ -260,7 +263,7 @@ pub(crate) fn sender_address(core: &Core, route: PeerRoute, body: &[u8]) -> Opti
         | PeerRoute::LogLost
         | PeerRoute::Backups
         | PeerRoute::Contacts
-        | PeerRoute::Digest
+        | PeerRoute::Compare
         | PeerRoute::Terms
         | PeerRoute::Question => {
             let EnvelopeHead { cluster, from, .. } = envelope_head(route, body)?;

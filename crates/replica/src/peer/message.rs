@@ -187,9 +187,9 @@ pub(crate) struct Acknowledgement {
     pub acknowledged: u64,
 }
 
-/// Lets a member check that the leader's snapshot has all that the member has committed.
+/// Lets a member check that the leader has all that the member has committed, without the leader's log.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct TermsRequest {
+pub(crate) struct LeaderTerms {
     #[serde(with = "stored")]
     pub vote: Vote,
     pub terms: TermBounds,

@@ -61,8 +61,8 @@ pub enum PeerRoute {
     JoinInstead = 20,
     /// Asks a member why it does not reach others, or to connect to them anew.
     Contacts = 25,
-    /// Asks a member for the digest of its state.
-    Digest = 26,
+    /// Asks a member for the digest of its state, and for what it knows about the sender's log.
+    Compare = 26,
     /// Before a snapshot, the leader shows where its terms begin and end.
     Terms = 27,
 }
@@ -90,7 +90,7 @@ impl PeerRoute {
         Self::Founding,
         Self::JoinInstead,
         Self::Contacts,
-        Self::Digest,
+        Self::Compare,
         Self::Terms,
     ];
 

@@ -29,7 +29,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::observe::contacts::ContactError;
-use crate::peer::message::{Acknowledgement, Envelope, LeaderReport, Stamp, Stamped, TermsRequest};
+use crate::peer::message::{Acknowledgement, Envelope, LeaderReport, LeaderTerms, Stamp, Stamped};
 use crate::peer::raft_message::{
     self, AppendRequest, AppendResponse, SnapshotRequest, TransferRequest, TransferResponse,
 };
@@ -235,11 +235,15 @@ impl Network {
         noted.acknowledged = noted.acknowledged.max(index);
     }
 
+    pub(crate) fn acknowledgement(&self, peer: NodeId) -> Option<Acknowledgement> {
+        self.acknowledged.lock().get(&peer).copied()
+    }
+
     /// Returns what a peer had acknowledged, if its log no longer contains the entry `missed`, which precedes an
     /// append.
     fn lost_acknowledgement(&self, peer: NodeId, vote: Vote, missed: Option<LogId>) -> Option<Acknowledgement> {
         let missed = missed?.index();
-        let noted = *self.acknowledged.lock().get(&peer)?;
+        let noted = self.acknowledgement(peer)?;
         (noted.vote == vote && missed <= noted.acknowledged).then_some(noted)
     }
 
@@ -502,7 +506,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         let unreachable = |error: &CallError| StreamingError::Unreachable(Unreachable::new(error));
         let network = &self.network;
         let address = self.address();
-        let terms = TermsRequest { vote, terms: self.state.term_bounds() };
+        let terms = LeaderTerms { vote, terms: self.state.term_bounds() };
         let shown = network.call_if_known(self.target, &address, PeerRoute::Terms, terms, network.append_timeout);
         let _: Option<()> = shown.await.map_err(|error| unreachable(&error))?;
         let envelope = network.envelope(self.target, SnapshotRequest { vote, meta: snapshot.meta });

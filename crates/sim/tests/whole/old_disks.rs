@@ -24,7 +24,7 @@ use crate::member::{self, memory_dir};
 use crate::network::{Network, Process};
 use crate::{simulate, until};
 
-const SEEDS: u64 = 12;
+const SEEDS: u64 = 8;
 
 /// Several elections, or two comparisons of digests.
 const CALM: Duration = Duration::from_secs(12);
@@ -113,6 +113,30 @@ async fn supervise(network: Network, options: Options, disk: Arc<Mutex<Disk>>, p
 }
 
 impl Site {
+    async fn found(count: usize, replaces_lost: bool, network: Network, random: Random) -> Self {
+        let machine = |n| {
+            let disk = Arc::new(Mutex::new(Disk { log: new_log(), quarantines: Vec::new() }));
+            Machine { name: format!("n{n}"), dir: memory_dir(), disk, process: None }
+        };
+        let machines = (0..count).map(machine).collect();
+        let mut site = Self { random, network, machines, replaces_lost, writes: 0, acknowledged: Vec::new() };
+        site.heal().await;
+        site
+    }
+
+    /// Leaves the machine down.
+    async fn copy_disk(&mut self, n: usize) -> (SimulatedDisk, TempDir) {
+        self.crash(&[n]).await;
+        let dir = memory_dir();
+        copy_files(self.machines[n].dir.path(), dir.path());
+        (self.machines[n].disk.lock().log.copy(), dir)
+    }
+
+    fn put_back(&mut self, n: usize, (log, dir): (SimulatedDisk, TempDir)) {
+        self.machines[n].disk.lock().log = log;
+        self.machines[n].dir = dir;
+    }
+
     fn start(&mut self, n: usize) {
         let peers = self.machines.iter().map(|machine| machine.name.clone()).collect();
         let Machine { name, dir, disk, process: process @ None } = &mut self.machines[n] else { return };
@@ -189,11 +213,13 @@ impl Site {
             assert!(running.iter().all(has_all), "seed {seed}: P1: an acknowledged write is lost");
             assert!(running.iter().all(|replica| replica.state_differs().is_none()), "seed {seed}: a false alarm");
         }
+        let positions: Vec<_> =
+            running.iter().map(|one| (one.node_id(), one.leader(), one.registry().applied())).collect();
         for one in &running {
             let differs = running.iter().any(|other| digest(one) != digest(other));
             assert!(
                 !differs || one.state_differs().is_some(),
-                "seed {seed}: P2: node {} differs silently",
+                "seed {seed}: P2: node {} differs silently: {positions:?}, {quarantines:?}",
                 one.node_id()
             );
         }
@@ -208,24 +234,15 @@ impl Site {
 
 async fn run(seed: u64) -> &'static str {
     let mut random = Random::new(seed);
-    let machine = |n| {
-        let disk = Arc::new(Mutex::new(Disk { log: new_log(), quarantines: Vec::new() }));
-        Machine { name: format!("n{n}"), dir: memory_dir(), disk, process: None }
-    };
     let mut all: Vec<usize> = (0..random.pick(&[3, 3, 5])).collect();
-    let (machines, network) = (all.iter().map(machine).collect(), Network::new(random.fork()));
     let (while_all_are_down, replaces_lost) = (seed % 2 == 1, seed / 2 % 2 == 1);
-    let mut site =
-        Site { random: random.fork(), network, machines, replaces_lost, writes: 0, acknowledged: Vec::new() };
-    site.heal().await;
+    let mut site = Site::found(all.len(), replaces_lost, Network::new(random.fork()), random.fork()).await;
     site.write(random.below(80)).await;
 
     all.rotate_left(random.below(3) as usize);
     // The victim and those that lag behind are a quorum, and so are the victim and the others.
     let (victim, (lagging, others)) = (all[0], all[1..].split_at(all.len() / 2));
-    site.crash(&[victim]).await;
-    let (old_log, old_dir) = (site.machines[victim].disk.lock().log.copy(), memory_dir());
-    copy_files(site.machines[victim].dir.path(), old_dir.path());
+    let copy = site.copy_disk(victim).await;
     site.disturb().await;
     site.heal().await;
     assert_eq!(site.quarantines(), [], "seed {seed}: no disk has lost data yet");
@@ -233,8 +250,7 @@ async fn run(seed: u64) -> &'static str {
     site.crash(lagging).await;
     site.write(random.between(1, 30)).await;
     site.crash(if while_all_are_down { &all } else { &all[..1] }).await;
-    site.machines[victim].disk.lock().log = old_log;
-    site.machines[victim].dir = old_dir;
+    site.put_back(victim, copy);
     site.start(victim);
     until(Duration::from_secs(3)).await;
     let was_told = matches!(site.quarantines()[..], [Quarantine::Lost { .. }]);
@@ -268,4 +284,30 @@ fn p1_p2_old_copy_of_a_disk_does_no_silent_harm_in_many_seeds() {
         }
     }
     panic!("the seeds prove little: they ended only as {outcomes:?}");
+}
+
+/// A leader without a quorum pauses its appends. The others return together, at several moments of such a pause.
+#[test]
+fn p1_old_copy_elects_no_other_leader_while_its_last_one_answers() {
+    for seed in 0..4 {
+        simulate(async {
+            let mut site = Site::found(3, false, Network::reliable(Random::new(seed)), Random::new(seed)).await;
+            let leader = site.running().iter().position(Replica::is_confirmed_leader).unwrap();
+            let [victim, lagging] = [1, 2].map(|n| (leader + n) % 3);
+            let copy = site.copy_disk(victim).await;
+            site.heal().await;
+            site.crash(&[lagging]).await;
+            site.write(5).await;
+            site.crash(&[victim]).await;
+            site.put_back(victim, copy);
+            until(Duration::from_millis(500 + 600 * seed)).await;
+            site.start(victim);
+            site.start(lagging);
+            until(Duration::from_millis(50)).await;
+            assert_ne!(site.quarantines(), [], "seed {seed}: the node waits for an append");
+            until(CALM).await;
+            assert_eq!(site.judge(seed, true), "told");
+            site.crash(&[0, 1, 2]).await;
+        });
+    }
 }

@@ -40,8 +40,8 @@ pub(super) fn requests(target: Target) -> [(PeerRoute, Bytes); 14] {
         (PeerRoute::LogLost, request(target, Acknowledgement { vote: old, acknowledged: 1 })),
         (PeerRoute::Backups, request(target, ())),
         (PeerRoute::Contacts, request(target, ContactsRequest::LastErrors)),
-        (PeerRoute::Digest, request(target, 1u64)),
-        (PeerRoute::Terms, request(target, TermsRequest { vote: old, terms: Default::default() })),
+        (PeerRoute::Compare, request(target, 1u64)),
+        (PeerRoute::Terms, request(target, LeaderTerms { vote: old, terms: Default::default() })),
         (PeerRoute::Question, request(target, Vec::<u8>::new())),
     ]
 }
@@ -87,8 +87,8 @@ pub fn check(route: PeerRoute, body: &[u8]) -> bool {
         PeerRoute::LogLost => addressed::<Acknowledgement, ()>,
         PeerRoute::Backups => addressed::<(), BackupReport>,
         PeerRoute::Contacts => addressed::<ContactsRequest, Vec<contacts::ContactError>>,
-        PeerRoute::Digest => addressed::<u64, digests::DigestResponse>,
-        PeerRoute::Terms => addressed::<TermsRequest, ()>,
+        PeerRoute::Compare => addressed::<u64, comparison::CompareResponse>,
+        PeerRoute::Terms => addressed::<LeaderTerms, ()>,
         PeerRoute::Question => addressed::<Vec<u8>, Option<Vec<u8>>>,
     };
     check(route, body)
