@@ -10,6 +10,7 @@ use rollcall_storage::NodeId;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::core::Core;
+use crate::integrity::known_commit::LacksCommit;
 use crate::membership::autopilot;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -43,7 +44,7 @@ pub(crate) async fn drive(core: Arc<Core>) {
                 last_led_at = Instant::now();
                 warnings.report_leader(leadership);
             }
-            None if last_led_at.elapsed() >= warn_after => warnings.report_no_leader(),
+            None if last_led_at.elapsed() >= warn_after => warnings.report_no_leader(&core),
             None => {}
         }
         warnings.report_silent_members(&core, warn_after);
@@ -58,11 +59,14 @@ impl PeerWarnings {
         (self.leadership, self.is_leaderless) = (Some((term, leader)), false);
     }
 
-    fn report_no_leader(&mut self) {
+    fn report_no_leader(&mut self, core: &Core) {
         if !std::mem::replace(&mut self.is_leaderless, true) {
             tracing::warn!(
                 "this node hears from no leader: check that most voters run and can connect to each other"
             );
+            if let Err(LacksCommit(index)) = core.network.known_commit.check_candidate(core.log_end.last()) {
+                tracing::warn!(index, "this node lacks a committed entry, and votes only for a node that has it");
+            }
         }
     }
 

@@ -58,6 +58,10 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
         PeerRoute::Append => append(core, &body).await,
         PeerRoute::Vote | PeerRoute::PreVote => {
             let request: VoteRequest = open(core, &body)?.body;
+            // openraft itself refuses a log that is shorter than this node's, and tells the candidate more.
+            if request.last_log_id >= core.log_end.last() {
+                core.network.known_commit.check_candidate(request.last_log_id).map_err(unavailable)?;
+            }
             let request =
                 request.for_voter(core.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(unavailable)?);
             let voted = if route == PeerRoute::Vote {
@@ -165,6 +169,7 @@ async fn append(core: &Core, body: &Bytes) -> Result<Bytes, PeerRefusal> {
     let (leader, last) = (request.vote.leader_id, request.last_log_id());
     quarantine::check_entries(core, request.vote, named_entries(&request)).await;
     refuse_in_quarantine(core)?;
+    core.network.known_commit.note(request.leader_commit);
     let answered = core.raft.append_entries(request).await.map_err(unavailable)?;
     if !matches!(answered, Err(AppendError::HigherVote(_))) {
         core.note_leader_contact(leader);

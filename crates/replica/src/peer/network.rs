@@ -28,6 +28,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::integrity::known_commit::KnownCommit;
 use crate::observe::contacts::ContactError;
 use crate::peer::message::{Acknowledgement, Envelope, LeaderReport, LeaderTerms, Stamp, Stamped};
 use crate::peer::raft_message::{
@@ -121,6 +122,7 @@ pub(crate) struct Network {
     /// The last error of each peer, and its time.
     last_errors: Arc<Mutex<BTreeMap<NodeId, (Instant, ContactError)>>>,
     pub(crate) snapshots_sent: Arc<Counter>,
+    pub(crate) known_commit: KnownCommit,
 }
 
 /// An address to try instead of the one in the membership.
@@ -174,6 +176,7 @@ impl Network {
             acknowledged,
             last_errors,
             snapshots_sent,
+            known_commit: KnownCommit::default(),
         }
     }
 
@@ -383,6 +386,16 @@ impl Connection {
         answer.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
     }
 
+    async fn ask_for_vote(
+        &self,
+        route: PeerRoute,
+        request: raft_message::VoteRequest,
+        timeout: Duration,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.network.known_commit.check_candidate(request.last_log_id).map_err(|lacks| Unreachable::new(&lacks))?;
+        self.raft_call(route, request, timeout).await.map(raft_message::VoteResponse::into)
+    }
+
     /// Stops a peer that has lost acknowledged entries. openraft assumes that this never happens. It would go on to
     /// send later entries, which the peer cannot append.
     async fn report_log_lost(&self, lost: Acknowledgement, timeout: Duration) {
@@ -473,8 +486,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let request = raft_message::VoteRequest::from(request);
-        self.raft_call(PeerRoute::Vote, request, option.hard_ttl()).await.map(raft_message::VoteResponse::into)
+        self.ask_for_vote(PeerRoute::Vote, request.into(), option.hard_ttl()).await
     }
 
     async fn pre_vote(
@@ -482,8 +494,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let request = raft_message::VoteRequest::from(request);
-        self.raft_call(PeerRoute::PreVote, request, option.hard_ttl()).await.map(raft_message::VoteResponse::into)
+        self.ask_for_vote(PeerRoute::PreVote, request.into(), option.hard_ttl()).await
     }
 
     async fn transfer_leader(
