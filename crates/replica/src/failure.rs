@@ -27,7 +27,9 @@ pub enum StartError {
     JoinRefused { peer: String, reason: String },
     #[error(
         "{path} is the directory of node {node_id} of cluster {own}, and {peer}, which this node is to join, belongs \
-         to cluster {other}: give the node an empty directory, or have it join its own cluster"
+         to cluster {other}: keep this directory, which may be the last copy of its registry; to run on it, stop \
+         that node, or name only nodes of this cluster in `join`; if `rollcall discover` shows that the other cluster \
+         has your registry, move this directory aside"
     )]
     OtherCluster { path: PathBuf, node_id: NodeId, own: ClusterId, peer: String, other: ClusterId },
     #[error(
@@ -70,7 +72,7 @@ pub enum Failure {
     Task,
     #[error(
         "node {node_id} was removed from cluster {cluster_id}; its directory {path} is marked and will not be used \
-         again: delete it to start a new node there"
+         again: move it aside to start a new node there"
     )]
     Removed {
         cluster_id: ClusterId,

@@ -109,7 +109,7 @@ async fn p13_a_reused_directory_is_refused() {
     let mut reused = joining_node(&cluster, "reused", &[]);
     reused.start_on(&data_dir, &reused.peer_address());
     assert_eq!(reused.wait_for_exit(DEADLINE).await.code(), Some(1), "{}", reused.log_tail());
-    assert!(reused.log().contains("give the node an empty directory"), "{}", reused.log_tail());
+    assert!(reused.log().contains("keep this directory"), "{}", reused.log_tail());
     assert_eq!(membership_index(&cluster).await, before);
     // The directory is unchanged.
     foreign.nodes[0].start();

@@ -43,7 +43,7 @@ data:
 {{- if regexMatch (printf "^data-%s-[0-9]+$" $name) .metadata.name }}{{ $claims = append $claims .metadata.name }}{{ end }}
 {{- end }}
 {{- with empty $survivor | ternary $claims (without $claims $claim) }}
-{{- fail (printf "the old cluster would run again from its volumes. To give them up: kubectl -n %s delete pvc %s" $namespace (join " " .)) }}
+{{- fail (printf "the old cluster would run again from its volumes. They may hold the last copy of the registry, so take snapshots first. To give them up: kubectl -n %s delete pvc %s" $namespace (join " " .)) }}
 {{- end }}
 {{- if not $survivor }}
 ---

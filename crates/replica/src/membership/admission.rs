@@ -224,7 +224,7 @@ pub(crate) async fn identify(core: &Core, peer_address: &str) -> Result<Identify
         Some((cluster, node_id)) if cluster == core.cluster => {
             let reason = format!(
                 "the node at {peer_address} is node {node_id} of this cluster by its directory; ids are never \
-                 reused, so a removed node must start on an empty directory"
+                 reused, so move a removed node's directory aside, and start it again"
             );
             Err(refused(Objection::AlreadyMember, reason))
         }

@@ -269,7 +269,7 @@ async fn check_address(core: &Core, node_id: NodeId, known: &Member, member: &Me
     if let Some(acknowledged) = operate::acknowledged(&metrics, node_id).filter(|acknowledged| last < *acknowledged) {
         let reason = format!(
             "node {node_id} has the log up to entry {last} at {address}, but had acknowledged it up to \
-             {acknowledged}: an older copy of its directory runs there; stop that process and remove the directory"
+             {acknowledged}: an older copy of its directory runs there; stop that process, and move the copy aside"
         );
         return Err(refused(Objection::ForeignNode, reason));
     }
@@ -278,7 +278,7 @@ async fn check_address(core: &Core, node_id: NodeId, known: &Member, member: &Me
         Some(here) if here.process != there.process => {
             let reason = format!(
                 "node {node_id} answers at {address} and at {} as well: two processes run on copies of one \
-                 directory; stop one of them and remove its directory",
+                 directory; stop the copy, and move its directory aside",
                 known.peer_address
             );
             Err(refused(Objection::ForeignNode, reason))

@@ -112,7 +112,7 @@ pub(crate) fn may_start(agreement: &Agreement, answers: &[Answer<'_>]) -> Result
         Standing::Empty(_) | Standing::JoinsOnly => Err(format!("{address} has not stored the agreement yet")),
         Standing::Agreed(_) | Standing::Member(_) | Standing::Removed(_) => Err(format!(
             "this node has agreed to found cluster {cluster}, but {address} belongs to another one; to join that, \
-             start this node on an empty directory"
+             move this node's directory aside and start it again"
         )),
     });
     all_of(settled).map(drop)

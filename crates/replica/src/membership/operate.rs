@@ -338,8 +338,8 @@ impl Change<'_> {
         match self.member_at(peer_address, Some(node_id)) {
             _ if is_in_place && self.answering.contains(&node_id) => {
                 let reason = format!(
-                    "node {node_id} answers at {peer_address} and has its data: start it on an empty directory \
-                     first, or name the address of another node"
+                    "node {node_id} answers at {peer_address} and has its data, so it needs no successor on an \
+                     empty directory there: name the address of another node"
                 );
                 return Err(refused(Objection::AlreadyMember, reason));
             }
