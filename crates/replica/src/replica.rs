@@ -230,6 +230,7 @@ impl Replica {
             watched(Box::pin(membership::drive(core.clone()))),
             watched(Box::pin(announce::drive(core.clone()))),
             watched(Box::pin(crate::membership::names::drive(core.clone()))),
+            watched(Box::pin(membership::presence::drive(core.clone()))),
             watched(Box::pin(membership::detect_removal(core.clone()))),
             watched(Box::pin(takeover::drive(core.clone()))),
             watched(Box::pin(quarantine::drive(core.clone()))),

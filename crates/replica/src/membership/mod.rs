@@ -1,7 +1,8 @@
 //! The members of the cluster: changes that the leader makes on its own, and the status of all members.
 //!
-//! Read in this order: `start`, `founding`, `pending`, `membership_lock`, `admission`, `node_ids`, `join_secret`,
-//! `announce`, `names`, `autopilot`, `operation`, `operate`, `change_text`, `quorum`, `succession`, `upgrade`.
+//! Read in this order: `start`, `founding`, `pending`, `presence`, `membership_lock`, `admission`, `node_ids`,
+//! `join_secret`, `announce`, `names`, `autopilot`, `operation`, `operate`, `change_text`, `quorum`, `succession`,
+//! `upgrade`.
 
 pub(crate) mod admission;
 pub(crate) mod announce;
@@ -15,6 +16,7 @@ pub(crate) mod node_ids;
 pub(crate) mod operate;
 pub(crate) mod operation;
 pub(crate) mod pending;
+pub(crate) mod presence;
 pub(crate) mod quorum;
 pub(crate) mod start;
 pub(crate) mod succession;

@@ -105,6 +105,10 @@ impl PendingNode {
                 self.0.other_cluster.note_call(head.cluster, head.target);
                 None
             }
+            PeerRoute::Presence => {
+                self.0.other_cluster.note_presence(codec::decode(Kind::PeerRequest, &body).ok()?);
+                Some(Ok(codec::encode(Kind::PeerResponse, &()).into()))
+            }
             _ => None,
         }
     }

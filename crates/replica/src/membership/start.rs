@@ -11,12 +11,14 @@ use openraft::storage::RaftLogStorageExt;
 use rollcall_storage::{
     Agreement, ClusterId, DataDir, DiskId, Founder, Founding, Identity, LogEntry, Member, NodeId, NodeLog, log_id,
 };
+use tokio::time::Instant;
 
 use crate::core::Core;
 use crate::failure::StartError;
 use crate::membership::founding::{self, Answer, Candidate, Standing, Step};
 use crate::membership::info_timeout;
 use crate::membership::pending::{IdentitySaved, PendingNode};
+use crate::membership::presence::{LISTEN_ROUND_TRIPS, LISTEN_TIME};
 use crate::options::{Options, Search, StartMode};
 use crate::peer::message::{IdentifyResponse, JoinRequest, JoinResponse};
 use crate::peer::network::{self, AnyTransport, CallError, with_sources};
@@ -209,6 +211,12 @@ impl NewNode<'_> {
         }
         let route = if search.replaces_lost { PeerRoute::JoinInstead } else { PeerRoute::Join };
         let (mut standing, mut waiting) = (self.first_standing(search)?, Waiting::of(search));
+        let listens_until = Instant::now() + self.options.patience().wait(LISTEN_TIME, LISTEN_ROUND_TRIPS);
+        let address = &self.options.peer_address;
+        tracing::info!(
+            "asking the nodes in `join`; if the cluster runs only on others, `rollcall cluster add {address}` there \
+             adds this node"
+        );
         loop {
             let (answers, members) = self.survey(&search.pending, &search.peers, &standing).await;
             if !members.is_empty() {
@@ -224,14 +232,24 @@ impl NewNode<'_> {
                 }
                 continue;
             }
+            // A cluster may have more members than its founders, and outlive all their disks.
+            if let Some(calls) = search.pending.other_cluster().has_called() {
+                let why = format!(
+                    "{calls}, so this node founds no other; at a member, run `rollcall cluster replace {address}` if \
+                     that address is still a member's, or else `rollcall cluster add {address}`"
+                );
+                waiting.pause(A_MEMBER, &why).await;
+                continue;
+            }
             let Standing::Empty(candidate) = &mut standing else {
                 let silence = answers.into_iter().find_map(|(_, answer)| answer.err());
                 waiting.pause(A_MEMBER, silence.as_deref().unwrap_or("no node in `join` is a member")).await;
                 continue;
             };
-            // A cluster may have more members than its founders, and outlive all their disks.
-            let calls = search.pending.other_cluster().calls();
-            match calls.map_or_else(|| founding::next_step(candidate, &answers), Err) {
+            match founding::next_step(candidate, &answers) {
+                Ok(Step::Propose(_)) if Instant::now() < listens_until => {
+                    waiting.pause("calls of an existing cluster", "all founders are empty").await;
+                }
                 Ok(Step::Propose(proposal)) => candidate.proposal = Some(proposal),
                 Ok(Step::Agree(agreement)) => {
                     let disk = candidate.own.disk;

@@ -100,6 +100,10 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
             let () = decode(&body)?;
             answer(&Standing::Member(core.cluster))
         }
+        PeerRoute::Presence => {
+            membership::presence::note(core, decode(&body)?);
+            answer(&())
+        }
         PeerRoute::Join | PeerRoute::JoinInstead => {
             let request: JoinRequest = decode(&body)?;
             answer(&admission::handle_join(core, request, route == PeerRoute::JoinInstead).await)
@@ -253,7 +257,7 @@ pub(crate) fn sender_address(core: &Core, route: PeerRoute, body: &[u8]) -> Opti
         PeerRoute::Announce => {
             decode::<Envelope<Announcement>>(body).ok().map(|announced| announced.body.peer_address)
         }
-        PeerRoute::Identify | PeerRoute::AssignId | PeerRoute::Founding => None,
+        PeerRoute::Identify | PeerRoute::AssignId | PeerRoute::Founding | PeerRoute::Presence => None,
         PeerRoute::Append
         | PeerRoute::Vote
         | PeerRoute::PreVote

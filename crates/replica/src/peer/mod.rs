@@ -59,6 +59,8 @@ pub enum PeerRoute {
     Founding = 19,
     /// Like `Join`, in place of the voter that had the node's address.
     JoinInstead = 20,
+    /// A member tells a node in its `join` that its cluster exists.
+    Presence = 30,
     /// Asks a member why it does not reach others, or to connect to them anew.
     Contacts = 25,
     /// Asks a member for the digest of its state, and for what it knows about the sender's log.
@@ -89,6 +91,7 @@ impl PeerRoute {
         Self::Question,
         Self::Founding,
         Self::JoinInstead,
+        Self::Presence,
         Self::Contacts,
         Self::Compare,
         Self::Terms,

@@ -297,7 +297,8 @@ fn p17_only_the_loss_of_all_disks_allows_a_second_cluster() {
         let mut site = Site::new(3, 0, Network::reliable(Random::new(1)));
         site.start_all();
         assert!(site.settles().await);
-        for (lost, clusters) in [(&[0, 1][..], 1), (&[2], 2)] {
+        // Founders that the cluster has called found no other until they start again.
+        for (lost, clusters) in [(&[0, 1][..], 1), (&[2], 1), (&[0, 1, 2], 2)] {
             for n in lost {
                 site.lose_disk(*n).await;
             }

@@ -76,6 +76,7 @@ pub fn check(route: PeerRoute, body: &[u8]) -> bool {
         PeerRoute::Propose => addressed::<ProposeRequest, ProposeResponse>,
         PeerRoute::ReadIndex => addressed::<(), ReadIndexResponse>,
         PeerRoute::Founding => anonymous::<(), Standing>,
+        PeerRoute::Presence => anonymous::<membership::presence::Presence, ()>,
         PeerRoute::Join | PeerRoute::JoinInstead => anonymous::<JoinRequest, JoinResponse>,
         PeerRoute::Info => addressed::<(), InfoResponse>,
         PeerRoute::Operate => addressed::<OperateRequest, Result<OperationReport, OperateError>>,
