@@ -152,6 +152,8 @@ pub(crate) enum Failure {
     UpgradeRefused { why: String },
     #[error("the target `{name}` did not accept the test alert: {why}")]
     TestAlertFailed { name: String, why: String },
+    #[error("{what}")]
+    Conflict { what: String },
     #[error("findings: {count}")]
     Findings { count: usize },
     #[error("write to standard output")]
@@ -258,7 +260,7 @@ impl Failure {
             | Self::KeyExists { .. }
             | Self::UpgradeRefused { .. } => ExitCode::Conflict,
             Self::Node { source } if !source.is_ambiguous() => ExitCode::NotFound,
-            Self::Node { .. } | Self::KeepRefused { .. } => ExitCode::Conflict,
+            Self::Node { .. } | Self::KeepRefused { .. } | Self::Conflict { .. } => ExitCode::Conflict,
             Self::UnknownPeer { .. } => ExitCode::NotFound,
             Self::Findings { .. } => ExitCode::Findings,
             Self::Serve { source } if source.is_removed() => ExitCode::Removed,

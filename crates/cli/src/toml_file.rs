@@ -12,11 +12,9 @@ use crate::failure::Failure;
 /// Calls `set` for each key, with its values as the arguments of a flag. The error has every fault.
 pub(crate) fn read(path: &Path, mut set: impl FnMut(&str, &[OsString]) -> Result<(), String>) -> Result<(), Failure> {
     let text = text_file::read(path).map_err(|source| Failure::ReadFile { path: path.to_owned(), source })?;
-    let line = |offset: usize| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+    let line = |offset| line_at(&text, offset);
     let faulty = |fault: String| Failure::Usage { what: format!("{}: {fault}", path.display()) };
-    let table = DeTable::parse(&text).map_err(|error| {
-        faulty(format!("line {} is not TOML: {}", line(error.span().unwrap_or_default().start), error.message()))
-    })?;
+    let table = DeTable::parse(&text).map_err(|error| not_toml(path, &text, &error))?;
     let mut faults = Vec::new();
     for (key, value) in table.get_ref() {
         if let Err(fault) = texts(value.get_ref()).and_then(|values| set(key.get_ref(), &values)) {
@@ -24,6 +22,15 @@ pub(crate) fn read(path: &Path, mut set: impl FnMut(&str, &[OsString]) -> Result
         }
     }
     if faults.is_empty() { Ok(()) } else { Err(faulty(faults.join("; "))) }
+}
+
+pub(crate) fn not_toml(path: &Path, text: &str, error: &toml::de::Error) -> Failure {
+    let line = line_at(text, error.span().unwrap_or_default().start);
+    Failure::Usage { what: format!("{}: line {line} is not TOML: {}", path.display(), error.message()) }
+}
+
+fn line_at(text: &str, offset: usize) -> usize {
+    1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
 }
 
 fn texts(value: &DeValue<'_>) -> Result<Vec<OsString>, String> {

@@ -8,14 +8,19 @@ use super::PATH;
 
 #[derive(Args, Debug)]
 pub(crate) struct ClusterInit {
-    /// Directory for the files. If it has a cluster already, the machines are added to it. No file is overwritten
+    /// Directory for the files. If it has a cluster already, the machines are added to it, and the settings
+    /// of all machines are updated to name each other. No key or certificate is overwritten
     #[arg(value_name = "DIR", value_parser = PATH)]
     pub(crate) dir: PathBuf,
     /// One machine: its name, the address at which others reach it if that is not the name, and further hosts for its
     /// certificates. The address may end in a client port other than 7900; the peer port is the next one. Repeat it for
     /// each machine
-    #[arg(long = "node", value_name = "NAME[,ADDRESS…]", required = true)]
+    #[arg(long = "node", value_name = "NAME[,ADDRESS…]")]
     pub(crate) nodes: Vec<String>,
+    /// A machine that has left the cluster or is lost. Its folder moves to DIR/.removed. Name it in --node too, to give
+    /// it another address
+    #[arg(long, value_name = "NAME")]
+    pub(crate) remove: Vec<String>,
     /// Where each machine keeps its data. A relative path is in the machine's folder [default: /var/lib/rollcall]
     #[arg(long, value_name = "DIR", value_parser = PATH)]
     pub(crate) data_dir: Option<PathBuf>,

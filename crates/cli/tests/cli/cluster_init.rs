@@ -32,7 +32,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, (u32, String)> {
 }
 
 #[test]
-fn init_writes_valid_folders_and_adds_a_machine_without_changing_a_file() {
+fn init_writes_valid_folders_and_adds_a_machine_without_changing_a_key() {
     let directory = tempfile::tempdir().expect("a directory");
     let dir = directory.path();
     let init =
@@ -48,13 +48,91 @@ fn init_writes_valid_folders_and_adds_a_machine_without_changing_a_file() {
 
     expect(dir, "cluster init . --node d", 0, "join the existing cluster");
     let after = files(dir);
-    assert!(before.iter().all(|(path, file)| after[path] == *file));
+    for (path, (mode, text)) in &before {
+        let is_config = path.extension().is_some_and(|extension| extension == "toml");
+        assert_eq!((after[path].0, after[path].1 != *text), (*mode, is_config), "{path:?}");
+    }
     for name in ["a.test", "b", "fd00::3", "d"] {
         expect(dir, &format!("config check {name}/node.toml"), 0, "ok");
         let (_, config) = &after[&dir.join(name).join("node.toml")];
-        let founders = "bootstrap_expect = 3\njoin = [\"a.test:7901\", \"[fd00::2]:8901\", \"[fd00::3]:7901\"]";
+        let founders =
+            "bootstrap_expect = 4\njoin = [\"a.test:7901\", \"[fd00::2]:8901\", \"[fd00::3]:7901\", \"d:7901\"]";
         assert!(config.contains(founders) && config.contains("data_dir = \"/srv/d\""), "{config}");
     }
+}
+
+fn edit(dir: &Path, file: &str, change: impl Fn(String) -> String) -> String {
+    let text = change(fs::read_to_string(dir.join(file)).expect(file));
+    fs::write(dir.join(file), &text).expect(file);
+    text
+}
+
+#[track_caller]
+fn expect_join(dir: &Path, flags: &str, founders: usize, hosts: &[&str]) {
+    let out: Value =
+        serde_json::from_str(&expect(dir, &format!("cluster init . -o json{flags}"), 0, "")).expect("JSON");
+    let join: Value = hosts.iter().map(|host| format!("{host}:7901")).collect();
+    assert_eq!((&out["founders"], &out["join"]), (&json!(founders), &join));
+}
+
+#[test]
+fn init_mends_a_directory_of_0_3_and_keeps_what_the_operator_added() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let dir = directory.path();
+    expect(dir, "cluster init . --node a --node b", 0, "");
+    edit(dir, "cluster.toml", |text| text.replace(", \"b,b:7900\"", ""));
+    edit(dir, "client.toml", |text| text.replace("//b:", "//lb:"));
+    let join = r#"["a:7901", "b:7901"]"#;
+    let wanted = ["a/node.toml", "b/node.toml"].map(|file| {
+        let wanted = edit(dir, file, |text| text.replace(join, &format!("{join} # ours")) + "# Zürich\nzone = 'z'\n");
+        edit(dir, file, |text| text.replace(join, "[\n  'a:7901',\n]").replace("expect = 2", "expect = 1"));
+        expect(dir, &format!("config check {file}"), 0, "names one founder");
+        (file, wanted)
+    });
+    expect(dir, "cluster init .", 0, "./a/node.toml");
+    let after = files(dir);
+    for (file, wanted) in wanted {
+        assert_eq!(after[&dir.join(file)].1, wanted);
+    }
+    assert!(after[&dir.join("client.toml")].1.contains(r#"["https://a:7900", "https://lb:7900", "https://b:7900"]"#));
+    assert!(!expect(dir, "cluster init .", 0, "").contains("node.toml") && files(dir) == after);
+
+    edit(dir, "b/node.toml", |text| text + "join_token = hush");
+    let before = files(dir);
+    expect(dir, "cluster init . --node c --remove a", 2, "b/node.toml: line");
+    assert!(files(dir) == before);
+}
+
+#[test]
+fn init_follows_machines_that_come_and_go() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let dir = directory.path();
+    expect_join(dir, " --node a --node b --node c", 3, &["a", "b", "c"]);
+    expect(dir, "cluster init . --node c,x", 4, "--remove c");
+    expect(dir, "cluster init . --remove d", 2, "has no machine `d`");
+    expect(dir, "cluster init . --remove a --remove b --remove c", 2, "needs a machine");
+    expect_join(dir, " --remove c --node c,x", 3, &["a", "b", "x"]);
+    fs::rename(dir.join("c"), dir.join("c.old")).expect("a folder");
+    expect(dir, "cluster init .", 0, "c has no node.toml here");
+    expect_join(dir, " --node c,y", 3, &["a", "b", "y"]);
+
+    edit(dir, "b/node.toml", |text| text.replace("join = [", "node_role = 'learner'\njoin = ['own:7901', "));
+    expect_join(dir, "", 3, &["a", "y", "own"]);
+    assert!(!expect(dir, "config check b/node.toml", 0, "ok").contains("founder"));
+    expect_join(dir, " --remove own:7901", 2, &["a", "y"]);
+
+    // The first run is killed before it replaces a file.
+    let before = files(dir);
+    expect_join(dir, " --remove a --node d", 0, &["y", "d"]);
+    let after = files(dir);
+    for (path, (_, text)) in before.iter().filter(|(path, _)| path.exists()) {
+        fs::write(path, text).expect("a file");
+    }
+    expect_join(dir, " --remove a", 0, &["y", "d"]);
+    assert!(files(dir) == after && !after[&dir.join("c/node.toml")].1.contains("bootstrap"));
+    assert!(
+        !expect(dir, "tls renew .", 0, "d/peer.pem").contains("removed") && dir.join(".removed/a/peer.key").exists()
+    );
 }
 
 #[test]
@@ -72,6 +150,8 @@ fn init_refuses_what_could_not_run_and_writes_nothing() {
         ("new --node a,h:65535", 2, "HOST:PORT"),
         ("new --node a --backup-dir /var/lib/rollcall/b", 2, "outside --data-dir"),
         ("new --node client.toml", 1, "write new/client.toml"),
+        ("new", 2, "name one by --node"),
+        ("new --node a --remove ../old/a", 2, "has no machine"),
         ("old --node b", 2, "second cluster"),
     ] {
         expect(dir, &format!("cluster init {arguments}"), code, told);

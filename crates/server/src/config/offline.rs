@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use rollcall_net::address::{is_wildcard, split_address};
+use rollcall_net::address::{is_loopback, is_wildcard, split_address};
 
-use super::{Config, ConfigError, Settings};
+use super::{Config, ConfigError, NodeRole, Settings};
 use crate::settings::Source;
 
 /// Where a node keeps its data, and where others reach it, as far as its settings say so.
@@ -13,6 +13,8 @@ pub struct Location {
     pub data_dir: Option<PathBuf>,
     pub api_address: Option<String>,
     pub peer_address: Option<String>,
+    /// `join`, if the settings have `bootstrap_expect`.
+    pub founders: Option<Vec<String>>,
 }
 
 /// A setting with which the node starts, and which will cause harm later.
@@ -51,6 +53,7 @@ impl Settings {
             data_dir: settings.data_dir,
             api_address: settings.advertise.or(settings.listen.filter(is_reachable)),
             peer_address: settings.peer_advertise.or(settings.peer_listen.filter(is_reachable)),
+            founders: settings.bootstrap_expect.and(settings.join),
         })
     }
 }
@@ -68,6 +71,26 @@ impl Config {
             what: self.sources.message("backup_dir", &format!("the node could make no backup: {why}")),
             help: "create or mount the directory, with free space, and let the node's user write to it",
         });
-        bootstrap.into_iter().chain(backups).collect()
+        bootstrap.into_iter().chain(self.founders_risk()).chain(backups).collect()
+    }
+
+    fn founders_risk(&self) -> Option<Risk> {
+        let (founders, own) = (self.bootstrap_expect?, self.own_peer_address());
+        let is_founder = self.join.contains(own);
+        let is_private =
+            self.peer_advertise.is_none() && split_address(own).is_some_and(|(host, _)| is_loopback(host));
+        let (name, what) = if founders == 1 && !(is_founder && is_private) {
+            ("sole_founder", "names one founder, which may found an empty cluster if it loses its disk".to_owned())
+        } else if !is_founder && self.node_role == NodeRole::Voter {
+            (
+                "not_a_founder",
+                format!("lacks {own}, so the founders may found an empty cluster beside this node's data"),
+            )
+        } else {
+            return None;
+        };
+        let help =
+            "with several machines, name all in `join` and `bootstrap_expect`, as `rollcall cluster init DIR` does";
+        Some(Risk { name, what: self.sources.message("join", &what), help })
     }
 }

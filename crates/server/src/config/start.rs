@@ -39,11 +39,13 @@ impl Config {
             fault("join", &format!("names the founder {twice} twice"));
         }
         if self.node_role == NodeRole::Learner && self.join.contains(self.own_peer_address()) {
-            fault("node_role", "must be voter, because this node is one of the founders in join");
+            let message = "must be voter, because this node is one of the founders in join; take a learner out of \
+                           join at all nodes, as `rollcall cluster init DIR` does";
+            fault("node_role", message);
         }
     }
 
-    fn own_peer_address(&self) -> &String {
+    pub(super) fn own_peer_address(&self) -> &String {
         self.peer_advertise.as_ref().unwrap_or(&self.peer_listen)
     }
 
@@ -55,7 +57,8 @@ impl Config {
             StartMode::Bootstrap
         } else if peers.is_empty() {
             StartMode::Wait(pending)
-        } else if founds || replaces_lost || rejoins {
+        } else if founds || replaces_lost || rejoins || peers.contains(self.own_peer_address()) {
+            // A list that names this node too is meant to last. After a lost disk, the node must wait to be replaced.
             StartMode::Search(Search { peers, token, founds, replaces_lost, rejoins, pending })
         } else {
             StartMode::Join { peers, token }

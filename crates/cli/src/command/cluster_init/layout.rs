@@ -11,40 +11,66 @@ use crate::failure::Failure;
 use crate::toml_file;
 
 pub(super) struct Layout {
-    pub(super) founders: Vec<Machine>,
+    /// The machines for which the directory was created.
+    first: Vec<Machine>,
+    /// The present machines.
+    pub(super) machines: Vec<Machine>,
+    /// Peer addresses of no known machine, which the operator has put into `join`.
+    pub(super) other_peers: Vec<String>,
     pub(super) data_dir: PathBuf,
     pub(super) backup_dir: PathBuf,
 }
 
 impl Layout {
     /// With the directories that the systemd unit creates.
-    pub(super) fn new(founders: Vec<Machine>) -> Self {
-        Self { founders, data_dir: "/var/lib/rollcall".into(), backup_dir: "/var/lib/rollcall-backups".into() }
+    pub(super) fn new(first: Vec<Machine>) -> Self {
+        Self {
+            first,
+            machines: Vec::new(),
+            other_peers: Vec::new(),
+            data_dir: "/var/lib/rollcall".into(),
+            backup_dir: "/var/lib/rollcall-backups".into(),
+        }
     }
 
     /// Reads what [`Self::record`] wrote.
     pub(super) fn read(path: &Path) -> Result<Self, Failure> {
         let mut layout = Self::new(Vec::new());
         toml_file::read(path, |key, values| {
+            let machines = values.iter().map(|text| Machine::parse(&text.to_string_lossy()));
             match key {
-                "founders" => {
-                    let machines = values.iter().map(|text| Machine::parse(&text.to_string_lossy()));
-                    layout.founders = machines.collect::<Result<_, _>>()?;
-                }
+                "founders" => layout.first = machines.collect::<Result<_, _>>()?,
+                "machines" => layout.machines = machines.collect::<Result<_, _>>()?,
                 "data_dir" => layout.data_dir = PathBuf::read(values)?.ok_or("is empty")?,
                 "backup_dir" => layout.backup_dir = PathBuf::read(values)?.ok_or("is empty")?,
                 _ => return Err("unknown key".to_owned()),
             }
             Ok(())
         })?;
-        if layout.founders.is_empty() {
+        if layout.first.is_empty() {
             return Err(Failure::Usage { what: format!("{}: founders: must be given", path.display()) });
+        }
+        if layout.machines.is_empty() {
+            layout.machines.clone_from(&layout.first);
         }
         Ok(layout)
     }
 
+    /// All voters, so that none founds a cluster while another has its disk (P17).
+    pub(super) fn join(&self) -> Vec<String> {
+        let voters = self.machines.iter().filter(|machine| !machine.is_learner);
+        voters.map(Machine::peer_address).chain(self.other_peers.iter().cloned()).collect()
+    }
+
+    /// `bootstrap_expect`. None once all first machines have left: their successors are empty until they get the
+    /// registry, from a member or a backup, and must not found a cluster meanwhile.
+    pub(super) fn founders(&self) -> Option<usize> {
+        let is_first = |machine: &Machine| self.first.iter().any(|first| first.record() == machine.record());
+        self.machines.iter().any(|machine| !machine.is_learner && is_first(machine)).then(|| self.join().len())
+    }
+
     pub(super) fn record(&self) -> String {
-        let founders = list(&self.founders, |machine| format!("{},{}", machine.name(), machine.address()));
+        let founders = list(&self.first, Machine::record);
         let (data_dir, backup_dir) = (quoted(&self.data_dir), quoted(&self.backup_dir));
         format!(
             "# `rollcall cluster init` reads this file when it adds a machine.
@@ -59,7 +85,8 @@ backup_dir = {backup_dir}
         let name = machine.node_name().map(|name| format!("node_name = \"{name}\"\n")).unwrap_or_default();
         let ([listen, peer_listen], address, peer_address) =
             (machine.listens(), machine.address(), machine.peer_address());
-        let (expected, join) = (self.founders.len(), list(&self.founders, Machine::peer_address));
+        let expected = self.founders().map(|count| format!("bootstrap_expect = {count}\n")).unwrap_or_default();
+        let join = Toml::from(self.join());
         let (data_dir, backup_dir) = (quoted(&self.data_dir), quoted(&self.backup_dir));
         format!(
             r#"# `rollcall serve --help` explains all settings, and `rollcall config check` checks this file.
@@ -71,9 +98,8 @@ peer_listen = "{peer_listen}"
 advertise = "{address}"
 peer_advertise = "{peer_address}"
 
-# The founders, which are the same at all nodes. They found a cluster only when all of them are empty. Other nodes join.
-bootstrap_expect = {expected}
-join = {join}
+# All voters; `rollcall cluster init` updates them. Founders found a cluster only when all of them are empty.
+{expected}join = {join}
 
 tls_cert = "tls.pem"
 tls_key = "tls.key"
@@ -90,12 +116,12 @@ backup_dir = {backup_dir}
 
     /// For commands on a machine, which ask its own node first. It has no secret, so that all users may read it.
     pub(super) fn machine_client_config(&self, machine: &Machine) -> String {
-        let others = self.founders.iter().filter(|founder| founder.address() != machine.address());
+        let others = self.machines.iter().filter(|other| other.address() != machine.address());
         client_config([machine].into_iter().chain(others)) + &format!("token_file = \"{FIRST_TOKEN}\"\n")
     }
 
     pub(super) fn operator_client_config(&self, token: &str) -> String {
-        client_config(&self.founders) + &format!("token = {}\n", Toml::from(token))
+        client_config(&self.machines) + &format!("token = {}\n", Toml::from(token))
     }
 }
 
@@ -109,7 +135,7 @@ ca = "client-ca.pem"
     )
 }
 
-fn list<'m>(machines: impl IntoIterator<Item = &'m Machine>, text: impl Fn(&Machine) -> String) -> Toml {
+pub(super) fn list<'m>(machines: impl IntoIterator<Item = &'m Machine>, text: impl Fn(&Machine) -> String) -> Toml {
     machines.into_iter().map(text).collect::<Vec<_>>().into()
 }
 

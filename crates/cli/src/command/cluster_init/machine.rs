@@ -7,6 +7,7 @@ use rollcall_api::node_name::host_and_port;
 use rollcall_client::with_sources;
 
 use super::Hosts;
+use super::document::Document;
 
 #[derive(Clone, Debug)]
 pub(super) struct Machine {
@@ -15,6 +16,8 @@ pub(super) struct Machine {
     /// Where others reach it.
     host: String,
     client_port: u16,
+    peer_address: String,
+    pub(super) is_learner: bool,
 }
 
 impl Machine {
@@ -38,7 +41,23 @@ impl Machine {
             Some(IpAddr::V6(ip)) => format!("[{ip}]"),
             _ => host.to_ascii_lowercase(),
         };
-        Ok(Self { hosts, host, client_port })
+        let peer_address = format!("{host}:{}", client_port + 1);
+        Ok(Self { hosts, host, client_port, peer_address, is_learner: false })
+    }
+
+    /// The machine that a `node.toml` describes now.
+    pub(super) fn configured(name: &str, config: &Document) -> Result<Self, String> {
+        let address = |key, listen| config.text(key).or(config.text(listen)).ok_or(format!("{key}: must be given"));
+        Ok(Self {
+            peer_address: address("peer_advertise", "peer_listen")?.to_owned(),
+            is_learner: config.text("node_role").is_some_and(|role| role.eq_ignore_ascii_case("learner")),
+            ..Self::parse(&format!("{name},{}", address("advertise", "listen")?))?
+        })
+    }
+
+    /// What [`Self::parse`] reads.
+    pub(super) fn record(&self) -> String {
+        format!("{},{}", self.name(), self.address())
     }
 
     pub(super) fn name(&self) -> &str {
@@ -55,7 +74,7 @@ impl Machine {
     }
 
     pub(super) fn peer_address(&self) -> String {
-        format!("{}:{}", self.host, self.client_port + 1)
+        self.peer_address.clone()
     }
 
     pub(super) fn endpoint(&self) -> String {

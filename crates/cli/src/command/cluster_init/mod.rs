@@ -1,42 +1,29 @@
 //! `rollcall cluster init`: writes all that the machines of a secure cluster and their operator need.
 
+mod document;
+mod existing;
 mod layout;
 mod machine;
+mod report;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rollcall_server::generate_token;
-use rollcall_server::tls::init::{CertificatePlan, Hosts, NewFile, prepare, write_all};
-use serde::Serialize;
+use rollcall_server::tls::init::{CertificatePlan, Hosts, NewFile, prepare, replace_all, write_all};
 use zeroize::Zeroizing;
 
 use crate::args::ClusterInit;
 use crate::client_config::{FILE_NAME as CLIENT_CONFIG, read_token};
 use crate::failure::Failure;
-use crate::output::{self, Format, Table};
+use crate::output::{self, Format};
 use layout::Layout;
 use machine::Machine;
+use report::Written;
 
 const RECORD: &str = "cluster.toml";
 const FIRST_TOKEN: &str = "first.token";
-
-/// The result, which has no secret.
-#[derive(Serialize)]
-struct Written {
-    new_cluster: bool,
-    founders: usize,
-    client_config: PathBuf,
-    nodes: Vec<WrittenNode>,
-}
-
-#[derive(Serialize)]
-struct WrittenNode {
-    name: String,
-    dir: PathBuf,
-    endpoint: String,
-    peer_address: String,
-}
+const NODE_CONFIG: &str = "node.toml";
 
 pub(super) fn run(args: &ClusterInit, format: Format) -> Result<(), Failure> {
     let (usage, failed) =
@@ -52,10 +39,13 @@ pub(super) fn run(args: &ClusterInit, format: Format) -> Result<(), Failure> {
         return Err(usage(half_a_cluster(dir, created.authorities_existed)));
     }
 
-    let mut layout = if new_cluster { Layout::new(machines.clone()) } else { Layout::read(&record)? };
+    let (mut layout, known) =
+        if new_cluster { (Layout::new(machines.clone()), Vec::new()) } else { existing::read(dir, &args.remove)? };
     layout.data_dir = args.data_dir.clone().unwrap_or(layout.data_dir);
     layout.backup_dir = args.backup_dir.clone().unwrap_or(layout.backup_dir);
+    let kept = change_machines(&mut layout, args, &machines)?;
     check(&layout, &machines).map_err(usage)?;
+    let (changed, updates): (Vec<_>, Vec<_>) = existing::updates(dir, &layout, &kept, &known)?.into_iter().unzip();
 
     let token = if new_cluster { generate_token() } else { Zeroizing::new(read_token(&dir.join(FIRST_TOKEN))?) };
     let token_file = |dir: &Path| NewFile::secret(dir.join(FIRST_TOKEN), format!("{}\n", *token));
@@ -66,27 +56,67 @@ pub(super) fn run(args: &ClusterInit, format: Format) -> Result<(), Failure> {
             NewFile::public(record, layout.record()),
         ]);
     }
-    let mut nodes = Vec::new();
     for machine in &machines {
-        let (name, dir) = (machine.name().to_owned(), dir.join(machine.name()));
+        let dir = dir.join(machine.name());
         files.extend([
-            NewFile::public(dir.join("node.toml"), layout.node_config(machine)),
             NewFile::public(dir.join(CLIENT_CONFIG), layout.machine_client_config(machine)),
             NewFile::public(dir.join("client-ca.pem"), created.client_ca_pem.clone()),
             NewFile::public(dir.join("peer-ca.pem"), created.peer_ca_pem.clone()),
             token_file(&dir),
+            // Last, because it makes the folder a machine.
+            NewFile::public(dir.join(NODE_CONFIG), layout.node_config(machine)),
         ]);
-        nodes.push(WrittenNode { name, dir, endpoint: machine.endpoint(), peer_address: machine.peer_address() });
     }
+    let removed = args.remove.iter().filter(|name| existing::has_folder(dir, name));
+    let removed = removed.map(|name| existing::move_aside(dir, name)).collect::<Result<_, _>>()?;
     write_all(&files).map_err(failed)?;
     // A node does not create this directory. One with an absolute path is on another machine.
     if layout.backup_dir.is_relative() {
-        for path in nodes.iter().map(|node| node.dir.join(&layout.backup_dir)) {
+        for path in machines.iter().map(|machine| dir.join(machine.name()).join(&layout.backup_dir)) {
             fs::create_dir_all(&path).map_err(|source| Failure::Create { path, source })?;
         }
     }
-    let (founders, client_config) = (layout.founders.len(), dir.join(CLIENT_CONFIG));
-    output::show(format, &Written { new_cluster, founders, client_config, nodes }, describe)
+    replace_all(&updates).map_err(failed)?;
+    let written = Written {
+        new_cluster,
+        founders: layout.founders().unwrap_or(0),
+        join: layout.join(),
+        client_config: dir.join(CLIENT_CONFIG),
+        client_config_changed: changed.contains(&dir.join(CLIENT_CONFIG)),
+        nodes: machines.iter().map(|machine| report::NewNode::new(dir, machine)).collect(),
+        kept: kept.iter().map(|machine| report::KeptNode::new(dir, machine, &changed)).collect(),
+        other_peers: layout.other_peers,
+        removed,
+    };
+    output::show(format, &written, report::describe)
+}
+
+/// Applies --remove and --node. Returns the machines that stay.
+fn change_machines(layout: &mut Layout, args: &ClusterInit, new: &[Machine]) -> Result<Vec<Machine>, Failure> {
+    let (dir, names) = (&args.dir, layout.machines.iter().map(Machine::name).collect::<Vec<_>>());
+    let is_removed = |name: &str| args.remove.iter().any(|removed| removed == name);
+    for name in &args.remove {
+        let has_folder = [dir, &dir.join(existing::REMOVED)].iter().any(|dir| existing::has_folder(dir, name));
+        if !has_folder && !names.contains(&name.as_str()) && !layout.other_peers.contains(name) {
+            let what = format!("{} has no machine `{name}` to remove; it has {names:?}", dir.display());
+            return Err(Failure::Usage { what });
+        }
+    }
+    if let Some(name) =
+        new.iter().map(Machine::name).find(|name| existing::has_folder(dir, name) && !is_removed(name))
+    {
+        let what = format!(
+            "{} is there already: leave it out of --node to keep it, or add `--remove {name}` to move its folder away \
+             and write a new one, as for another address; `rollcall tls renew` renews certificates",
+            dir.join(name).display()
+        );
+        return Err(Failure::Conflict { what });
+    }
+    layout.machines.retain(|old| !is_removed(old.name()) && new.iter().all(|new| new.name() != old.name()));
+    layout.other_peers.retain(|peer| !is_removed(peer) && new.iter().all(|new| new.peer_address() != *peer));
+    let kept = layout.machines.clone();
+    layout.machines.extend_from_slice(new);
+    Ok(kept)
 }
 
 /// Machines with new founders or new authorities would never be part of the cluster that the directory is for.
@@ -104,36 +134,21 @@ fn half_a_cluster(dir: &Path, has_authorities: bool) -> String {
 
 fn check(layout: &Layout, machines: &[Machine]) -> Result<(), String> {
     for machine in machines {
-        let mut others = layout.founders.iter().chain(machines).filter(|other| other.name() != machine.name());
+        let mut others = layout.machines.iter().filter(|other| other.name() != machine.name());
         if let Some(other) = others.find(|other| other.shares_port_with(machine)) {
             let [one, other] = [machine, other].map(|machine| format!("{} at {}", machine.name(), machine.address()));
             return Err(format!("{one} and {other} would share a port: a node takes its port and the next one"));
         }
     }
+    let join = layout.join();
+    if let Some((_, twice)) = join.iter().enumerate().find(|(at, peer)| join[..*at].contains(peer)) {
+        return Err(format!("two machines have the peer address {twice}: name the one that has left in --remove"));
+    }
+    if layout.machines.iter().all(|machine| machine.is_learner) {
+        return Err("a cluster needs a machine that votes: name one by --node".to_owned());
+    }
     if layout.backup_dir.starts_with(&layout.data_dir) {
         return Err("--backup-dir must be outside --data-dir, because a lost disk would take both".to_owned());
     }
     Ok(())
-}
-
-fn describe(written: &Written) -> String {
-    let mut table = Table::new(&["NAME", "FOLDER", "ENDPOINT", "PEER ADDRESS"]);
-    for WrittenNode { name, dir, endpoint, peer_address } in &written.nodes {
-        table.row(vec![name.clone(), dir.display().to_string(), endpoint.clone(), peer_address.clone()]);
-    }
-    let mut text = table.render();
-    text += "Copy each folder's files to /etc/rollcall on its machine, readable for the node's user, and start the nodes.\n";
-    let client_config = written.client_config.display();
-    text += &if written.new_cluster {
-        format!("Your commands get endpoints, authority and the first token by --client-config {client_config}\n")
-    } else {
-        format!("They join the existing cluster. Add their endpoints to {client_config}.\n")
-    };
-    if written.new_cluster {
-        text += "Recommended, so that no agent takes another team's name: `rollcall tenant access set strict`\n";
-    }
-    if written.new_cluster && written.founders < 3 {
-        text += "With fewer than three machines, none may fail. Each machine needs its own --node.\n";
-    }
-    text + "Keep the directory, and keep it secret: it renews certificates and adds machines.\n"
 }

@@ -145,7 +145,7 @@ fn host(name: &GeneralName<'_>) -> Option<String> {
 }
 
 /// A running node may read these files. So each is replaced in one step, and keeps its owner and mode.
-fn replace_all(files: &[NewFile]) -> Result<(), InitError> {
+pub fn replace_all(files: &[NewFile]) -> Result<(), InitError> {
     let draft = |file: &NewFile| NewFile {
         path: file.path.with_added_extension("partial"),
         text: file.text.clone(),
