@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rollcall_tests::{Cluster, Node, rollcall, succeeds, wait_until};
-use serde_json::json;
+use serde_json::{Value, json};
 
 const DEADLINE: Duration = Duration::from_secs(120);
 const TTL_MS: u64 = 600_000;
@@ -106,6 +106,121 @@ async fn p17_first_node_without_its_disk_waits_until_it_is_replaced() {
     logs(&nodes[0], "calls this node as its node 4").await;
     nodes[0].ready(DEADLINE).await;
     assert!(nodes[0].api.get("/readyz?verbose").await.body["warnings"].to_string().contains("other_cluster"));
+}
+
+/// All that `rollcall cluster …` prints with these endpoints, whatever its exit code.
+fn printed(at: &[Node], arguments: &[&str]) -> (String, String) {
+    let endpoints: Vec<_> = at.iter().map(Node::client_address).collect();
+    let output = rollcall().arg("cluster").args(arguments).args(["--endpoint", &endpoints.join(",")]).output();
+    let output = output.expect("the program starts");
+    [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("text")).into()
+}
+
+/// The nodes of each of the doctor's findings with this name.
+fn findings(at: &[Node], name: &str) -> Value {
+    let report: Value = serde_json::from_str(&printed(at, &["doctor", "-o", "json"]).0).expect("a report");
+    let named = report["findings"].as_array().into_iter().flatten().filter(|finding| finding["name"] == name);
+    named.map(|finding| finding["nodes"].clone()).collect()
+}
+
+async fn founds_nothing(node: &Node, text: &str) {
+    tokio::select! {
+        () = logs(node, text) => assert_waits(node).await,
+        () = node.ready(2 * DEADLINE) => panic!("the empty node is ready"),
+    }
+}
+
+async fn grown(founders: usize, count: usize) -> Cluster {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut nodes = nodes(directory.path(), count, &[]);
+    set_founders(&mut nodes, founders);
+    let cluster = Cluster::resume(directory, nodes).await;
+    cluster.nodes[0].api.register("kept", TTL_MS).await;
+    voters(&cluster.nodes).await;
+    cluster
+}
+
+#[tokio::test]
+async fn sole_founder_without_its_disk_hears_its_cluster() {
+    let nodes = &mut grown(1, 3).await.nodes;
+    lose_disk(&mut nodes[0]);
+    nodes[0].start();
+    founds_nothing(&nodes[0], "`rollcall cluster replace").await;
+    operate(&nodes[1], &["replace", &nodes[0].peer_address()]);
+    voters(nodes).await;
+}
+
+#[tokio::test]
+async fn doctor_names_unsafe_founders_until_they_are_corrected() {
+    let nodes = &mut grown(1, 3).await.nodes;
+    assert_eq!(findings(nodes, "founds_alone"), json!([[1]]));
+    assert_eq!(findings(nodes, "voter_not_founder"), json!([[1, 2, 3]]));
+
+    set_founders(nodes, 3);
+    let by_name: Vec<_> = nodes.iter().map(|node| node.peer_address().replace("127.0.0.1", "localhost")).collect();
+    nodes[0].set_variable("ROLLCALL_JOIN", Some(&by_name.join(",")));
+    nodes.iter_mut().for_each(Node::kill9);
+    nodes.iter_mut().for_each(Node::start);
+    voters(nodes).await;
+    let (report, _) = printed(nodes, &["doctor"]);
+    assert!(!report.contains("founder"), "{report}");
+
+    operate(&nodes[1], &["remove", "1"]);
+    nodes[0].wait_for_exit(DEADLINE).await;
+    voters(&nodes[1..]).await;
+    assert_eq!(findings(nodes, "founder_not_member"), json!([[2, 3]]));
+}
+
+#[tokio::test]
+async fn node_with_bootstrap_and_endpoint_of_no_member_are_named() {
+    let mut cluster = Cluster::start(2).await;
+    let gone = Node::new(cluster.directory(), "gone", Vec::new());
+    let expected = format!("no member is at {}", gone.client_address());
+    cluster.nodes.push(gone);
+    let (_, told) = printed(&cluster.nodes, &["wait", "--ready", "--timeout", "1s"]);
+    assert!(told.contains(&expected), "{told}");
+    assert_eq!(findings(&cluster.nodes, "founds_alone"), json!([[1]]));
+}
+
+#[tokio::test]
+async fn empty_founders_hear_a_later_node_that_was_recovered_or_restored() {
+    for restores in [false, true] {
+        let nodes = &mut grown(2, 3).await.nodes;
+        let (data_dir, own) = (nodes[2].data_dir(), nodes[2].peer_address());
+        let backup = data_dir.with_extension("backup");
+        operate(&nodes[2], &["backup", backup.to_str().unwrap()]);
+        nodes[..2].iter_mut().for_each(lose_disk);
+        let mut command = rollcall();
+        if restores {
+            lose_disk(&mut nodes[2]);
+            command.args(["cluster", "restore"]).arg(&backup);
+        } else {
+            nodes[2].kill9();
+            command.args(["cluster", "recover", "--yes"]);
+        }
+        command.args(["--advertise", &nodes[2].client_address(), "--peer-advertise", &own]);
+        command.env("ROLLCALL_JOIN", format!("{},{}", nodes[0].peer_address(), nodes[1].peer_address()));
+        let told = command.env("ROLLCALL_DATA_DIR", data_dir).env("ROLLCALL_BOOTSTRAP_EXPECT", "2").output().unwrap();
+        assert!(told.status.success(), "{told:?}");
+
+        // The operator ignores the warning.
+        nodes[2].start();
+        nodes[2].ready(DEADLINE).await;
+        nodes[..2].iter_mut().for_each(Node::start);
+        for node in &nodes[..2] {
+            founds_nothing(node, &format!("or else `rollcall cluster add {}`", node.peer_address())).await;
+        }
+        assert!(String::from_utf8_lossy(&told.stderr).contains(&format!("add {own} to `join`")), "{told:?}");
+        assert_eq!(findings(nodes, "no_member"), json!([[], []]));
+
+        // So it is if a founder is gone for good.
+        nodes[..2].iter_mut().for_each(Node::kill9);
+        nodes[0].start();
+        founds_nothing(&nodes[0], "or else `rollcall cluster add").await;
+        operate(&nodes[2], &["add", &nodes[0].peer_address()]);
+        nodes[1].start();
+        voters(nodes).await;
+    }
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use rollcall_client::Client;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{backup, client, cluster_status, doctor, join_token, keep, members, offline, upgrade};
+use super::{backup, client, cluster_status, contacts, doctor, join_token, keep, members, offline, upgrade};
 use crate::args::{Cluster, Global, Wait};
 use crate::failure::Failure;
 use crate::output;
@@ -29,7 +29,12 @@ pub(super) async fn run(global: &Global, command: &Cluster) -> Result<(), Failur
         Cluster::Upgrade(args) => upgrade::run(global, args).await,
         Cluster::JoinToken(args) => join_token::run(global, &client(global)?, args).await,
         Cluster::Wait(args) => {
-            wait(&client(global)?, args, global.timeout.unwrap_or(WAIT_TIMEOUT_DEFAULT)).await?;
+            let client = client(global)?;
+            let mut waited = wait(&client, args, global.timeout.unwrap_or(WAIT_TIMEOUT_DEFAULT)).await;
+            if let Err(Failure::NotReady { missing, .. }) = &mut waited {
+                missing.extend(no_members(global, &client).await);
+            }
+            waited?;
             output::show(global.output, &json!({ "ready": true }), |_| "ready\n".to_owned())
         }
         Cluster::Doctor(args) => doctor::run(global, args).await,
@@ -57,6 +62,20 @@ pub(super) async fn wait(client: &Client, wanted: &Wait, timeout: Duration) -> R
         }
         tokio::time::sleep(POLL_PAUSE.min(left)).await;
     }
+}
+
+/// Names the endpoints that are no members. If none is one, they may all be forwarded ports.
+async fn no_members(global: &Global, client: &Client) -> Option<String> {
+    if global.endpoints().count() < 2 {
+        return None;
+    }
+    let cluster = client.with_timeout(PROBE_TIMEOUT).cluster_report().await.ok()?;
+    let (members, others): (Vec<_>, Vec<_>) =
+        global.endpoints().map(String::as_str).partition(|endpoint| contacts::is_member(&cluster, endpoint));
+    (!members.is_empty() && !others.is_empty()).then(|| {
+        let others = others.join(", ");
+        format!("; no member is at {others}: take a node that has left out of --endpoint or client.toml")
+    })
 }
 
 /// Returns what the cluster still lacks, if anything.

@@ -20,6 +20,12 @@ pub(super) fn endpoint_of(global: &Global, api_address: &str) -> String {
     format!("{}{api_address}", if is_secure { "https://" } else { "" })
 }
 
+/// Whether an endpoint is the address of a member.
+pub(super) fn is_member(cluster: &ClusterReport, endpoint: &str) -> bool {
+    let address = endpoint.split_once("://").map_or(endpoint, |(_, address)| address).trim_end_matches('/');
+    cluster.status.members.iter().any(|member| rollcall_api::node_name::means(address, &member.api_address))
+}
+
 /// A client that asks only this endpoint.
 pub(super) fn client_of(global: &Global, endpoint: &str) -> Option<Client> {
     build(builder(global, global.tenant.as_deref()).ok()?.only_endpoint(endpoint)).ok()
@@ -95,8 +101,9 @@ fn remedy(cause: PeerCause, node: &str) -> String {
         PeerCause::Starting => "it is starting; if this lasts, its log says what it waits for".to_owned(),
         PeerCause::Empty => format!("if its disk is only not mounted, mount it and restart the node; else {replace}"),
         PeerCause::OtherCluster => format!(
-            "a node of another cluster has its address; if that was founded by mistake, stop it, remove `bootstrap` \
-             from its settings, start it on an empty data directory, and then {replace}"
+            "a node of another cluster has its address; `rollcall discover` at both shows which has your registry; if \
+             this cluster has it, stop that node, remove `bootstrap` from its settings, move its data aside, start it, \
+             and then {replace}"
         ),
         PeerCause::OtherNode => format!(
             "another node has its address: start it at an address of its own; if it is gone for good and is not being \

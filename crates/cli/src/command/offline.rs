@@ -7,7 +7,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use futures_util::Stream;
-use rollcall_api::{CLIENT_PORT, PEER_PORT};
+use rollcall_api::{CLIENT_PORT, PEER_PORT, node_name};
 use rollcall_server::offline::{
     self, BackupError, BackupSummary, Epoch, FEATURE_LEVEL, Member, Quarantine, Recovery, RecoveryPlan,
 };
@@ -169,6 +169,7 @@ pub(super) async fn restore(global: &Global, args: &Restore) -> Result<(), Failu
         node_id: restored.node_id,
         epoch: restored.epoch.0,
     };
+    warn_unless_founder(location.founders.as_deref(), &peer_advertise);
     let answer = Restored { cluster, backup: restored.backup.into() };
     output::show(global.output, &answer, |Restored { cluster, backup }| {
         let mut text = output::fields(&[
@@ -184,9 +185,23 @@ pub(super) async fn restore(global: &Global, args: &Restore) -> Result<(), Failu
 fn next_steps(data_dir: &Path, peer_address: &str) -> String {
     output::fields(&[
         ("next", format!("rollcall serve --data-dir {} …", data_dir.display())),
-        ("", format!("then further nodes, each with an empty directory: rollcall serve --join {peer_address} …")),
-        ("", "nodes with `bootstrap_expect` keep their settings".to_owned()),
+        ("", format!("then further nodes, with any old data moved aside: rollcall serve --join {peer_address} …")),
+        ("", format!("each needs {peer_address} in `join`, and no `bootstrap`, or they may found an empty cluster")),
     ])
+}
+
+/// The other nodes probably have the same founders, and ask no other node for its data.
+fn warn_unless_founder(founders: Option<&[String]>, peer_address: &str) {
+    let Some(founders) = founders else { return };
+    if !founders.iter().any(|founder| node_name::means(founder, peer_address)) {
+        output::note(&format!(
+            "warning: this node is none of the founders ({}), which may found an empty cluster without it: before you \
+             start them, add {peer_address} to `join` at all nodes, and set `bootstrap_expect = {}`; `rollcall cluster \
+             init DIR` writes such files",
+            founders.join(", "),
+            founders.len() + 1
+        ));
+    }
 }
 
 /// What a recovery would do, or has done.
@@ -321,6 +336,9 @@ pub(super) fn recover(global: &Global, args: &Recover) -> Result<(), Failure> {
         replaces: None,
         feature_level: FEATURE_LEVEL,
     });
+    if let Some(member) = &member {
+        warn_unless_founder(location.founders.as_deref(), &member.peer_address);
+    }
     let mut plan = Plan::from(recovery.plan());
     let text = describe(recovery.plan(), member.as_ref());
     if args.dry_run {

@@ -54,6 +54,10 @@ pub(super) async fn run(global: &Global, args: &TokenReset) -> Result<(), Failur
     output::note(
         "note: all tokens that administer all tenants were revoked; this is the new one, and it is shown only once",
     );
+    output::note(
+        "note: after `cluster init`, put it into /etc/rollcall/first.token on each machine, into each first.token in \
+         that command's directory, and as `token` into its client.toml and your copies of that",
+    );
     output::show(global.output, &json!({ "token": token }), |_| format!("{token}\n"))
 }
 

@@ -20,6 +20,12 @@ impl Config {
                 ("peer", is_open(&self.peer_listen, are_peers_known)),
             ],
             shared_settings: self.shared_settings(),
+            start: [
+                ("bootstrap", self.bootstrap.to_string()),
+                ("bootstrap_expect", self.bootstrap_expect.unwrap_or(0).to_string()),
+                ("join", self.join.join(",")),
+                ("replace_lost", self.replace_lost.to_string()),
+            ],
         }
     }
 

@@ -18,6 +18,8 @@ pub(crate) struct Description {
     pub(crate) open_ports: [(&'static str, bool); 2],
     /// The values of the settings that should be the same at all nodes.
     pub(crate) shared_settings: Vec<(&'static str, String)>,
+    /// The settings that decide what the node does on an empty directory.
+    pub(crate) start: [(&'static str, String); 4],
 }
 
 impl Collector for Description {
@@ -26,6 +28,8 @@ impl Collector for Description {
         let boot = std::fs::read(BOOT_ID).map_or_else(|_| String::new(), |id| format!("{:016x}", xxh3_64(&id)));
         let help = "Always 1. Nodes with the same `boot` share a machine. The operator named the `zone`.";
         writer.gauges("machine_info", help, None, [([("boot", boot), ("zone", self.zone.clone())], 1.0)])?;
+        let help = "Always 1. The labels are the settings that decide what the node does on an empty directory.";
+        writer.gauges("start_info", help, None, [(self.start.clone(), 1.0)])?;
         let ports =
             self.open_ports.map(|(port, is_open)| ([("port", port.to_owned())], f64::from(u8::from(is_open))));
         let help = "1 if everyone who reaches a port can use it: beyond loopback, without TLS or without identity.";

@@ -9,7 +9,9 @@ use rollcall_client::api::{ClusterReport, ConnectionsResponse};
 use rollcall_client::{Client, Error, with_sources};
 
 use super::facts::{Facts, Node};
+use super::founders::Start;
 use super::metrics::Metrics;
+use super::waiting;
 use crate::args::Global;
 use crate::command::{attempt, client, contacts};
 use crate::failure::Failure;
@@ -39,13 +41,29 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
     let members: Vec<_> = members.filter(|endpoint| !given.contains(endpoint)).collect();
     views.extend(ask_all(global, &members).await);
 
+    // Other rules explain a silent member.
+    let is_known = |endpoint: &String| {
+        views.iter().any(|view| view.endpoint == *endpoint) || contacts::is_member(&cluster, endpoint)
+    };
+    let unknown = given.iter().filter(|endpoint| !is_known(endpoint));
+    let unknown =
+        join_all(unknown.map(|endpoint| async move { (endpoint, waiting::examine(global, endpoint).await) }));
+    let (mut waiting, mut missing) = (Vec::new(), Vec::new());
+    for (endpoint, finding) in unknown.await {
+        match finding.filter(|finding| finding.name == waiting::NO_MEMBER) {
+            Some(finding) => waiting.push(finding),
+            None => missing.push(format!("{endpoint}, which gives no status, and is the address of no member")),
+        }
+    }
+
     let (mut own, mut strangers) = (BTreeMap::new(), BTreeMap::new());
     for view in views {
         let status = &view.cluster.status;
         if status.cluster_id == cluster.status.cluster_id {
             own.entry(status.node_id).or_insert(view);
         } else {
-            strangers.entry((status.cluster_id.clone(), status.node_id)).or_insert(view.endpoint);
+            let described = format!("{} (epoch {}, revision {})", view.endpoint, status.epoch, status.revision);
+            strangers.entry((status.cluster_id.clone(), status.node_id)).or_insert(described);
         }
     }
     // A node that is cut off would blame all others, so the leader's view counts.
@@ -55,7 +73,6 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
     });
     let (client, cluster) = best.map_or((&client, cluster), |view| (&view.client, view.cluster.clone()));
 
-    let mut missing = Vec::new();
     // Before the health, because it makes the nodes read changed certificates.
     let connections = match contacts::check(global, client).await {
         Ok(connections) => {
@@ -87,7 +104,8 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
         }
     };
     let strangers = strangers.into_values().collect();
-    let facts = Facts { cluster, connections, nodes, strangers, tokens, config: None, now: Timestamp::now() };
+    let facts =
+        Facts { cluster, connections, nodes, strangers, waiting, tokens, config: None, now: Timestamp::now() };
     Ok((facts, missing))
 }
 
@@ -118,7 +136,12 @@ async fn examine(view: &View) -> (Node, Vec<String>) {
         missing.push(format!("the {what} of node {}: {}", status.node_id, with_sources(error)));
     };
     let health = health.inspect_err(|error| note("health", error)).unwrap_or_default();
-    let metrics = metrics.inspect_err(|error| note("metrics", error)).unwrap_or_default();
-    let node = Node { health, metrics: Metrics::parse(&metrics) };
-    (node, missing)
+    let text = metrics.inspect_err(|error| note("metrics", error)).unwrap_or_default();
+    let metrics = Metrics::parse(&text);
+    let start = Start::read(&metrics, status.node_id, &status.members).await;
+    if start.is_none() && !text.is_empty() {
+        let node = status.node_id;
+        missing.push(format!("whether node {node} would found a cluster on a new disk: its version does not say"));
+    }
+    (Node { health, metrics, start }, missing)
 }

@@ -7,6 +7,7 @@ use rollcall_client::Health;
 use rollcall_client::api::{ClusterReport, ConnectionsResponse, MemberInfo, Role, TokenInfo, WithMoreVerbs};
 use serde::Serialize;
 
+use super::founders::Start;
 use super::metrics::Metrics;
 use crate::command::config::CheckedFile;
 
@@ -17,8 +18,10 @@ pub(super) struct Facts {
     pub(super) connections: ConnectionsResponse,
     /// The nodes that answered, by number.
     pub(super) nodes: BTreeMap<u64, Node>,
-    /// Given endpoints that belong to another cluster.
+    /// Given endpoints that belong to another cluster, each with the state of its registry.
     pub(super) strangers: Vec<String>,
+    /// What given endpoints without a cluster wait for.
+    pub(super) waiting: Vec<Finding>,
     pub(super) tokens: Vec<WithMoreVerbs<TokenInfo>>,
     /// A node's configuration file, if the operator named one.
     pub(super) config: Option<CheckedFile>,
@@ -30,6 +33,7 @@ pub(super) struct Facts {
 pub(super) struct Node {
     pub(super) health: Health,
     pub(super) metrics: Metrics,
+    pub(super) start: Option<Start>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use jiff::Timestamp;
+use rollcall_api::node_name::host_and_port;
 use rollcall_client::api::{MemberInfo, Role};
 
 use super::facts::{Facts, Finding, Severity, group, name_nodes};
@@ -126,6 +127,11 @@ fn host(member: &MemberInfo) -> &str {
     member.peer_address.rsplit_once(':').map_or(&*member.peer_address, |(host, _)| host)
 }
 
+pub(super) fn is_loopback(address: &str) -> bool {
+    let (host, _) = host_and_port(address);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
 /// The machine of a voter: as its kernel identifies it, or else the host of its address.
 fn machine(facts: &Facts, voter: &MemberInfo) -> String {
     let node = facts.nodes.get(&voter.node_id);
@@ -141,12 +147,12 @@ fn machine_with_quorum(facts: &Facts) -> Option<Vec<u64>> {
 
 fn shared_machine(facts: &Facts) -> Vec<Finding> {
     let Some(nodes) = machine_with_quorum(facts) else { return Vec::new() };
-    let is_loopback = |voter: &MemberInfo| {
-        let host = host(voter).trim_matches(['[', ']']);
-        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
-    };
     // On loopback, it is a trial.
-    let severity = if facts.voters().all(is_loopback) { Severity::Advice } else { Severity::Warning };
+    let severity = if facts.voters().all(|voter| is_loopback(&voter.peer_address)) {
+        Severity::Advice
+    } else {
+        Severity::Warning
+    };
     let what = format!("{} share a machine; if it fails, nothing can be written", name_nodes(&nodes));
     let help = "run each voter on a machine of its own; in Kubernetes, see `podAntiAffinity`";
     vec![Finding::new(severity, "quorum_on_one_machine", what, help).at(nodes)]
@@ -234,8 +240,13 @@ fn settings(facts: &Facts) -> Vec<Finding> {
 
 fn strangers(facts: &Facts) -> Vec<Finding> {
     let finding = |endpoint: &String| {
-        let what = format!("{endpoint} is a node of another cluster than {}", facts.cluster.status.cluster_id);
-        let help = "name nodes of one cluster in --endpoint; if that cluster was founded by mistake, stop its node";
+        let own = &facts.cluster.status;
+        let what = format!(
+            "{endpoint} is a node of another cluster than {} (epoch {}, revision {})",
+            own.cluster_id, own.epoch, own.revision
+        );
+        let help = "name nodes of one cluster in --endpoint; if one was founded by mistake, `rollcall discover` at \
+                    both shows which has your registry: stop the nodes of the other, and move their data aside";
         Finding::new(Severity::Critical, "two_clusters", what, help)
     };
     facts.strangers.iter().map(finding).collect()

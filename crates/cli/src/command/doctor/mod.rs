@@ -1,11 +1,13 @@
 //! `rollcall cluster doctor`: says what an experienced operator would do about a cluster.
 //!
 //! [`collect`] asks the nodes, and changes nothing. Each rule is a function from [`facts`] to findings. The rules in
-//! [`members`] judge the cluster as a whole, and those in [`condition`] its nodes and their work.
+//! [`members`] judge the cluster as a whole, those in [`founders`] what follows a lost disk, and those in
+//! [`condition`] its nodes and their work.
 
 mod collect;
 mod condition;
 mod facts;
+mod founders;
 mod members;
 mod metrics;
 #[cfg(test)]
@@ -49,8 +51,9 @@ pub(super) async fn run(global: &Global, args: &Doctor) -> Result<(), Failure> {
 }
 
 fn judge(facts: &Facts) -> Vec<Finding> {
-    let rules = members::RULES.iter().chain(condition::RULES);
+    let rules = members::RULES.iter().chain(founders::RULES).chain(condition::RULES);
     let mut findings: Vec<_> = rules.flat_map(|rule| rule(facts)).collect();
+    findings.extend(facts.waiting.iter().cloned());
     findings.sort();
     findings
 }

@@ -8,7 +8,7 @@ use super::facts::{Finding, Severity};
 use crate::args::Global;
 use crate::command::contacts;
 
-const NO_MEMBER: &str = "no_member";
+pub(super) const NO_MEMBER: &str = "no_member";
 
 /// One finding for each endpoint. None if no node waits, or if a member answers: then the fault is another one.
 pub(super) async fn findings(global: &Global) -> Option<Vec<Finding>> {
@@ -18,7 +18,7 @@ pub(super) async fn findings(global: &Global) -> Option<Vec<Finding>> {
     found.iter().any(|finding| finding.name == NO_MEMBER).then_some(found)
 }
 
-async fn examine(global: &Global, endpoint: &str) -> Option<Finding> {
+pub(super) async fn examine(global: &Global, endpoint: &str) -> Option<Finding> {
     let (name, what, help) = match impatient(&contacts::client_of(global, endpoint)?).cluster_status().await {
         Ok(_) => return None,
         Err(Error::Refused { problem, .. }) => {
