@@ -1,4 +1,4 @@
-//! Runs the lines of the page "Three secure machines" as they are, in a network of this test's own.
+//! Runs the lines of the pages about secure machines as they are, in a network of this test's own.
 //!
 //! A machine is a mount namespace with its own `/etc` and `/var/lib`, and with what the package installs. `ssh` enters
 //! it. The test does the work of systemd: it runs the commands of the shipped unit, as the unit's user.
@@ -16,7 +16,9 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 const DEADLINE: Duration = Duration::from_secs(90);
-const HOSTS: [&str; 4] = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"];
+const HOSTS: [&str; 6] = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5", "10.0.0.6"];
+
+const REGISTER: &str = "register --id web-1 --name web --url http://10.0.0.1:1 --ttl-ms 600000";
 
 const SSH: &str = r#"#!/bin/sh
 [ "$1" = -l ] && shift 2
@@ -53,7 +55,7 @@ fn put(path: &Path, text: &str) {
 }
 
 struct Machines {
-    nodes: [Process; 4],
+    nodes: [Process; HOSTS.len()],
     /// The operator's home, with a folder for each machine.
     home: TempDir,
     program: PathBuf,
@@ -118,6 +120,50 @@ impl Machines {
         let service = format!("(cd /var/lib; install -d -o {user} -m {mode} {dirs}); {check}; exec {serve}");
         let (command, journal) = (self.shell(&format!("exec ssh {} '{service}'", HOSTS[at])), self.journal_path(at));
         self.nodes[at].start(command, &journal);
+    }
+
+    /// Sets up three machines, and registers `web-1`. Returns its agent's token.
+    async fn set_up(&mut self) -> String {
+        let printed = self.follow(&blocks(&shipped("docs/operate/production.md"))[..2].concat()).await;
+        self.run(&format!("rollcall {REGISTER}")).await;
+        printed.lines().find(|line| line.starts_with("rctoken-")).expect("a token").to_owned()
+    }
+
+    /// Follows the block of a page that has this text.
+    async fn follow_block(&mut self, page: &str, text: &str) -> String {
+        let page = shipped(&format!("docs/operate/{page}"));
+        self.follow(&blocks(&page).into_iter().find(|lines| lines.concat().contains(text)).expect(text)).await
+    }
+
+    /// Copies these files or folders to a machine.
+    async fn copy(&self, files: &str, at: usize) {
+        self.run(&format!("rsync -aI --chown=root:rollcall --chmod=D755,g+r {files} {}:/etc/rollcall/", HOSTS[at]))
+            .await;
+    }
+
+    async fn lose_disk(&mut self, at: usize) {
+        if self.nodes[at].is_running() {
+            self.nodes[at].kill9();
+        }
+        self.run(&format!("rm -r {0}/lib/* {0}/journal", HOSTS[at])).await;
+    }
+
+    async fn assert_waits(&self, at: usize, text: &str) {
+        wait_until(text, DEADLINE, || async {
+            let journal = self.journal(at);
+            assert!(!journal.contains("founding a cluster"), "{} founds a cluster", HOSTS[at]);
+            journal.contains(text).then_some(())
+        })
+        .await;
+    }
+
+    async fn assert_has_registry(&self, at: usize) {
+        let token = fs::read_to_string(self.path(HOSTS[at]).join("etc/rollcall/first.token")).expect("a token");
+        let api =
+            Api::with_ca(&format!("{}:7900", HOSTS[at]), &self.path("prod/client-ca.pem")).with_token(token.trim());
+        let ids =
+            wait_until("the node answers", DEADLINE, || async { api.ids("consistency=linearizable").await.ok() });
+        assert_eq!(ids.await, ["web-1"]);
     }
 
     fn journal_path(&self, at: usize) -> PathBuf {
@@ -216,6 +262,101 @@ async fn p17_page_sets_up_machines_that_survive_a_lost_disk() {
     printed.extend((0..HOSTS.len()).map(|at| machines.journal(at)));
     let secret = token.rsplit('-').next().expect("a secret");
     assert!(!printed.contains(secret) && !printed.contains("PRIVATE KEY"), "{printed}");
+}
+
+#[tokio::test]
+async fn p17_cluster_that_grew_from_one_machine_survives_the_loss_of_its_disk() {
+    let Some(mut machines) = machines().await else { return };
+    let rollcall = "rollcall --client-config prod/client.toml";
+    machines.run("rollcall cluster init prod --node n1,10.0.0.1").await;
+    machines.copy("prod/n1/", 0).await;
+    machines.start(0);
+    machines.run(&format!("{rollcall} cluster wait --ready; {rollcall} {REGISTER}")).await;
+    let printed = machines.run("rollcall cluster init prod --node n2,10.0.0.2 --node n3,10.0.0.3").await;
+    for file in printed.split_whitespace().filter(|word| word.starts_with("prod/n1/")) {
+        machines.copy(file, 0).await;
+    }
+    for at in [1, 2] {
+        machines.copy(&format!("prod/n{}/", at + 1), at).await;
+        machines.start(at);
+    }
+    machines.run(&format!("{rollcall} cluster wait --ready --voters 3")).await;
+
+    // No node calls the first one, so only its settings protect it.
+    machines.nodes[1..3].iter_mut().for_each(Process::kill9);
+    machines.lose_disk(0).await;
+    machines.start(0);
+    machines.assert_waits(0, "waiting for all founders").await;
+    (1..3).for_each(|at| machines.start(at));
+    machines.assert_waits(0, "is a voter at").await;
+    machines.run(&format!("{rollcall} cluster replace n1")).await;
+    machines.assert_has_registry(0).await;
+}
+
+#[tokio::test]
+async fn p17_first_machines_wait_for_the_recovery_of_a_later_one() {
+    let Some(mut machines) = machines().await else { return };
+    machines.set_up().await;
+    machines.follow_block("production.md", "--node n4").await;
+    machines.assert_has_registry(3).await;
+    machines.nodes[..4].iter_mut().for_each(Process::kill9);
+    for at in 0..3 {
+        machines.lose_disk(at).await;
+        machines.start(at);
+    }
+    machines.assert_waits(2, "10.0.0.4:7901").await;
+    machines.run("ssh 10.0.0.4 rollcall cluster recover --yes --config /etc/rollcall/node.toml").await;
+    machines.start(3);
+    machines.assert_has_registry(0).await;
+}
+
+#[tokio::test]
+async fn page_restores_a_cluster_on_new_machines_with_its_authorities_and_tokens() {
+    let Some(mut machines) = machines().await else { return };
+    let agent = machines.set_up().await;
+    let revoked = machines.run("cp prod/client-ca.pem old-ca.pem; cat prod/first.token").await;
+    assert!(machines.follow_block("tokens.md", "token reset").await.contains("/etc/rollcall/first.token"));
+    machines.run("ssh 10.0.0.2 rollcall token list; rollcall cluster backup roll.backup").await;
+    machines.nodes[..3].iter_mut().for_each(Process::kill9);
+
+    assert!(machines.follow_block("new-machines.md", "cluster restore").await.contains("web-1"));
+    for (at, host) in HOSTS.iter().enumerate().skip(3) {
+        machines.assert_has_registry(at).await;
+        let api = |token| Api::with_ca(&format!("{host}:7900"), &machines.path("old-ca.pem")).with_token(token);
+        assert_eq!(api(&agent).ids("").await.expect("a list"), ["web-1"]);
+        assert_eq!(api(revoked.trim()).get("/api/services").await.refused(401), "token_revoked");
+    }
+    let found = machines.run("rollcall cluster doctor || true").await;
+    assert!(!found.contains("`join`") && !found.contains("would found"), "{found}");
+
+    machines.lose_disk(3).await;
+    machines.start(3);
+    machines.assert_waits(3, "is a voter at").await;
+    machines.run("rollcall cluster replace n4").await;
+    machines.assert_has_registry(3).await;
+
+    for at in 3..6 {
+        machines.lose_disk(at).await;
+    }
+    (3..6).for_each(|at| machines.start(at));
+    machines.assert_waits(3, "no node in `join` is a member").await;
+}
+
+#[tokio::test]
+async fn page_moves_a_cluster_to_new_machines_that_take_further_ones() {
+    let Some(mut machines) = machines().await else { return };
+    machines.set_up().await;
+    machines.follow_block("new-machines.md", "--voters 6").await;
+    machines.follow_block("new-machines.md", "cluster keep").await;
+    let found = machines.run("! rollcall cluster doctor").await;
+    assert!(found.contains("no members: 10.0.0.1:7901, 10.0.0.2:7901, 10.0.0.3:7901"), "{found}");
+
+    machines.run("rollcall cluster remove n6; rollcall cluster init prod --remove n6 --node n6,10.0.0.1").await;
+    machines.lose_disk(0).await;
+    machines.copy("prod/n6/", 0).await;
+    machines.start(0);
+    machines.run("rollcall --client-config prod/client.toml cluster wait --ready --voters 3").await;
+    machines.assert_has_registry(0).await;
 }
 
 #[tokio::test]
