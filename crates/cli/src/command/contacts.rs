@@ -94,7 +94,9 @@ fn remedy(cause: PeerCause, node: &str) -> String {
          and then {replace}; add the new peer address if it differs"
     );
     match cause {
-        PeerCause::Down => format!("start the node again; {if_gone}"),
+        PeerCause::Down => {
+            format!("start the node again; if it ends, keep its directory and read its log; {if_gone}")
+        }
         PeerCause::Network => {
             format!("check its machine, its host name, and the network to its peer port; {if_gone}")
         }

@@ -59,14 +59,14 @@ pub enum PeerRoute {
     Founding = 19,
     /// Like `Join`, in place of the voter that had the node's address.
     JoinInstead = 20,
-    /// A member tells a node in its `join` that its cluster exists.
-    Presence = 30,
     /// Asks a member why it does not reach others, or to connect to them anew.
     Contacts = 25,
     /// Asks a member for the digest of its state, and for what it knows about the sender's log.
     Compare = 26,
     /// Before a snapshot, the leader shows where its terms begin and end.
     Terms = 27,
+    /// A member tells a node in its `join` that its cluster exists.
+    Presence = 30,
 }
 
 impl PeerRoute {

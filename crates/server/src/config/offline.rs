@@ -86,11 +86,12 @@ impl Config {
                 "not_a_founder",
                 format!("lacks {own}, so the founders may found an empty cluster beside this node's data"),
             )
+        } else if is_founder && self.node_role == NodeRole::Learner {
+            ("learner_founder", format!("names {own}, a learner, so the founders cannot found a new cluster"))
         } else {
             return None;
         };
-        let help =
-            "with several machines, name all in `join` and `bootstrap_expect`, as `rollcall cluster init DIR` does";
+        let help = "with several machines, name all voters in `join` and `bootstrap_expect`, as `rollcall cluster init DIR` does";
         Some(Risk { name, what: self.sources.message("join", &what), help })
     }
 }

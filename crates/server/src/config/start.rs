@@ -38,10 +38,9 @@ impl Config {
         if let Some((_, twice)) = self.join.iter().enumerate().find(|(at, peer)| self.join[..*at].contains(peer)) {
             fault("join", &format!("names the founder {twice} twice"));
         }
-        if self.node_role == NodeRole::Learner && self.join.contains(self.own_peer_address()) {
-            let message = "must be voter, because this node is one of the founders in join; take a learner out of \
-                           join at all nodes, as `rollcall cluster init DIR` does";
-            fault("node_role", message);
+        // Beside other founders, a learner can still join their cluster.
+        if self.node_role == NodeRole::Learner && self.join.iter().eq([self.own_peer_address()]) {
+            fault("node_role", "must be voter, because this node is the only founder in join");
         }
     }
 
