@@ -69,6 +69,6 @@ pub use peer::{ByteStream, Cause, Diagnosis, PeerRefusal, PeerRoute, SentFlag, T
 pub use read::barrier::{BarrierError, Consistency, DigestError, Freshness};
 pub use replica::{Applied, Check, Replica};
 pub use rollcall_storage::meter;
-pub use rollcall_storage::{Backup, ClusterId, Member, NodeId, StateHandle, StateSummary};
+pub use rollcall_storage::{Backup, ClusterId, Member, NodeId, StateHandle, StateSummary, store_files_max};
 pub use token_secret::TokenSecret;
 pub use write::queue::{BatchTimings, SubmitError};

@@ -41,7 +41,7 @@ pub use open::{OpenError, Stores, open, open_simulated};
 pub use quarantine::{Quarantine, Quarantined};
 #[cfg(any(test, fuzzing))]
 pub use rocks::fuzz;
-pub use rocks::{DatabaseError, UnflushedError};
+pub use rocks::{DatabaseError, UnflushedError, store_files_max};
 pub use state::{
     Backup, BackupError, BackupSummary, Backups, CheckpointBuilder, GenerationError, ReceiveError, RestoreStateError,
     SnapshotData, SnapshotError, SnapshotReceiver, StateHandle, StateMachine, StateMeters, StateOpenError,

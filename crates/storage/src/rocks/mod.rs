@@ -12,6 +12,7 @@ mod unflushed;
 use std::path::Path;
 
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBPath, DBRecoveryMode, LogLevel, Options};
+use rustix::process::{Resource, getrlimit};
 
 pub(crate) use database::Database;
 pub use database::DatabaseError;
@@ -27,10 +28,15 @@ pub(crate) const READAHEAD_BYTES: usize = 1 << 20;
 /// RocksDB hands a long write to the disk in steps of this size. Otherwise the disk would get tens of megabytes at
 /// once, and a flush of the log would wait for all of them.
 const WRITEBACK_BYTES: u64 = 256 << 10;
-/// Per database.
-const OPEN_FILES_MAX: i32 = 128;
+/// The log, the state, and the next state while a snapshot arrives.
+const DATABASES_MAX: usize = 3;
 /// Disk space that RocksDB reserves for a new MANIFEST, which needs a few kilobytes.
 const MANIFEST_BYTES: usize = 64 << 10;
+
+/// How many files the databases keep open in a process that may open `files`. RocksDB takes no limit below 20.
+pub fn store_files_max(files: usize) -> usize {
+    DATABASES_MAX * (files / 32).clamp(20, 128)
+}
 
 /// Options that both databases share. `path` is the database's directory.
 pub(crate) fn options(path: &Path, create: bool) -> Result<Options, rocksdb::Error> {
@@ -45,7 +51,11 @@ pub(crate) fn options(path: &Path, create: bool) -> Result<Options, rocksdb::Err
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_bytes_per_sync(WRITEBACK_BYTES);
     options.set_wal_bytes_per_sync(WRITEBACK_BYTES);
-    options.set_max_open_files(OPEN_FILES_MAX);
+    let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
+    let open_files = store_files_max(files.unwrap_or(usize::MAX)) / DATABASES_MAX;
+    options.set_max_open_files(i32::try_from(open_files).expect("it is at most 128"));
+    // Each of the usual 64 shards would keep a file open, whatever the limit is.
+    options.set_table_cache_num_shard_bits(0);
     options.set_max_background_jobs(2);
     // By default, RocksDB starts fifteen more threads to open a few files.
     options.set_max_file_opening_threads(1);
