@@ -16,7 +16,9 @@ use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
+use tokio_util::either::Either;
 
+use crate::connections::{Busy, Slot};
 use crate::limits::WRITE_TIMEOUT;
 use crate::tls::Stream;
 
@@ -38,6 +40,12 @@ struct Inner {
     is_idle: bool,
     /// The rest of a chunk that was written directly. It precedes everything else.
     pending: Bytes,
+    /// Here, because a WebSocket outlives the HTTP task.
+    slot: Slot,
+    /// The request whose response the HTTP task has buffered.
+    unflushed: Option<Busy>,
+    /// The request that made this a WebSocket.
+    upgrade: Option<Busy>,
 }
 
 /// The result of a direct write.
@@ -61,14 +69,35 @@ pub fn encode_chunk<'a>(parts: impl Iterator<Item = &'a Bytes> + Clone) -> Bytes
 }
 
 impl ClientStream {
-    pub(crate) fn new(stream: Stream) -> Self {
+    pub(crate) fn new(stream: Stream, slot: Slot) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             stream,
             stall_timer: None,
             deadline: None,
             is_idle: false,
             pending: Bytes::new(),
+            slot,
+            unflushed: None,
+            upgrade: None,
         })))
+    }
+
+    pub(crate) fn keep_until_flushed(&self, request: Option<Busy>) {
+        self.0.lock().unflushed = request;
+    }
+
+    pub(crate) fn keep_until_closed(&self, request: Busy) {
+        self.0.lock().upgrade = Some(request);
+    }
+
+    /// Whether the kernel has bytes of the client. The runtime learns that later.
+    pub(crate) fn has_unread(&self) -> bool {
+        let inner = self.0.lock();
+        let socket = match &inner.stream {
+            Either::Left(socket) => socket,
+            Either::Right(session) => session.get_ref().0,
+        };
+        rustix::io::ioctl_fionread(socket).is_ok_and(|bytes| bytes > 0)
     }
 
     /// Sets the time by which the client must have read the response that the HTTP task is about to write.
@@ -154,7 +183,12 @@ impl Inner {
 
 impl AsyncRead for ClientStream {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0.lock().stream).poll_read(context, buf)
+        let (inner, before) = (&mut *self.0.lock(), buf.filled().len());
+        let polled = Pin::new(&mut inner.stream).poll_read(context, buf);
+        if buf.filled().len() > before {
+            inner.slot.received();
+        }
+        polled
     }
 }
 
@@ -180,7 +214,7 @@ impl AsyncWrite for ClientStream {
         let flushed = inner.poll_flush(context);
         inner.is_idle = matches!(flushed, Poll::Ready(Ok(())));
         if inner.is_idle {
-            inner.deadline = None;
+            (inner.deadline, inner.unflushed) = (None, None);
         }
         inner.bounded(flushed, context)
     }
@@ -194,14 +228,16 @@ impl AsyncWrite for ClientStream {
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
-    use tokio_util::either::Either;
 
     use super::*;
+    use crate::connections::Connections;
+    use crate::files::FileBudget;
 
     async fn connected() -> (ClientStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        (ClientStream::new(Either::Left(listener.accept().await.unwrap().0)), client)
+        let slot = Connections::new("client", FileBudget::default().clients).admit(&mut None).await;
+        (ClientStream::new(Either::Left(listener.accept().await.unwrap().0), slot), client)
     }
 
     #[test]

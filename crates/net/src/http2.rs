@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Buf;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
@@ -25,6 +26,7 @@ use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 use crate::authority::AuthorityFilter;
+use crate::connections::{Busy, Slot};
 use crate::limits::{FIRST_HEADER_TIMEOUT, HEADER_BYTES_MAX, WRITE_TIMEOUT};
 use crate::tls::{self, Stream};
 
@@ -43,6 +45,10 @@ const PING_INTERVAL: Duration = Duration::from_secs(15);
 /// How often the node checks that its responses are being read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How long an evicted connection waits for requests that were sent before its GOAWAY arrived. Some clients never
+/// confirm that frame, because they do not read while they are idle.
+const GOAWAY_LINGER: Duration = Duration::from_millis(250);
+
 /// Whether the client speaks HTTP/2: by ALPN with TLS, otherwise by its first bytes.
 pub(crate) async fn is_http2(stream: &Stream) -> io::Result<bool> {
     match stream {
@@ -60,10 +66,11 @@ pub(crate) async fn is_http2(stream: &Stream) -> io::Result<bool> {
     }
 }
 
-/// Serves one connection until the client closes it, it has been idle for `idle_timeout`, or `stop` is cancelled.
-/// `handler` returns a small future, because hyper moves it several times.
+/// Serves one connection until the client closes it, it has been idle for `idle_timeout`, it is evicted, or `stop` is
+/// cancelled. `handler` returns a small future, because hyper moves it several times.
 pub(crate) async fn serve<H, F, B>(
     stream: Stream,
+    slot: &Slot,
     idle_timeout: Duration,
     (stop, abort): (CancellationToken, CancellationToken),
     handler: H,
@@ -74,10 +81,12 @@ pub(crate) async fn serve<H, F, B>(
 {
     let responses = Responses::new();
     let service = {
-        let responses = responses.clone();
+        let (responses, slot) = (responses.clone(), slot.clone());
         service_fn(move |request| {
-            let (response, guard) = (handler(request), responses.begin());
-            async move { Ok::<_, Infallible>(response.await.map(|body| TrackedBody { body: Box::pin(body), guard })) }
+            let (response, guard, busy) = (handler(request), responses.begin(), Arc::new(slot.busy()));
+            async move {
+                Ok::<_, Infallible>(response.await.map(|body| TrackedBody { body: Box::pin(body), guard, busy }))
+            }
         })
     };
     let mut http = http2::Builder::new(TokioExecutor::new());
@@ -92,10 +101,18 @@ pub(crate) async fn serve<H, F, B>(
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         () = responses.wait_until_abandoned(idle_timeout) => return,
-        () = stop.cancelled() => {
+        _ = stop.run_until_cancelled(slot.evicted()) => {
             connection.as_mut().graceful_shutdown();
+            let still_evicted = async {
+                slot.evicted().await;
+                tokio::time::sleep(GOAWAY_LINGER).await;
+                slot.evicted().await;
+            };
             tokio::select! {
+                biased;
                 ended = connection => ended,
+                () = still_evicted => Ok(()),
+                () = responses.wait_until_abandoned(WRITE_TIMEOUT) => Ok(()),
                 () = abort.cancelled() => Ok(()),
             }
         }
@@ -175,10 +192,31 @@ impl Drop for ResponseGuard {
 struct TrackedBody<B> {
     body: Pin<Box<B>>,
     guard: ResponseGuard,
+    busy: Arc<Busy>,
+}
+
+/// A part of a response. The last one outlives its body while it waits for the client's window.
+struct Part<D> {
+    data: D,
+    _busy: Arc<Busy>,
+}
+
+impl<D: Buf> Buf for Part<D> {
+    fn remaining(&self) -> usize {
+        self.data.remaining()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        self.data.chunk()
+    }
+
+    fn advance(&mut self, bytes: usize) {
+        self.data.advance(bytes);
+    }
 }
 
 impl<B: Body> Body for TrackedBody<B> {
-    type Data = B::Data;
+    type Data = Part<B::Data>;
     type Error = B::Error;
 
     fn poll_frame(
@@ -187,7 +225,7 @@ impl<B: Body> Body for TrackedBody<B> {
     ) -> Poll<Option<Result<Frame<Self::Data>, Self::Error>>> {
         let polled = self.body.as_mut().poll_frame(context);
         self.guard.record(matches!(polled, Poll::Ready(Some(_))).then(Instant::now));
-        polled
+        polled.map_ok(|frame| frame.map_data(|data| Part { data, _busy: self.busy.clone() }))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -4,17 +4,18 @@
 //! [`listener`] passes the requests of clients to a handler from the caller, and [`peer`] passes those of other nodes
 //! to the replica.
 //!
-//! - [`limits`] bounds connections, handshakes and headers, in number, size and time.
+//! - [`files`] and [`limits`] bound connections, handshakes and headers, in number, size and time.
 //! - A client or peer that stops reading loses its connection.
 //! - Client port and peer port have separate certificate authorities. A client's certificate never admits it to the
 //!   peer port.
 //!
 //! | module | what it does |
 //! |---|---|
+//! | [`files`] | divides the files that the process may open |
 //! | [`limits`] | bounds on connections, with the reason for each number |
 //! | [`tls`] | certificates of both ports, their reload, and handshakes |
 //! | [`listener`] | accepts connections and serves HTTP/1.1 and HTTP/2 on them |
-//! | [`connections`] | counts the connections of a listener |
+//! | [`connections`] | limits the connections of listeners, and decides which one yields |
 //! | [`client_stream`] | lets a watch feed write to a connection without waking its HTTP task |
 //! | [`port`] | binds further ports, for protocols such as DNS |
 //! | [`peer`] | requests and snapshots between nodes, over connections that are kept open |
@@ -23,8 +24,10 @@
 
 pub mod address;
 mod authority;
+mod bodies;
 pub mod client_stream;
 pub mod connections;
+pub mod files;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod http2;

@@ -1,21 +1,7 @@
 //! Bounds on what connections may use of a node, and on how long each may keep it waiting. The server bounds what
-//! requests may use.
+//! requests may use, and [`crate::files`] how many connections there are.
 
 use std::time::Duration;
-
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
-/// Client connections served at once: as many agents and watchers as one node of a large cluster has. Each takes
-/// about 20 KiB. Connections that became WebSockets count as watchers instead.
-pub const CONNECTIONS_MAX: usize = 30_000;
-
-/// Connections beyond
-/// [`CONNECTIONS_MAX`] that are told about the overload instead of being dropped. They still reach `/livez`.
-pub(crate) const CONNECTIONS_SPARE: usize = 64;
-
-/// Peer connections served at once: a handful for each member, plus reconnects after a partition. Each may hold about
-/// 270 KiB in buffers and small requests.
-pub(crate) const PEER_CONNECTIONS_MAX: usize = 512;
 
 /// TLS handshakes in progress at once for one port, at about 64 KiB each; others wait for their turn. A node
 /// completes about a thousand a second.
@@ -55,12 +41,3 @@ pub(crate) const ANSWER_BYTES_PER_S_MIN: u64 = 64 << 10;
 
 /// How long requests in progress may go on after shutdown begins.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Raises the soft limit on open files to the hard one: the usual 1,024 is below [`CONNECTIONS_MAX`].
-pub fn raise_open_files() {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    if let Err(error) = setrlimit(Resource::Nofile, raised) {
-        tracing::warn!(%error, current = limit.current, "cannot raise the limit on open files");
-    }
-}

@@ -11,30 +11,39 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use hyper::body::{Body, Incoming};
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Request, Response, Version};
+use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustix::net::sockopt;
+use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::task::coop;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub use crate::bodies::RequestBody;
+use crate::bodies::ResponseBody;
 use crate::client_stream::ClientStream;
-use crate::connections::Connections;
+use crate::connections::{Connections, Slot};
 use crate::http2;
 use crate::limits::{
-    ANSWER_BYTES_PER_S_MIN, ANSWER_SMALL_BYTES_MAX, CONNECTIONS_MAX, CONNECTIONS_SPARE, DRAIN_TIMEOUT,
-    FIRST_HEADER_TIMEOUT, HEADER_BYTES_MAX, WRITE_TIMEOUT,
+    ANSWER_BYTES_PER_S_MIN, ANSWER_SMALL_BYTES_MAX, DRAIN_TIMEOUT, FIRST_HEADER_TIMEOUT, HEADER_BYTES_MAX,
+    WRITE_TIMEOUT,
 };
 use crate::tls::{self, AcceptError, Acceptor};
 
 /// How long to wait after a failed accept. The usual cause is too few file descriptors, and a retry at once would
 /// spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Connections that wait to be accepted. Beyond the usual 128, a client would try again only after a second. The kernel
+/// lowers this to `net.core.somaxconn`.
+const BACKLOG: i32 = 65_535;
 
 /// The kernel probes an idle client after this time, and then at these intervals: three times within
 /// [`WRITE_TIMEOUT`]. Without probes, a vanished client would hold its connection as long as a silent one.
@@ -45,7 +54,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionStatus {
     Accepted,
-    /// The node has more connections than it serves. The client is told so.
+    /// All connections within the limit are busy. This one gets one response.
     OverLimit,
     /// The client showed no certificate on a port that requires one.
     NoCertificate,
@@ -61,37 +70,41 @@ pub struct ClientAddress(pub IpAddr);
 /// them where they are made: they take some kilobytes, and each move copies them. Without their types, hyper also
 /// compiles faster.
 pub type RequestHandler<B> = Arc<
-    dyn Fn(Request<Incoming>, ConnectionStatus) -> Pin<Box<dyn Future<Output = Response<B>> + Send>> + Send + Sync,
+    dyn Fn(Request<RequestBody>, ConnectionStatus) -> Pin<Box<dyn Future<Output = Response<B>> + Send>> + Send + Sync,
 >;
 
 /// Accepts connections at one or more listeners until `stop` is cancelled, then lets them finish within
-/// [`DRAIN_TIMEOUT`]. It records them in `counted`.
+/// [`DRAIN_TIMEOUT`]. Each gets a place among `admitted`.
 ///
-/// `serve_one` learns whether the connection exceeds `connections_max`, which all listeners share. It must watch
-/// `stop` itself, and end at once when its token is cancelled.
-pub(crate) async fn serve<S, F>(
-    listeners: Vec<TcpListener>,
-    connections_max: usize,
-    counted: Connections,
-    stop: CancellationToken,
-    serve_one: S,
-) where
-    S: Fn(TcpStream, bool, CancellationToken) -> F,
+/// `serve_one` must report its requests to the [`Slot`], and end when that is evicted. It must watch `stop` itself, and
+/// end at once when its token is cancelled.
+pub async fn serve<S, F>(listeners: Vec<TcpListener>, admitted: Connections, stop: CancellationToken, serve_one: S)
+where
+    S: Fn(TcpStream, Slot, CancellationToken) -> F,
     F: Future<Output = ()> + Send + 'static,
 {
-    let permits = Arc::new(Semaphore::new(connections_max));
-    let spare = Arc::new(Semaphore::new(CONNECTIONS_SPARE));
+    for listener in &listeners {
+        if let Err(error) = rustix::net::listen(listener, BACKLOG) {
+            tracing::debug!(%error, "cannot lengthen a listener's backlog");
+        }
+    }
     let connections = TaskTracker::new();
     let abort = CancellationToken::new();
     // If this future is dropped, its connections end too.
     let _guards = (stop.clone().drop_guard(), abort.clone().drop_guard());
-    let mut turn = 0;
+    let (mut turn, mut waiting_since, mut was_spare) = (0, None, false);
     loop {
         turn = (turn + 1) % listeners.len();
-        let accepted = tokio::select! {
-            () = stop.cancelled() => break,
-            accepted = accept(&listeners, turn) => accepted,
+        let next = async {
+            coop::consume_budget().await;
+            if let Some(accepted) = coop::unconstrained(accept(&listeners, turn)).now_or_never() {
+                return accepted;
+            }
+            // The backlog is empty. But while all connections stay busy, the next one would wait in vain too.
+            waiting_since = waiting_since.filter(|_| was_spare);
+            accept(&listeners, turn).await
         };
+        let Some(accepted) = stop.run_until_cancelled(next).await else { break };
         let stream = match accepted {
             Ok(stream) => stream,
             Err(error) => {
@@ -100,19 +113,9 @@ pub(crate) async fn serve<S, F>(
                 continue;
             }
         };
-        let (permit, over_limit) = match permits.clone().try_acquire_owned() {
-            Ok(permit) => (permit, false),
-            Err(_) => match spare.clone().try_acquire_owned() {
-                Ok(permit) => (permit, true),
-                Err(_) => continue,
-            },
-        };
-        let connection = serve_one(stream, over_limit, abort.clone());
-        let open = counted.open();
-        connections.spawn(async move {
-            connection.await;
-            drop((permit, open));
-        });
+        let Some(slot) = stop.run_until_cancelled(admitted.admit(&mut waiting_since)).await else { break };
+        was_spare = slot.is_spare();
+        connections.spawn(serve_one(stream, slot.clone(), abort.clone()).map(|()| drop(slot)));
     }
     drop(listeners);
     connections.close();
@@ -143,37 +146,37 @@ pub async fn serve_http<B>(
     listeners: Vec<TcpListener>,
     (acceptor, plain_response): (Acceptor, &'static [u8]),
     idle_timeout: Duration,
-    counted: Connections,
+    admitted: Connections,
     stop: CancellationToken,
     handler: RequestHandler<B>,
 ) where
-    B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
+    B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + Unpin + 'static,
 {
     let stopped = stop.clone();
-    let serve_one = move |stream, over_limit, abort| {
+    let serve_one = move |stream, slot, abort| {
         http_connection(
             stream,
             (acceptor.clone(), plain_response),
-            over_limit,
+            slot,
             idle_timeout,
             stopped.clone(),
             abort,
             handler.clone(),
         )
     };
-    serve(listeners, CONNECTIONS_MAX, counted, stop, serve_one).await;
+    serve(listeners, admitted, stop, serve_one).await;
 }
 
 async fn http_connection<B>(
     stream: TcpStream,
     (acceptor, plain_response): (Acceptor, &'static [u8]),
-    over_limit: bool,
+    slot: Slot,
     idle_timeout: Duration,
     stop: CancellationToken,
     abort: CancellationToken,
     handler: RequestHandler<B>,
 ) where
-    B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
+    B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + Unpin + 'static,
 {
     if let Err(error) = set_socket_options(&stream) {
         tracing::debug!(%error, "cannot set a client connection's options");
@@ -182,7 +185,9 @@ async fn http_connection<B>(
     let Ok(address) = stream.peer_addr() else { return };
     let address = ClientAddress(address.ip().to_canonical());
     let accepted = tokio::select! {
-        accepted = acceptor.accept(stream) => accepted,
+        biased;
+        accepted = acceptor.accept(stream, &slot) => accepted,
+        () = slot.evicted() => return,
         () = stop.cancelled() => return,
     };
     let stream = match accepted {
@@ -198,23 +203,27 @@ async fn http_connection<B>(
         }
     };
     let certificate = tls::ClientCertificate::of(&stream).map(Arc::new);
-    let handler = move |mut request: Request<Incoming>, status: ConnectionStatus| {
+    let id = slot.id();
+    let handler = move |mut request: Request<RequestBody>, status: ConnectionStatus| {
+        request.extensions_mut().insert(id);
         request.extensions_mut().insert(address);
         if let Some(certificate) = &certificate {
             request.extensions_mut().insert(certificate.clone());
         }
         handler(request, status)
     };
-    let status = if over_limit {
-        ConnectionStatus::OverLimit
-    } else if acceptor.lacks_certificate(&stream) {
+    let status = if acceptor.lacks_certificate(&stream) {
         ConnectionStatus::NoCertificate
+    } else if slot.is_spare() {
+        ConnectionStatus::OverLimit
     } else {
         ConnectionStatus::Accepted
     };
     let first_header_by = Instant::now() + FIRST_HEADER_TIMEOUT;
     let speaks_http2 = tokio::select! {
+        biased;
         speaks_http2 = tokio::time::timeout_at(first_header_by, http2::is_http2(&stream)) => speaks_http2,
+        () = slot.evicted() => return,
         () = stop.cancelled() => return,
     };
     match speaks_http2 {
@@ -222,13 +231,15 @@ async fn http_connection<B>(
         Ok(Ok(true)) => {
             // A client over the limit or without a certificate gets one response only.
             let idle_timeout = if status == ConnectionStatus::Accepted { idle_timeout } else { Duration::ZERO };
-            let handler = move |request| handler(request, status);
-            return http2::serve(stream, idle_timeout, (stop, abort), handler).await;
+            let handler = move |request: Request<Incoming>| {
+                handler(request.map(|body| RequestBody { body, slot: None }), status)
+            };
+            return http2::serve(stream, &slot, idle_timeout, (stop, abort), handler).await;
         }
         // A client that sends nothing must not hold a connection.
         Ok(Err(_)) | Err(_) => return,
     }
-    let client_stream = ClientStream::new(stream);
+    let client_stream = ClientStream::new(stream, slot.clone());
     let has_request = AtomicBool::new(false);
     let service = service_fn(|mut request: Request<Incoming>| {
         has_request.store(true, Ordering::Relaxed);
@@ -236,13 +247,24 @@ async fn http_connection<B>(
         if request.version() == Version::HTTP_11 {
             request.extensions_mut().insert(client_stream.clone());
         }
+        let busy = slot.busy();
+        let request = request.map(|body| RequestBody { slot: (!body.is_end_stream()).then(|| slot.clone()), body });
         let response = handler(request, status);
         async {
-            let response = response.await;
+            let mut response = response.await;
             if let Some(read_deadline) = read_deadline(&response) {
                 client_stream.set_deadline(read_deadline);
             }
-            Ok::<_, Infallible>(response)
+            if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                client_stream.keep_until_closed(slot.busy());
+            } else if slot.must_yield() {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok::<_, Infallible>(response.map(|body| ResponseBody {
+                body,
+                stream: client_stream.clone(),
+                busy: Some(busy),
+            }))
         }
     });
     let mut http = http1::Builder::new();
@@ -259,8 +281,20 @@ async fn http_connection<B>(
             std::future::pending::<()>().await;
         }
     };
+    let evicted = async {
+        slot.evicted().await;
+        while client_stream.has_unread() && slot.received() {
+            slot.evicted().await;
+        }
+    };
     let ended = tokio::select! {
+        biased;
         ended = connection.as_mut() => ended,
+        () = evicted => {
+            // Ends a TLS session in order, so that the client sees no error.
+            let _ = client_stream.clone().shutdown().now_or_never();
+            return;
+        }
         // A client that sends nothing must not hold a connection.
         () = first_request_late => return,
         () = stop.cancelled() => {
@@ -301,11 +335,11 @@ fn read_deadline(response: &Response<impl Body>) -> Option<Instant> {
 mod tests {
     use std::net::SocketAddr;
 
-    use prometheus_client::metrics::gauge::Gauge;
     use tokio::io::AsyncReadExt;
     use tokio::sync::mpsc;
 
     use super::*;
+    use crate::connections::ConnectionLimit;
 
     async fn listener() -> (TcpListener, SocketAddr) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -317,26 +351,26 @@ mod tests {
     async fn listeners_share_the_limit_on_connections() {
         let ((first, first_address), (second, second_address)) = (listener().await, listener().await);
         let (sender, mut accepted) = mpsc::channel(1);
-        let serve_one = move |mut stream: TcpStream, over_limit: bool, _: CancellationToken| {
+        let serve_one = move |mut stream: TcpStream, slot: Slot, _: CancellationToken| {
             let sender = sender.clone();
             async move {
-                sender.send((stream.local_addr().unwrap(), over_limit)).await.unwrap();
+                let _busy = slot.busy();
+                sender.send((stream.local_addr().unwrap(), slot.is_spare())).await.unwrap();
                 // The connection stays until the client closes it.
                 assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
             }
         };
-        let (open, stop) = (Gauge::default(), CancellationToken::new());
-        let serving =
-            tokio::spawn(serve(vec![first, second], 2, Connections::new(open.clone()), stop.clone(), serve_one));
+        let (open, stop) =
+            (Connections::new("client", ConnectionLimit { max: 2, spare: 1 }), CancellationToken::new());
+        let serving = tokio::spawn(serve(vec![first, second], open.clone(), stop.clone(), serve_one));
         let mut clients = Vec::new();
         for (address, over_limit) in [(second_address, false), (first_address, false), (second_address, true)] {
             clients.push(TcpStream::connect(address).await.unwrap());
             assert_eq!(accepted.recv().await, Some((address, over_limit)));
         }
-        assert_eq!(open.get(), 3);
         drop(clients);
         stop.cancel();
         serving.await.unwrap();
-        assert_eq!(open.get(), 0);
+        assert!(!open.any_within(Duration::ZERO));
     }
 }

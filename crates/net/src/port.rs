@@ -8,6 +8,8 @@ use std::pin::Pin;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio_util::sync::CancellationToken;
 
+use crate::connections::Connections;
+
 /// How many random ports to try until one is free for both TCP and UDP.
 const ATTEMPTS_MAX: usize = 16;
 
@@ -41,19 +43,21 @@ pub struct BoundPort {
     pub address: SocketAddr,
     pub tcp: Option<TcpListener>,
     pub udp: Option<UdpSocket>,
+    /// Those of all clients. Pass them with `tcp` to [`crate::listener::serve`].
+    pub connections: Connections,
 }
 
 impl<C> Port<C> {
     /// Binds the port. Fails if another program uses it.
-    pub async fn bind(&self) -> io::Result<BoundPort> {
+    pub async fn bind(&self, connections: Connections) -> io::Result<BoundPort> {
         match self.transport {
             Transport::Tcp => {
                 let tcp = TcpListener::bind(&self.address).await?;
-                Ok(BoundPort { address: tcp.local_addr()?, tcp: Some(tcp), udp: None })
+                Ok(BoundPort { address: tcp.local_addr()?, tcp: Some(tcp), udp: None, connections })
             }
             Transport::Udp => {
                 let udp = UdpSocket::bind(&self.address).await?;
-                Ok(BoundPort { address: udp.local_addr()?, tcp: None, udp: Some(udp) })
+                Ok(BoundPort { address: udp.local_addr()?, tcp: None, udp: Some(udp), connections })
             }
             Transport::TcpAndUdp => {
                 let mut attempts = 1;
@@ -61,7 +65,7 @@ impl<C> Port<C> {
                     let tcp = TcpListener::bind(&self.address).await?;
                     let address = tcp.local_addr()?;
                     match UdpSocket::bind(address).await {
-                        Ok(udp) => return Ok(BoundPort { address, tcp: Some(tcp), udp: Some(udp) }),
+                        Ok(udp) => return Ok(BoundPort { address, tcp: Some(tcp), udp: Some(udp), connections }),
                         // With port 0, the next number may be free for both.
                         Err(_) if self.address.ends_with(":0") && attempts < ATTEMPTS_MAX => attempts += 1,
                         Err(error) => return Err(error),
@@ -75,6 +79,7 @@ impl<C> Port<C> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::files::FileBudget;
 
     fn port(address: &str, transport: Transport) -> Port<()> {
         Port { name: "test", address: address.to_owned(), transport, serve: Box::new(|_, (), _| Box::pin(async {})) }
@@ -82,11 +87,15 @@ mod tests {
 
     #[tokio::test]
     async fn port_binds_tcp_and_udp_to_the_same_number() {
-        let bound = port("127.0.0.1:0", Transport::TcpAndUdp).bind().await.unwrap();
+        let clients = Connections::new("client", FileBudget::default().clients);
+        let bound = port("127.0.0.1:0", Transport::TcpAndUdp).bind(clients.clone()).await.unwrap();
         let addresses = (bound.tcp.as_ref().unwrap().local_addr(), bound.udp.as_ref().unwrap().local_addr());
         assert_eq!((addresses.0.unwrap(), addresses.1.unwrap()), (bound.address, bound.address));
         for transport in [Transport::Tcp, Transport::Udp, Transport::TcpAndUdp] {
-            assert!(port(&bound.address.to_string(), transport).bind().await.is_err(), "{transport:?}: it is taken");
+            assert!(
+                port(&bound.address.to_string(), transport).bind(clients.clone()).await.is_err(),
+                "{transport:?}: it is taken"
+            );
         }
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rollcall_net::connections::ConnectionId;
 use rollcall_registry::{AccessRole, Actor, Filter, Grant, Names, TenantId, Viewer, WriteScope};
 use rollcall_replica::BatchTimings;
 use tokio::time::Instant;
@@ -21,12 +22,18 @@ pub struct RequestTrace(Arc<Trace>);
 #[derive(Debug)]
 struct Trace {
     id: String,
+    connection: Option<ConnectionId>,
     timings: Mutex<Option<BatchTimings>>,
 }
 
 impl RequestTrace {
     pub fn new(id: String) -> Self {
-        Self(Arc::new(Trace { id, timings: Mutex::default() }))
+        Self::on_connection(id, None)
+    }
+
+    /// For a request that can become a watcher, which keeps its connection busy.
+    pub fn on_connection(id: String, connection: Option<ConnectionId>) -> Self {
+        Self(Arc::new(Trace { id, connection, timings: Mutex::default() }))
     }
 
     pub fn id(&self) -> &str {
@@ -101,6 +108,10 @@ impl Caller {
 
     pub(crate) fn request_id(&self) -> &str {
         self.context.request.id()
+    }
+
+    pub(crate) fn connection(&self) -> Option<ConnectionId> {
+        self.context.request.0.connection
     }
 
     pub(crate) fn record_timings(&self, timings: BatchTimings) {

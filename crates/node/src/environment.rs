@@ -7,9 +7,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rollcall_net::Warning;
+use rollcall_net::files::FileBudget;
 use rollcall_registry::State;
 use rustix::fs::StatVfs;
-use rustix::process::{Resource, getrlimit};
 
 /// Whether cargo's profile `dev` made this program.
 pub(crate) const IS_QUICK_BUILD: bool = cfg!(debug_assertions);
@@ -24,9 +24,6 @@ const FLUSH_BYTES: usize = 4 << 10;
 
 /// Removed after use. After a crash, the next start overwrites it.
 const PROBE_FILE: &str = "flush-probe";
-
-/// Each connection needs one, and RocksDB some hundred.
-const FILES_MIN: u64 = 10_000;
 
 /// RocksDB needs room to rewrite data before it deletes the old files.
 const FREE_PERMILLE_MIN: u64 = 100;
@@ -45,9 +42,8 @@ const UNFIT_FILESYSTEMS: [(i64, &str); 3] = [
 ];
 
 /// Checks what does not change while the node runs. Blocks for some flushes.
-pub(crate) fn check(data_dir: &Path) -> Vec<Warning> {
-    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    [slow_flush(median_flush(data_dir)), unfit_filesystem(filesystem(data_dir)), few_files(files)]
+pub(crate) fn check(data_dir: &Path, files: &FileBudget) -> Vec<Warning> {
+    [slow_flush(median_flush(data_dir)), unfit_filesystem(filesystem(data_dir)), files.warning()]
         .into_iter()
         .flatten()
         .collect()
@@ -106,12 +102,6 @@ fn filesystem(_: &Path) -> i64 {
 fn unfit_filesystem(kind: i64) -> Option<Warning> {
     let (_, what) = UNFIT_FILESYSTEMS.iter().find(|(type_id, _)| *type_id == kind)?;
     Some(Warning { name: "filesystem", detail: format!("the data directory is on {what}") })
-}
-
-fn few_files(limit: u64) -> Option<Warning> {
-    let detail =
-        || format!("the process may open only {limit} files, fewer than {FILES_MIN}: raise the limit (ulimit -n)");
-    (limit < FILES_MIN).then(|| Warning { name: "open_files", detail: detail() })
 }
 
 /// Size and free space of the data directory's file system, in bytes.
@@ -182,9 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn low_file_limit_and_disk_space_cause_warnings() {
-        assert_eq!(few_files(10_000), None);
-        assert!(few_files(9_999).is_some());
+    fn low_disk_space_causes_a_warning() {
         let gib = 1 << 30;
         for ((size, free), scarce) in [
             ((100 * gib, 10 * gib), false),

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::{BoxFuture, FutureExt};
 use http::HeaderMap;
 use rollcall_net::Warning;
+use rollcall_net::files::FileBudget;
 use rollcall_net::outbound::Network;
 use rollcall_net::tls::{ClientCertificate, Tls};
 use rollcall_registry::{Epoch, Scopes, SignatureMode, State, TenantId, Viewer, WallTime};
@@ -64,6 +65,7 @@ pub struct NodeConfig {
     /// Networks to which the node may send alerts, apart from the public internet.
     pub alert_allow: Vec<Network>,
     pub watchers: WatcherLimits,
+    pub files: FileBudget,
     pub documents: DocumentReader,
     pub aliases: AliasReader,
     /// None if the node makes no backups by itself.
@@ -84,6 +86,7 @@ impl Default for NodeConfig {
             checks: CheckConfig { enabled: true, allowed: Vec::new(), ca: None },
             alert_allow: Vec::new(),
             watchers: WatcherLimits { node_max: usize::MAX, tenant_max: usize::MAX },
+            files: FileBudget::default(),
             documents: |_| DocumentTexts::default(),
             aliases: |_| Vec::new(),
             backups: None,
@@ -160,9 +163,12 @@ impl Node {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Self(Arc::new(Shared {
             auth,
-            webhook_client: WebhookClient::new(&config.alert_allow),
+            webhook_client: WebhookClient::new(&config.alert_allow, config.files.alerts),
             backups: Backups::new(config.backups.clone(), counters.backups.clone()),
-            embeddings: config.embeddings.clone().map(|config| Embeddings::new(config, counters.embeddings.clone())),
+            embeddings: config
+                .embeddings
+                .clone()
+                .map(|model| Embeddings::new(model, config.files.embeddings, counters.embeddings.clone())),
             readers: Arc::new(Pool::new(cores, counters.readers.clone())),
             config,
             counters,
@@ -197,9 +203,14 @@ impl Node {
         let first = first.map(Arc::new);
         let running = Running {
             hub: Hub::start(replica.clone(), counters.watch.clone(), broken.clone()),
-            watcher_limiter: WatcherLimiter::new(config.watchers, quotas.clone(), counters.watch.clone()),
+            watcher_limiter: WatcherLimiter::new(
+                config.watchers,
+                config.files,
+                quotas.clone(),
+                counters.watch.clone(),
+            ),
             quotas,
-            checker: Checker::new(replica.clone(), config.checks.clone(), counters.checks.clone()),
+            checker: Checker::new(replica.clone(), config.checks.clone(), config.files, counters.checks.clone()),
             deliveries: Deliveries::default(),
             started_at: wall(),
             gate: gate.clone(),
@@ -240,7 +251,7 @@ impl Node {
 
     /// Logs a warning for each problem of the environment. Blocks.
     fn check_environment(&self) {
-        let warnings = environment::check(&self.0.config.data_dir);
+        let warnings = environment::check(&self.0.config.data_dir, &self.0.config.files);
         for Warning { name, detail } in warnings.iter().chain(&environment::quick_build()) {
             tracing::warn!(check = name, detail, "this node will not do well here");
         }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-pub(crate) use rollcall_net::limits::{ANSWER_SMALL_BYTES_MAX, DISCARDED_BYTES_MAX, DRAIN_TIMEOUT, raise_open_files};
+pub(crate) use rollcall_net::limits::{ANSWER_SMALL_BYTES_MAX, DISCARDED_BYTES_MAX, DRAIN_TIMEOUT};
 
 /// Active requests. Writes that wait for an election count too, so this is not much less than the number of
 /// connections.

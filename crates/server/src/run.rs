@@ -12,9 +12,9 @@ use axum::body::Body;
 use axum::http::header::CONNECTION;
 use axum::http::{HeaderValue, Request, Version};
 use futures_util::FutureExt;
-use hyper::body::Incoming;
 use rollcall_net::connections::Connections;
-use rollcall_net::listener::{self, RequestHandler};
+use rollcall_net::files::FileBudget;
+use rollcall_net::listener::{self, RequestBody, RequestHandler};
 use rollcall_net::peer::{self, PeerClient, PeerService};
 use rollcall_net::port::{BoundPort, Port, Serve};
 use rollcall_net::tls::{self, Reload, Tls, TlsError};
@@ -31,7 +31,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::config::{Checks, Config, NodeRole, Signatures};
 use crate::http::{BackgroundTask, CrossOrigin, Edge, EdgeContext, EndpointTable, Handler, HttpPort, SlowLog};
-use crate::limits::{self, DRAIN_TIMEOUT};
+use crate::limits::DRAIN_TIMEOUT;
 use crate::metrics::{Exposition, Metrics};
 use crate::probe::Probe;
 use crate::protocols::{self, ProtocolContext};
@@ -109,6 +109,9 @@ type Serving<'a> = Pin<Box<dyn Future<Output = Result<(), RunError>> + Send + 'a
 pub struct Server {
     config: Config,
     node: Node,
+    files: FileBudget,
+    /// Those of clients, at all ports.
+    connections: Connections,
     clients: TcpListener,
     client_address: SocketAddr,
     /// Further listeners of the client port.
@@ -167,11 +170,12 @@ impl ProtocolSet {
 impl Server {
     /// Binds all ports.
     pub async fn bind(config: Config) -> Result<Self, RunError> {
-        limits::raise_open_files();
+        let files = FileBudget::of_process(config.connections_max);
+        let connections = Connections::new("client", files.clients);
         let tls = Tls::load(config.tls(tls::TlsPort::Client).as_ref(), config.tls(tls::TlsPort::Peer).as_ref())?;
         let given_token =
             config.given_first_token().map_err(|(setting, fault)| RunError::Token { setting, fault })?;
-        let node = Node::new(node_config(&config)).map_err(RunError::Jwt)?;
+        let node = Node::new(node_config(&config, files)).map_err(RunError::Jwt)?;
         node.set_certificates(tls.clone());
         let (clients, client_address) = bind("listen", &config.listen).await?;
         let (peers, peer_address) = bind("peer_listen", &config.peer_listen).await?;
@@ -179,7 +183,9 @@ impl Server {
         let (protocols, http_ports, ports) = ProtocolSet::new(&config, &node, &tls, &url);
         Ok(Self {
             http_ports: bind_http_ports(http_ports).await?,
-            protocol_ports: bind_protocol_ports(ports).await?,
+            protocol_ports: bind_protocol_ports(ports, &connections).await?,
+            files,
+            connections,
             config,
             node,
             clients,
@@ -279,8 +285,10 @@ impl Server {
         let ProtocolSet { table, handlers, cross_origin, background_tasks, metrics: mut all_metrics, exposition } =
             self.protocols;
         let context = Arc::new(EdgeContext::new(url, self.tls.clients.is_some(), table));
-        let metrics = context.metrics.clone();
-        metrics.register(all_metrics.rollcall());
+        context.metrics.register(all_metrics.rollcall());
+        let (connections, peer_connections) = (self.connections, Connections::new("peer", self.files.peers));
+        connections.register(all_metrics.rollcall());
+        peer_connections.register(all_metrics.rollcall());
         node.register_metrics(all_metrics.rollcall(), node.requires_auth() && !self.config.metrics_open);
         exposition.publish(all_metrics);
         let slow_log = SlowLog::new(self.config.slow_ms);
@@ -306,15 +314,16 @@ impl Server {
         }
         let data_dir = self.config.data_dir();
         tracing::info!(clients = %self.client_address, peers = %self.peer_address, data_dir = %data_dir.display(), "listening");
+        tracing::info!(open_files = self.files.files, connections_max = self.files.clients.max, "limits");
 
         let peers = {
-            let (acceptor, open) = (self.tls.peer_acceptor(), metrics.peer_connections.clone());
+            let (acceptor, open) = (self.tls.peer_acceptor(), peer_connections);
             let (stop, edge) = (stop_peers.clone(), peer_service.clone());
             serve_on(&self.consensus, self.peers, move |peers| peer::serve(peers, acceptor, open, stop, edge))?
         };
         let answer_client: RequestHandler<Body> = {
             let edge = edge.clone();
-            Arc::new(move |request: Request<Incoming>, connection| {
+            Arc::new(move |request: Request<RequestBody>, connection| {
                 let (edge, request) = (edge.clone(), request.map(Body::new));
                 // HTTP/2 has no such header, and announces the end of the whole connection instead.
                 let has_connection_header = request.version() < Version::HTTP_2;
@@ -327,7 +336,6 @@ impl Server {
                 })
             })
         };
-        let connections = Connections::new(metrics.client_connections.clone());
         let clients = async {
             let (counted, stop) = (connections.clone(), stop_clients.clone());
             let acceptor = (self.tls.client_acceptor(), PLAIN_HTTP);
@@ -448,7 +456,7 @@ where
     Ok(AbortOnDropHandle::new(runtime.spawn(serve(listener))))
 }
 
-fn node_config(config: &Config) -> NodeConfig {
+fn node_config(config: &Config, files: FileBudget) -> NodeConfig {
     NodeConfig {
         data_dir: config.data_dir(),
         cluster_name: config.cluster_name.clone(),
@@ -467,6 +475,7 @@ fn node_config(config: &Config) -> NodeConfig {
         },
         alert_allow: config.alert_allow.clone(),
         watchers: WatcherLimits { node_max: config.watchers_max, tenant_max: config.tenant_watchers_max },
+        files,
         documents: crate::registration::texts::document_texts,
         aliases: crate::protocols::aliases,
         backups: config.backups(),
@@ -499,10 +508,13 @@ async fn bind_http_ports(ports: Vec<HttpPort>) -> Result<Vec<BoundHttpPort>, Run
     Ok(all)
 }
 
-async fn bind_protocol_ports(ports: Vec<Port<Node>>) -> Result<Vec<ProtocolPort>, RunError> {
+async fn bind_protocol_ports(
+    ports: Vec<Port<Node>>,
+    connections: &Connections,
+) -> Result<Vec<ProtocolPort>, RunError> {
     let mut all = Vec::with_capacity(ports.len());
     for port in ports {
-        let bound = port.bind().await;
+        let bound = port.bind(connections.clone()).await;
         let fail = |source| RunError::Bind { setting: port.name, address: port.address.clone(), source };
         let bound = bound.map_err(fail)?;
         all.push((port.name, bound, port.serve));
@@ -540,10 +552,13 @@ fn options(
 
 #[cfg(test)]
 mod tests {
-    use prometheus_client::metrics::gauge::Gauge;
     use rollcall_net::port::Transport;
 
     use super::*;
+
+    fn clients() -> Connections {
+        Connections::new("client", FileBudget::default().clients)
+    }
 
     fn port(address: String) -> Port<Node> {
         let serve: Serve<Node> = Box::new(|_, _, stop| Box::pin(async move { stop.cancelled().await }));
@@ -552,19 +567,18 @@ mod tests {
 
     #[tokio::test]
     async fn protocol_port_in_use_prevents_the_start() {
-        let bound = bind_protocol_ports(vec![port("127.0.0.1:0".to_owned())]).await.unwrap();
+        let bound = bind_protocol_ports(vec![port("127.0.0.1:0".to_owned())], &clients()).await.unwrap();
         let address = bound[0].1.address.to_string();
-        let error = bind_protocol_ports(vec![port(address.clone())]).await.err().expect("it is in use");
+        let error = bind_protocol_ports(vec![port(address.clone())], &clients()).await.err().expect("it is in use");
         assert_eq!(error.to_string(), format!("listen at {address} (test)"));
     }
 
     #[tokio::test]
     async fn only_a_node_with_clients_waits_for_proxies() {
-        let open = Gauge::default();
-        let connections = Connections::new(open.clone());
+        let connections = clients();
         let waits = || wait_for_proxies(Duration::from_secs(3_600), &connections).now_or_never().is_none();
         assert!(!waits());
-        open.inc();
+        let _open = connections.admit(&mut None).await;
         assert!(waits());
     }
 }

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes};
 use futures_util::StreamExt;
 use futures_util::stream::{self, FuturesUnordered};
-use prometheus_client::metrics::gauge::Gauge;
 use rollcall_replica::{ByteStream, Patience, PeerRefusal, PeerRoute, PendingNode, Replica};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -21,8 +20,8 @@ use super::caller::Caller;
 use super::explain::explained;
 use super::receive::{Request, RequestReader};
 use super::{HEAD_BYTES, LENGTH_BYTES, PREAMBLE, Status, encode_frame, send, set_socket_options, stall_timeout};
-use crate::connections::Connections;
-use crate::limits::{PEER_BODIES_KIB_MAX, PEER_CONNECTIONS_MAX};
+use crate::connections::{Connections, Slot};
+use crate::limits::PEER_BODIES_KIB_MAX;
 use crate::listener;
 use crate::log_limit::LogLimiter;
 use crate::tls::{self, AcceptError, Acceptor};
@@ -221,24 +220,23 @@ fn to_response(answered: Result<Bytes, PeerRefusal>) -> (Status, Bytes) {
     (status, Bytes::from(refusal.to_string()))
 }
 
-/// Serves peers until `stop` is cancelled. The gauge `open` counts their connections.
+/// Serves peers until `stop` is cancelled.
 pub async fn serve<M: Member>(
     listener: TcpListener,
     acceptor: Acceptor,
-    open: Gauge,
+    admitted: Connections,
     stop: CancellationToken,
     service: PeerService<M>,
 ) {
     let connection = {
         let stop = stop.clone();
-        move |stream: TcpStream, is_full: bool, abort: CancellationToken| {
+        move |stream: TcpStream, slot: Slot, abort: CancellationToken| {
             let (service, acceptor, stop) = (service.clone(), acceptor.clone(), stop.clone());
             async move {
-                if is_full {
-                    return;
-                }
                 let served = tokio::select! {
-                    served = connection(stream, acceptor, service, stop) => served,
+                    biased;
+                    served = connection(stream, &slot, acceptor, service, stop) => served,
+                    () = slot.evicted() => Ok(()),
                     () = abort.cancelled() => Ok(()),
                 };
                 if let Err(error) = served {
@@ -247,7 +245,7 @@ pub async fn serve<M: Member>(
             }
         }
     };
-    listener::serve(vec![listener], PEER_CONNECTIONS_MAX, Connections::new(open), stop, connection).await;
+    listener::serve(vec![listener], admitted, stop, connection).await;
 }
 
 /// Tells the member when a connection closes that has carried appends.
@@ -270,6 +268,7 @@ impl<M: Member> Drop for ContactGuard<'_, M> {
 
 async fn connection<M: Member>(
     stream: TcpStream,
+    slot: &Slot,
     acceptor: Acceptor,
     service: PeerService<M>,
     stop: CancellationToken,
@@ -279,7 +278,7 @@ async fn connection<M: Member>(
     set_socket_options(&stream, patience);
     let from = stream.peer_addr().ok();
     let warns = || service.tls_warnings.admit_rarely(Instant::now());
-    let mut stream = match acceptor.accept(stream).await {
+    let mut stream = match acceptor.accept(stream, slot).await {
         Ok(stream) => stream,
         Err(AcceptError::NotTls(stream)) => {
             if let Some(untold) = warns() {
@@ -315,6 +314,8 @@ async fn connection<M: Member>(
     let mut requests = pin!(RequestReader::new(reader, service.clone()).into_stream());
     let mut in_progress = FuturesUnordered::new();
     let mut accepts_requests = true;
+    // A connection that has carried a request never yields. That of a stranger soon ends anyway.
+    let mut busy = None;
     let mut contact = ContactGuard { service: &service, stop: &stop, carried_appends: false };
     // Handlers run within this task, so that a response costs at most one wake-up.
     loop {
@@ -331,6 +332,7 @@ async fn connection<M: Member>(
                     accepts_requests = false;
                     continue;
                 };
+                busy.get_or_insert_with(|| slot.busy());
                 let (number, route) = (request.number, PeerRoute::from_number(request.tag));
                 contact.carried_appends |= request.from_member && route == Some(PeerRoute::Append);
                 if let Some(reason) = service.sender_mismatch(caller.as_mut(), request.tag, request.body.as_ref()) {

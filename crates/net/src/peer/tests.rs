@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
-use prometheus_client::metrics::gauge::Gauge;
 use rollcall_names::Resolver;
 use rollcall_replica::{ByteStream, Patience, PeerRefusal, PeerRoute, SentFlag, Transport, TransportError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -22,6 +21,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::serve::{Member, STRANGER_TIMEOUT};
 use super::{PREAMBLE, PeerClient, PeerService, Status, codec, decode_frame, encode_frame, serve};
+use crate::connections::Connections;
+use crate::files::FileBudget;
 use crate::limits::{PEER_BODY_BYTES_MAX, PEER_REQUESTS_MAX, PEER_SMALL_BYTES_MAX};
 use crate::tls::Acceptor;
 
@@ -95,7 +96,8 @@ async fn serve_with(acceptor: Acceptor, service: PeerService<Echo>) -> (String, 
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("an address").to_string();
     let stop = CancellationToken::new();
-    let server = tokio::spawn(serve(listener, acceptor, Gauge::default(), stop.clone(), service));
+    let peers = Connections::new("peer", FileBudget::default().peers);
+    let server = tokio::spawn(serve(listener, acceptor, peers, stop.clone(), service));
     (address, stop, server)
 }
 

@@ -11,6 +11,7 @@ use tokio_rustls::{TlsAcceptor, TlsStream};
 use tokio_util::either::Either;
 
 use super::{PortTls, Stream};
+use crate::connections::{HANDSHAKE_GRACE, Slot};
 use crate::limits::DISCARDED_BYTES_MAX;
 
 /// Time for a handshake from its first byte: a few round trips, and a wait for its turn when thousands arrive at
@@ -44,11 +45,11 @@ impl From<io::Error> for AcceptError {
 }
 
 impl Acceptor {
-    pub(crate) async fn accept(&self, stream: TcpStream) -> Result<Stream, AcceptError> {
+    pub(crate) async fn accept(&self, stream: TcpStream, slot: &Slot) -> Result<Stream, AcceptError> {
         match &self.0 {
             None => Ok(Either::Left(stream)),
             Some(tls) => {
-                let accepted = tls.handshake(stream).await;
+                let accepted = tls.handshake(stream, slot).await;
                 if accepted.is_err() {
                     tls.refused.inc();
                 }
@@ -70,7 +71,7 @@ impl Acceptor {
 }
 
 impl PortTls {
-    async fn handshake(&self, stream: TcpStream) -> Result<Stream, AcceptError> {
+    async fn handshake(&self, stream: TcpStream, slot: &Slot) -> Result<Stream, AcceptError> {
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the handshake was not complete in time");
         let mut first = [0];
         // A silent caller does not count towards the limit on handshakes.
@@ -80,6 +81,7 @@ impl PortTls {
             _ if first[0] != HANDSHAKE_RECORD => return Err(AcceptError::NotTls(stream)),
             _ => {}
         }
+        slot.allow(HANDSHAKE_GRACE);
         let handshake = async {
             let _turn = self.handshakes.acquire().await.expect("the semaphore is never closed");
             let acceptor = TlsAcceptor::from(self.current().accept.clone());

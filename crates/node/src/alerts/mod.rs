@@ -526,7 +526,7 @@ mod tests {
         };
         let target = NamedTarget { tenant: tenant.clone(), name: "pager".to_owned(), target };
         let saved = AlertProgress { revision: Revision(2), ..AlertProgress::default() };
-        let mut queue = TargetQueue::start(target, 0, saved, WebhookClient::new(&[]), AlertMetrics::default());
+        let mut queue = TargetQueue::start(target, 0, saved, WebhookClient::new(&[], 1), AlertMetrics::default());
         changes[..2].iter().for_each(|change| queue.replay(change));
         for change in &changes[2..] {
             queue.process(change);

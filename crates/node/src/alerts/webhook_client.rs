@@ -11,7 +11,7 @@ use rollcall_names::Resolver;
 use rollcall_net::outbound::{BlockedAddress, Network, check_address};
 use rollcall_net::tls::machine_authorities;
 use rollcall_registry::AlertTarget;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, Semaphore};
 
 use super::message;
 
@@ -19,10 +19,6 @@ use super::message;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// How long to keep a connection for the next alert. Many receivers close idle connections after 60 s, just when the
-/// leader repeats active alerts.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// When the request was made, in seconds since 1970.
 pub(super) const TIMESTAMP: &str = "rollcall-timestamp";
@@ -77,6 +73,7 @@ pub(crate) struct WebhookClient {
     client: Arc<OnceCell<Client>>,
     allowed: Arc<[Network]>,
     names: Resolver,
+    requests: Arc<Semaphore>,
 }
 
 /// Resolves names to allowed addresses only.
@@ -106,8 +103,9 @@ impl Resolve for AllowedResolver {
 }
 
 impl WebhookClient {
-    pub(crate) fn new(allowed: &[Network]) -> Self {
-        Self { client: Arc::default(), allowed: allowed.into(), names: Resolver::default() }
+    pub(crate) fn new(allowed: &[Network], requests_max: usize) -> Self {
+        let requests = Arc::new(Semaphore::new(requests_max));
+        Self { client: Arc::default(), allowed: allowed.into(), names: Resolver::default(), requests }
     }
 
     async fn client(&self) -> Result<&Client, WebhookError> {
@@ -119,8 +117,8 @@ impl WebhookClient {
                 .redirect(Policy::none())
                 .timeout(TIMEOUT)
                 .connect_timeout(CONNECT_TIMEOUT)
-                .pool_max_idle_per_host(1)
-                .pool_idle_timeout(IDLE_TIMEOUT)
+                // A pool would keep a file for each target, and there can be any number of them.
+                .pool_max_idle_per_host(0)
                 .user_agent(concat!("rollcall/", env!("CARGO_PKG_VERSION")))
                 .dns_resolver(Arc::new(resolver));
             builder.build().map_err(WebhookError::Client)
@@ -149,6 +147,7 @@ impl WebhookClient {
     /// Sends alerts to a target. Any status other than 2xx is an error.
     pub(crate) async fn post(&self, target: &AlertTarget, body: Vec<u8>) -> Result<u16, WebhookError> {
         let url = self.check(&target.url)?;
+        let _permit = self.requests.acquire().await.expect("the semaphore is never closed");
         let timestamp = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let signature = message::sign(target.secret.expose(), timestamp, &body);
         let request = self.client().await?.post(url).header("content-type", "application/json");
@@ -168,7 +167,7 @@ mod tests {
 
     #[test]
     fn check_refuses_forbidden_addresses() {
-        let none = WebhookClient::new(&[]);
+        let none = WebhookClient::new(&[], 1);
         for (url, kind) in [
             ("http://127.0.0.1/x", "loopback"),
             ("http://[::1]/x", "loopback"),
@@ -184,7 +183,7 @@ mod tests {
             assert_eq!(none.check(url), Err(AlertUrlError::Malformed), "{url}");
         }
         assert!(none.check("https://hooks.example.org/x?y=z").is_ok());
-        let private = WebhookClient::new(&["10.0.0.0/8".parse().unwrap()]);
+        let private = WebhookClient::new(&["10.0.0.0/8".parse().unwrap()], 1);
         assert!(private.check("http://10.0.0.1/").is_ok());
         assert!(private.check("http://127.0.0.1/").is_err());
     }
@@ -194,7 +193,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let names = Resolver::with_lookup(|_| async { Ok(vec![([127, 0, 0, 1], 0).into()]) });
-        let webhook_client = WebhookClient { names, ..WebhookClient::new(&[]) };
+        let webhook_client = WebhookClient { names, ..WebhookClient::new(&[], 1) };
         let target = AlertTarget {
             url: format!("http://pager.example:{}/", listener.local_addr().unwrap().port()).into(),
             form: rollcall_registry::AlertForm::Json,

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rollcall_names::{ATTEMPT_DELAY, connect_any};
+use rollcall_net::files::FileBudget;
 use rollcall_net::outbound::{self, BlockedAddress, Network};
 use rollcall_net::tls;
 use rollcall_registry::TenantId;
@@ -35,13 +36,6 @@ use tokio_util::either::Either;
 use super::finding::{Failure, Fault, Obstacle};
 use super::plan::{Options, Target};
 
-/// Each name look-up occupies a thread until a name server answers. This is a quarter of the threads for blocking
-/// work.
-const LOOKUPS_MAX: usize = 128;
-
-/// So names that no server answers delay only the look-ups of their own tenant.
-const TENANT_LOOKUPS_MAX: usize = LOOKUPS_MAX / 2;
-
 /// How many addresses of a name to try.
 const ADDRESSES_MAX: usize = 4;
 
@@ -56,22 +50,23 @@ pub(super) struct Dialer {
     ca: Option<PathBuf>,
     roots: OnceCell<Arc<RootCertStore>>,
     lookups: Permits,
+    further_attempts: Arc<Semaphore>,
 }
 
 /// Limits slow work in progress, such as name look-ups, for the node and for each tenant.
 pub(super) struct Permits {
     all: Arc<Semaphore>,
+    /// So work that hangs delays only that of its own tenant.
+    tenant_max: usize,
     /// Contains the tenants that use or wait for a permit.
     by_tenant: Mutex<HashMap<TenantId, Weak<Semaphore>>>,
 }
 
-impl Default for Permits {
-    fn default() -> Self {
-        Self { all: Arc::new(Semaphore::new(LOOKUPS_MAX)), by_tenant: Mutex::default() }
-    }
-}
-
 impl Permits {
+    pub(super) fn new(max: usize) -> Self {
+        Self { all: Arc::new(Semaphore::new(max)), tenant_max: max / 2, by_tenant: Mutex::default() }
+    }
+
     /// Waits first for a permit of the tenant, then for one of the node.
     pub(super) async fn acquire(&self, tenant: &TenantId) -> [OwnedSemaphorePermit; 2] {
         let permit = self.tenant_permits(tenant).acquire_owned().await.expect("the semaphore is never closed");
@@ -84,15 +79,17 @@ impl Permits {
             return semaphore;
         }
         by_tenant.retain(|_, semaphore| semaphore.strong_count() > 0);
-        let semaphore = Arc::new(Semaphore::new(TENANT_LOOKUPS_MAX));
+        let semaphore = Arc::new(Semaphore::new(self.tenant_max));
         by_tenant.insert(tenant.clone(), Arc::downgrade(&semaphore));
         semaphore
     }
 }
 
 impl Dialer {
-    pub(super) fn new(allowed: &[Network], ca: Option<PathBuf>) -> Self {
-        Self { allowed: allowed.into(), ca, roots: OnceCell::new(), lookups: Permits::default() }
+    pub(super) fn new(allowed: &[Network], ca: Option<PathBuf>, files: &FileBudget) -> Self {
+        let (lookups, further_attempts) =
+            (Permits::new(files.lookups), Arc::new(Semaphore::new(files.further_attempts)));
+        Self { allowed: allowed.into(), ca, roots: OnceCell::new(), lookups, further_attempts }
     }
 
     /// Does everything that a check needs before it can connect. `timeout_ms` limits the look-up of the name.
@@ -111,7 +108,8 @@ impl Dialer {
         }
         let roots = if target.tls && !options.tls_skip_verify { Some(self.roots().await?) } else { None };
         let (target, options) = (Cow::Borrowed(target), Cow::Borrowed(options));
-        Ok(ResolvedTarget { target, options, addresses, roots, client_auth: Arc::default() })
+        let further_attempts = self.further_attempts.clone();
+        Ok(ResolvedTarget { target, options, addresses, roots, client_auth: Arc::default(), further_attempts })
     }
 
     /// The allowed addresses of a host. Never empty.
@@ -185,13 +183,14 @@ pub(super) struct ResolvedTarget<'p> {
     /// None if no certificate must be verified.
     roots: Option<Arc<RootCertStore>>,
     client_auth: Arc<NoClientCertificate>,
+    further_attempts: Arc<Semaphore>,
 }
 
 impl ResolvedTarget<'_> {
     pub(super) fn into_owned(self) -> ResolvedTarget<'static> {
-        let Self { target, options, addresses, roots, client_auth } = self;
+        let Self { target, options, addresses, roots, client_auth, further_attempts } = self;
         let (target, options) = (Cow::Owned(target.into_owned()), Cow::Owned(options.into_owned()));
-        ResolvedTarget { target, options, addresses, roots, client_auth }
+        ResolvedTarget { target, options, addresses, roots, client_auth, further_attempts }
     }
 
     /// Opens a new connection, with TLS if the target needs it.
@@ -213,7 +212,19 @@ impl ResolvedTarget<'_> {
         let reached = connect_any(&self.addresses, ATTEMPT_DELAY, |error| {
             failure = more_telling(failure, classify_io_error(error))
         });
-        reached.await.ok_or(failure)
+        // While the first address is silent, the others are tried beside it.
+        let lacks_files = async {
+            tokio::time::sleep(ATTEMPT_DELAY).await;
+            if let Ok(_files) = self.further_attempts.try_acquire_many(self.addresses.len() as u32 - 1) {
+                std::future::pending::<()>().await;
+            }
+        };
+        let reached = tokio::select! {
+            biased;
+            () = lacks_files, if self.addresses.len() > 1 => return Err(Obstacle::Exhausted.into()),
+            reached = reached => reached,
+        };
+        reached.ok_or(failure)
     }
 
     /// `protocol` is empty if the check speaks none.
@@ -354,7 +365,10 @@ mod tests {
         let (tenant, public) = (TenantId::parse("a").unwrap(), "2001:db9::1");
         let target = Target { host: public.into(), port: 80, tls: false, authority: "a".into(), path: "/".into() };
         let obstacle = async |allowed: &str, options: &Options| {
-            Dialer::new(&[allowed.parse().unwrap()], None).prepare(&tenant, &target, options, 100).await.err()
+            Dialer::new(&[allowed.parse().unwrap()], None, &FileBudget::default())
+                .prepare(&tenant, &target, options, 100)
+                .await
+                .err()
         };
         let mut options = Options::default();
         assert_eq!(obstacle("::1", &options).await, None);
@@ -365,7 +379,8 @@ mod tests {
 
     #[test]
     fn p10_names_that_hang_hold_up_no_other_tenant() {
-        let lookups = Permits::default();
+        const TENANT_LOOKUPS_MAX: usize = 64;
+        let lookups = Permits::new(2 * TENANT_LOOKUPS_MAX);
         let acquire = |tenant: &str| lookups.acquire(&TenantId::parse(tenant).unwrap()).now_or_never();
         let mut hanging: Vec<_> = (0..TENANT_LOOKUPS_MAX).filter_map(|_| acquire("a")).collect();
         assert_eq!(hanging.len(), TENANT_LOOKUPS_MAX);

@@ -47,7 +47,7 @@ pub(super) struct Guard {
 
 impl Guard {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        let (leases, checks, log) = (CheckedLeases::new(), JoinSet::new(), LogLimiter::default());
+        let (leases, checks, log) = (CheckedLeases::new(shared.checks_max), JoinSet::new(), LogLimiter::default());
         Self { shared, cursor: None, leases, checks, term: None, log }
     }
 
@@ -100,7 +100,7 @@ impl Guard {
     }
 
     async fn scan(&mut self) {
-        self.leases = CheckedLeases::new();
+        self.leases = CheckedLeases::new(self.shared.checks_max);
         let shared = self.shared.clone();
         let add = |instance: &Arc<Instance>| {
             if is_live(&instance) {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
+use rollcall_net::files::FileBudget;
 use rollcall_registry::{TenantId, Verdict};
 
 use super::attempt;
@@ -32,7 +33,11 @@ pub struct LocalProber(Dialer);
 
 impl Default for LocalProber {
     fn default() -> Self {
-        Self(Dialer::new(&["0.0.0.0/0", "::/0"].map(|all| all.parse().expect("a network")), None))
+        Self(Dialer::new(
+            &["0.0.0.0/0", "::/0"].map(|all| all.parse().expect("a network")),
+            None,
+            &FileBudget::default(),
+        ))
     }
 }
 

@@ -50,6 +50,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use rollcall_api::{CheckInfo, CheckObstacle, CheckResult, HealthCheck};
+use rollcall_net::files::FileBudget;
 use rollcall_net::log_limit::LogLimiter;
 use rollcall_net::outbound::Network;
 use rollcall_registry::{
@@ -84,13 +85,6 @@ use schedule::{Job, Origin, Schedule, TICK_MS};
 use share::{ProberTracker, Probers};
 use source::Follower;
 pub use source::{Source, SourceReader};
-
-/// Each check has one or two connections. If all of them hang until the default timeout, 100 checks still end every
-/// second.
-const CONCURRENT_CHECKS_MAX: usize = 512;
-
-/// Each fetch waits for a client's request, and holds a document in memory.
-const CONCURRENT_FETCHES_MAX: usize = 32;
 
 /// This is 2,000 checks a second. It limits how hard clients can make a node hit other servers.
 const STARTS_PER_TICK_MAX: usize = 200;
@@ -150,6 +144,8 @@ struct Shared {
     /// Whether this node follows the log. Otherwise it must not check.
     is_ready: AtomicBool,
     schedule: Mutex<Schedule>,
+    /// In progress at once.
+    checks_max: usize,
     permits: Arc<Semaphore>,
     /// For documents that clients ask the node to fetch.
     fetches: Semaphore,
@@ -194,7 +190,7 @@ fn key_of(instance: &Instance) -> (TenantId, Subject) {
 }
 
 impl Checker {
-    pub(crate) fn new(replica: Replica, config: CheckConfig, metrics: CheckMetrics) -> Self {
+    pub(crate) fn new(replica: Replica, config: CheckConfig, files: FileBudget, metrics: CheckMetrics) -> Self {
         let CheckConfig { enabled, allowed, ca } = config;
         if enabled {
             // Until the guard knows the leases.
@@ -203,16 +199,17 @@ impl Checker {
         Self(Arc::new(Shared {
             replica,
             enabled,
-            dialer: Dialer::new(&allowed, ca),
+            dialer: Dialer::new(&allowed, ca, &files),
             hosts: Hosts::new(),
             probers: RwLock::new(Arc::new([])),
             is_ready: AtomicBool::new(false),
-            schedule: Mutex::default(),
-            permits: Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX)),
-            fetches: Semaphore::new(CONCURRENT_FETCHES_MAX),
+            schedule: Mutex::new(Schedule::new(files.checks)),
+            checks_max: files.checks,
+            permits: Arc::new(Semaphore::new(files.checks)),
+            fetches: Semaphore::new(files.fetches),
             fetch_log: LogLimiter::default(),
             follower: OnceLock::new(),
-            source_reads: Permits::default(),
+            source_reads: Permits::new(files.source_reads),
             metrics,
             must_retry_removals: AtomicBool::new(false),
             started_at: Instant::now(),

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use rollcall_registry::{ClusterTime, LeaseId, TenantId};
 
-use super::schedule::TENANT_CHECKS_MAX;
-use super::{CONCURRENT_CHECKS_MAX, STARTS_PER_TICK_MAX};
+use super::STARTS_PER_TICK_MAX;
+use super::schedule::tenant_checks_max;
 
 /// The slowest check ends within this time.
 const LEAD_MS_MAX: u64 = 30_000;
@@ -70,11 +70,13 @@ pub(super) struct CheckedLeases<C> {
     /// By the time at which they become overdue.
     timely: BTreeSet<(ClusterTime, LeaseId)>,
     overdue: BTreeMap<Due, Stage<C>>,
+    /// In progress at once.
+    checks_max: usize,
 }
 
 impl<C> CheckedLeases<C> {
-    pub(super) fn new() -> Self {
-        Self { leases: HashMap::new(), timely: BTreeSet::new(), overdue: BTreeMap::new() }
+    pub(super) fn new(checks_max: usize) -> Self {
+        Self { leases: HashMap::new(), timely: BTreeSet::new(), overdue: BTreeMap::new(), checks_max }
     }
 
     pub(super) fn contains(&self, id: LeaseId) -> bool {
@@ -168,7 +170,7 @@ impl<C> CheckedLeases<C> {
             && let Some((due, tenant, stage)) = waiting.pop()
         {
             let (own, slow) = tenants.entry(tenant).or_default();
-            if *own < TENANT_CHECKS_MAX && running < CONCURRENT_CHECKS_MAX {
+            if *own < tenant_checks_max(self.checks_max) && running < self.checks_max {
                 (*own, running) = (*own + 1, running + 1);
             } else if let Some(displaced) = slow.pop() {
                 *displaced = Stage::Ended(CheckEnd::Failed);
@@ -185,6 +187,7 @@ impl<C> CheckedLeases<C> {
 mod tests {
     use super::*;
 
+    const TENANT_CHECKS_MAX: usize = 256;
     const DEADLINE: ClusterTime = ClusterTime(30_000);
     const FIRST: Due = (DEADLINE, LeaseId(0));
 
@@ -194,7 +197,7 @@ mod tests {
     }
 
     fn leases(count: u64) -> CheckedLeases<()> {
-        let mut leases = CheckedLeases::new();
+        let mut leases = CheckedLeases::new(2 * TENANT_CHECKS_MAX);
         (0..count).for_each(|id| add(&mut leases, "a", id));
         leases
     }

@@ -11,8 +11,8 @@ use smallvec::SmallVec;
 
 use super::finding::{Finding, Obstacle, round_score};
 use super::plan::Plan;
+use super::share;
 use super::verdict::Streak;
-use super::{CONCURRENT_CHECKS_MAX, share};
 use crate::api_types::to_api_verdict;
 use crate::time::rfc3339;
 
@@ -30,7 +30,9 @@ const RESULTS_MAX: usize = 50;
 const ALL_RESULTS_MAX: usize = 1_000_000;
 
 /// If all targets of one tenant hang, the node still checks those of others in time.
-pub(super) const TENANT_CHECKS_MAX: usize = CONCURRENT_CHECKS_MAX / 2;
+pub(super) const fn tenant_checks_max(checks_max: usize) -> usize {
+    checks_max / 2
+}
 
 pub(super) type Key = Arc<(TenantId, Subject)>;
 
@@ -78,6 +80,8 @@ pub(super) struct Schedule {
     /// The number of the current scan of the registry.
     scan: u64,
     targets_max: usize,
+    /// In progress at once.
+    checks_max: usize,
     /// Whether a target was refused since the last scan began.
     has_refused: bool,
 }
@@ -149,14 +153,8 @@ pub(super) enum Insertion {
     Full,
 }
 
-impl Default for Schedule {
-    fn default() -> Self {
-        Self::with_capacity(TARGETS_MAX)
-    }
-}
-
 impl Schedule {
-    fn with_capacity(targets_max: usize) -> Self {
+    pub(super) fn new(checks_max: usize) -> Self {
         Self {
             by_key: HashMap::new(),
             targets: Slab::new(),
@@ -164,7 +162,8 @@ impl Schedule {
             tenant_jobs: HashMap::new(),
             last_generation: 0,
             scan: 0,
-            targets_max,
+            targets_max: TARGETS_MAX,
+            checks_max,
             has_refused: false,
         }
     }
@@ -277,7 +276,7 @@ impl Schedule {
             self.due.remove(&entry);
             let target = &self.targets[slot];
             let tenant_jobs = self.tenant_jobs.entry(target.key.0.clone()).or_default();
-            if tenant_jobs.running < TENANT_CHECKS_MAX {
+            if tenant_jobs.running < tenant_checks_max(self.checks_max) {
                 tenant_jobs.running += 1;
                 let (key, plan) = (target.key.clone(), target.plan.clone());
                 return Some(Job {
@@ -386,6 +385,8 @@ mod tests {
     use super::super::verdict::Thresholds;
     use super::*;
 
+    const CONCURRENT_CHECKS_MAX: usize = 512;
+    const TENANT_CHECKS_MAX: usize = tenant_checks_max(CONCURRENT_CHECKS_MAX);
     const INTERVAL_MS: u32 = 1_000;
 
     /// At this tick, each target that was inserted at 0 is due for the first time.
@@ -424,7 +425,7 @@ mod tests {
             is_urgent: true,
             ..wanted()
         };
-        let mut schedule = Schedule::default();
+        let mut schedule = Schedule::new(CONCURRENT_CHECKS_MAX);
         schedule.set(key("a", 1), vec![named("kept", 1), named("changed", 1), named("removed", 1)], 3);
         let jobs: Vec<_> = std::iter::from_fn(|| schedule.begin(3)).collect();
         schedule.set(key("a", 1), vec![named("kept", 1), named("changed", 2)], 3);
@@ -437,7 +438,7 @@ mod tests {
 
     #[test]
     fn p10_hanging_targets_of_one_tenant_delay_no_other() {
-        let mut schedule = Schedule::default();
+        let mut schedule = Schedule::new(CONCURRENT_CHECKS_MAX);
         for n in 0..CONCURRENT_CHECKS_MAX {
             insert(&mut schedule, "a", n);
         }
@@ -459,7 +460,7 @@ mod tests {
 
     #[test]
     fn last_results_are_kept_and_newest_first() {
-        let mut schedule = Schedule::default();
+        let mut schedule = Schedule::new(CONCURRENT_CHECKS_MAX);
         insert(&mut schedule, "a", 1);
         assert!(schedule.results(&key("a", 1), LeaseId(1), None).is_empty());
         let job = schedule.begin(DUE).expect("it is due");
@@ -480,12 +481,12 @@ mod tests {
 
     #[test]
     fn handover_postpones_no_check() {
-        let mut first = Schedule::default();
+        let mut first = Schedule::new(CONCURRENT_CHECKS_MAX);
         insert(&mut first, "a", 1);
         let job = first.begin(DUE).expect("it is due");
         let due = DUE - job.late;
         for now in due + 1..=due + DUE {
-            let mut next = Schedule::default();
+            let mut next = Schedule::new(CONCURRENT_CHECKS_MAX);
             next.set(key("a", 1), vec![wanted()], now);
             assert_eq!(next.begin(due + DUE).map(|job| job.late), Some(0), "taken over at {now}");
         }
@@ -498,7 +499,7 @@ mod tests {
 
     #[test]
     fn refused_target_is_retried_when_there_is_room() {
-        let mut schedule = Schedule::with_capacity(1);
+        let mut schedule = Schedule { targets_max: 1, ..Schedule::new(CONCURRENT_CHECKS_MAX) };
         assert_eq!(
             (insert(&mut schedule, "a", 1), insert(&mut schedule, "a", 2)),
             (Insertion::Accepted, Insertion::Full)

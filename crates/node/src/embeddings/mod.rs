@@ -42,9 +42,6 @@ const TEXT_BYTES_MAX: usize = 2_000;
 /// How long a search waits for the vector of its task.
 const TASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Requests for tasks at a time. Ollama and TEI queue 512 for all nodes.
-const TASK_REQUESTS_MAX: usize = 32;
-
 /// The room for vectors of tasks and of released texts, and what each takes besides its text and values.
 const RECENT_BYTES_MAX: u64 = 16 << 20;
 const RECENT_OVERHEAD_BYTES: usize = 128;
@@ -164,14 +161,14 @@ impl TaskVector {
 }
 
 impl Embeddings {
-    pub(crate) fn new(config: EmbeddingsConfig, metrics: EmbeddingMetrics) -> Self {
+    pub(crate) fn new(config: EmbeddingsConfig, task_requests_max: usize, metrics: EmbeddingMetrics) -> Self {
         Self(Arc::new(Shared {
             client: Client::new(config),
             endpoint: Mutex::new(Endpoint::new(Instant::now())),
             texts: Mutex::default(),
             text_added: Notify::new(),
             recent: Cache::with_weighter((RECENT_BYTES_MAX >> 10) as usize, RECENT_BYTES_MAX, RecentBytes),
-            task_requests: Arc::new(Semaphore::new(TASK_REQUESTS_MAX)),
+            task_requests: Arc::new(Semaphore::new(task_requests_max)),
             runtime: OnceLock::new(),
             metrics,
         }))

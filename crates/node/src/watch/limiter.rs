@@ -1,10 +1,12 @@
-//! Limits how many watchers a node and its tenants have.
+//! Limits how many watchers a node and its tenants have, and how many connections they keep busy.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rollcall_net::connections::ConnectionId;
+use rollcall_net::files::FileBudget;
 use rollcall_registry::{QuotaKind, TenantId};
 
 use crate::error::Error;
@@ -27,6 +29,7 @@ pub struct WatcherLimits {
 
 struct Shared {
     limits: WatcherLimits,
+    files: FileBudget,
     quotas: Quotas,
     counts: Mutex<Counts>,
     metrics: WatchMetrics,
@@ -34,24 +37,67 @@ struct Shared {
 
 #[derive(Default)]
 struct Counts {
-    all: usize,
+    all: Count,
     /// Contains only tenants that have watchers.
-    by_tenant: HashMap<TenantId, usize>,
+    by_tenant: HashMap<TenantId, Count>,
+}
+
+#[derive(Default)]
+struct Count {
+    watchers: usize,
+    /// Many watchers can share a WebSocket, or a connection with HTTP/2.
+    by_connection: HashMap<Option<ConnectionId>, usize>,
+}
+
+impl Count {
+    fn lacks_room_for(&self, connection: Option<ConnectionId>, connections_max: usize) -> bool {
+        self.by_connection.len() >= connections_max && !self.by_connection.contains_key(&connection)
+    }
+
+    fn add(&mut self, connection: Option<ConnectionId>) {
+        self.watchers += 1;
+        *self.by_connection.entry(connection).or_default() += 1;
+    }
+
+    fn remove(&mut self, connection: Option<ConnectionId>) {
+        self.watchers -= 1;
+        match self.by_connection.get_mut(&connection) {
+            Some(1) => drop(self.by_connection.remove(&connection)),
+            Some(count) => *count -= 1,
+            None => unreachable!("the connection of a permit has a count"),
+        }
+    }
 }
 
 impl WatcherLimiter {
-    pub(crate) fn new(limits: WatcherLimits, quotas: Quotas, metrics: WatchMetrics) -> Self {
-        Self(Arc::new(Shared { limits, quotas, counts: Mutex::default(), metrics }))
+    pub(crate) fn new(limits: WatcherLimits, files: FileBudget, quotas: Quotas, metrics: WatchMetrics) -> Self {
+        Self(Arc::new(Shared { limits, files, quotas, counts: Mutex::default(), metrics }))
     }
 
-    pub(crate) fn acquire(&self, tenant: &TenantId) -> Result<WatcherPermit, Error> {
+    pub(crate) fn acquire(
+        &self,
+        tenant: &TenantId,
+        connection: Option<ConnectionId>,
+    ) -> Result<WatcherPermit, Error> {
         let quota = self.0.quotas.current(tenant).and_then(|quota| quota.watchers);
         let mut counts = self.0.counts.lock();
-        let tenant_count = counts.by_tenant.get(tenant).copied().unwrap_or(0);
+        let own = counts.by_tenant.get(tenant);
+        let tenant_count = own.map_or(0, |own| own.watchers);
+        let FileBudget { watching, tenant_watching, .. } = self.0.files;
         let WatcherLimits { node_max, tenant_max } = self.0.limits;
         let detail = |owner: &str, max: u64| format!("{owner} already has {max} watchers, the maximum");
-        let refused = if counts.all >= node_max {
+        let no_connection = |owner: &str, max: usize| {
+            Error::TooManyWatchers(format!(
+                "{owner} already has watchers on {max} connections, the maximum that connections_max and the limit on \
+                 open files allow"
+            ))
+        };
+        let refused = if counts.all.watchers >= node_max {
             Some(Error::TooManyWatchers(detail("this node", node_max as u64)))
+        } else if counts.all.lacks_room_for(connection, watching) {
+            Some(no_connection("this node", watching))
+        } else if own.is_some_and(|own| own.lacks_room_for(connection, tenant_watching)) {
+            Some(no_connection("this tenant on this node", tenant_watching))
         } else if let Some(limit) = quota {
             let used = tenant_count as u64;
             (used >= limit).then(|| Error::QuotaExceeded {
@@ -69,14 +115,14 @@ impl WatcherLimiter {
             self.0.metrics.refused.inc();
             return Err(error);
         }
-        counts.all += 1;
-        counts.by_tenant.insert(tenant.clone(), tenant_count + 1);
+        counts.all.add(connection);
+        counts.by_tenant.entry(tenant.clone()).or_default().add(connection);
         self.0.metrics.watchers.inc();
-        Ok(WatcherPermit { limiter: self.clone(), tenant: tenant.clone() })
+        Ok(WatcherPermit { limiter: self.clone(), tenant: tenant.clone(), connection })
     }
 
     pub(crate) fn count(&self, tenant: &TenantId) -> usize {
-        self.0.counts.lock().by_tenant.get(tenant).copied().unwrap_or(0)
+        self.0.counts.lock().by_tenant.get(tenant).map_or(0, |own| own.watchers)
     }
 }
 
@@ -84,16 +130,17 @@ impl WatcherLimiter {
 pub(crate) struct WatcherPermit {
     limiter: WatcherLimiter,
     tenant: TenantId,
+    connection: Option<ConnectionId>,
 }
 
 impl Drop for WatcherPermit {
     fn drop(&mut self) {
         let shared = &self.limiter.0;
         let mut counts = shared.counts.lock();
-        counts.all -= 1;
+        counts.all.remove(self.connection);
         match counts.by_tenant.get_mut(&self.tenant) {
-            Some(1) => drop(counts.by_tenant.remove(&self.tenant)),
-            Some(count) => *count -= 1,
+            Some(Count { watchers: 1, .. }) => drop(counts.by_tenant.remove(&self.tenant)),
+            Some(own) => own.remove(self.connection),
             None => unreachable!("the tenant of a permit has a count"),
         }
         shared.metrics.watchers.dec();

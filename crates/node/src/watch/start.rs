@@ -81,7 +81,7 @@ impl Watch {
 impl Node {
     /// Opens a connection for several watches.
     pub fn open_watch_connection(&self, by: &Caller) -> Result<WatchConnection, Error> {
-        let permit = self.running(by).watcher_limiter.acquire(&by.tenant)?;
+        let permit = self.running(by).watcher_limiter.acquire(&by.tenant, by.connection())?;
         Ok(WatchConnection {
             stream_guard: self.stream_guards().guard(&by.identity, self.draining()),
             _permit: permit,
@@ -116,7 +116,7 @@ impl Node {
     ) -> Result<Watch, Error> {
         let WatchRequest { mut filters, start, mut consistency, federated, encoding, client_stream } = request;
         let running = self.running(by);
-        let permit = running.watcher_limiter.acquire(&by.tenant)?;
+        let permit = running.watcher_limiter.acquire(&by.tenant, by.connection())?;
         let start_point = match start {
             Start::Now => StartPoint::Now,
             Start::After { epoch, revision } => {

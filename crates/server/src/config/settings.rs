@@ -109,6 +109,9 @@ settings! {
         /// How many bytes of replaced registrations the node keeps for these changes.
         // The minimum holds a few registrations of the maximum size.
         history_bytes_max: usize = 128 << 20, "BYTES" in 1 << 20..;
+        /// How many connections of clients the node keeps, as far as its limit on open files allows. Beyond it, the one
+        /// that has been idle longest yields to a new one.
+        connections_max: usize, "N" ("30000, or what the files allow") in 1..;
         /// How many watchers the node serves at once. It refuses more with 429.
         watchers_max: usize = 20_000, "N" in 1..;
         /// How many watchers of one tenant the node serves at once. It refuses more with 429.

@@ -74,13 +74,12 @@ struct Slot {
 }
 
 impl ActiveRequest {
-    pub(super) fn new(context: Arc<EdgeContext>, endpoint: &EndpointMatch<'_>, request_id: String) -> Self {
+    pub(super) fn new(context: Arc<EdgeContext>, endpoint: &EndpointMatch<'_>, request: RequestTrace) -> Self {
         let need = match endpoint.access {
             Access::Token(need) => Some(need),
             Access::Probe | Access::Open => None,
         };
         let EndpointMatch { route, params, load, .. } = *endpoint;
-        let request = RequestTrace::new(request_id);
         Self(Arc::new(Inner { request, route, params, load, need, context, state: Mutex::default() }))
     }
 

@@ -15,7 +15,7 @@ use percent_encoding::percent_decode_str;
 use rollcall_net::listener::ConnectionStatus;
 use rollcall_net::log_limit::LogLimiter;
 use rollcall_net::tls::ClientCertificate;
-use rollcall_node::{Identity, Load, Need, Node, WorkKind};
+use rollcall_node::{Identity, Load, Need, Node, RequestTrace, WorkKind};
 use rollcall_registry::TenantId;
 use rollcall_replica::{BatchTimings, ClusterId, NodeId};
 use tracing::Instrument;
@@ -121,7 +121,9 @@ impl Edge {
         let token = self.need(&endpoint).and_then(|_| (protocol.credential)(request.headers(), request.uri()));
         remove_params(request.uri_mut(), protocol.secret_params);
         let (route, method) = (table.template(endpoint.route), EndpointTable::method(endpoint.route));
-        let active = ActiveRequest::new(self.context.clone(), &endpoint, request::request_id(request.headers()));
+        let trace =
+            RequestTrace::on_connection(request::request_id(request.headers()), request.extensions().get().copied());
+        let active = ActiveRequest::new(self.context.clone(), &endpoint, trace);
         let echoed = protocol.echo.as_ref().map(|name| {
             let value = request.headers().get(name).cloned();
             (name.clone(), value.unwrap_or_else(|| HeaderValue::from_static("")))
@@ -360,7 +362,8 @@ impl Edge {
     ) -> Response {
         let max = match endpoint.load {
             Load::Always => None,
-            _ if connection == ConnectionStatus::OverLimit => {
+            // A read can keep a spare connection for long, and heartbeats need those (P15).
+            Load::Read if connection == ConnectionStatus::OverLimit => {
                 return Failure::overloaded("connections").into_response();
             }
             Load::Read | Load::Diagnostics => Some(READS_MAX),

@@ -1,4 +1,4 @@
-//! Metrics of requests and connections. Counting a request by route, method and status, with its duration, costs
+//! Metrics of requests. Counting a request by route, method and status, with its duration, costs
 //! three atomic additions.
 
 use std::fmt;
@@ -26,8 +26,6 @@ pub(crate) struct EdgeMetrics {
     pub(crate) refusals: Family<RefusalLabel, Total>,
     pub(crate) quota_refusals: Family<QuotaLabel, Total>,
     pub(crate) active_requests: Gauge,
-    pub(crate) client_connections: Gauge,
-    pub(crate) peer_connections: Gauge,
 }
 
 impl EdgeMetrics {
@@ -37,14 +35,11 @@ impl EdgeMetrics {
             refusals: Family::default(),
             quota_refusals: Family::default(),
             active_requests: Gauge::default(),
-            client_connections: Gauge::default(),
-            peer_connections: Gauge::default(),
         }
     }
 
     pub(crate) fn register(&self, registry: &mut Registry) {
-        let Self { http, refusals, quota_refusals, active_requests, client_connections, peer_connections } =
-            self.clone();
+        let Self { http, refusals, quota_refusals, active_requests } = self.clone();
         registry.register("refusals", "Error responses, by error code", refusals);
         registry.register(
             "quota_refusals",
@@ -52,8 +47,6 @@ impl EdgeMetrics {
             quota_refusals,
         );
         registry.register("http_requests_in_work", "Active requests, without waiting long polls", active_requests);
-        registry.register("client_connections", "Connections of clients", client_connections);
-        registry.register("peer_connections", "Connections that other nodes opened to this one", peer_connections);
         registry.register_collector(Box::new(RequestCollector(http)));
     }
 }

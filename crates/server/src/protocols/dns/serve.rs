@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
+use rollcall_net::connections::{self, Slot};
+use rollcall_net::listener;
 use rollcall_net::port::BoundPort;
 use rollcall_node::{Node, Share, WorkKind, pause};
 use rustix::net::SendFlags;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio_util::sync::CancellationToken;
@@ -27,7 +29,7 @@ const QUERY_BYTES_MAX: usize = 4_096;
 /// The node closes a connection on which no query arrives, or no answer is read, for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pause after an error of one packet or connection.
+/// The pause after an error of one packet.
 const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long the thread for UDP may take to notice that it must end.
@@ -42,7 +44,7 @@ const TCP_WAITING_MAX: usize = 16;
 static CONNECTIONS: WorkKind = WorkKind::new();
 
 pub(super) async fn serve(
-    BoundPort { address, tcp, udp }: BoundPort,
+    BoundPort { address, tcp, udp, connections }: BoundPort,
     node: Node,
     zone: Arc<Zone>,
     stop: CancellationToken,
@@ -62,17 +64,11 @@ pub(super) async fn serve(
             std::panic::resume_unwind(panicked.into_panic());
         }
     };
-    let tasks = TaskTracker::new();
     let accepted = async {
         let Some(listener) = tcp else { return };
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = serve_tcp(&listener, &node, &zone, &tasks, &stop) => {}
-        }
+        serve_tcp(listener, connections, &node, &zone, &stop).await;
     };
     tokio::join!(queries, accepted);
-    tasks.close();
-    tasks.wait().await;
 }
 
 /// Answers one query after the other. While there are too many, the kernel drops some. An answer that must wait for
@@ -124,26 +120,24 @@ fn send(socket: &std::net::UdpSocket, answer: &[u8], to: SocketAddr, zone: &Zone
 }
 
 async fn serve_tcp(
-    listener: &TcpListener,
+    listener: TcpListener,
+    admitted: connections::Connections,
     node: &Node,
     zone: &Arc<Zone>,
-    tasks: &TaskTracker,
     stop: &CancellationToken,
 ) {
     let connections = Connections::default();
-    loop {
-        let Ok((stream, from)) = listener.accept().await else {
-            tokio::time::sleep(ERROR_PAUSE).await;
-            continue;
-        };
-        let Some(connection) = connections.open(from.ip().to_canonical()) else {
-            zone.metrics.dropped.count.inc();
-            continue;
-        };
+    let serve_one = |stream: TcpStream, slot: Slot, _| {
+        let from = stream.peer_addr().ok().map(|from| from.ip());
+        let connection = from.and_then(|from| connections.open(from.to_canonical()));
         let (node, zone, stop) = (node.clone(), zone.clone(), stop.clone());
-        tasks.spawn(async move {
-            let (_connection, share, asked) = (connection, Share::default(), node.clone());
-            let serving = Box::pin(async move { serve_connection(stream, from.ip(), &asked, &zone).await });
+        async move {
+            let Some((from, _connection)) = from.zip(connection) else {
+                zone.metrics.dropped.count.inc();
+                return;
+            };
+            let (share, asked) = (Share::default(), node.clone());
+            let serving = Box::pin(async move { serve_connection(stream, &slot, from, &asked, &zone).await });
             tokio::select! {
                 () = stop.cancelled() => {}
                 ended = node.run_stream(&CONNECTIONS, &share, serving) => {
@@ -152,24 +146,27 @@ async fn serve_tcp(
                     }
                 }
             }
-        });
-    }
+        }
+    };
+    listener::serve(vec![listener], admitted, stop.clone(), serve_one).await;
 }
 
 /// An answer that waits for name servers lets later ones pass.
-async fn serve_connection(stream: TcpStream, from: IpAddr, node: &Node, zone: &Zone) -> io::Result<()> {
+async fn serve_connection(stream: TcpStream, slot: &Slot, from: IpAddr, node: &Node, zone: &Zone) -> io::Result<()> {
     // Clients send A and AAAA together. The second answer would wait until they acknowledge the first.
     stream.set_nodelay(true)?;
     let (reader, mut writer) = stream.into_split();
-    let answer =
-        |query: Vec<u8>| async move { zone.answer(node, &query, from, QueryTransport::Tcp, Vec::new()).await };
-    let queries = stream::unfold(BufReader::new(reader), |mut reader| async move {
-        let query = read_query(&mut reader).await;
+    let answer = |query: Vec<u8>| {
+        let busy = slot.busy();
+        async move { Some((zone.answer(node, &query, from, QueryTransport::Tcp, Vec::new()).await?, busy)) }
+    };
+    let queries = stream::unfold((BufReader::new(reader), slot.clone()), |(mut reader, slot)| async move {
+        let query = read_query(&mut reader, &slot).await;
         let query = query.inspect_err(|error| tracing::debug!(%error, "a DNS connection has no more queries"));
-        Some((query.ok()?, reader))
+        Some((query.ok()?, (reader, slot)))
     });
     let mut answers = pin!(queries.map(answer).buffer_unordered(TCP_WAITING_MAX));
-    while let Some(answer) = answers.next().await.flatten() {
+    while let Some((answer, _busy)) = answers.next().await.flatten() {
         let length = u16::try_from(answer.len()).map_err(io::Error::other)?;
         let framed = [&length.to_be_bytes()[..], &answer].concat();
         tokio::time::timeout(IDLE_TIMEOUT, writer.write_all(&framed)).await??;
@@ -178,8 +175,10 @@ async fn serve_connection(stream: TcpStream, from: IpAddr, node: &Node, zone: &Z
     Ok(())
 }
 
-async fn read_query(reader: &mut BufReader<OwnedReadHalf>) -> io::Result<Vec<u8>> {
+async fn read_query(reader: &mut BufReader<OwnedReadHalf>, slot: &Slot) -> io::Result<Vec<u8>> {
     let read = async {
+        reader.fill_buf().await?;
+        slot.received();
         let bytes = usize::from(reader.read_u16().await?);
         if bytes > QUERY_BYTES_MAX {
             return Err(io::Error::other("the query is too large"));
@@ -188,5 +187,9 @@ async fn read_query(reader: &mut BufReader<OwnedReadHalf>) -> io::Result<Vec<u8>
         reader.read_exact(&mut query).await?;
         Ok(query)
     };
-    tokio::time::timeout(IDLE_TIMEOUT, read).await?
+    tokio::select! {
+        biased;
+        query = tokio::time::timeout(IDLE_TIMEOUT, read) => query?,
+        () = slot.evicted() => Err(io::Error::other("the connection yields to a new one")),
+    }
 }
