@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use crate::api::Api;
 use crate::faults::Namespace;
 use crate::ports::Port;
-use crate::process::{Process, binary_path};
+use crate::process::{Process, binary_path, limit_open_files};
 use crate::wait::wait_until;
 
 /// How much of a log is shown when a test fails.
@@ -29,6 +29,7 @@ pub struct Node {
     environment: Vec<(String, String)>,
     /// Another program than the one that was built.
     program: Option<PathBuf>,
+    open_files: Option<u64>,
     process: Process,
 }
 
@@ -63,6 +64,7 @@ impl Node {
             arguments,
             environment: Vec::new(),
             program: None,
+            open_files: None,
             process: Process::default(),
         }
     }
@@ -70,6 +72,12 @@ impl Node {
     #[must_use]
     pub fn with_environment(self, variables: &[(String, String)]) -> Self {
         Self { environment: variables.to_vec(), ..self }
+    }
+
+    /// Sets the soft and the hard limit on open files.
+    #[must_use]
+    pub fn with_open_files(self, files: u64) -> Self {
+        Self { open_files: Some(files), ..self }
     }
 
     /// Uses the certificates that `rollcall tls init` has written to `directory` for the node `name`.
@@ -170,6 +178,9 @@ impl Node {
             .envs(self.environment.iter().cloned());
         if let Some(namespace) = &self.namespace {
             namespace.enter(&mut command);
+        }
+        if let Some(files) = self.open_files {
+            limit_open_files(&mut command, files);
         }
         self.process.start(command, &self.log_path());
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, set_parent_process_death_signal, setrlimit};
 use tokio::io::AsyncReadExt;
 
 use crate::wait::wait_until;
@@ -118,6 +118,13 @@ pub async fn run_program(command: Command) -> String {
 fn die_with_parent(command: &mut Command) {
     // SAFETY: prctl is async-signal-safe and touches no memory of the parent.
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
+}
+
+#[expect(unsafe_code, reason = "only one system call runs between fork and exec")]
+pub(crate) fn limit_open_files(command: &mut Command, files: u64) {
+    let limit = Rlimit { current: Some(files), maximum: Some(files) };
+    // SAFETY: setrlimit is one system call, and touches no memory of the parent.
+    unsafe { command.pre_exec(move || Ok(setrlimit(Resource::Nofile, limit)?)) };
 }
 
 /// The path in the environment variable, if it is set. Otherwise, the program of this name in the target directory of

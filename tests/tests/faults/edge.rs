@@ -205,7 +205,7 @@ async fn p11_slow_and_silent_clients_delay_no_others() {
 async fn p11_ten_thousand_connections_are_served() {
     const CONNECTIONS: usize = 10_000;
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
-    if limit < CONNECTIONS as u64 + 500 {
+    if limit < CONNECTIONS as u64 * 3 / 2 {
         return skip("ten thousand connections", Missing::Root(format!("this process may have {limit} open files")));
     }
     let cluster = Cluster::start(1).await;
