@@ -28,7 +28,7 @@ const TEXTS_BYTES_MAX: f64 = 67_108_864.0;
 /// What this cache takes for each instance besides the text.
 const TEXT_BYTES_BESIDE: f64 = 96.0;
 
-/// The connections of clients that a node serves: `CONNECTIONS_MAX` in the crate `net`.
+/// The connections of clients that a node keeps: the default of the setting `connections_max`.
 pub(super) const CONNECTIONS_MAX: f64 = 30_000.0;
 
 /// The parts of a node's memory, in bytes.

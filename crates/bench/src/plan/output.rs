@@ -60,7 +60,8 @@ pub(super) fn plan(load: &Load, machine: Machine, costs: &Costs) -> Outcome {
     }
     if needs.connections > CONNECTIONS_MAX {
         text.push_str(&format!(
-            "Clients would keep {} connections open at each node, but a node serves only {}. A proxy can share them.\n",
+            "Clients would keep {} connections open at each node, but a node keeps {}. Raise connections_max, \
+             or some must connect again.\n",
             amount(needs.connections, ""),
             amount(CONNECTIONS_MAX, "")
         ));
