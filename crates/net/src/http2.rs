@@ -105,7 +105,7 @@ pub(crate) async fn serve<H, F, B>(
             connection.as_mut().graceful_shutdown();
             let still_evicted = async {
                 slot.evicted().await;
-                tokio::time::sleep(GOAWAY_LINGER).await;
+                slot.linger(GOAWAY_LINGER).await;
                 slot.evicted().await;
             };
             tokio::select! {

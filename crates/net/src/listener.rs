@@ -54,6 +54,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionStatus {
     Accepted,
+    /// At the time of the request, the node has nearly as many connections as it keeps.
+    NearLimit,
     /// All connections within the limit are busy. This one gets one response.
     OverLimit,
     /// The client showed no certificate on a port that requires one.
@@ -203,14 +205,15 @@ async fn http_connection<B>(
         }
     };
     let certificate = tls::ClientCertificate::of(&stream).map(Arc::new);
-    let id = slot.id();
+    let own = slot.clone();
     let handler = move |mut request: Request<RequestBody>, status: ConnectionStatus| {
-        request.extensions_mut().insert(id);
+        request.extensions_mut().insert(own.id());
         request.extensions_mut().insert(address);
         if let Some(certificate) = &certificate {
             request.extensions_mut().insert(certificate.clone());
         }
-        handler(request, status)
+        let is_near_limit = status == ConnectionStatus::Accepted && own.is_near_limit();
+        handler(request, if is_near_limit { ConnectionStatus::NearLimit } else { status })
     };
     let status = if acceptor.lacks_certificate(&stream) {
         ConnectionStatus::NoCertificate

@@ -10,7 +10,7 @@ use rollcall_net::files::FileBudget;
 use rollcall_net::outbound::Network;
 use rollcall_net::tls::{ClientCertificate, Tls};
 use rollcall_registry::{Epoch, Scopes, SignatureMode, State, TenantId, Viewer, WallTime};
-use rollcall_replica::{Check, NodeId, PendingNode, Replica};
+use rollcall_replica::{Check, NodeId, PendingNode, Replica, SubmitError};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -308,6 +308,14 @@ impl Node {
     /// Whether the replica makes progress. A node that starts or waits for other nodes counts as alive.
     pub fn is_alive(&self) -> bool {
         self.0.running.get().is_none_or(|running| running.replica.is_alive())
+    }
+
+    /// Refuses a write that would probably wait for a leader until its deadline.
+    pub fn check_leader(&self) -> Result<(), Error> {
+        match self.0.running.get() {
+            Some(running) if running.replica.is_leaderless() => Err(SubmitError::NoLeader.into()),
+            _ => Ok(()),
+        }
     }
 
     /// The checks that must pass before a load balancer sends requests to this node.

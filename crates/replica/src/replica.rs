@@ -257,6 +257,11 @@ impl Replica {
         self.core.staleness().is_some()
     }
 
+    /// Whether this node has been without a leader for longer than a failover takes.
+    pub fn is_leaderless(&self) -> bool {
+        self.core.staleness().is_none_or(|staleness| staleness > self.core.silence_max() / 2)
+    }
+
     /// Waits until this node was removed, and then for answers that are about to arrive.
     pub(crate) async fn removed_from_cluster(&self) {
         self.core.removed.cancelled().await;

@@ -314,7 +314,12 @@ impl Server {
         }
         let data_dir = self.config.data_dir();
         tracing::info!(clients = %self.client_address, peers = %self.peer_address, data_dir = %data_dir.display(), "listening");
-        tracing::info!(open_files = self.files.files, connections_max = self.files.clients.max, "limits");
+        tracing::info!(
+            open_files = self.files.files,
+            connections_max = self.files.clients.max,
+            for_watchers = self.files.watching,
+            "limits"
+        );
 
         let peers = {
             let (acceptor, open) = (self.tls.peer_acceptor(), peer_connections);

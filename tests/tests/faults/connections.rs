@@ -207,6 +207,23 @@ async fn p15_heartbeat_passes_while_reads_keep_all_connections_busy() {
 }
 
 #[tokio::test]
+async fn heartbeats_without_a_quorum_leave_connections_for_lookups() {
+    let mut cluster = Cluster::start_with(2, &["--connections-max", "40"]).await;
+    cluster.nodes[0].api.register("web-1", 600_000).await;
+    cluster.nodes[1].kill9();
+    let node = &cluster.nodes[0];
+    let is_stale = async || (node.api.get(LOOKUP).await.header_number("rollcall-staleness-ms") > 2_000).then_some(());
+    wait_until("a failover would be over", DEADLINE, is_stale).await;
+    let mut agents = Vec::new();
+    for _ in 0..100 {
+        agents.push(Client::open(&node.client_address(), &heartbeat("web-1")).await);
+    }
+    let (status, body) = agents[99].ask(b"").await.unwrap();
+    assert!(status == 503 && body.contains("no_leader"), "{status} {body}");
+    Client::served(node, &get(LOOKUP)).await;
+}
+
+#[tokio::test]
 async fn eviction_spares_requests_that_have_begun_and_unread_responses() {
     let cluster = start(1_024, &["--connections-max", "40"]).await;
     let (node, request) = (&cluster.nodes[0], heartbeat("web-1"));

@@ -73,6 +73,8 @@ struct Shared {
     limit: ConnectionLimit,
     table: Mutex<Table>,
     closed: Notify,
+    /// Wakes the connection that has lingered longest.
+    needs_file: Notify,
     /// Whether a new connection waits, and none is idle.
     is_crowded: AtomicBool,
     logged_at: Mutex<Option<Instant>>,
@@ -88,6 +90,7 @@ impl Connections {
             limit,
             table: Mutex::default(),
             closed: Notify::new(),
+            needs_file: Notify::new(),
             is_crowded: AtomicBool::new(false),
             logged_at: Mutex::default(),
             open: Gauge::default(),
@@ -135,6 +138,10 @@ impl Connections {
             let grace = REQUEST_GRACE.saturating_sub(waited).max(REQUEST_GRACE_MIN);
             Slot::new(self.0.clone(), table.insert(now + grace, is_spare))
         });
+        // Early, so that the next connections need not wait for it.
+        if table.open() > max + spare / 2 {
+            self.0.needs_file.notify_one();
+        }
         drop(table);
         if is_full {
             self.log_limit(now);

@@ -42,6 +42,16 @@ impl Slot {
         self.0.entry.is_spare
     }
 
+    pub(crate) fn is_near_limit(&self) -> bool {
+        let Shared { open, limit, .. } = &*self.0.all;
+        usize::try_from(open.get()).is_ok_and(|open| open >= limit.max - limit.max / 8)
+    }
+
+    /// Lets an evicted connection stay for this time, or until a new one needs its file.
+    pub(crate) async fn linger(&self, time: Duration) {
+        let _ = tokio::time::timeout(time, self.0.all.needs_file.notified()).await;
+    }
+
     /// Reports a request. It also cancels an eviction that the connection's task has not followed yet.
     pub fn busy(&self) -> Busy {
         self.change(|state| {

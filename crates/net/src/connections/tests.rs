@@ -70,3 +70,17 @@ async fn connection_counts_for_a_time_after_its_end() {
     assert!(connections.any_within(HOUR));
     assert!(!connections.any_within(Duration::ZERO));
 }
+
+#[tokio::test(start_paused = true)]
+async fn p15_connections_that_linger_hold_up_no_new_ones() {
+    let connections = Connections::new("client", ConnectionLimit { max: 4, spare: 2 });
+    for _ in 0..20 {
+        let admitted = timeout(HOUR / 2, connections.admit(&mut None)).await;
+        let slot = admitted.expect("an evicted connection gives up its file");
+        drop(slot.busy());
+        tokio::spawn(async move {
+            slot.evicted().await;
+            slot.linger(HOUR).await;
+        });
+    }
+}

@@ -375,6 +375,13 @@ impl Edge {
             let lacking = self.node.readiness().into_iter().filter(|check| !check.ok);
             return Failure::not_ready(lacking.map(|check| (check.name.to_owned(), check.detail))).into_response();
         }
+        // Writes that wait for a leader would keep all connections, and lookups must go on without a quorum.
+        if matches!(endpoint.load, Load::Write | Load::Heartbeat)
+            && matches!(connection, ConnectionStatus::NearLimit | ConnectionStatus::OverLimit)
+            && let Err(error) = self.node.check_leader()
+        {
+            return Failure::from(error).into_response();
+        }
         if let Some(max) = max
             && let Err(failure) = active.take_slot(max)
         {
