@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{config, restore_choice};
-use crate::args::{Global, Recover, Restore};
+use crate::args::{Global, NodeDirectory, Recover, Restore};
 use crate::failure::Failure;
 use crate::output::{self, ByteProgress, Format};
 use crate::process;
@@ -177,14 +177,15 @@ pub(super) async fn restore(global: &Global, args: &Restore) -> Result<(), Failu
             ("cluster", format!("{}, epoch {}", cluster.cluster_id, cluster.epoch)),
             ("node", format!("{}, its only member, clients {advertise}, peers {peer_advertise}", cluster.node_id)),
         ]);
-        text += &next_steps(&data_dir, &peer_advertise);
+        text += &next_steps(&args.node, &data_dir, &peer_advertise);
         text
     })
 }
 
-fn next_steps(data_dir: &Path, peer_address: &str) -> String {
+fn next_steps(node: &NodeDirectory, data_dir: &Path, peer_address: &str) -> String {
+    let config = node.config.as_ref().map(|file| format!(" --config {}", file.display())).unwrap_or_default();
     output::fields(&[
-        ("next", format!("rollcall serve --data-dir {} …", data_dir.display())),
+        ("next", format!("rollcall serve --data-dir {}{config} …", data_dir.display())),
         ("", format!("then further nodes, with any old data moved aside: rollcall serve --join {peer_address} …")),
         ("", format!("each needs {peer_address} in `join`, and no `bootstrap`, or they may found an empty cluster")),
     ])
@@ -357,7 +358,7 @@ pub(super) fn recover(global: &Global, args: &Recover) -> Result<(), Failure> {
     plan.recovered = Some(NewCluster { cluster_id: cluster_id.clone(), node_id, epoch });
     output::show(global.output, &plan, |_| {
         let recovered = format!("cluster {cluster_id}, epoch {epoch}, node {node_id} is its only member");
-        output::fields(&[("recovered", recovered)]) + &next_steps(&data_dir, &peer_address)
+        output::fields(&[("recovered", recovered)]) + &next_steps(&args.node, &data_dir, &peer_address)
     })
 }
 

@@ -104,6 +104,15 @@ fn init_mends_a_directory_of_0_3_and_keeps_what_the_operator_added() {
 }
 
 #[test]
+fn successors_of_all_machines_found_no_cluster_even_at_an_old_address() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let dir = directory.path();
+    expect_join(dir, " --node a --node b", 2, &["a", "b"]);
+    expect_join(dir, " --remove a --remove b --node a --node b,x", 0, &["a", "x"]);
+    expect_join(dir, " --node c", 0, &["a", "x", "c"]);
+}
+
+#[test]
 fn init_follows_machines_that_come_and_go() {
     let directory = tempfile::tempdir().expect("a directory");
     let dir = directory.path();
@@ -117,6 +126,8 @@ fn init_follows_machines_that_come_and_go() {
     expect_join(dir, " --node c,y", 3, &["a", "b", "y"]);
 
     edit(dir, "b/node.toml", |text| text.replace("join = [", "node_role = 'learner'\njoin = ['own:7901', "));
+    edit(dir, "b/node.toml", |text| text.replace("expect = 3", "expect = 4"));
+    expect(dir, "config check b/node.toml", 0, "a learner, so the founders cannot");
     expect_join(dir, "", 3, &["a", "y", "own"]);
     assert!(!expect(dir, "config check b/node.toml", 0, "ok").contains("founder"));
     expect_join(dir, " --remove own:7901", 2, &["a", "y"]);

@@ -97,7 +97,10 @@ pub(super) fn updates(
         update(folder.join(CLIENT_CONFIG), &endpoints)?;
     }
     update(dir.join(CLIENT_CONFIG), &endpoints)?;
-    update(dir.join(RECORD), &|record| record.set("machines", list(&layout.machines, Machine::record)))?;
+    update(dir.join(RECORD), &|record| {
+        record.set("founders", list(&layout.first, Machine::record));
+        record.set("machines", list(&layout.machines, Machine::record));
+    })?;
     Ok(files)
 }
 

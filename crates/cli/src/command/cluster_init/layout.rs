@@ -11,8 +11,8 @@ use crate::failure::Failure;
 use crate::toml_file;
 
 pub(super) struct Layout {
-    /// The machines for which the directory was created.
-    first: Vec<Machine>,
+    /// The machines for which the directory was created, unless they were removed.
+    pub(super) first: Vec<Machine>,
     /// The present machines.
     pub(super) machines: Vec<Machine>,
     /// Peer addresses of no known machine, which the operator has put into `join`.
@@ -47,7 +47,7 @@ impl Layout {
             }
             Ok(())
         })?;
-        if layout.first.is_empty() {
+        if layout.first.is_empty() && layout.machines.is_empty() {
             return Err(Failure::Usage { what: format!("{}: founders: must be given", path.display()) });
         }
         if layout.machines.is_empty() {

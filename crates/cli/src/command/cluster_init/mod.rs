@@ -112,6 +112,7 @@ fn change_machines(layout: &mut Layout, args: &ClusterInit, new: &[Machine]) -> 
         );
         return Err(Failure::Conflict { what });
     }
+    layout.first.retain(|first| !is_removed(first.name()));
     layout.machines.retain(|old| !is_removed(old.name()) && new.iter().all(|new| new.name() != old.name()));
     layout.other_peers.retain(|peer| !is_removed(peer) && new.iter().all(|new| new.peer_address() != *peer));
     let kept = layout.machines.clone();

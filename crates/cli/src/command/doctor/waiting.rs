@@ -44,7 +44,7 @@ fn remedy(why: &str) -> String {
         "run that command, with the --endpoint of a member".to_owned()
     } else {
         "start the nodes that it waits for, or correct what it names; if it has lost its data, then run `rollcall \
-         cluster replace NODE` at a member"
+         cluster replace NODE` at a member; if no node has data, stop one and run `rollcall cluster restore` there"
             .to_owned()
     }
 }
