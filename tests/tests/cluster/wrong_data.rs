@@ -152,6 +152,8 @@ async fn contradicted_node_stays_stopped(later: usize, flags: &str, is_removed: 
     copy_disk(b).await;
     c.kill9();
     write(a, "acknowledged", 20).await;
+    // The next entry stores the commit of the last write.
+    a.api.register("first", TTL_MS).await;
     let member = format!("/api/cluster/members/{}", node_id(a).await.unwrap());
     a.kill9();
     put_copy_back(b);

@@ -228,6 +228,10 @@ pub(crate) async fn receive_snapshot(core: &Core, mut body: ByteStream) -> Resul
     if snapshot.meta != meta {
         return Err(PeerRefusal::Malformed("the snapshot does not match its envelope".to_owned()));
     }
+    if snapshot.snapshot.contradicts(&core.registry) {
+        quarantine::leader_lacks(core, vote, core.registry.applied_index()).await;
+    }
+    refuse_in_quarantine(core)?;
     let installed = core.raft.install_full_snapshot(vote, snapshot).await.map_err(unavailable)?;
     if installed.vote == vote {
         core.note_leader_contact(vote.leader_id);

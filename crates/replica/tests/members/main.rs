@@ -44,6 +44,8 @@ struct Network {
     votes_to_lose: Arc<AtomicUsize>,
     /// Loses the request that makes a successor stand for election.
     loses_transfers: Arc<AtomicBool>,
+    /// Members compare nothing, like those of 0.3.
+    loses_comparisons: Arc<AtomicBool>,
     /// The number of appends that each of these members will still receive.
     appends_left: Arc<Mutex<BTreeMap<String, usize>>>,
     /// Forwarded batches to this member wait forever, and those to other members fail.
@@ -116,6 +118,9 @@ impl Transport for Endpoint {
         }
         if route == PeerRoute::TransferLeader && self.network.loses_transfers.load(SeqCst) {
             return Err(lost("the successor was not told".to_owned()));
+        }
+        if route == PeerRoute::Compare && self.network.loses_comparisons.load(SeqCst) {
+            return Err(lost("the peer was not asked".to_owned()));
         }
         let lose = |left: usize| left.checked_sub(1);
         if route == PeerRoute::Vote && self.network.votes_to_lose.fetch_update(SeqCst, SeqCst, lose).is_ok() {

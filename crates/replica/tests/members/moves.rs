@@ -62,6 +62,7 @@ async fn p13_an_address_is_believed_only_if_the_member_answers_there_and_nowhere
     assert_eq!(objection(operate(&b, relocate(&c, "foreign")).await), Objection::NodeUnreachable);
 
     // A second process runs on a copy of the directory, as after cloning a machine.
+    network.loses_comparisons.store(true, SeqCst);
     let id = c.node_id();
     drop(c);
     network.end("c").await;
@@ -95,6 +96,9 @@ async fn p13_an_address_is_believed_only_if_the_member_answers_there_and_nowhere
         }
         other => panic!("{other:?}"),
     }
+    network.loses_comparisons.store(false, SeqCst);
+    let failure = tokio::time::timeout(Duration::from_secs(60), copy.failed()).await.expect("the copy stops itself");
+    assert!(failure.to_string().contains("the disk lost data"), "{failure}");
     drop(copy);
     network.end("copy").await;
     let c = network.resume(&dir, "c").await;

@@ -185,8 +185,7 @@ impl Checkpoints {
         if header.meta() != *meta {
             return Err(InstallError::OtherPosition);
         }
-        let (own, new) = (self.state.read(|state| state.header()), &header.header);
-        if (new.epoch, new.revision) < (own.epoch, own.revision) || new.now < own.now {
+        if self.state.read(|state| header.is_behind(state)) {
             return Err(InstallError::Backwards);
         }
         next.make_current()?;

@@ -15,6 +15,7 @@ use tokio::task::JoinHandle;
 
 use super::frames::{FRAME_BYTES, Frame, FrameReader, FrameWriter, Row, Rows, SnapshotError};
 use super::generation::Generation;
+use super::handle::StateHandle;
 use super::rows::{HEADER, META, StateHeader, TERMS, Table, WALL_CLOCK, cf};
 use super::terms::TermBounds;
 use crate::codec::{self, Kind};
@@ -174,6 +175,17 @@ impl std::fmt::Debug for SnapshotData {
 }
 
 impl SnapshotData {
+    /// Whether a received snapshot has a later log position than the state, but an earlier revision or time. Then it
+    /// comes from another log. Reads only the first frame, and leaves errors to the installation.
+    pub fn contradicts(&self, state: &StateHandle) -> bool {
+        let Source::File(file) = &self.0 else { return false };
+        let Ok(Some(Frame::Head(head))) = file.open().and_then(|file| FrameReader::new(file).next()) else {
+            return false;
+        };
+        let (applied, is_behind) = state.read_with_index(|state| head.is_behind(state));
+        is_behind && head.applied.is_some_and(|position| position.index > applied)
+    }
+
     /// Streams the snapshot to a [`SnapshotReceiver`](crate::SnapshotReceiver), in chunks of at most 1 MiB. Reads a
     /// few chunks ahead, on a blocking thread. Must be called on a tokio runtime.
     pub fn into_stream(self) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {

@@ -347,6 +347,32 @@ async fn p1_entries_that_a_snapshot_replaced_do_not_come_back_after_a_power_loss
 }
 
 #[tokio::test]
+async fn p2_p6_later_snapshot_with_an_earlier_state_is_a_contradiction() {
+    let [own, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (mut stores, mut leader) = (open(own.path()), open(other.path()));
+    apply(&mut stores, 0..100).await;
+    apply(&mut leader, 0..10).await;
+    apply(&mut leader, 150..151).await;
+    let with_lost_writes = bytes(checkpoint(&mut leader).await).await;
+    for (sent, contradicts) in
+        [(snapshot_at(50).await, false), (snapshot_at(150).await, false), (with_lost_writes, true)]
+    {
+        let received = receive(&stores.receiver, &sent, 1000).await.unwrap();
+        assert_eq!(received.snapshot.contradicts(&stores.state), contradicts);
+    }
+}
+
+#[tokio::test]
+async fn p2_bounds_of_terms_outlive_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut stores = open(dir.path());
+    apply(&mut stores, 0..100).await;
+    drop(checkpoint(&mut stores).await);
+    drop(stores);
+    assert!(open(dir.path()).state.term_bounds().entries().eq([log_id(0), log_id(99)]));
+}
+
+#[tokio::test]
 async fn p6_an_older_snapshot_changes_nothing() {
     let sent = snapshot_at(50).await;
     let dir = tempfile::tempdir().unwrap();
