@@ -7,6 +7,9 @@ pub const REVISION: &str = "rollcall-revision";
 /// linearizable reads.
 pub const STALENESS_MS: &str = "rollcall-staleness-ms";
 
+/// A node is stale if its [`STALENESS_MS`] is above this. An ordinary failover takes less.
+pub const STALE_AFTER_MS: u64 = 3_000;
+
 /// On responses with a revision: its epoch, which rises when the registry is restored or recovered. Revisions of
 /// different epochs cannot be compared.
 pub const EPOCH: &str = "rollcall-epoch";

@@ -74,6 +74,16 @@ pub struct Reached {
     pub revision: u64,
 }
 
+/// `event: bookmark`: a [`Reached`] that also says whether the node is stale.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Bookmark {
+    pub revision: u64,
+    /// How old the node's state may be, if that is more than 3 s. Another node may then have newer changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub staleness_ms: Option<u64>,
+}
+
 /// Where a watcher continues, at any node: `EPOCH-REVISION`. The epoch rises when the registry is restored from a
 /// backup, so that an old revision cannot be mistaken for a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

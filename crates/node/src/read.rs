@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rollcall_api::CheckInfo;
+use rollcall_api::header::STALE_AFTER_MS;
 use rollcall_api::node_name::{self, FindError, NamedNode};
 use rollcall_registry::query::{Forgotten, LIMIT_MAX};
 use rollcall_registry::{
@@ -73,6 +74,12 @@ impl Node {
     /// Fails until this node has caught up after its start. Needs no caller.
     pub fn check_caught_up(&self) -> Result<(), Error> {
         if self.try_running()?.replica.has_caught_up() { Ok(()) } else { Err(BarrierError::NotReady.into()) }
+    }
+
+    /// How old this node's state may be, if the node is stale: it may have missed changes that other nodes have.
+    pub fn stale_for(&self) -> Option<Duration> {
+        let staleness = self.try_running().ok()?.replica.staleness()?;
+        (staleness > Duration::from_millis(STALE_AFTER_MS)).then_some(staleness)
     }
 
     /// Like [`Self::wait_for`], but ends when the node shuts down. For callers that may wait long.

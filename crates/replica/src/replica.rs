@@ -257,6 +257,11 @@ impl Replica {
         self.core.staleness().is_some()
     }
 
+    /// How old this node's state may be. None until it has caught up.
+    pub fn staleness(&self) -> Option<Duration> {
+        self.core.staleness()
+    }
+
     /// Whether this node has been without a leader for longer than a failover takes.
     pub fn is_leaderless(&self) -> bool {
         self.core.staleness().is_none_or(|staleness| staleness > self.core.silence_max() / 2)

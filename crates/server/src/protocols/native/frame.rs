@@ -1,6 +1,7 @@
 //! Changes as Server-Sent Events. WebSocket messages reuse the JSON of a change.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -88,8 +89,10 @@ pub(super) fn write_synced(frames: &mut Vec<u8>, epoch: Epoch, revision: Revisio
 }
 
 /// Appends a bookmark: the watcher has every change up to this revision.
-pub(super) fn write_bookmark(frames: &mut Vec<u8>, epoch: Epoch, revision: Revision) {
-    write_progress(frames, "bookmark", Some((epoch, revision)), revision);
+pub(super) fn write_bookmark(frames: &mut Vec<u8>, epoch: Epoch, revision: Revision, stale_for: Option<Duration>) {
+    let staleness = stale_for.map(|age| format!(r#","staleness_ms":{}"#, age.as_millis())).unwrap_or_default();
+    write_head(frames, "bookmark", Some((epoch, revision)));
+    frames.extend_from_slice(format!(r#"data: {{"revision":{revision}{staleness}}}{END}"#).as_bytes());
 }
 
 /// Appends the end of the stream of a slow watcher. It has no `id`, so the last one stays the point to resume after.

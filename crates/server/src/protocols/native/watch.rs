@@ -154,7 +154,9 @@ impl Events {
                     .for_each(|present| frame::write_snapshot(&mut frames, &mut rendering, present, revision));
             }
             WatchEvent::Synced(revision) => frame::write_synced(&mut frames, epoch, revision),
-            WatchEvent::Bookmark(revision) => frame::write_bookmark(&mut frames, epoch, revision),
+            WatchEvent::Bookmark(revision) => {
+                frame::write_bookmark(&mut frames, epoch, revision, self.native.node.stale_for());
+            }
             WatchEvent::Resync(revision) => frame::write_resync(&mut frames, revision),
             WatchEvent::Changes(commits) => match commits.as_slice() {
                 // All watchers get the same bytes, so they are not copied.
