@@ -84,6 +84,7 @@ impl AuditRecord {
             Command::Federation(FederationCommand::Receive(_) | FederationCommand::Sweep { .. })
             | Command::Renew { .. }
             | Command::Expire { .. }
+            | Command::EndOutage
             | Command::Observe { .. }
             | Command::ForgetObserved { .. }
             | Command::JoinToken(JoinTokenCommand::Spend(_))

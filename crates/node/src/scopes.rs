@@ -196,7 +196,10 @@ impl Node {
                 principal.check_tenant()
             }
             // Only nodes send these.
-            Command::Expire { .. } | Command::Observe { .. } | Command::ForgetObserved { .. } => Ok(()),
+            Command::Expire { .. }
+            | Command::EndOutage
+            | Command::Observe { .. }
+            | Command::ForgetObserved { .. } => Ok(()),
         }
     }
 

@@ -28,7 +28,7 @@ pub struct Proposal {
     /// The leader's cluster time when it proposed the entry.
     pub stamp: ClusterTime,
     pub wall: WallTime,
-    /// Renewals and expiries. Applying them twice does no harm.
+    /// Renewals, expiries and ends of outages. Applying them twice does no harm.
     pub commands: Vec<Command>,
     /// Batches that are applied at most once, however often a node proposes them.
     pub once: Vec<OnceBatch>,
@@ -120,6 +120,8 @@ pub enum Command {
         up_to: ClusterTime,
         limit: u32,
     },
+    /// The cluster takes writes again, so leases and TTL checks get a grace. Its outcome is that of a setting.
+    EndOutage,
     JoinToken(JoinTokenCommand),
     /// Changes an event, a schema or a schema's compatibility mode.
     Define {
@@ -184,6 +186,7 @@ macro_rules! actor_of {
             | Command::Health { by, .. }
             | Command::ChangeSetting { by, .. } => Some(by),
             Command::Expire { .. }
+            | Command::EndOutage
             | Command::JoinToken(_)
             | Command::Define { .. }
             | Command::AccessToken(_)
@@ -290,6 +293,7 @@ impl Command {
             // The largest scopes take 6 KiB.
             Self::AccessToken(_) => 512,
             Self::Expire { .. }
+            | Self::EndOutage
             | Self::JoinToken(_)
             | Self::Observe { .. }
             | Self::ForgetObserved { .. }

@@ -85,10 +85,19 @@ pub struct Query {
 #[derive(Clone, Debug)]
 pub struct InstanceView {
     pub instance: Arc<Instance>,
-    /// When the lease expires without another heartbeat. For an offline instance, it is in the past.
+    /// One TTL after the last heartbeat. For an offline instance, it is in the past.
     pub deadline: ClusterTime,
+    /// When the lease expires without another heartbeat: at the deadline, or later after an outage.
+    pub expires_at: ClusterTime,
     /// None if this node does not know it: for copies of other clusters' instances.
     pub status_since: Option<StatusStart>,
+}
+
+impl InstanceView {
+    /// For an instance that is not read from this registry's own.
+    pub fn until(instance: Arc<Instance>, deadline: ClusterTime) -> Self {
+        Self { instance, deadline, expires_at: deadline, status_since: None }
+    }
 }
 
 #[derive(Clone, Debug, Default)]

@@ -63,6 +63,7 @@ pub(crate) enum StoredCommand<'a> {
     Health(Cow<'a, TenantId>, Cow<'a, Subject>, Cow<'a, HealthChange>, Cow<'a, Option<Actor>>),
     Binding(Cow<'a, BindingCommand>),
     DefineWithin(Cow<'a, TenantId>, Cow<'a, DefinitionChange>, Cow<'a, Names>),
+    EndOutage,
 }
 
 /// A write on behalf of an actor. New commands need no variant here, because their own form has the actor.
@@ -106,6 +107,7 @@ impl Command {
         let of_actor = |by: &Option<Actor>| -> u64 { if by.is_some() { 3 } else { 1 } };
         let of_signing = |signing: &Option<Signing>| -> u64 { if signing.is_some() { 4 } else { 1 } };
         FeatureLevel(match self {
+            Self::EndOutage => 8,
             _ if self.actor().is_some_and(|actor| matches!(actor.scope, WriteScope::Visible { .. })) => 7,
             Self::Define { within: Some(_), .. } => 7,
             Self::Register { checks: Some(_), .. } | Self::Health { .. } | Self::Binding(_) => 7,
@@ -201,6 +203,7 @@ impl<'a> From<&'a Command> for StoredCommand<'a> {
                 Self::write(by.as_ref(), Borrowed(tenant), write)
             }
             Command::Expire { term, up_to, limit } => Self::Expire(*term, *up_to, *limit),
+            Command::EndOutage => Self::EndOutage,
             Command::JoinToken(command) => Self::JoinToken(Borrowed(command)),
             Command::Define { tenant, change, within: Some(services) } => {
                 Self::DefineWithin(Borrowed(tenant), Borrowed(change), Borrowed(services))
@@ -244,6 +247,7 @@ impl From<StoredCommand<'_>> for Command {
                 Self::deregister(tenant.into_owned(), id.into_owned(), lease, condition)
             }
             StoredCommand::Expire(term, up_to, limit) => Self::Expire { term, up_to, limit },
+            StoredCommand::EndOutage => Self::EndOutage,
             StoredCommand::JoinToken(command) => Self::JoinToken(command.into_owned()),
             StoredCommand::Define(tenant, change) => {
                 Self::Define { tenant: tenant.into_owned(), change: change.into_owned(), within: None }
@@ -343,6 +347,11 @@ mod tests {
     }
 
     #[test]
+    fn p13_commands_for_outages_need_level_8() {
+        assert!(samples::outages().iter().all(|command| command.feature_level() == FeatureLevel(8)));
+    }
+
+    #[test]
     fn p13_every_command_has_one_form_and_every_form_is_one_command() {
         let commands = samples::commands();
         let stored: Vec<_> = commands.iter().map(bytes).collect();
@@ -396,6 +405,7 @@ mod tests {
                 "15017403000165010161010162",
                 "0901740c01",
                 "08056a77743a700301016101016201017001740100",
+                "16",
             ]
         );
         for (command, stored) in commands.iter().zip(&stored) {

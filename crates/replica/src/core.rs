@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::failure::Failure;
 use crate::integrity::comparison::Comparisons;
 use crate::leader::clock::{ClockOptions, LeadershipClock, ReceivedClock};
+use crate::leader::outage::Availability;
 use crate::membership::autopilot;
 use crate::observe::backup_reports::OwnReport;
 use crate::observe::contacts::LastCheck;
@@ -62,6 +63,9 @@ pub(crate) struct Core {
     pub membership: tokio::sync::Mutex<()>,
     pub leadership_clock: Mutex<LeadershipClock<LeaderId>>,
     pub freshness: Mutex<FreshnessTracker>,
+    pub availability: Mutex<Availability>,
+    /// Notified while this leader must record an outage.
+    pub outage_noticed: Notify,
     /// The last leader that contacted this node since its start.
     pub leader_contact: Mutex<Option<LeaderContact>>,
     pub received_clock: Mutex<Option<ReceivedClock<LeaderId>>>,
@@ -89,7 +93,7 @@ pub(crate) struct LeaderContact {
     at: Instant,
 }
 
-/// This node's wall clock, for people to read. No decision depends on it.
+/// This node's wall clock, for people to read, and as a minimum for its number of starts. No lease depends on it.
 pub(crate) fn wall_time() -> WallTime {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     WallTime(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
@@ -117,6 +121,8 @@ pub(crate) struct LeaderTime {
     pub leader: LeaderId,
     pub now: ClusterTime,
     pub may_expire: bool,
+    /// Whether an outage has ended that the log does not have yet.
+    pub is_after_outage: bool,
 }
 
 impl Core {
@@ -233,9 +239,10 @@ impl Core {
         let (now, may_expire) = leadership_clock.read(at, acked_at)?;
         // This node may be the next leader too, if no other leader reports a time until then.
         *self.received_clock.lock() = Some(ReceivedClock { leader: id, at, clock: now });
+        let is_after_outage = acked_at.is_some_and(|acked| self.notices_outage(acked));
         // The leader has applied everything that it had acknowledged when a quorum last answered.
         let applied_index = self.registry.applied_index();
-        self.network.set_leader_state(acked_at.map(|acked| LeaderState {
+        self.network.set_leader_state(acked_at.filter(|_| !is_after_outage).map(|acked| LeaderState {
             clock: now,
             quorum_acked_at: acked,
             applied_index,
@@ -243,7 +250,17 @@ impl Core {
         if let Some(acked) = acked_at {
             self.freshness.lock().note(acked, applied_index, applied_index);
         }
-        Some(LeaderTime { leader: id, now, may_expire })
+        Some(LeaderTime { leader: id, now, may_expire: may_expire && !is_after_outage, is_after_outage })
+    }
+
+    fn notices_outage(&self, acked_at: Instant) -> bool {
+        let mut availability = self.availability.lock();
+        availability.forget_unless(|known| self.freshness.lock().is_awake_since(known));
+        let is_after_outage = availability.note_quorum(acked_at);
+        if is_after_outage {
+            self.outage_noticed.notify_one();
+        }
+        is_after_outage
     }
 
     /// Whether this node leads and a quorum has answered within its lease. Without that check, a leader that is cut
@@ -265,6 +282,9 @@ impl Core {
         }
         if let Some(report) = report {
             self.freshness().note_report(&report, &self.stamps, self.registry.applied_index());
+            if let Some(acked_at) = self.stamps.quorum_moment(&report) {
+                self.availability.lock().confirm(acked_at);
+            }
         }
     }
 

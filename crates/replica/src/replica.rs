@@ -27,6 +27,7 @@ use crate::core::{Core, Raft};
 use crate::failure::{Failure, StartError};
 use crate::integrity::comparison::{self, Comparisons};
 use crate::integrity::quarantine;
+use crate::leader::outage::{self, Availability};
 use crate::leader::{backoff, expiry, takeover, transfer};
 use crate::membership::operation::{OperateError, Operation, OperationOptions, OperationReport};
 use crate::membership::{self, ClusterStatus};
@@ -177,6 +178,8 @@ impl Replica {
         let (read_index_queue, readers) = read_index::channel();
         let meters = Meters::new(opened.flush_durations, network.snapshots_sent.clone());
         let core = Arc::new(Core {
+            availability: Mutex::new(Availability::new(Duration::from_millis(options.heartbeat_interval_ms))),
+            outage_noticed: Notify::new(),
             options,
             cluster,
             node_id,
@@ -225,6 +228,7 @@ impl Replica {
             watched(Box::pin(read_index::drive(core.clone(), readers))),
             watched(Box::pin(barrier::catch_up(core.clone()))),
             watched(Box::pin(expiry::drive(core.clone()))),
+            watched(Box::pin(outage::drive(core.clone()))),
             watched(Box::pin(checkpoints::drive(core.clone(), cluster_level))),
             watched(Box::pin(backoff::drive(core.clone()))),
             watched(Box::pin(membership::drive(core.clone()))),

@@ -115,6 +115,7 @@ fn work(writer: &mut Writer<'_>, replica: &Replica, observed: &Observation) -> f
         snapshots_received,
         autopilot_removals,
         digest_comparisons,
+        outages,
     } = replica.meters();
     let state = replica.registry().meters();
     for (name, help, histogram) in [
@@ -138,6 +139,7 @@ fn work(writer: &mut Writer<'_>, replica: &Replica, observed: &Observation) -> f
             autopilot_removals,
         ),
         ("digest_comparisons", "Comparisons of this node's state with that of another member.", digest_comparisons),
+        ("outages", "Outages after which this leader gave all leases a grace.", outages),
     ] {
         writer.counter(name, help, None, counter.get() as f64)?;
     }

@@ -52,7 +52,7 @@ impl From<Page> for FederatedPage {
 }
 
 pub(super) fn view_with_origin(peer: &Peer, instance: &Arc<Instance>) -> (InstanceView, ForeignOrigin) {
-    let view = InstanceView { instance: instance.clone(), deadline: peer.expires_at(), status_since: None };
+    let view = InstanceView::until(instance.clone(), peer.expires_at());
     (view, ForeignOrigin::new(peer))
 }
 

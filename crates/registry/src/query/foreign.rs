@@ -85,7 +85,7 @@ impl State {
             // The peer's row is already deleted.
             || {
                 let (peer, never) = (change.peer.clone(), ClusterTime(0));
-                let view = InstanceView { instance: instance.clone(), deadline: never, status_since: None };
+                let view = InstanceView::until(instance.clone(), never);
                 (view, ForeignOrigin { peer, stale_after: never, heard_at: change.wall })
             },
             |peer| view_with_origin(peer, instance),

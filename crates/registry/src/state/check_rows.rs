@@ -40,7 +40,7 @@ impl CheckKey {
 pub struct CheckRow {
     key: CheckKey,
     secret: Option<CheckSecret>,
-    /// When the TTL runs out.
+    /// When the TTL runs out, apart from a grace after an outage.
     expires_at: Option<ClusterTime>,
     /// When the subject is removed.
     removes_at: Option<ClusterTime>,
@@ -88,7 +88,10 @@ impl Row for CheckRow {
 #[derive(Debug, Default)]
 pub struct CheckRows {
     rows: BTreeMap<CheckKey, CheckRow>,
+    /// Has each row no later than it is due.
     due: BTreeSet<(ClusterTime, CheckKey)>,
+    /// Where `due` has the rows whose grace after an outage this node has noticed. Nodes may have different ones.
+    deferred: BTreeMap<CheckKey, ClusterTime>,
 }
 
 impl Table for CheckRows {
@@ -105,7 +108,7 @@ impl Table for CheckRows {
 
     fn remove(&mut self, key: &CheckKey) -> Option<CheckRow> {
         let (key, row) = self.rows.remove_entry(key)?;
-        if let Some(due) = row.due() {
+        if let Some(due) = self.deferred.remove(&key).or(row.due()) {
             self.due.remove(&(due, key));
         }
         Some(row)
@@ -117,7 +120,12 @@ impl Table for CheckRows {
 
     fn assert_consistent(&self, state: &State) {
         state.verify_check_rows().expect("each row has its check");
-        let due: BTreeSet<_> = self.rows.values().filter_map(|row| Some((row.due()?, row.key()))).collect();
+        let scheduled = |row: &CheckRow| self.deferred.get(&row.key).copied().or(row.due());
+        assert!(
+            self.rows.values().all(|row| scheduled(row) <= state.check_due(row)),
+            "a check is scheduled too late"
+        );
+        let due: BTreeSet<_> = self.rows.values().filter_map(|row| Some((scheduled(row)?, row.key()))).collect();
         assert_eq!(self.due, due, "the deadlines of checks are not those of their rows");
     }
 }
@@ -130,7 +138,17 @@ impl State {
 
     /// When the TTL of a check runs out. None if it has none, or has expired.
     pub fn check_deadline(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<ClusterTime> {
-        self.tables.checks.rows.get(&CheckKey::new(tenant, subject, id))?.expires_at
+        self.check_expires_at(self.tables.checks.rows.get(&CheckKey::new(tenant, subject, id))?)
+    }
+
+    fn check_expires_at(&self, row: &CheckRow) -> Option<ClusterTime> {
+        let (deadline, CheckKey { tenant, subject, id }) = (row.expires_at?, &row.key);
+        let ttl_ms = self.check(tenant, subject, id).and_then(|check| check.definition.ttl_ms());
+        Some(ttl_ms.map_or(deadline, |ttl_ms| self.with_grace(deadline, ttl_ms)))
+    }
+
+    fn check_due(&self, row: &CheckRow) -> Option<ClusterTime> {
+        self.check_expires_at(row).into_iter().chain(row.removes_at).min()
     }
 
     fn edit_check_row(&mut self, key: CheckKey, edit: impl FnOnce(&mut CheckRow)) {
@@ -139,7 +157,8 @@ impl State {
         edit(&mut row);
         if row.secret.is_none() && row.due().is_none() {
             self.tables.checks.take(&row.key);
-        } else if before != Some(&row) {
+        } else if before != Some(&row) || self.tables.checks.deferred.contains_key(&row.key) {
+            // With another TTL, the same deadline has another grace.
             self.tables.checks.put(row);
         }
     }
@@ -198,8 +217,18 @@ impl State {
         }
     }
 
-    pub(super) fn first_check_due_by(&self, up_to: ClusterTime) -> Option<&(ClusterTime, CheckKey)> {
-        self.tables.checks.due.first().filter(|(due, _)| *due <= up_to)
+    pub(super) fn first_check_due_by(&mut self, up_to: ClusterTime) -> Option<(ClusterTime, CheckKey)> {
+        loop {
+            let (scheduled, key) = self.tables.checks.due.first().filter(|(due, _)| *due <= up_to)?.clone();
+            let due = self.check_due(&self.tables.checks.rows[&key]).expect("a scheduled row has a deadline");
+            if due == scheduled {
+                return Some((due, key));
+            }
+            let checks = self.tables.checks.table_mut();
+            checks.due.pop_first();
+            checks.due.insert((due, key.clone()));
+            checks.deferred.insert(key, due);
+        }
     }
 
     /// Acts on the first deadline of a row.
@@ -207,7 +236,7 @@ impl State {
         /// How long a deadline waits each time that protection keeps its instance.
         const PROTECTED_MS: u64 = 10_000;
         let row = &self.tables.checks.rows[&key];
-        let removes = row.due() == row.removes_at;
+        let removes = self.check_due(row) == row.removes_at;
         let slot = match &key.subject {
             Subject::Machine(name) if removes => return self.forget_idle_machine(&key.tenant, name),
             Subject::Machine(name) => return self.expire_machine_check(&key.tenant, name, &key.id),
@@ -232,7 +261,7 @@ impl State {
             let (tenant, id) = entry.instance.key();
             let deadline = state.check_deadline(&tenant, &Subject::Instance(id), check.id());
             let was_protected = entry.instance.is_suspect() && check.definition.ttl_ms() <= Some(entry.ttl_ms);
-            deadline.is_some_and(|deadline| was_protected || deadline <= entry.deadline)
+            deadline.is_some_and(|deadline| was_protected || deadline <= state.expires_at(entry))
         })
     }
 

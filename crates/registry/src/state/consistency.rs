@@ -44,7 +44,7 @@ impl State {
                 assert!(entry.deadline <= self.now, "a suspect's lease has not run out");
                 assert!(self.suspects.contains(&instance.tenant, due_slot), "a suspect is not in its queue");
             } else {
-                assert!(entry.scheduled <= entry.due(), "a slot is scheduled after it falls due");
+                assert!(entry.scheduled <= self.due(entry), "a slot is scheduled after it falls due");
                 let due_slot = (entry.scheduled, instance.lease, slot);
                 assert!(self.schedule.contains(due_slot), "a slot is not scheduled");
             }

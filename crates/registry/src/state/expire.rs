@@ -1,7 +1,7 @@
 //! Expiry: leases and checks that run out, offline instances that are removed, and suspects that are released.
 
-use super::State;
 use super::protection::Decisions;
+use super::{Entry, State};
 use crate::command::{Outcome, Refusal};
 use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, Term};
@@ -9,11 +9,29 @@ use crate::index::Slot;
 use crate::instance::{Instance, Presence};
 
 impl State {
+    /// When the lease runs out, or ran out.
+    pub(super) fn expires_at(&self, entry: &Entry) -> ClusterTime {
+        let with_grace = self.with_grace(entry.deadline, entry.ttl_ms);
+        // Most leases have no grace, and then their instance need not be read.
+        let has_grace = with_grace > entry.deadline && entry.instance.presence == Presence::Present;
+        if has_grace { with_grace } else { entry.deadline }
+    }
+
+    /// When the next step is due if no heartbeat arrives: first the end of the lease, then the removal of the offline
+    /// instance.
+    pub(super) fn due(&self, entry: &Entry) -> ClusterTime {
+        if entry.instance.is_lapsed() {
+            entry.deadline.plus_ms(entry.instance.registration.reap_after_ms().into())
+        } else {
+            self.expires_at(entry)
+        }
+    }
+
     /// When the next expiry is due if no heartbeat arrives, or None if that is after `up_to`. Also updates the
     /// schedule with the renewals until then, which changes no outcome.
     pub fn next_due_by(&mut self, up_to: ClusterTime) -> Option<ClusterTime> {
         let due = self.first_due_by(up_to).map(|(due, _)| due);
-        let check = self.first_check_due_by(up_to).map(|(due, _)| *due);
+        let check = self.first_check_due_by(up_to).map(|(due, _)| due);
         due.into_iter().chain(check).chain(self.protection_due_by(up_to)).min()
     }
 
@@ -54,7 +72,7 @@ impl State {
             } else if !self.instance(slot).is_lapsed() && self.is_protected(slot, decisions) {
                 self.suspect(slot);
             } else {
-                self.lapse(slot, self.entry(slot).deadline);
+                self.lapse(slot, self.expires_at(self.entry(slot)));
             }
         }
         while let Some(slot) = self.next_release_by(up_to) {
@@ -69,7 +87,7 @@ impl State {
                 return (count, true);
             }
             let before = self.revision;
-            self.expire_check(key.clone());
+            self.expire_check(key);
             count = count.saturating_add((self.revision.0 - before.0).max(1) as u32);
         }
         (count, false)
@@ -99,7 +117,7 @@ impl State {
             if scheduled > up_to {
                 return None;
             }
-            let due = self.entry(slot).due();
+            let due = self.due(self.entry(slot));
             assert!(scheduled <= due, "lease {lease} is scheduled at {scheduled} ms, after it falls due at {due} ms");
             if scheduled == due {
                 return Some((due, slot));
@@ -113,8 +131,9 @@ impl State {
     fn open_bucket(&mut self, up_to: ClusterTime) -> Option<()> {
         let slots = self.schedule.open(up_to)?.into_iter();
         let due_slots = slots.map(|slot| {
+            let due = self.due(self.entry(slot));
             let entry = self.entry_mut(slot);
-            entry.scheduled = entry.due();
+            entry.scheduled = due;
             (entry.scheduled, entry.instance.lease, slot)
         });
         let due_slots = due_slots.collect();
@@ -129,7 +148,7 @@ impl State {
             let (tenant, due_slot) = (entry.instance.tenant.clone(), (entry.deadline, entry.instance.lease, slot));
             self.suspects.insert(&tenant, due_slot);
         } else {
-            self.schedule_at(slot, entry.due());
+            self.schedule_at(slot, self.due(entry));
         }
     }
 

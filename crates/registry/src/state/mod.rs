@@ -30,6 +30,7 @@ mod lookup;
 mod machines;
 mod memory_checkpoint;
 mod orders;
+mod outages;
 mod peer_changes;
 mod protection;
 mod quotas;
@@ -60,6 +61,7 @@ pub use loaded_instances::LoadedInstances;
 pub use lookup::Lookup;
 pub use machines::Machine;
 pub use memory_checkpoint::MemoryCheckpoint;
+pub use outages::{OUTAGE_GRACE_MS_MAX, Outage};
 pub use peer_changes::PeerChange;
 pub use sessions::Session;
 pub use signatures::{
@@ -151,24 +153,12 @@ struct Tenant {
 #[derive(Debug)]
 struct Entry {
     instance: Arc<Instance>,
-    /// When the lease runs out.
+    /// When the lease runs out, apart from a grace after an outage.
     deadline: ClusterTime,
     scheduled: ClusterTime,
     /// A copy from the registration, for fast renewals.
     ttl_ms: u32,
     deadline_position: delta::DeadlinePosition,
-}
-
-impl Entry {
-    /// When the next step is due if no heartbeat arrives: first the end of the lease, then the removal of the offline
-    /// instance.
-    fn due(&self) -> ClusterTime {
-        if self.instance.is_lapsed() {
-            self.deadline.plus_ms(self.instance.registration.reap_after_ms().into())
-        } else {
-            self.deadline
-        }
-    }
 }
 
 impl State {
@@ -240,6 +230,7 @@ impl State {
                 self.deregister(tenant, id, *lease, *condition, by.as_ref(), *signing)
             }
             Command::Expire { term: proposed, up_to, limit } => self.expire(*proposed, term, *up_to, *limit),
+            Command::EndOutage => Ok(Outcome::TenantSetting(self.end_outage())),
             Command::JoinToken(command) => self.apply_join_token(command),
             Command::Define { tenant, change, within } => {
                 self.define_within(tenant, change, within.as_ref()).map(Outcome::Defined)
@@ -435,17 +426,17 @@ impl State {
 
     pub(crate) fn view(&self, slot: Slot) -> InstanceView {
         let entry = self.entry(slot);
-        let status_since = Some(self.status_start(slot));
-        InstanceView { instance: entry.instance.clone(), deadline: entry.deadline, status_since }
+        let (expires_at, status_since) = (self.expires_at(entry), Some(self.status_start(slot)));
+        InstanceView { instance: entry.instance.clone(), deadline: entry.deadline, expires_at, status_since }
     }
 
     /// An instance as it was at an earlier revision. The deadline is 0 if its lease is no longer current.
     pub fn view_of_past(&self, instance: &Arc<Instance>) -> InstanceView {
         let entry = self.lease_slot(instance.lease).map(|slot| self.entry(slot));
-        let deadline = entry.filter(|entry| entry.instance.lease == instance.lease).map(|entry| entry.deadline);
-        let (deadline, status_since) =
-            (deadline.unwrap_or(ClusterTime(0)), Some(self.status_start_of_past(instance)));
-        InstanceView { instance: instance.clone(), deadline, status_since }
+        let current = entry.filter(|entry| entry.instance.lease == instance.lease);
+        let [deadline, expires_at] = current.map_or([ClusterTime(0); 2], |it| [it.deadline, self.expires_at(it)]);
+        let status_since = Some(self.status_start_of_past(instance));
+        InstanceView { instance: instance.clone(), deadline, expires_at, status_since }
     }
 
     /// Returns the copy of the tenant's name that is already in memory, so that all instances of the tenant share it.

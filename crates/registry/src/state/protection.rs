@@ -68,8 +68,8 @@ impl Suspects {
 /// window without another heartbeat. A lease with more than half of its TTL left is not silent, because agents send
 /// at least two heartbeats per TTL.
 ///
-/// A forecast also bounds later counts: a renewal only delays when a lease becomes silent, and every other change of
-/// a lease takes a revision.
+/// A forecast also bounds later counts: a renewal or an outage only delays when a lease becomes silent, and every other
+/// change of a lease takes a revision.
 #[derive(Debug)]
 struct LapseForecast {
     at: ClusterTime,
@@ -212,7 +212,7 @@ impl State {
         let mut silent_after = [0; FORECAST_S];
         for slot in self.ids(tenant).into_iter().flat_map(BTreeMap::values) {
             let entry = self.entry(*slot);
-            let left_ms = entry.deadline.0.saturating_sub(self.now.0);
+            let left_ms = self.now.ms_until(self.expires_at(entry));
             // An offline instance has no time left. So the instance is read only in that case.
             if left_ms == 0 && entry.instance.is_lapsed() {
                 continue;

@@ -19,6 +19,7 @@ use super::federation::Federation;
 use super::foreign::ForeignEntries;
 use super::join_tokens::{JoinToken, JoinTokenId};
 use super::machines::Machines;
+use super::outages::Outages;
 use super::signatures::Signatures;
 use super::tenant_settings::SettingsTable;
 use super::{State, StateLoadError, StateLoader};
@@ -328,4 +329,5 @@ tables! {
     machines: Machines,
     bindings: BTreeMap<BindingKey, Binding>,
     definition_authors: BTreeMap<AuthorKey, DefinitionAuthor>,
+    outages: Outages,
 }

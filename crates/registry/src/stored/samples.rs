@@ -10,7 +10,7 @@ use crate::{
 
 /// A command in each stored form.
 pub fn commands() -> Vec<Command> {
-    [writes(), others(), health(), bindings(), scopes()].concat()
+    [writes(), others(), health(), bindings(), scopes(), outages()].concat()
 }
 
 /// All forms of writes: plain, signed and with a status, each with and without an actor.
@@ -126,4 +126,8 @@ pub(super) fn bindings() -> Vec<Command> {
         Command::Binding(BindingCommand::Put(Binding::Rule(name("r"), rule.into()))),
         Command::Binding(BindingCommand::Remove(BindingKey::Rule(name("r")))),
     ]
+}
+
+pub(super) fn outages() -> Vec<Command> {
+    vec![Command::EndOutage]
 }

@@ -85,6 +85,7 @@ pub(crate) struct Model {
     pub(crate) wall: WallTime,
     pub(crate) instances: Instances,
     pub(crate) deadlines: BTreeMap<Key, ClusterTime>,
+    pub(crate) outages: Vec<ClusterTime>,
     pub(crate) definitions: Vec<Definition>,
     /// The number of changes of definitions.
     pub(crate) edition: Edition,
@@ -143,6 +144,11 @@ impl Model {
                     return Err(Refusal::StaleTerm { proposed: *proposed, entry: term });
                 }
                 Ok(self.expire(*up_to, *limit))
+            }
+            Command::EndOutage => {
+                let changed = !self.outages.contains(&self.now);
+                self.outages.extend(changed.then_some(self.now));
+                Ok(Outcome::TenantSetting(rollcall_registry::SettingOutcome { changed, revision: self.revision() }))
             }
             Command::JoinToken(command) => {
                 let token = self.join_token(command).map_err(Refusal::JoinToken)?;
@@ -442,7 +448,14 @@ impl Model {
     /// When the instance expires or is removed without another heartbeat.
     pub(crate) fn due(&self, key: &Key, entry: &Entry) -> ClusterTime {
         let reap_after_ms = if entry.presence == Presence::Lapsed { entry.registration.reap_after_ms } else { 0 };
-        ClusterTime(self.deadlines[key].0 + u64::from(reap_after_ms))
+        let (mut due, mut graces) = (self.deadlines[key].0 + u64::from(reap_after_ms), 0);
+        for outage in self.outages.iter().filter(|_| entry.presence == Presence::Present) {
+            let end = outage.0 + u64::from(entry.registration.ttl_ms.min(300_000));
+            if end > due && graces < 3 {
+                (due, graces) = (end, graces + 1);
+            }
+        }
+        ClusterTime(due)
     }
 
     pub(crate) fn next_due(&self) -> Option<ClusterTime> {

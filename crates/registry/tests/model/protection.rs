@@ -130,7 +130,7 @@ impl Model {
     fn silent(&self, tenant: &TenantId, protection: Protection) -> (u64, u64) {
         let own = self.instances.iter().filter(|(key, entry)| key.0 == *tenant && entry.presence != Presence::Lapsed);
         let leases: Vec<_> = own
-            .map(|(key, entry)| (self.deadlines[key].0.saturating_sub(self.now.0), entry.registration.ttl_ms))
+            .map(|(key, entry)| (self.due(key, entry).0.saturating_sub(self.now.0), entry.registration.ttl_ms))
             .collect();
         let window_ms = u64::from(protection.window_ms());
         let silent = leases.iter().filter(|(left, ttl)| *left <= window_ms && *left <= u64::from(*ttl / 2)).count();
@@ -218,6 +218,7 @@ impl Model {
                 self.change(&key, entry, ChangeKind::StatusChanged);
             } else {
                 lapses.push(key.0.clone());
+                self.deadlines.insert(key.clone(), self.due(&key, &entry));
                 self.lapse(&key, entry);
             }
         };

@@ -229,6 +229,7 @@ pub(crate) fn command(random: &mut Random, revision: Revision, now: ClusterTime,
         12 | 13 => Command::JoinToken(join_token(random)),
         14 | 15 => Command::Define { tenant, change: definition_change(random), within: None },
         16 | 17 => Command::AccessToken(access_token(random)),
+        _ if random.once_in(4) => Command::EndOutage,
         _ => Command::Expire {
             term: if random.once_in(8) { Term(term.0 + 1) } else { term },
             up_to: ClusterTime((now.0 + 1_000).saturating_sub(random.below(2_000))),

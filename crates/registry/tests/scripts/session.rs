@@ -36,6 +36,7 @@ use rollcall_registry::{
 /// - `heartbeat lease=1,2 [tenant=]` renews leases. `beat ID [lease= status= meta.KEY=]` renews one and reports
 ///   changes.
 /// - `deregister ID [lease= if=]`
+/// - `outage` says that an outage has just ended.
 /// - `maintain ID [reason= | end=yes]` is the maintenance that a client orders for its own instance.
 /// - `create-token ID secret= ttl_ms= [uses= role=learner]`, `spend-token ID secret= address= [role=learner]` and
 ///   `revoke-token ID` are for join tokens.
@@ -248,6 +249,7 @@ impl Session {
                 metadata: Some(arguments.metadata()).filter(|metadata| !metadata.pairs().is_empty()),
                 by: None,
             },
+            "outage" => Command::EndOutage,
             "expire" => Command::Expire {
                 term: Term(arguments.number("term")?.unwrap_or(self.term.0)),
                 up_to: ClusterTime(arguments.number("up_to")?.unwrap_or(self.clock.0)),
@@ -480,6 +482,7 @@ fn answer_lines(command: &Command, outcome: &Outcome, before: Revision) -> Vec<S
         (Command::Expire { .. }, Outcome::Expired { count, more }) => {
             vec![format!("expired {count}{}", if *more { ", more are due" } else { "" })]
         }
+        (Command::EndOutage, _) => Vec::new(),
         (_, Outcome::JoinToken(token)) => vec![tokens::line(token)],
         (_, Outcome::AccessToken(token)) => vec![access::line(token)],
         (_, Outcome::OwnerKey { key, .. }) => vec![signatures::answer(*key)],

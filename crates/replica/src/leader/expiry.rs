@@ -145,7 +145,7 @@ pub fn expire_request(
 async fn expire(core: &Core, time: LeaderTime, pace: &mut ExpiryPace) {
     // The first expiry goes at once. Most often it is the only one.
     let (mut time, mut haste) = (Some(time), Haste::AtOnce);
-    while let Some(LeaderTime { leader, now, may_expire }) = time
+    while let Some(LeaderTime { leader, now, may_expire, .. }) = time
         && let now = now.min(ClusterTime(core.expiry_limit.load(Ordering::Relaxed)))
         && let (limit, written) = (pace.next_limit(Instant::now()), core.registry.read(|state| state.now()))
         && let Some(request) =

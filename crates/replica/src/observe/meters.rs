@@ -24,6 +24,7 @@ pub struct Meters {
     pub snapshots_received: Counter,
     pub autopilot_removals: Counter,
     pub digest_comparisons: Counter,
+    pub outages: Counter,
 }
 
 impl Meters {
@@ -38,6 +39,7 @@ impl Meters {
             snapshots_received: Counter::default(),
             autopilot_removals: Counter::default(),
             digest_comparisons: Counter::default(),
+            outages: Counter::default(),
         }
     }
 }

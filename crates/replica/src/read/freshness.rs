@@ -50,12 +50,9 @@ impl FreshnessTracker {
         self.marks.push_back((at, committed));
     }
 
-    /// Takes over a leader's report. The leader wrote it after it had received this node's last answer. The time that
-    /// it took to arrive is unknown.
+    /// Takes over a leader's report.
     pub fn note_report(&mut self, report: &LeaderReport, stamps: &Stamps, applied: u64) {
-        let said_after = report.echo.and_then(|echo| stamps.moment(echo));
-        let age = Duration::from_millis(report.quorum_age_ms);
-        if let Some(at) = said_after.and_then(|at| at.checked_sub(age)) {
+        if let Some(at) = stamps.quorum_moment(report) {
             self.note(at, report.applied_index, applied);
         }
     }
@@ -113,6 +110,12 @@ impl Stamps {
     pub fn at(&self, moment: Instant) -> Stamp {
         let since_start = moment.saturating_duration_since(self.start);
         Stamp { process: self.process, ms: u64::try_from(since_start.as_millis()).unwrap_or(u64::MAX) }
+    }
+
+    /// When a quorum last answered the leader, at the earliest. The leader wrote its report after it had received this
+    /// node's last answer. The time that it took to arrive is unknown.
+    pub(crate) fn quorum_moment(&self, report: &LeaderReport) -> Option<Instant> {
+        self.moment(report.echo?)?.checked_sub(Duration::from_millis(report.quorum_age_ms))
     }
 
     /// The moment of a returned stamp. None if another process created it.

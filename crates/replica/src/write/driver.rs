@@ -143,7 +143,10 @@ async fn propose(core: &Core, time: LeaderTime, commands: Commands, started: Bat
     if core.raft.write(payload).with_leader(time.leader).responder(responder).await.is_err() {
         return AttemptResult::NotProposed;
     }
-    match answer.await {
+    core.availability.lock().set_proposed_at(Some(proposed_at));
+    let answer = answer.await;
+    core.availability.lock().set_proposed_at(None);
+    match answer {
         Ok(Ok(applied)) => {
             let (log_id, timings) = (applied.log_id, started.committed());
             meters.entry_commands.observe(size as u64);

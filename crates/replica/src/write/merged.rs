@@ -49,7 +49,7 @@ pub(crate) fn merge(batch: &[impl PendingRequest], origin: BatchId) -> MergedBat
                 Command::Renew { tenant, leases, by: None } => {
                     OutcomePosition::MergedRenewal(at[tenant], leases.clone())
                 }
-                Command::Expire { .. } => {
+                Command::Expire { .. } | Command::EndOutage => {
                     merged.commands.push(command.clone());
                     OutcomePosition::Single(merged.commands.len() - 1)
                 }

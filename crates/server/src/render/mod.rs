@@ -182,7 +182,7 @@ impl Rendering<'_> {
     }
 
     fn write_remaining_time(&self, view: &InstanceView, out: &mut Vec<u8>) {
-        JsonWriter(out).number(self.moment.cluster_time.ms_until(view.deadline));
+        JsonWriter(out).number(self.moment.cluster_time.ms_until(view.expires_at));
     }
 
     /// Ends an object. The last heartbeat set the deadline to one TTL after itself.

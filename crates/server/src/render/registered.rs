@@ -48,7 +48,7 @@ fn registered_view(
         created_revision: registered.created_revision,
         registered_at: registered.registered_at,
     };
-    InstanceView { instance: instance.into(), deadline: registered.deadline, status_since: None }
+    InstanceView::until(instance.into(), registered.deadline)
 }
 
 /// The response to a registration, with this JSON text.

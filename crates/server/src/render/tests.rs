@@ -256,7 +256,7 @@ fn view(
     };
     let start = StatusStart { at: WallTime(registered_at), or_earlier: flags & 512 == 512 };
     let status_since = (flags & 256 == 0).then_some(start);
-    InstanceView { instance: instance.into(), deadline: ClusterTime(deadline), status_since }
+    InstanceView { status_since, ..InstanceView::until(instance.into(), ClusterTime(deadline)) }
 }
 
 fn moment(now: u64, wall: u64, ahead: u64) -> Moment {

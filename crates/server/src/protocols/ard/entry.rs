@@ -130,7 +130,7 @@ impl<'r> Entries<'r> {
             id: registration.id,
             status: instance.status().as_str(),
             ttl_ms: registration.ttl_ms,
-            expires_in_ms: self.moment.cluster_time.ms_until(view.deadline),
+            expires_in_ms: self.moment.cluster_time.ms_until(view.expires_at),
             rank: None,
             matched_skills: String::new(),
             search: None,

@@ -215,7 +215,7 @@ mod tests {
             created_revision: Revision(1),
             registered_at: WallTime(0),
         };
-        InstanceView { instance: Arc::new(instance), deadline: ClusterTime(0), status_since: None }
+        InstanceView::until(Arc::new(instance), ClusterTime(0))
     }
 
     fn endpoints(found: &[InstanceView], unaddressed: &Counter) -> Vec<LocalityEndpoints> {

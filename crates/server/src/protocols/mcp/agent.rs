@@ -219,7 +219,7 @@ impl<'a> AgentDetails<'a> {
             other_skills: Vec::new(),
             tags: registration.tags.filter(|tag| is_plain(tag)).take(TAGS_MAX).collect(),
             status: view.instance.status().as_str(),
-            expires_in_ms: now.ms_until(view.deadline),
+            expires_in_ms: now.ms_until(view.expires_at),
         }
     }
 }

@@ -60,7 +60,7 @@ pub(super) fn present(key: &ServerKey, shown: &[InstanceView], official: Officia
             "id": instance.id(),
             "url": instance.registration().url,
             "status": instance.status().as_str(),
-            "expires_in_ms": now.ms_until(view.deadline),
+            "expires_in_ms": now.ms_until(view.expires_at),
         })
     });
     let live = json!({ "instances": instances.collect::<Vec<_>>() });
