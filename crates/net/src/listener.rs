@@ -29,7 +29,7 @@ use tokio_util::task::TaskTracker;
 pub use crate::bodies::RequestBody;
 use crate::bodies::ResponseBody;
 use crate::client_stream::ClientStream;
-use crate::connections::{Connections, Slot};
+use crate::connections::{ClientConnection, Connections, Slot};
 use crate::http2;
 use crate::limits::{
     ANSWER_BYTES_PER_S_MIN, ANSWER_SMALL_BYTES_MAX, DRAIN_TIMEOUT, FIRST_HEADER_TIMEOUT, HEADER_BYTES_MAX,
@@ -205,9 +205,10 @@ async fn http_connection<B>(
         }
     };
     let certificate = tls::ClientCertificate::of(&stream).map(Arc::new);
-    let own = slot.clone();
+    let (own, stop) = (slot.clone(), stop.child_token());
+    let client_connection = ClientConnection { id: slot.id(), stop: stop.clone() };
     let handler = move |mut request: Request<RequestBody>, status: ConnectionStatus| {
-        request.extensions_mut().insert(own.id());
+        request.extensions_mut().insert(client_connection.clone());
         request.extensions_mut().insert(address);
         if let Some(certificate) = &certificate {
             request.extensions_mut().insert(certificate.clone());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rollcall_net::connections::ConnectionId;
+use rollcall_net::connections::ClientConnection;
 use rollcall_registry::{AccessRole, Actor, Filter, Grant, Names, TenantId, Viewer, WriteScope};
 use rollcall_replica::BatchTimings;
 use tokio::time::Instant;
@@ -22,7 +22,7 @@ pub struct RequestTrace(Arc<Trace>);
 #[derive(Debug)]
 struct Trace {
     id: String,
-    connection: Option<ConnectionId>,
+    connection: Option<ClientConnection>,
     timings: Mutex<Option<BatchTimings>>,
 }
 
@@ -32,7 +32,7 @@ impl RequestTrace {
     }
 
     /// For a request that can become a watcher, which keeps its connection busy.
-    pub fn on_connection(id: String, connection: Option<ConnectionId>) -> Self {
+    pub fn on_connection(id: String, connection: Option<ClientConnection>) -> Self {
         Self(Arc::new(Trace { id, connection, timings: Mutex::default() }))
     }
 
@@ -110,8 +110,8 @@ impl Caller {
         self.context.request.id()
     }
 
-    pub(crate) fn connection(&self) -> Option<ConnectionId> {
-        self.context.request.0.connection
+    pub(crate) fn connection(&self) -> Option<&ClientConnection> {
+        self.context.request.0.connection.as_ref()
     }
 
     pub(crate) fn record_timings(&self, timings: BatchTimings) {

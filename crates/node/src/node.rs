@@ -232,7 +232,8 @@ impl Node {
         let (backups, permits) = (self.0.backups.clone(), self.0.backup_permits.clone());
         let (webhook_client, alert_counters) = (webhook_client.clone(), counters.alerts.clone());
         // Of one type, because tokio generates the code of a task for each type of future.
-        let background_tasks: [BoxFuture<'static, ()>; 7] = [
+        let background_tasks: [BoxFuture<'static, ()>; 8] = [
+            Box::pin(self.clone().end_streams_without_leader()),
             Box::pin(self.clone().keep_text_indexes(replica.clone())),
             Box::pin(self.clone().keep_catalogs(replica.clone())),
             Box::pin(backups.run(replica.clone(), permits, config.data_dir.clone(), draining.clone())),
@@ -328,6 +329,11 @@ impl Node {
         let running = Check { name: "running", ok: !shutting_down, detail };
         let first_token = first_token.as_ref().and_then(|token| token.failed_check(replica));
         replica.readiness().into_iter().chain([running]).chain(first_token).collect()
+    }
+
+    /// The checks that must pass before this node can answer lookups from its own state. It needs no leader for that.
+    pub fn readiness_for_lookups(&self) -> Vec<Check> {
+        self.readiness().into_iter().filter(|check| !matches!(check.name, "leader" | "vote")).collect()
     }
 
     /// Sets the certificates of the node's ports, so that it warns before they expire. Must be called once.

@@ -25,9 +25,9 @@ use crate::readers::{assert_measured, pause};
 use crate::time::wall;
 use crate::view::{Search, View};
 
-/// How long a read waits for a leader to confirm it, if it can also do without. This is long enough for some
+/// Also how long a node without a leader lets reads wait for one, if they can do without. This is long enough for some
 /// elections, and much shorter than a client's timeout.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
+const STALE_AFTER: Duration = Duration::from_millis(STALE_AFTER_MS);
 
 /// The first page of a scan is read before its first pause, so perhaps on a thread that also answers heartbeats.
 pub(crate) const FIRST_PAGE_MAX: usize = 128;
@@ -78,8 +78,7 @@ impl Node {
 
     /// How old this node's state may be, if the node is stale: it may have missed changes that other nodes have.
     pub fn stale_for(&self) -> Option<Duration> {
-        let staleness = self.try_running().ok()?.replica.staleness()?;
-        (staleness > Duration::from_millis(STALE_AFTER_MS)).then_some(staleness)
+        self.try_running().ok()?.replica.leaderless_for().filter(|time| *time > STALE_AFTER)
     }
 
     /// Like [`Self::wait_for`], but ends when the node shuts down. For callers that may wait long.
@@ -106,7 +105,11 @@ impl Node {
     pub async fn wait_for_latest_or_local(&self, by: &Caller) -> Result<Freshness, Error> {
         let replica = &self.running(by).replica;
         let confirmed = Consistency { linearizable: true, ..Consistency::default() };
-        match replica.barrier(confirmed, by.deadline.min(Instant::now() + CONFIRMATION_TIMEOUT)).await {
+        let answer = match STALE_AFTER.checked_sub(replica.leaderless_for().unwrap_or_default()) {
+            Some(wait) => replica.barrier(confirmed, by.deadline.min(Instant::now() + wait)).await,
+            None => Err(BarrierError::NoLeader),
+        };
+        match answer {
             Err(BarrierError::NoLeader) => Ok(replica.barrier(Consistency::default(), by.deadline).await?),
             answer => Ok(answer?),
         }

@@ -217,7 +217,7 @@ impl Node {
             () = changed => Ok(true),
             () = self.keep_updated(by, &shared) => unreachable!("the updates never end"),
             () = tokio::time::sleep_until(until) => Ok(false),
-            reason = self.wait_for_end(&connection) => Err(reason),
+            ended = connection.poll_ended() => ended,
         }
     }
 

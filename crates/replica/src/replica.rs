@@ -261,14 +261,14 @@ impl Replica {
         self.core.staleness().is_some()
     }
 
-    /// How old this node's state may be. None until it has caught up.
-    pub fn staleness(&self) -> Option<Duration> {
-        self.core.staleness()
-    }
-
     /// Whether this node has been without a leader for longer than a failover takes.
     pub fn is_leaderless(&self) -> bool {
-        self.core.staleness().is_none_or(|staleness| staleness > self.core.silence_max() / 2)
+        !self.has_caught_up() || self.leaderless_for().is_some()
+    }
+
+    /// How long ago this node was last current, if that is longer than a failover takes. None until it has caught up.
+    pub fn leaderless_for(&self) -> Option<Duration> {
+        self.core.staleness().filter(|staleness| *staleness > self.core.silence_max() / 2)
     }
 
     /// Waits until this node was removed, and then for answers that are about to arrive.

@@ -27,7 +27,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-pub use slot::{Busy, ConnectionId, Slot};
+pub use slot::{Busy, ClientConnection, ConnectionId, Slot};
 use table::Table;
 
 /// A client often sends its next request as soon as it has the response.

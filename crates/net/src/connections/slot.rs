@@ -5,13 +5,28 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::table::{Activity, Entry, State};
 use super::{IDLE_GRACE, REQUEST_GRACE, REQUEST_GRACE_MIN, Shared};
 
-/// Tells the connections of clients apart. Every request has this extension.
+/// Tells the connections of clients apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnectionId(pub(super) u64);
+
+/// The connection on which a request arrived. Every request has this extension.
+#[derive(Clone, Debug)]
+pub struct ClientConnection {
+    pub id: ConnectionId,
+    pub(crate) stop: CancellationToken,
+}
+
+impl ClientConnection {
+    /// Closes the connection after the responses in progress.
+    pub fn close(&self) {
+        self.stop.cancel();
+    }
+}
 
 /// A connection counts as open until all clones are dropped. So one of them must live as long as the socket.
 #[derive(Clone, Debug)]

@@ -47,6 +47,7 @@ pub use principal::Identity;
 pub(crate) use principal::{Credential, Principal, PrincipalKind, forbidden};
 pub use rights::Rights;
 pub use rule::rule_faults;
+pub use stream_guard::StreamEnd;
 pub(crate) use stream_guard::{StreamGuard, StreamGuards};
 pub use token_tasks::{ADMIN_TOKEN, RESET_REQUEST};
 pub(crate) use token_tasks::{TokenTasks, run_token_tasks};

@@ -1,55 +1,112 @@
-//! Ends streams whose credentials have expired or were revoked. Many streams last longer than a token.
+//! Knows the open streams, and ends them. Many last longer than their token, or than the node has a leader.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use rollcall_net::connections::ClientConnection;
 use rollcall_registry::{ClusterTime, State};
 use tokio_util::sync::CancellationToken;
 
 use super::bindings::Bindings;
 use super::jwt::LEEWAY_S;
-use super::principal::{Credential, Identity};
+use super::principal::Credential;
+use super::unauthorized;
+use crate::caller::Caller;
+use crate::error::Error;
+use crate::node::shutting_down;
 
-/// All open streams of authenticated callers. Cheap to clone.
+/// Why a node ends a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamEnd {
+    Shutdown,
+    /// The caller's credentials are no longer valid.
+    Revoked,
+    /// Another node may have newer changes.
+    NoLeader,
+}
+
+impl From<StreamEnd> for Error {
+    fn from(end: StreamEnd) -> Self {
+        match end {
+            StreamEnd::Shutdown => shutting_down(),
+            StreamEnd::Revoked => unauthorized("token_invalid", "the token has expired or was revoked"),
+            StreamEnd::NoLeader => Self::NotReady(vec![("leader", "no leader is known".to_owned())]),
+        }
+    }
+}
+
+/// All open streams. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct StreamGuards(Arc<Mutex<Streams>>);
 
 #[derive(Default)]
 struct Streams {
     last_id: u64,
-    by_id: BTreeMap<u64, (Credential, CancellationToken)>,
+    by_id: BTreeMap<u64, Arc<Stream>>,
+}
+
+struct Stream {
+    credential: Option<Credential>,
+    connection: Option<ClientConnection>,
+    stop: CancellationToken,
+    /// Not set if the node shuts down.
+    end: OnceLock<StreamEnd>,
+}
+
+impl Stream {
+    fn end(&self, end: StreamEnd) {
+        self.end.get_or_init(|| end);
+        self.stop.cancel();
+    }
 }
 
 /// Belongs to one stream, which drops it when it ends.
 pub(crate) struct StreamGuard {
-    stop: CancellationToken,
-    registered: Option<(StreamGuards, u64)>,
+    id: u64,
+    stream: Arc<Stream>,
+    all: StreamGuards,
 }
 
 impl StreamGuards {
-    /// Guards a stream. It also ends with `parent`.
-    pub(crate) fn guard(&self, identity: &Identity, parent: &CancellationToken) -> StreamGuard {
-        let stop = parent.child_token();
-        let registered = identity.principal().map(|principal| {
-            let mut streams = self.0.lock();
-            streams.last_id += 1;
-            let id = streams.last_id;
-            streams.by_id.insert(id, (principal.credential, stop.clone()));
-            (self.clone(), id)
+    /// Guards a stream. It also ends with `shutdown`.
+    pub(crate) fn guard(&self, by: &Caller, shutdown: &CancellationToken) -> StreamGuard {
+        let stream = Arc::new(Stream {
+            credential: by.identity.principal().map(|principal| principal.credential),
+            connection: by.connection().cloned(),
+            stop: shutdown.child_token(),
+            end: OnceLock::new(),
         });
-        StreamGuard { stop, registered }
+        let mut streams = self.0.lock();
+        streams.last_id += 1;
+        let id = streams.last_id;
+        streams.by_id.insert(id, stream.clone());
+        StreamGuard { id, stream, all: self.clone() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.0.lock().by_id.is_empty()
     }
 
+    pub(crate) fn ids(&self) -> Vec<u64> {
+        self.0.lock().by_id.keys().copied().collect()
+    }
+
+    /// Ends a stream so that its client tries another node. Its connection ends too: behind a load balancer, the next
+    /// stream on it would reach this node again.
+    pub(crate) fn send_away(&self, id: u64) {
+        if let Some(stream) = self.0.lock().by_id.get(&id) {
+            stream.connection.iter().for_each(ClientConnection::close);
+            stream.end(StreamEnd::NoLeader);
+        }
+    }
+
     /// Ends the streams whose credentials are no longer valid.
     pub(super) fn revoke(&self, state: &State, bindings: &Bindings, now: ClusterTime) {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        for (credential, stop) in self.0.lock().by_id.values() {
+        for stream in self.0.lock().by_id.values() {
+            let Some(credential) = &stream.credential else { continue };
             let is_valid = match credential {
                 Credential::Token { id, secret } => state.check_access(*id, secret, now.max(state.now())).is_ok(),
                 Credential::Jwt { expires_at_s } => now_s <= expires_at_s.saturating_add(LEEWAY_S),
@@ -59,7 +116,7 @@ impl StreamGuards {
                 }
             };
             if !is_valid {
-                stop.cancel();
+                stream.end(StreamEnd::Revoked);
             }
         }
     }
@@ -68,14 +125,17 @@ impl StreamGuards {
 impl StreamGuard {
     /// Cancelled when the stream must end.
     pub(crate) fn stop(&self) -> &CancellationToken {
-        &self.stop
+        &self.stream.stop
+    }
+
+    pub(crate) async fn ended(&self) -> StreamEnd {
+        self.stream.stop.cancelled().await;
+        self.stream.end.get().copied().unwrap_or(StreamEnd::Shutdown)
     }
 }
 
 impl Drop for StreamGuard {
     fn drop(&mut self) {
-        if let Some((guards, id)) = &self.registered {
-            guards.0.lock().by_id.remove(id);
-        }
+        self.all.0.lock().by_id.remove(&self.id);
     }
 }

@@ -9,6 +9,7 @@ use rollcall_net::connections::ConnectionId;
 use rollcall_net::files::FileBudget;
 use rollcall_registry::{QuotaKind, TenantId};
 
+use crate::caller::Caller;
 use crate::error::Error;
 use crate::metrics::WatchMetrics;
 use crate::quotas::Quotas;
@@ -74,11 +75,8 @@ impl WatcherLimiter {
         Self(Arc::new(Shared { limits, files, quotas, counts: Mutex::default(), metrics }))
     }
 
-    pub(crate) fn acquire(
-        &self,
-        tenant: &TenantId,
-        connection: Option<ConnectionId>,
-    ) -> Result<WatcherPermit, Error> {
+    pub(crate) fn acquire(&self, by: &Caller) -> Result<WatcherPermit, Error> {
+        let (tenant, connection) = (&by.tenant, by.connection().map(|connection| connection.id));
         let quota = self.0.quotas.current(tenant).and_then(|quota| quota.watchers);
         let mut counts = self.0.counts.lock();
         let own = counts.by_tenant.get(tenant);

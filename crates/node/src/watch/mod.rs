@@ -17,13 +17,15 @@
 //! changes (`foreign`). These have no revision in this registry, so they arrive between its changes. The feeds do not
 //! contain them, so watchers with and without them share feeds.
 //!
-//! Read in this order: `change`, `feed`, `group`, `hub`, `watcher`, `foreign`, then `start`, `wait` and `limiter`.
+//! Read in this order: `change`, `feed`, `group`, `hub`, `watcher`, `foreign`, then `start`, `wait`, `limiter` and
+//! `leaderless`.
 
 mod change;
 mod feed;
 mod foreign;
 mod group;
 mod hub;
+mod leaderless;
 mod limiter;
 mod start;
 mod wait;
@@ -33,6 +35,7 @@ use std::sync::Arc;
 
 use rollcall_registry::{Filter, Instance, TenantId};
 
+pub use crate::access::StreamEnd;
 use change::SharedEncoding;
 pub(crate) use change::classify;
 pub use change::{Change, Encoding};

@@ -10,10 +10,10 @@ use tokio_util::sync::CancellationToken;
 use super::change::{Encoding, SharedEncoding};
 use super::watcher::{StartPoint, WatchEvent, Watcher};
 use super::{FeedQuery, WatcherPermit};
-use crate::access::StreamGuard;
+use crate::access::{StreamEnd, StreamGuard};
 use crate::caller::Caller;
 use crate::error::Error;
-use crate::node::{Node, shutting_down};
+use crate::node::Node;
 
 /// What to watch, and how.
 #[derive(Clone)]
@@ -40,7 +40,7 @@ pub enum Start {
     After { epoch: Option<Epoch>, revision: Revision },
 }
 
-/// Counts as a watcher while a connection is open. Ends when the caller's credentials become invalid.
+/// Counts as a watcher while a connection is open. It ends by a [`StreamEnd`].
 pub struct WatchConnection {
     stream_guard: StreamGuard,
     _permit: WatcherPermit,
@@ -51,9 +51,23 @@ impl WatchConnection {
     pub fn stop(&self) -> &CancellationToken {
         self.stream_guard.stop()
     }
+
+    /// Waits until the connection must end, and returns the reason.
+    pub async fn ended(&self) -> StreamEnd {
+        self.stream_guard.ended().await
+    }
+
+    /// The same for a long poll. At a node without a leader it ends as if its time were up, so that the client gets an
+    /// answer that says how old it is.
+    pub(crate) async fn poll_ended(&self) -> Result<bool, Error> {
+        match self.ended().await {
+            StreamEnd::NoLeader => Ok(false),
+            end => Err(end.into()),
+        }
+    }
 }
 
-/// Ends when it is dropped, when the node shuts down, or when the caller's credentials become invalid.
+/// Ends when it is dropped, or by a [`StreamEnd`].
 pub struct Watch {
     watcher: Watcher,
     pub freshness: Freshness,
@@ -81,28 +95,13 @@ impl Watch {
 impl Node {
     /// Opens a connection for several watches.
     pub fn open_watch_connection(&self, by: &Caller) -> Result<WatchConnection, Error> {
-        let permit = self.running(by).watcher_limiter.acquire(&by.tenant, by.connection())?;
-        Ok(WatchConnection {
-            stream_guard: self.stream_guards().guard(&by.identity, self.draining()),
-            _permit: permit,
-        })
-    }
-
-    /// Waits until a connection must end, and returns the reason.
-    pub async fn wait_for_end(&self, connection: &WatchConnection) -> Error {
-        connection.stop().cancelled().await;
-        match self.draining().is_cancelled() {
-            true => shutting_down(),
-            false => Error::Unauthenticated {
-                code: "token_invalid",
-                detail: "the token has expired or was revoked".to_owned(),
-            },
-        }
+        let permit = self.running(by).watcher_limiter.acquire(by)?;
+        Ok(WatchConnection { stream_guard: self.stream_guards().guard(by, self.draining()), _permit: permit })
     }
 
     /// Starts a watch, after this node has reached the resume point.
     pub async fn watch(&self, by: &Caller, request: WatchRequest) -> Result<Watch, Error> {
-        let stream_guard = self.stream_guards().guard(&by.identity, self.draining());
+        let stream_guard = self.stream_guards().guard(by, self.draining());
         let watch = self.watch_within(by, request, stream_guard.stop().clone()).await?;
         Ok(Watch { _stream_guard: Some(stream_guard), ..watch })
     }
@@ -116,7 +115,7 @@ impl Node {
     ) -> Result<Watch, Error> {
         let WatchRequest { mut filters, start, mut consistency, federated, encoding, client_stream } = request;
         let running = self.running(by);
-        let permit = running.watcher_limiter.acquire(&by.tenant, by.connection())?;
+        let permit = running.watcher_limiter.acquire(by)?;
         let start_point = match start {
             Start::Now => StartPoint::Now,
             Start::After { epoch, revision } => {

@@ -50,12 +50,12 @@ impl Node {
         let connection = self.open_watch_connection(by)?;
         tokio::select! {
             changed = self.wait_for_change_within(&connection, by, filter, after, until) => changed,
-            reason = self.wait_for_end(&connection) => Err(reason),
+            ended = connection.poll_ended() => ended,
         }
     }
 
     /// Like [`Self::wait_for_change`], for a stream that waits again and again. Its connection counts as the watcher.
-    /// This wait does not end with the connection, so the stream must also watch [`Self::wait_for_end`].
+    /// This wait does not end with the connection, so the stream must also watch [`WatchConnection::ended`].
     pub async fn wait_for_change_within(
         &self,
         _: &WatchConnection,

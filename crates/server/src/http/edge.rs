@@ -122,7 +122,7 @@ impl Edge {
         remove_params(request.uri_mut(), protocol.secret_params);
         let (route, method) = (table.template(endpoint.route), EndpointTable::method(endpoint.route));
         let trace =
-            RequestTrace::on_connection(request::request_id(request.headers()), request.extensions().get().copied());
+            RequestTrace::on_connection(request::request_id(request.headers()), request.extensions_mut().remove());
         let active = ActiveRequest::new(self.context.clone(), &endpoint, trace);
         let echoed = protocol.echo.as_ref().map(|name| {
             let value = request.headers().get(name).cloned();

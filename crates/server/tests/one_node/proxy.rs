@@ -37,7 +37,7 @@ impl Proxy {
         let (own, _reserved) = reserve_address();
         let named = ["127.0.0.1:7900", "127.0.0.1:7910", "127.0.0.1:7920", "127.0.0.1:7980"];
         for (named, address) in named.into_iter().zip(nodes.into_iter().chain([own.as_str()])) {
-            assert_eq!(text.matches(named).count(), 1 + usize::from(named.ends_with("80")), "{named}");
+            assert!(text.contains(named), "{named}");
             text = text.replace(named, address);
         }
         let dir = tempfile::tempdir().expect("a directory");

@@ -19,6 +19,7 @@ use super::records::is_of_type;
 const UDP_BYTES_MAX_WITHOUT_EDNS: usize = 512;
 
 const NOT_AUTHORITATIVE: Reason = Reason { code: 20, text: "this node answers only for dns_domains" };
+const NO_LEADER: Reason = Reason { code: 14, text: "this node has no leader, and may have missed the name" };
 const NOT_SUPPORTED: Reason = Reason { code: 21, text: "no zone transfers, and no class but IN" };
 
 /// How a query arrived.
@@ -196,7 +197,11 @@ impl Zone {
             return Ok(self.write_fixed(name, asked.record_type, response).map(|()| None));
         }
         match Lookup::new(self, node, name.tenant.as_deref(), place) {
-            Ok(lookup) => Ok(self.write_instances(&lookup, asked, response)),
+            Ok(lookup) => match self.write_instances(&lookup, asked, response) {
+                // After NXDOMAIN, a resolver would ask no other node (P14).
+                Err(Negative::NoName) if needs_tenant && node.stale_for().is_some() => Err(NO_LEADER),
+                found => Ok(found),
+            },
             Err(LookupError::NoTenant) => Ok(Err(Negative::NoName)),
             Err(LookupError::Refused(reason)) => Err(reason),
         }

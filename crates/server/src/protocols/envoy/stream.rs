@@ -141,7 +141,7 @@ impl Session {
         loop {
             pause().await;
             tokio::select! {
-                reason = self.envoy.node.wait_for_end(&self.connections[0]) => return Err(grpc_status(reason)),
+                end = self.connections[0].ended() => return Err(grpc_status(Error::from(end))),
                 request = next_request(&mut self.requests) => {
                     if let Some(requested) = self.accept(request?)? {
                         return Ok(requested);

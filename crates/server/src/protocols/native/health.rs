@@ -132,7 +132,10 @@ pub(super) async fn livez(State(node): State<Node>) -> Result<Response, Failure>
 /// `state_differs`, and from its start `slow_flush`, `filesystem`, `open_files`.
 #[utoipa::path(
     get, path = "/readyz", tag = "health", operation_id = "readyz",
-    params(("verbose" = Option<bool>, Query, description = "List all checks, and the warnings")),
+    params(
+        ("verbose" = Option<bool>, Query, description = "List all checks, and the warnings"),
+        ("lookups" = Option<bool>, Query, description = "Ask only whether the node can answer lookups from its own state, for which it needs no leader"),
+    ),
     responses(
         (status = 200, description = "Ready", body = Health),
         (status = 400, description = "The request is faulty. The response names every fault", body = Problem),
@@ -144,9 +147,10 @@ pub(in crate::protocols) async fn readyz(
     Extension(work): Extension<ActiveRequest>,
     uri: Uri,
 ) -> Result<Response, Failure> {
-    let verbose = params::verbose(&uri)?;
+    let params::Readiness { verbose, lookups } = params::readiness(&uri)?;
+    let checks = if lookups { node.readiness_for_lookups() } else { node.readiness() };
     let check = |Check { name, ok, detail }| ReadinessCheck { name: name.to_owned(), ok, detail };
-    let mut checks: Vec<_> = node.readiness().into_iter().map(check).collect();
+    let mut checks: Vec<_> = checks.into_iter().map(check).collect();
     if checks.iter().all(|check| check.ok) {
         if !verbose {
             checks.clear();

@@ -14,7 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{SinkExt, StreamExt};
 use rollcall_api::Problem;
 use rollcall_api::watch::WsResponse;
-use rollcall_node::watch::{Changes, Watch, WatchConnection, WatchEvent, WatchRequest};
+use rollcall_node::watch::{Changes, StreamEnd, Watch, WatchConnection, WatchEvent, WatchRequest};
 use rollcall_node::{Caller, SILENCE_MAX, WorkKind, pause};
 use rollcall_registry::Revision;
 use rollcall_replica::Consistency;
@@ -162,10 +162,10 @@ impl Connection {
                 Some(step) = self.next() => Ok(self.messages(step)),
                 _ = ping.tick() => Ok(vec![Message::Ping(Default::default())]),
                 () = stop.cancelled() => {
-                    let (code, reason) = if self.native.node.draining().is_cancelled() {
-                        (close_code::AWAY, "this node shuts down")
-                    } else {
-                        (close_code::POLICY, "the token of this connection is no longer valid")
+                    let (code, reason) = match self.watcher.ended().await {
+                        StreamEnd::Shutdown => (close_code::AWAY, "this node shuts down"),
+                        StreamEnd::NoLeader => (close_code::AWAY, "this node has no leader: try another one"),
+                        StreamEnd::Revoked => (close_code::POLICY, "the token of this connection is no longer valid"),
                     };
                     let frame = CloseFrame { code, reason: reason.into() };
                     self.waiting.clear();

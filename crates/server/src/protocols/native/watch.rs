@@ -37,7 +37,7 @@ static EVENTS: WorkKind = WorkKind::new();
 ///
 /// `event: bookmark` comes at least every 8 s. `event: resync` ends the stream of a watcher that is too slow. It can
 /// resume after the last `id` that it got, or start again without one. `change`, `synced` and `bookmark` have an
-/// `id`.
+/// `id`. A node without a leader says so in its bookmarks, and ends the stream after 10 s: resume at another node.
 #[utoipa::path(
     get, path = "/api/services/watch", tag = "services", operation_id = "watch",
     params(
@@ -53,7 +53,7 @@ static EVENTS: WorkKind = WorkKind::new();
     ),
     responses(
         ReadRefusals,
-        (status = 200, description = "The stream. `data` of `change` is a ServiceUpdate, of `snapshot` a Snapshot, of `synced`, `bookmark` and `resync` a Reached",
+        (status = 200, description = "The stream. `data` of `change` is a ServiceUpdate, of `snapshot` a Snapshot, of `bookmark` a Bookmark, of `synced` and `resync` a Reached",
             content_type = "text/event-stream", body = String),
         (status = 410, description = "`revision_compacted`: the changes after the resume point are not complete any more, or the registry was restored since; start again without a revision", body = Problem),
         (status = 429, description = "`too_many_watchers`: this node or this tenant has no room for another one; another node may have some", body = Problem),

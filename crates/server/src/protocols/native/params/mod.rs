@@ -314,11 +314,16 @@ pub(crate) fn terms(uri: &Uri, can_be_forced: bool) -> Result<OperationOptions, 
 /// The values of a switch. It is on if it has no value.
 const SWITCH: &[(&str, bool)] = &[("", true), ("true", true), ("1", true), ("false", false), ("0", false)];
 
-/// The switch `verbose`.
-pub(crate) fn verbose(uri: &Uri) -> Result<bool, Failure> {
+/// The switches of `/readyz`.
+pub(crate) struct Readiness {
+    pub(crate) verbose: bool,
+    pub(crate) lookups: bool,
+}
+
+pub(crate) fn readiness(uri: &Uri) -> Result<Readiness, Failure> {
     let mut params = Params::parse(uri);
-    let verbose = params.one_of("verbose", SWITCH);
-    params.finish().map(|()| verbose.unwrap_or(false))
+    let [verbose, lookups] = ["verbose", "lookups"].map(|name| params.one_of(name, SWITCH).unwrap_or(false));
+    params.finish().map(|()| Readiness { verbose, lookups })
 }
 
 /// For endpoints without query parameters.
