@@ -73,6 +73,9 @@ pub struct BindingRule {
 pub struct IssuerList {
     /// By name.
     pub issuers: BTreeMap<String, Issuer>,
+    /// By name: why the node that responds cannot fetch an issuer's keys.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub warnings: BTreeMap<String, String>,
 }
 
 /// The response to `GET /api/binding-rules`.

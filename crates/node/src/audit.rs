@@ -85,6 +85,7 @@ impl AuditRecord {
             | Command::Renew { .. }
             | Command::Expire { .. }
             | Command::EndOutage
+            | Command::StoreKeys { .. }
             | Command::Observe { .. }
             | Command::ForgetObserved { .. }
             | Command::JoinToken(JoinTokenCommand::Spend(_))

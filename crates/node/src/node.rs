@@ -144,7 +144,7 @@ pub(crate) struct Running {
     pub(crate) deliveries: Deliveries,
     pub(crate) started_at: WallTime,
     /// None if requests need no token.
-    gate: Option<Gate>,
+    pub(crate) gate: Option<Gate>,
     first_token: Option<Arc<FirstToken>>,
 }
 
@@ -232,7 +232,8 @@ impl Node {
         let (backups, permits) = (self.0.backups.clone(), self.0.backup_permits.clone());
         let (webhook_client, alert_counters) = (webhook_client.clone(), counters.alerts.clone());
         // Of one type, because tokio generates the code of a task for each type of future.
-        let background_tasks: [BoxFuture<'static, ()>; 8] = [
+        let background_tasks: [BoxFuture<'static, ()>; 9] = [
+            Box::pin(self.clone().keep_key_sets(replica.clone())),
             Box::pin(self.clone().end_streams_without_leader()),
             Box::pin(self.clone().keep_text_indexes(replica.clone())),
             Box::pin(self.clone().keep_catalogs(replica.clone())),
@@ -355,7 +356,7 @@ impl Node {
         let space = environment::disk_space(data_dir).and_then(environment::low_disk_space);
         let now =
             space.into_iter().chain(member_warnings.into_iter().flatten().flatten()).chain(self.0.backups.warning());
-        let now = now.chain(self.embeddings().and_then(Embeddings::warning));
+        let now = now.chain(self.embeddings().and_then(Embeddings::warning)).chain(self.key_warnings());
         let certificates = self.0.certificates.get().map(Tls::warnings);
         let certificates = certificates.into_iter().flatten();
         now.chain(self.0.warnings.get().into_iter().flatten().cloned()).chain(certificates).collect()
@@ -465,6 +466,10 @@ impl Node {
     /// Never fails, because callers exist only once the replica runs.
     pub(crate) fn running(&self, _: &Caller) -> &Running {
         self.0.running.get().expect("a caller is made once the replica runs")
+    }
+
+    pub(crate) fn auth(&self) -> &Auth {
+        &self.0.auth
     }
 
     pub(crate) fn config(&self) -> &NodeConfig {

@@ -2,6 +2,7 @@
 //! Outcomes return to the node that received the request.
 
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -17,8 +18,8 @@ use crate::quota::QuotaKind;
 use crate::registration::{PackedRegistration, Status};
 use crate::scopes::Names;
 use crate::state::{
-    JoinToken, JoinTokenCommand, JoinTokenRefusal, OwnerKey, SignatureCommand, SignatureMode, SignatureRefusal,
-    Signing,
+    FetchedKeys, JoinToken, JoinTokenCommand, JoinTokenRefusal, OwnerKey, SignatureCommand, SignatureMode,
+    SignatureRefusal, Signing,
 };
 use crate::tenant_setting::{SettingChange, SettingOutcome};
 
@@ -148,6 +149,12 @@ pub enum Command {
     Signatures(SignatureCommand),
     /// Changes an issuer or a binding rule.
     Binding(BindingCommand),
+    /// Stores a key set that a node has fetched. Its outcome is that of a setting.
+    StoreKeys {
+        keys: Arc<FetchedKeys>,
+        /// `began_at_ms` of the set that was stored when the fetch began. That one is certainly older.
+        after: Option<i64>,
+    },
     /// Changes peer clusters, or applies what a peer sent.
     Federation(FederationCommand),
     /// Removes the health check result of an incarnation that no node checks any more.
@@ -193,6 +200,7 @@ macro_rules! actor_of {
             | Command::Observe { .. }
             | Command::Signatures(_)
             | Command::Binding(_)
+            | Command::StoreKeys { .. }
             | Command::Federation(_)
             | Command::ForgetObserved { .. } => None,
         }
@@ -286,6 +294,7 @@ impl Command {
                 64 + reason_bytes + of_actor(by)
             }
             Self::Binding(BindingCommand::Put(row)) => row.size(),
+            Self::StoreKeys { keys, .. } => 2_048 + keys.jwks.len(),
             Self::Federation(command) => command.bytes(),
             Self::ChangeSetting { change, by, .. } => change.bytes() + of_actor(by),
             Self::Define { change, .. } => change.bytes(),

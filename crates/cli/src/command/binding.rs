@@ -19,7 +19,11 @@ pub(super) async fn issuer(global: &Global, args: IssuerCommand) -> Result<(), F
             show(global, &answer, &format!("issuer {name}"), ["was set", "is unchanged"])
         }
         IssuerCommand::List => {
-            output::show(global.output, &attempt("list the issuers", client.issuers().await)?, issuers)
+            let list = attempt("list the issuers", client.issuers().await)?;
+            list.warnings
+                .iter()
+                .for_each(|(name, warning)| output::note(&format!("warning: issuer {name}: {warning}")));
+            output::show(global.output, &list, issuers)
         }
         IssuerCommand::Remove { name } => {
             let answer = attempt(format!("remove issuer `{name}`"), client.remove_issuer(&name).await)?;

@@ -13,6 +13,7 @@ use super::claims::Claims;
 use super::jwt::{Jwt, JwtError};
 use super::keys::Keys;
 use super::principal::{Credential, Principal};
+use super::remote_keys::RemoteKeySet;
 use super::rule::{Miss, Rule};
 use super::{refusal, unauthorized};
 use crate::error::Error;
@@ -34,8 +35,18 @@ pub(super) struct Bindings {
 struct KnownIssuer {
     name: BindingName,
     stored: Issuer,
-    /// Made for the first token, because that reads files, and so must not happen while the state is locked.
+    /// Made on first use, because that reads files, and so must not happen while the state is locked.
     keys: OnceLock<Option<Keys>>,
+}
+
+impl KnownIssuer {
+    fn keys(&self) -> Option<&Keys> {
+        self.keys.get_or_init(|| Keys::of(&self.name, &self.stored)).as_ref()
+    }
+
+    fn has_key_for(&self, jwt: &Jwt<'_>) -> bool {
+        self.keys().and_then(Keys::public).is_some_and(|set| !jwt.keys_in(&set).is_empty())
+    }
 }
 
 struct NamedRule {
@@ -83,6 +94,10 @@ impl Bindings {
         self.rules.is_empty()
     }
 
+    pub(super) fn remote_key_sets(&self) -> impl Iterator<Item = &Arc<RemoteKeySet>> {
+        self.issuers.iter().filter_map(|issuer| issuer.keys()?.remote())
+    }
+
     /// Whether a rule and its issuer are still as they were.
     pub(super) fn has_rule(&self, fingerprint: u128) -> bool {
         self.rule_fingerprints.contains(&fingerprint)
@@ -110,8 +125,11 @@ impl Bindings {
     pub(super) async fn by_jwt(&self, jwt: &Jwt<'_>) -> Result<Principal, Error> {
         let mut unverified = JwtError::claim("iss", "names no issuer of this cluster");
         let mut unbound = None;
-        for issuer in self.issuers_of(jwt) {
-            let verified = match issuer.keys.get_or_init(|| Keys::of(&issuer.stored)) {
+        let mut issuers = self.issuers_of(jwt);
+        // A token must not wait for another issuer's server.
+        issuers.sort_by_cached_key(|issuer| !issuer.has_key_for(jwt));
+        for issuer in issuers {
+            let verified = match issuer.keys() {
                 Some(keys) => jwt.verify(keys).await,
                 None => Err(JwtError::KeysUnavailable),
             };

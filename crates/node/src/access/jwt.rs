@@ -22,7 +22,8 @@ use rollcall_registry::{AccessRole, PrincipalId, Reach, Scopes, TenantId};
 use serde_json::Value;
 
 use super::claims::{Claims, check_claim};
-use super::keys::{JwtConfigError, Keys, WantedKey};
+use super::keys::{self, JwtConfigError, KeySet, Keys, WantedKey};
+use super::remote_keys::Later;
 use super::{Credential, Principal, PrincipalKind};
 use crate::error::with_sources;
 use crate::secret::Secret;
@@ -204,23 +205,32 @@ impl<'t> Jwt<'t> {
         if algorithm == Algorithm::HS256 {
             let secret = keys.secret().ok_or(JwtError::NotConfigured { algorithm })?;
             self.check_signature(std::slice::from_ref(secret))?;
-        } else if keys.has_public() {
-            let wanted = WantedKey { kid: self.kid.as_deref(), algorithm };
-            let found = keys.public(wanted, None).await.ok_or(JwtError::KeysUnavailable)?;
-            let mut checked = self.check_signature(&found.keys);
-            // The issuer may have replaced a key under the same name, or without a name.
-            if found.fetched_at.is_some() && matches!(checked, Err(JwtError::WrongKey)) {
-                let newer = keys.public(wanted, found.fetched_at).await.ok_or(JwtError::KeysUnavailable)?;
-                if newer.fetched_at != found.fetched_at {
-                    checked = self.check_signature(&newer.keys);
-                }
-            }
-            checked?;
         } else {
-            return Err(JwtError::NotConfigured { algorithm });
+            self.check_public(keys).await?;
         }
         self.claims.check_time(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64())?;
         Ok(&self.claims)
+    }
+
+    async fn check_public(&self, keys: &Keys) -> Result<(), JwtError> {
+        let mut set = keys.public().ok_or(JwtError::NotConfigured { algorithm: self.algorithm })?;
+        loop {
+            let checked = self.check_signature(&self.keys_in(&set));
+            // The issuer may have a new key, also under the same name, or without a name.
+            let Some(remote) = keys.remote().filter(|_| checked.is_err()) else { return checked };
+            match remote.after(&set).await {
+                Later::Set(later) => set = later,
+                Later::Unchanged => return checked,
+                // Issuers rarely give a new key the name of an old one.
+                Later::Unknown if self.kid.is_some() && matches!(checked, Err(JwtError::WrongKey)) => return checked,
+                Later::Unknown => return Err(JwtError::KeysUnavailable),
+            }
+        }
+    }
+
+    /// The keys that may have signed the token.
+    pub(super) fn keys_in(&self, set: &KeySet) -> Vec<DecodingKey> {
+        keys::find(set, WantedKey { kid: self.kid.as_deref(), algorithm: self.algorithm })
     }
 
     /// The library would refuse tokens for claims that it does not understand, so it verifies only the signature.
@@ -234,7 +244,7 @@ impl<'t> Jwt<'t> {
 }
 
 pub(super) struct Verifier {
-    keys: Keys,
+    pub(super) keys: Keys,
     issuer: Option<String>,
     audience: Option<String>,
     names: ClaimNames,

@@ -6,20 +6,18 @@ use reqwest::{Certificate, Client, ClientBuilder, StatusCode, Url, redirect};
 use rollcall_net::outbound::{http_client_for, is_local_url};
 use rollcall_net::tls::machine_authorities;
 use rollcall_registry::binding::Issuer;
+use rollcall_registry::state::KEY_SET_BYTES_MAX;
 use rollcall_text_file::{self as text_file, NotText};
 use serde::Deserialize;
 
-use super::keys::{self, KeySet, SetError};
+use super::keys::{self, SetError};
 use crate::error::with_sources;
 
-/// A request waits for the fetch.
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// For each request of a fetch.
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Shared by all addresses of the server, which the client tries in turn.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// A set has a few keys of a few hundred bytes.
-const BYTES_MAX: usize = 256 << 10;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 
 const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 
@@ -35,12 +33,12 @@ pub(super) enum FetchError {
     Status { url: String, status: StatusCode },
     #[error("{url} answered {status}: it needs a valid token (`rollcall issuer set --issuer-token-file`)")]
     Denied { url: String, status: StatusCode },
-    #[error("the answer is larger than {BYTES_MAX} bytes")]
+    #[error("the answer is larger than {KEY_SET_BYTES_MAX} bytes")]
     TooLarge,
     #[error("read the answer")]
     Text(#[source] NotText),
     #[error("read the key set")]
-    KeySet(#[source] SetError),
+    KeySet(#[from] SetError),
     #[error("read the discovery document")]
     Document(#[source] serde_json::Error),
     #[error("the discovery document is that of the issuer {0:?}")]
@@ -87,12 +85,12 @@ impl KeyServer {
         Ok(Self { url, discovers, token: issuer.token.clone(), client })
     }
 
-    pub(super) async fn fetch(&self) -> Result<KeySet, FetchError> {
-        let text = match &self.discovers {
-            Some(issuer) => self.discover(issuer).await?,
-            None => self.get(&self.url).await?,
-        };
-        keys::parse(&text).map_err(FetchError::KeySet)
+    /// Returns the text of the set.
+    pub(super) async fn fetch(&self) -> Result<String, FetchError> {
+        match &self.discovers {
+            Some(issuer) => self.discover(issuer).await,
+            None => self.get(&self.url).await,
+        }
     }
 
     async fn discover(&self, wanted: &str) -> Result<String, FetchError> {
@@ -128,11 +126,13 @@ impl KeyServer {
         let mut text = Vec::new();
         while let Some(chunk) = answer.chunk().await.map_err(FetchError::Ask)? {
             text.extend_from_slice(&chunk);
-            if text.len() > BYTES_MAX {
+            if text.len() > KEY_SET_BYTES_MAX {
                 return Err(FetchError::TooLarge);
             }
         }
-        text_file::decode(text).map_err(FetchError::Text)
+        // A text in UTF-16 can grow.
+        let text = text_file::decode(text).map_err(FetchError::Text)?;
+        if text.len() > KEY_SET_BYTES_MAX { Err(FetchError::TooLarge) } else { Ok(text) }
     }
 }
 

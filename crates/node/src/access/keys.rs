@@ -1,36 +1,25 @@
 //! The keys that verify JSON Web Tokens. A key's type, and its `alg` if it has one, limit its algorithms.
 //!
-//! If there is a key set, only its public keys count. Otherwise a single key in PEM can be configured. A node fetches
-//! a set from a URL when it first needs a key, and again after a few minutes. It fetches early if no key fits a
-//! token, but at most every few seconds, however many such tokens arrive.
-//!
-//! While the server is unavailable, the node uses the last set. It cannot judge a token whose key is not in that set.
-//! If the server returns a set without keys, the previous keys become invalid.
+//! If there is a key set, only its public keys count. Otherwise a single key in PEM can be configured.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyAlgorithm, KeyOperations, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey};
-use parking_lot::RwLock;
 use reqwest::Url;
 use rollcall_net::outbound::is_local_url;
+use rollcall_registry::BindingName;
 use rollcall_registry::binding::Issuer;
+use rollcall_registry::state::KeyOrigin;
 use rollcall_text_file as text_file;
 use serde_json::Value;
-use tokio::sync::Mutex;
-use tokio::time::Instant;
 
 use super::jwt::JwtConfig;
-use super::key_server::{FetchError, KeyServer};
-
-/// The node fetches a set again after this time.
-const JWKS_AGE_MAX: Duration = Duration::from_secs(300);
-
-/// Limits requests to the issuer, because clients can invent key names.
-const JWKS_INTERVAL_MIN: Duration = Duration::from_secs(5);
+use super::key_server::KeyServer;
+use super::remote_keys::RemoteKeySet;
 
 const OF_RSA: &[Algorithm] = &[Algorithm::RS256, Algorithm::PS256];
 const OF_P256: &[Algorithm] = &[Algorithm::ES256];
@@ -111,34 +100,10 @@ pub(super) struct WantedKey<'a> {
     pub(super) algorithm: Algorithm,
 }
 
-/// The keys that may have signed a token.
-pub(super) struct MatchingKeys {
-    pub(super) keys: Vec<DecodingKey>,
-    /// When the node fetched their set. None for keys from the configuration.
-    pub(super) fetched_at: Option<Instant>,
-}
-
 pub(super) struct Keys {
     secret: Option<DecodingKey>,
-    set: Option<KeySet>,
-    fetched: Option<RemoteKeySet>,
-}
-
-/// A key set behind a URL.
-struct RemoteKeySet {
-    server: KeyServer,
-    current: RwLock<RemoteState>,
-    /// Locked during a fetch, so that many requests wait for one fetch.
-    fetching: Mutex<()>,
-}
-
-#[derive(Default)]
-struct RemoteState {
     set: Option<Arc<KeySet>>,
-    fetched_at: Option<Instant>,
-    attempted_at: Option<Instant>,
-    /// The last fetch failed or was cancelled.
-    is_unavailable: bool,
+    remote: Option<Arc<RemoteKeySet>>,
 }
 
 impl Keys {
@@ -157,26 +122,27 @@ impl Keys {
                 parse(&text).map_err(|source| JwtConfigError::SetFile { path, source })
             }
         });
-        let fetched = config.jwks_url.clone().map(|url| {
+        let remote = config.jwks_url.clone().map(|url| {
             if Url::parse(&url).is_ok_and(|url| url.scheme() == "http" && !is_local_url(&url)) {
                 tracing::warn!(
                     url,
                     "the key set for tokens is fetched without TLS: an attacker on the network path can add a key; use https"
                 );
             }
-            KeyServer::at(url).map(RemoteKeySet::new).map_err(JwtConfigError::Client)
+            let digest = digest(&SHA256, url.as_bytes()).as_ref().try_into().expect("SHA-256 has 32 bytes");
+            Ok(RemoteKeySet::new(KeyOrigin::Setting(digest), KeyServer::at(url).map_err(JwtConfigError::Client)?))
         });
         let (pem, set) = (pem.transpose()?, set.transpose()?);
-        Ok(Self { secret, set: set.or(pem), fetched: fetched.transpose()? })
+        Ok(Self { secret, set: set.or(pem).map(Arc::new), remote: remote.transpose()? })
     }
 
     /// None for an issuer with [faults](super::issuer_faults).
-    pub(super) fn of(issuer: &Issuer) -> Option<Self> {
-        let (set, fetched) = match &issuer.jwks {
-            Some(set) => (Some(parse(set).ok()?), None),
-            None => (None, Some(RemoteKeySet::new(KeyServer::of(issuer).ok()?))),
+    pub(super) fn of(name: &BindingName, issuer: &Issuer) -> Option<Self> {
+        let (set, remote) = match KeyOrigin::of(name, issuer) {
+            Some(origin) => (None, Some(RemoteKeySet::new(origin, KeyServer::of(issuer).ok()?))),
+            None => (Some(Arc::new(parse(issuer.jwks.as_ref()?).ok()?)), None),
         };
-        Some(Self { secret: None, set, fetched })
+        Some(Self { secret: None, set, remote })
     }
 
     /// The key for HS256.
@@ -184,26 +150,19 @@ impl Keys {
         self.secret.as_ref()
     }
 
-    pub(super) fn has_public(&self) -> bool {
-        self.set.is_some() || self.fetched.is_some()
+    /// The public keys in use. None if no source of them is configured.
+    pub(super) fn public(&self) -> Option<Arc<KeySet>> {
+        self.remote.as_ref().map(|remote| remote.current()).or_else(|| self.set.clone())
     }
 
-    /// The public keys that may have signed a token. None if the node needs a set that it cannot fetch now.
-    /// `failed_set` is the fetch time of a set whose keys did not verify the token, so the node looks for a newer
-    /// one.
-    pub(super) async fn public(&self, wanted: WantedKey<'_>, failed_set: Option<Instant>) -> Option<MatchingKeys> {
-        let fixed = |keys| Some(MatchingKeys { keys, fetched_at: None });
-        match (&self.fetched, &self.set) {
-            (Some(fetched), _) => fetched.find(wanted, failed_set).await,
-            (None, Some(set)) => fixed(find(set, wanted)),
-            (None, None) => fixed(Vec::new()),
-        }
+    pub(super) fn remote(&self) -> Option<&Arc<RemoteKeySet>> {
+        self.remote.as_ref()
     }
 }
 
 /// The keys with this name, and those without a name. A token without a key name can come from any key (RFC 7515,
 /// section 4.1.4).
-fn find(set: &KeySet, wanted: WantedKey<'_>) -> Vec<DecodingKey> {
+pub(super) fn find(set: &KeySet, wanted: WantedKey<'_>) -> Vec<DecodingKey> {
     let named =
         set.iter().filter(|key| key.name.is_none() || wanted.kid.is_none() || key.name.as_deref() == wanted.kid);
     named.filter(|key| key.algorithms.contains(&wanted.algorithm)).map(|key| key.key.clone()).collect()
@@ -260,78 +219,4 @@ pub(super) fn parse(text: &str) -> Result<KeySet, SetError> {
 fn describe(key: &Value) -> String {
     let member = |name| format!("{name} {}", key.get(name).unwrap_or(&Value::Null));
     ["kty", "use", "alg"].map(member).join(", ")
-}
-
-impl RemoteKeySet {
-    fn new(server: KeyServer) -> Self {
-        Self { server, current: RwLock::default(), fetching: Mutex::new(()) }
-    }
-
-    async fn find(&self, wanted: WantedKey<'_>, failed_set: Option<Instant>) -> Option<MatchingKeys> {
-        let is_enough =
-            |cached: &MatchingKeys| !cached.keys.is_empty() && !self.is_old() && cached.fetched_at != failed_set;
-        let cached = self.cached(wanted);
-        if is_enough(&cached) {
-            return Some(cached);
-        }
-        let _fetching = match self.fetching.try_lock() {
-            Ok(fetching) => fetching,
-            // Another request is fetching. An old key is better than a wait.
-            Err(_) if !cached.keys.is_empty() && failed_set.is_none() => return Some(cached),
-            Err(_) => self.fetching.lock().await,
-        };
-        // The request that held the lock may have fetched the right set.
-        let cached = self.cached(wanted);
-        if is_enough(&cached) {
-            return Some(cached);
-        }
-        if self.may_fetch() {
-            self.refresh().await;
-        }
-        let cached = self.cached(wanted);
-        let is_certain = !cached.keys.is_empty() || !self.current.read().is_unavailable;
-        is_certain.then_some(cached)
-    }
-
-    async fn refresh(&self) {
-        {
-            let mut current = self.current.write();
-            // This stays if the request is cancelled during the fetch.
-            (current.attempted_at, current.is_unavailable) = (Some(Instant::now()), true);
-        }
-        let fetched = Box::pin(self.server.fetch()).await;
-        let mut current = self.current.write();
-        let url = self.server.url.as_str();
-        match fetched {
-            Ok(set) => {
-                (current.set, current.fetched_at) = (Some(Arc::new(set)), Some(Instant::now()));
-                current.is_unavailable = false;
-            }
-            Err(FetchError::KeySet(SetError::Empty { .. })) => {
-                current.set = None;
-                tracing::warn!(
-                    url,
-                    "the key set has no usable key for signatures: no token can be verified until it has one"
-                );
-            }
-            Err(error) => {
-                let error = &error as &dyn std::error::Error;
-                tracing::warn!(url, error, "cannot fetch the key set for tokens; the node uses the last one");
-            }
-        }
-    }
-
-    fn cached(&self, wanted: WantedKey<'_>) -> MatchingKeys {
-        let current = self.current.read();
-        let keys = current.set.as_ref().map_or_else(Vec::new, |set| find(set, wanted));
-        MatchingKeys { keys, fetched_at: current.fetched_at }
-    }
-
-    fn is_old(&self) -> bool {
-        self.current.read().fetched_at.is_none_or(|at| at.elapsed() > JWKS_AGE_MAX)
-    }
-
-    fn may_fetch(&self) -> bool {
-        self.current.read().attempted_at.is_none_or(|at| at.elapsed() >= JWKS_INTERVAL_MIN)
-    }
 }

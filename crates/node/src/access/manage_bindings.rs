@@ -1,12 +1,15 @@
 //! What administrators do with issuers and binding rules.
 
+use std::collections::BTreeMap;
+
 use rollcall_registry::binding::{BindingCommand, BindingRule, Issuer};
+use rollcall_registry::state::KeyOrigin;
 use rollcall_registry::{AccessRole, BindingName, Command, Outcome, Reach, Scopes, SettingOutcome};
+use tokio::time::Instant;
 
 use super::forbidden;
-use super::key_server::KeyServer;
 use crate::caller::Caller;
-use crate::error::{Error, with_sources};
+use crate::error::Error;
 use crate::node::Node;
 use crate::write::into_refusal;
 
@@ -42,22 +45,29 @@ impl Node {
         }
     }
 
-    /// Why callers could not log in at this node, by this issuer if there is one. Without authentication the node asks
-    /// no server, because any client could name one.
-    pub async fn binding_obstacle(&self, by: &Caller, issuer: Option<&Issuer>) -> Option<String> {
+    /// Why callers could not log in at this node, by this issuer if there is one. The node fetches its keys for that.
+    pub async fn binding_obstacle(&self, by: &Caller, issuer: Option<(&BindingName, &Issuer)>) -> Option<String> {
         if !self.requires_auth() {
             return Some(
                 "this node has no `auth`: it applies no rule, and every caller may do everything".to_owned(),
             );
         }
         check_administrator(by).ok()?;
-        let cause = match KeyServer::of(issuer.filter(|issuer| issuer.jwks.is_none())?) {
-            Ok(server) => match tokio::time::timeout_at(by.deadline(), Box::pin(server.fetch())).await {
-                Ok(fetched) => with_sources(&fetched.err()?),
-                Err(_) => "the issuer did not answer in time".to_owned(),
-            },
-            Err(error) => with_sources(&error),
-        };
-        Some(format!("this node cannot fetch the issuer's keys: {cause}"))
+        let origin = issuer.and_then(|(name, issuer)| KeyOrigin::of(name, issuer))?;
+        let set = self.remote_key_sets().into_iter().find(|set| *set.origin() == origin)?;
+        // The caller must get an answer although the issuer hangs.
+        let reserve = by.deadline().saturating_duration_since(Instant::now()) / 4;
+        set.fetch_now(by.deadline() - reserve).await.map(|cause| cannot_fetch(&cause))
     }
+
+    /// The issuers whose keys this node cannot fetch, each with the reason.
+    pub fn issuer_warnings(&self, by: &Caller) -> Result<BTreeMap<String, String>, Error> {
+        check_administrator(by)?;
+        let failures = self.key_failures().into_iter();
+        Ok(failures.filter_map(|(name, failure)| Some((name?.to_string(), cannot_fetch(&failure.cause)))).collect())
+    }
+}
+
+fn cannot_fetch(cause: &str) -> String {
+    format!("this node cannot fetch the issuer's keys: {cause}")
 }

@@ -7,8 +7,9 @@
 //! If authentication is off, callers are anonymous and the request names the tenant. A protocol can still [read a
 //! JSON Web Token](crate::Node::identify_by_jwt) if the node has keys for them. Soorma's own server does so too.
 //!
-//! Read in this order: `need`, `principal`, `rights`, `headers`, `gate`, `claims`, `jwt`, `keys` and `key_server`.
-//! Then `pattern`, `rule`, `bindings` and `manage_bindings` for binding rules; `stream_guard`, `token_tasks`.
+//! Read in this order: `need`, `principal`, `rights`, `headers`, `gate`, `claims`, `jwt`, `keys`, `key_server` and
+//! `remote_keys`. Then `pattern`, `rule`, `bindings` and `manage_bindings` for binding rules; `stream_guard`,
+//! `token_tasks`, `key_tasks`.
 
 mod bindings;
 mod claims;
@@ -17,11 +18,13 @@ mod gate;
 mod headers;
 mod jwt;
 mod key_server;
+mod key_tasks;
 mod keys;
 mod manage_bindings;
 mod need;
 mod pattern;
 mod principal;
+mod remote_keys;
 mod rights;
 mod rule;
 mod stream_guard;
@@ -54,6 +57,7 @@ pub(crate) use token_tasks::{TokenTasks, run_token_tasks};
 
 use crate::error::Error;
 use jwt::{Jwt, JwtError, Verifier};
+use remote_keys::RemoteKeySet;
 
 /// The beginning of every access token.
 pub const TOKEN_PREFIX: &str = "rctoken";
@@ -78,6 +82,11 @@ impl Auth {
 
     pub(crate) fn is_enforced(&self) -> bool {
         self.0.is_enforced
+    }
+
+    /// That of `jwt_jwks_url`.
+    fn remote_key_set(&self) -> Option<&Arc<RemoteKeySet>> {
+        self.0.verifier.as_ref()?.keys.remote()
     }
 
     /// The principal of a request's JSON Web Token. None if this node has no keys for them.

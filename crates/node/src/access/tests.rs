@@ -334,6 +334,8 @@ impl Issuer {
             }
         });
         let auth = Auth::new(Some(&JwtConfig { jwks_url: Some(url), ..JwtConfig::default() }), false).unwrap();
+        let remote = auth.remote_key_set().unwrap().clone();
+        tokio::spawn(async move { remote.keep_fetching().await });
         Self { set, requests, auth }
     }
 
@@ -377,7 +379,7 @@ async fn jwt_is_not_refused_while_key_set_is_unavailable() {
 }
 
 #[tokio::test]
-async fn cancelled_fetch_does_not_refuse_other_requests() {
+async fn cancelled_request_does_not_refuse_other_requests() {
     let issuer = Issuer::start(None).await;
     let is_requested = async {
         while issuer.requests.load(Ordering::Relaxed) == 0 {
@@ -415,6 +417,9 @@ async fn keys_removed_by_issuer_become_invalid() {
     for withdrawn in [json!({ "keys": [] }), json!({ "keys": [key_set()["keys"][0]] })] {
         issuer.set_keys(withdrawn);
         advance_time(301).await;
+        while issuer.auth.remote_key_set().unwrap().failure().is_none() {
+            tokio::task::yield_now().await;
+        }
         assert_eq!(issuer.status(Some("k1")).await, 503);
         issuer.set_keys(key_set());
         advance_time(5).await;

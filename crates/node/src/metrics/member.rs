@@ -38,6 +38,8 @@ impl Collector for Collected {
         work(&mut writer, replica, &observed)?;
         registry(&mut writer, &observed)?;
         protection(&mut writer, replica)?;
+        let help = "Issuers whose keys this node could not fetch the last time, including jwt_jwks_url.";
+        writer.gauge("issuers_failing", help, None, self.0.key_warnings().len() as f64)?;
         self.backups(&mut writer)?;
         self.disk(&mut writer, replica)
     }

@@ -85,6 +85,7 @@ impl State {
                 self.tables.bindings.take(key).is_some()
             }
         };
+        self.drop_unused_keys();
         Ok(SettingOutcome { changed, revision: self.revision })
     }
 

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
+use std::sync::Arc;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,6 +19,7 @@ use super::definitions::Definitions;
 use super::federation::Federation;
 use super::foreign::ForeignEntries;
 use super::join_tokens::{JoinToken, JoinTokenId};
+use super::key_sets::{FetchedKeys, KeyOrigin};
 use super::machines::Machines;
 use super::outages::Outages;
 use super::signatures::Signatures;
@@ -330,4 +332,5 @@ tables! {
     bindings: BTreeMap<BindingKey, Binding>,
     definition_authors: BTreeMap<AuthorKey, DefinitionAuthor>,
     outages: Outages,
+    key_sets: BTreeMap<KeyOrigin, Arc<FetchedKeys>>,
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::binding::{Binding, BindingKey, BindingRule, IdentitySource, Issuer};
+use crate::state::KeyOrigin;
 use crate::{
     AccessTokenId, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, DefinitionKey, DefinitionName,
     JoinTokenId, Lifetime, MetadataValue, NewCheck, OwnerKey, PrincipalId, Reach, Revision, ServiceName,
@@ -129,5 +130,11 @@ pub(super) fn bindings() -> Vec<Command> {
 }
 
 pub(super) fn outages() -> Vec<Command> {
-    vec![Command::EndOutage]
+    let name = crate::BindingName::parse("i").expect("a name");
+    let issuer = KeyOrigin::Issuer { name, url: "u".into(), discovery_url: None, jwks_url: Some("j".into()) };
+    let store = |origin| Command::StoreKeys {
+        keys: FetchedKeys { origin, began_at_ms: -2, jwks: "{}".into() }.into(),
+        after: Some(3),
+    };
+    vec![Command::EndOutage, store(issuer), store(KeyOrigin::Setting([3; 32]))]
 }

@@ -132,7 +132,9 @@ impl Model {
                 self.deregister((tenant.clone(), id.clone()), *lease, *condition, by.as_ref(), *signing)
             }
             Command::Signatures(command) => self.change_signatures(command),
-            Command::Binding(_) => unreachable!("no other command depends on issuers and rules"),
+            Command::Binding(_) | Command::StoreKeys { .. } => {
+                unreachable!("no other command depends on issuers and rules")
+            }
             Command::Federation(_) => unreachable!("tests/federation covers these commands"),
             Command::AccessToken(command) => match access::apply(self, command) {
                 Ok(None) => Ok(Outcome::TokenUseRecorded),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use openraft::entry::RaftEntry;
 use proptest::prelude::*;
-use rollcall_registry::state::Row;
+use rollcall_registry::state::{FetchedKeys, KeyOrigin, Outage, Row};
 use rollcall_registry::{
     AccessRole, AccessToken, AccessTokenCommand, AccessTokenId, Actor, ClusterTime, Command, Compatibility,
     Condition, Definition, DefinitionChange, DefinitionContent, DefinitionName, Edition, EventDefinition,
@@ -38,6 +38,18 @@ fn row<R: Row>(row: &R) -> String {
 fn p13_no_two_kinds_share_a_number() {
     let numbers: Vec<_> = Kind::all().map(Kind::number).collect();
     assert_eq!(numbers.iter().collect::<BTreeSet<_>>().len(), numbers.len(), "{numbers:?}");
+}
+
+#[test]
+fn p13_outages_and_key_sets_have_their_bytes() {
+    let name = rollcall_registry::BindingName::parse("i").unwrap();
+    let origin = KeyOrigin::Issuer { name, url: "u".into(), discovery_url: None, jwks_url: Some("j".into()) };
+    let keys = Arc::new(FetchedKeys { origin, began_at_ms: -2, jwks: "{}".into() });
+    assert_eq!(
+        [row(&Outage { ended_at: ClusterTime(300) }), row(&keys)],
+        ["5d01fb2c01", "5e0100016901750001016a03027b7d"]
+    );
+    assert_eq!(Arc::<FetchedKeys>::key_bytes(&keys.origin), b"ii\xfeu\xff\xfej");
 }
 
 #[test]

@@ -70,6 +70,7 @@ fn remedy(warning: &str) -> (Severity, &'static str) {
             Severity::Critical,
             "run `rollcall cluster backup` at each side, then replace the wrong one: docs/OPERATIONS.md#rollcallstatediffers",
         ),
+        "issuer_keys" => (Severity::Warning, "the node's log and `rollcall issuer list` at that node say why"),
         "slow_flush" => (Severity::Warning, "set `data_dir` to a directory on a faster disk"),
         "open_files" => {
             (Severity::Warning, "raise the limit: `LimitNOFILE=` of systemd, `ulimits:` of Compose, `ulimit -n`")

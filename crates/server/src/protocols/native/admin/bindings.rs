@@ -28,6 +28,7 @@ pub(crate) async fn issuers(State(node): State<Node>, by: RequestCaller, uri: Ur
     params::none(&uri)?;
     let shown = node.wait_for_latest(&by).await?;
     let mut list = IssuerList::default();
+    list.warnings = node.issuer_warnings(&by)?;
     for (name, issuer) in node.issuers(&by)? {
         let out = list.issuers.entry(name.to_string()).or_default();
         (out.url, out.discovery_url, out.ca_pem) = (issuer.url, issuer.discovery_url, issuer.ca_pem);
@@ -56,8 +57,9 @@ pub(crate) async fn set_issuer(
     request: Request,
 ) -> Result<Response, Failure> {
     let issuer = read_body(request, &by, parse_issuer).await?;
-    let outcome = node.change_binding(&by, BindingCommand::Put(Binding::Issuer(name, issuer.clone().into()))).await?;
-    Ok(changed(outcome, node.binding_obstacle(&by, Some(&issuer)).await))
+    let outcome =
+        node.change_binding(&by, BindingCommand::Put(Binding::Issuer(name.clone(), issuer.clone().into()))).await?;
+    Ok(changed(outcome, node.binding_obstacle(&by, Some((&name, &issuer))).await))
 }
 
 /// Remove an issuer and its binding rules
