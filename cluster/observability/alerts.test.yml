@@ -137,3 +137,18 @@ tests:
               summary: a has another registry than 2 of its peers
               description: Their digests differ at the same log index, so answers depend on the node. Keep the data of all.
               runbook: docs/OPERATIONS.md#rollcallstatediffers
+
+  - name: an issuer that fails for a moment, and then for long
+    interval: 1m
+    input_series:
+      - {series: 'rollcall_issuers_failing{job="rollcall", instance="a"}', values: "0 1 1 0 1x10"}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: RollcallIssuerFailing, exp_alerts: []}
+      - eval_time: 10m
+        alertname: RollcallIssuerFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rollcall, instance: a}
+            exp_annotations:
+              summary: a cannot fetch the keys of 1 of its issuers
+              description: It uses the last keys. Tokens with a new key do not work, and those with a withdrawn one still do.
+              runbook: docs/OPERATIONS.md#rollcallissuerfailing

@@ -202,6 +202,15 @@ groups:
           description: Their digests differ at the same log index, so answers depend on the node. Keep the data of all.
           runbook: docs/OPERATIONS.md#rollcallstatediffers
 
+      - alert: RollcallIssuerFailing
+        expr: rollcall_issuers_failing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{$labels.instance}} cannot fetch the keys of {{$value}} of its issuers"
+          description: It uses the last keys. Tokens with a new key do not work, and those with a withdrawn one still do.
+          runbook: docs/OPERATIONS.md#rollcallissuerfailing
+
       - alert: RollcallClockOff
         expr: abs(rollcall_clock_offset_seconds) > 1
         for: 5m
