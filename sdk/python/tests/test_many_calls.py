@@ -21,12 +21,12 @@ def record(monkeypatch: pytest.MonkeyPatch, hangs: Callable[[str], bool] = lambd
     exchange = transport.exchange
 
     async def recorded(
-        connections: httpx2.AsyncBaseTransport, request: httpx2.Request, timeout: float, is_stream: bool
+        connections: httpx2.AsyncBaseTransport, request: httpx2.Request, budget: transport.Budget, is_stream: bool
     ) -> httpx2.Response:
         sent.append(request.url.path.rpartition("/")[2])
         if hangs(sent[-1]):
             await asyncio.Event().wait()
-        return await exchange(connections, request, timeout, is_stream)
+        return await exchange(connections, request, budget, is_stream)
 
     monkeypatch.setattr(transport, "exchange", recorded)
     return sent

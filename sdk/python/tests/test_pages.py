@@ -42,6 +42,7 @@ PRINTED = {
     "call-1": "the: 2, cat: 1, saw: 1\n",
     "find-1": "translator-1 http://127.0.0.1:1 active {'env': 'demo'}\n",
     "health-1": "",
+    "outages-1": "the directory is current\n",
     "pick-1": "http://127.0.0.1:",
     "pick-2": "failed, so the next one is translator-",
     "register-1": " is held\n",

@@ -35,6 +35,11 @@ class _Base:
         """Why the directory gets no updates now. None while it does."""
         return self._current().error
 
+    @property
+    def staleness(self) -> float | None:
+        """How many seconds old the instances may be, while the directory has a stale node or none. Else None."""
+        return self._current().staleness
+
     def get(self, id: str) -> Service | None:
         """Returns the instance with this id. None if there is none.
 

@@ -5,6 +5,7 @@ import json
 import socket
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Self
 
@@ -52,12 +53,21 @@ class Stub:
 
         return until(line, found)
 
+    def push(self, events: str) -> None:
+        """Continues the streams that the client has not closed."""
+        for connection in tuple(self._open):
+            with suppress(OSError):
+                connection.sendall(events.encode())
+
+    def end_streams(self) -> None:
+        for connection in tuple(self._open):
+            connection.close()
+
     def close(self) -> None:
         self._listener.shutdown(socket.SHUT_RDWR)
         self._thread.join()
         self._listener.close()
-        for connection in self._open:
-            connection.close()
+        self.end_streams()
 
     def _serve(self) -> None:
         while True:
@@ -81,8 +91,8 @@ class Stub:
             elif isinstance(reaction, str):
                 headers, end, events = reaction.rpartition("\r\n")
                 head = f"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n{headers}{end}\r\n"
-                connection.sendall((head + events).encode())
                 self._open.append(connection)
+                connection.sendall((head + events).encode())
             else:
                 status, body = reaction
                 text = json.dumps(body).encode()

@@ -5,6 +5,8 @@
 | `thread`, `lookup` | run the event loop; find the addresses of hosts |
 | `transport` | sends one request to one node |
 | `nodes` | finds a node that can answer: other nodes, pauses, deadlines |
+| `race`, `tasks` | connect to further nodes while one is slow; end the attempts that lost |
+| `staleness`, `comparison` | notice a stale node; find a better one |
 | `calls` | one function for each call of the HTTP API |
 | `lease`, `registrar`, `leases` | keep instances registered |
 | `feed` | follows changes over many connections |

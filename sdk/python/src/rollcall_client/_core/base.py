@@ -11,6 +11,7 @@ from .feed import Feed
 from .inbox import Inbox
 from .lease import Lease, LeaseState
 from .mirror import Mirror
+from .staleness import age
 
 
 class BaseClient:
@@ -34,6 +35,11 @@ class BaseClient:
         )
         self._core = Core(self._settings)
         self._core.belong_to(self)
+
+    @property
+    def staleness(self) -> float | None:
+        """How many seconds old the latest data may be, if only stale nodes answered. Else None. Sends nothing."""
+        return age(self._core.nodes.staleness.since)
 
     def own_url(self, port: int, *, scheme: str = "http") -> str:
         """Returns a URL with this machine's address on the route to the cluster. Sends nothing.

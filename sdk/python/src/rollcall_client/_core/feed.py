@@ -3,9 +3,12 @@
 import asyncio
 import json
 import logging
+import math
 import random
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import replace
+from time import monotonic
 from typing import Any, NoReturn, Protocol
 
 import httpx2
@@ -13,14 +16,19 @@ import httpx2
 from ..arguments import Params
 from ..errors import HistoryGoneError, RollcallError, UnavailableError
 from ..service import Change, Service
-from . import answers, fork, granting_cluster
+from . import answers, fork
 from .nodes import Nodes, Request
+from .staleness import Answer, Position, age, is_same_cluster, stale_since
+from .tasks import discard
 from .transport import first_cause
 
 log = logging.getLogger("rollcall_client")
 
-SILENCE_MAX = 30.0
+SILENCE_MAX = 10.0
 """A node sends something at least every 8 s. After this time, the connection is dead."""
+
+TICK = 1.0
+"""How often a feed counts silence, and at a stale node looks whether the probes have found a better one."""
 
 EVENT_BYTES_MAX = 4 << 20
 """The largest event that a node sends: a registration and its metadata, with every character escaped."""
@@ -58,21 +66,36 @@ class Feed:
         self._endpoint = ""
         self._cluster: str | None = None
         """The cluster of the last connection, if its node named one."""
+        self._reached: tuple[str | None, Position] | None = None
+        """The cluster and position of what was delivered. Unlike the point, it outlasts a new snapshot."""
+        self._stale_since: float | None = None
+        """Of the last connection's node."""
+        self._current_at: float | None = None
+        """When the delivered instances last were known to be current."""
+        self._is_current = False
+        self._delivered_at = -math.inf
+        self._silence = 0.0
+
+    @property
+    def staleness(self) -> float | None:
+        """The age of the delivered instances in seconds. None while a current node updates them."""
+        return None if self._is_current else age(self._current_at)
 
     def forget_point(self) -> None:
         """Lets the next connection begin with a snapshot, and deliver all differences at once."""
-        self._point = None
+        self._point, self._is_current = None, False
 
     async def run(self, receiver: Receiver) -> None:
         """Delivers changes until a node refuses the search, or the nodes no longer keep what the feed needs."""
         pause = PAUSE_MIN
         while True:
-            before, wait = self._point, 0.0
+            before, began, wait = self._point, monotonic(), 0.0
+            error: RollcallError | None = None
             try:
                 await self._follow(receiver)
             except _LostError as lost:
                 self._nodes.avoid(self._endpoint)
-                error: RollcallError = UnavailableError(f"the connection to {self._endpoint} is lost: {lost}")
+                error = UnavailableError(f"the connection to {self._endpoint} is lost: {lost}")
             except HistoryGoneError:
                 if self._began_after_point or self._point is None:
                     raise
@@ -82,39 +105,102 @@ class Feed:
                 if not answers.is_transient(refusal):
                     raise
                 error, wait = refusal, answers.retry_after(refusal)
-            log.debug("a watch is interrupted: %s", error)
-            receiver.interrupted(error)
-            if self._point != before:
+            if error is not None:
+                log.debug("a watch is interrupted: %s", error)
+                receiver.interrupted(error)
+            if self._point != before or self._delivered_at > began + PAUSE_MAX:
                 pause = PAUSE_MIN
             # Random, so that the watchers of a dead node do not reach the next one all at once.
             await asyncio.sleep(max(random.uniform(0, pause), wait))
             pause = min(pause * 2, PAUSE_MAX)
 
-    async def _follow(self, receiver: Receiver) -> NoReturn:
-        """Reads from one node until the connection ends."""
-        endpoint, response = await self._nodes.find(self._request())
-        if self._endpoint not in ("", endpoint):
-            log.info("a watch continues at %s", endpoint)
-        self._endpoint = endpoint
-        events = aiter(httpx2.EventSource(response, max_event_size=EVENT_BYTES_MAX))
-        snapshot: dict[str, Service] = {}
+    async def _follow(self, receiver: Receiver) -> None:
+        """Reads from the best node until it ends the stream, as nodes without a leader do from time to time."""
+        stream: Answer | None = await self._nodes.find(self._request())
+        while stream is not None:
+            async with aclosing(stream.response):
+                stream = await self._stay(stream, receiver)
+
+    async def _stay(self, stream: Answer, receiver: Receiver) -> Answer | None:
+        """Reads one stream until it ends, or until that of a better node is open. Returns that one."""
+        if self._endpoint not in ("", stream.endpoint):
+            log.info("a watch continues at %s", stream.endpoint)
+        self._endpoint, self._stale_since, self._silence = stream.endpoint, stream.stale_since, 0.0
+        work = self._read(stream, receiver), self._open_better(stream), self._count_silence()
+        tasks: set[asyncio.Task[Answer | None]] = {asyncio.create_task(each) for each in work}
         try:
-            self._check_cluster(response.headers.get(granting_cluster.HEADER))
-            while True:
-                event = await _next(events)
-                if event.event == "snapshot":
-                    service = Service.from_raw(event_data(event)["service"])
-                    snapshot[service.id] = service
-                elif event.event in ("synced", "change", "bookmark"):
-                    self._check_epoch(event.id)
-                    await receiver.wait_for_room()
-                    with fork.lock:
-                        receiver.receive(self._changes(event, snapshot), event.id)
-                        self._point = event.id
-                elif event.event == "resync":
-                    raise _LostError("this client read too slowly")
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            tasks.remove(first := done.pop())
+            return first.result()
         finally:
-            await response.aclose()
+            self._is_current = False
+            await discard(tasks)
+
+    async def _read(self, stream: Answer, receiver: Receiver) -> None:
+        self._check_cluster(stream.cluster)
+        if self._point is None and "rollcall-epoch" in stream.response.headers:
+            # This saves reading a snapshot that its last event would rule out.
+            self._check_not_behind(stream.position)
+        events = aiter(httpx2.EventSource(stream.response, max_event_size=EVENT_BYTES_MAX))
+        snapshot: dict[str, Service] = {}
+        resumed, has_delivered = self._point, False
+        while (event := await _next(events)) is not None:
+            if event.event == "snapshot":
+                service = Service.from_raw(event_data(event)["service"])
+                snapshot[service.id] = service
+            elif event.event in ("synced", "change", "bookmark"):
+                self._check_epoch(event.id)
+                if not _is_repeated(event, resumed):
+                    await self._deliver(event, snapshot, receiver)
+                    has_delivered = True
+            elif event.event == "resync":
+                raise _LostError("this client read too slowly")
+            self._silence = 0.0
+        if not has_delivered:
+            raise _LostError("the node ended it")
+
+    async def _deliver(self, event: httpx2.ServerSentEvent, snapshot: dict[str, Service], receiver: Receiver) -> None:
+        position = _position(event.id)
+        self._check_not_behind(position)
+        if event.event == "bookmark":
+            was_stale = self._stale_since is not None
+            self._stale_since = stale_since(event_data(event).get("staleness_ms"))
+            # Only then, because the bookmarks of older versions look current at any node.
+            if was_stale and self._stale_since is None:
+                self._nodes.staleness.note(self._endpoint, None)
+        # The wait for the program is no silence of the node.
+        self._silence = -math.inf
+        await receiver.wait_for_room()
+        with fork.lock:
+            receiver.receive(self._changes(event, snapshot), event.id)
+            self._point, self._reached, self._delivered_at = event.id, (self._cluster, position), monotonic()
+            self._current_at, self._is_current = self._stale_since or monotonic(), self._stale_since is None
+
+    async def _open_better(self, stream: Answer) -> Answer:
+        while True:
+            await asyncio.sleep(TICK)
+            if self._stale_since is None or self._point is None:
+                continue
+            own = replace(stream, position=_position(self._point), is_current=False, stale_since=self._stale_since)
+            if better := await self._nodes.find_better(self._request(), own):
+                return better
+            self._nodes.staleness.note(self._endpoint, self._stale_since)
+
+    async def _count_silence(self) -> NoReturn:
+        """Counts ticks instead of reading a clock, so that a pause of this process is only one of them."""
+        while self._silence <= SILENCE_MAX:
+            await asyncio.sleep(TICK)
+            self._silence += TICK
+        raise _LostError(f"the node sent nothing for {SILENCE_MAX:g} s")
+
+    def _check_not_behind(self, position: Position) -> None:
+        """Only a current node may lead back to an earlier epoch, and none to an earlier revision of the same."""
+        if self._reached is None:
+            return
+        cluster, reached = self._reached
+        is_behind = is_same_cluster(cluster, self._cluster) and position < reached
+        if is_behind and (position[0] == reached[0] or self._stale_since is not None):
+            raise _LostError("the node has an older state than this client")
 
     def _check_cluster(self, cluster: str | None) -> None:
         """In another cluster, the same revision means another change."""
@@ -169,14 +255,23 @@ def event_data(event: httpx2.ServerSentEvent) -> Any:
         raise _LostError("an event is not JSON") from error
 
 
-async def _next(events: AsyncIterator[httpx2.ServerSentEvent]) -> httpx2.ServerSentEvent:
+def _position(point: str) -> Position:
+    epoch, _, revision = point.partition("-")
+    if not (epoch.isdecimal() and revision.isdecimal()):
+        raise _LostError("an event has no resume point")
+    return int(epoch), int(revision)
+
+
+def _is_repeated(event: httpx2.ServerSentEvent, resumed: str | None) -> bool:
+    """Whether the last stream delivered this event while the present one was being opened."""
+    if resumed is None or event.event == "synced":
+        return False
+    return _position(event.id) < _position(resumed) or (event.event, event.id) == ("change", resumed)
+
+
+async def _next(events: AsyncIterator[httpx2.ServerSentEvent]) -> httpx2.ServerSentEvent | None:
     try:
-        async with asyncio.timeout(SILENCE_MAX):
-            return await anext(events)
-    except StopAsyncIteration:
-        raise _LostError("the node ended it") from None
-    except TimeoutError:
-        raise _LostError(f"the node sent nothing for {SILENCE_MAX:g} s") from None
+        return await anext(events, None)
     except httpx2.TransportError as error:
         raise _LostError(first_cause(error)) from error
 

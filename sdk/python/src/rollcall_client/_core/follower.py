@@ -17,6 +17,11 @@ class Follower(ABC):
         self._feed = feed
         self._task: asyncio.Task[None] | None = None
 
+    @property
+    def staleness(self) -> float | None:
+        """The age of what it has received. None while a current node updates it."""
+        return self._feed.staleness
+
     async def start(self) -> None:
         """Begins to follow, unless that has happened in this process. Runs in the client's loop."""
         if not (self._runs_here() or self.is_closed):

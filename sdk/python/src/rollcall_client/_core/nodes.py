@@ -2,22 +2,27 @@
 
 The client tries its endpoints in the given order, beginning with the one that answered last. It goes on to the next
 
-- if it cannot connect, or the node cannot process the request now (502, 503, 504);
+- if it cannot connect or that takes long (see `race`), or the node cannot process the request now (502, 503, 504);
 - if the connection breaks or the node does not answer in its share of the time, but only if the request may be
   repeated.
 
-After a round without an answer the client pauses, a little longer each time, until the timeout has passed. If no
-endpoint accepted a connection in a round, the request fails at once.
+After a round without an answer the client pauses, a little longer each time, until the timeout has passed. If every
+endpoint refused the connection in a round, the request fails at once.
+
+If the answer to a read is stale, the client asks a better node, if there is one (see `comparison`).
 
 The Rust SDK has the same rules (`crates/client/src/request.rs`). Tests with the same names keep both equal.
-Only here a connection that was not made in time gets more rounds, because the program itself can delay the loop.
 """
 
 import asyncio
 import logging
+import math
 import random
+import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from contextlib import aclosing
+from dataclasses import dataclass, field, replace
+from functools import partial
 from time import monotonic
 from urllib.parse import urlencode
 
@@ -29,10 +34,13 @@ from ..errors import DeadlineError, LimitError, RollcallError, UnavailableError
 from ..settings import Settings, check_timeout
 from . import transport
 from .answers import Refusal, refuses_token
+from .comparison import Comparison
 from .granting_cluster import HEADER, GrantingCluster
 from .own_writes import REVISION_WAIT, OwnWrite, OwnWrites
+from .race import Race
+from .staleness import Answer, Staleness
 from .token import RENEWAL_PAUSE, TokenSource
-from .transport import AttemptError
+from .transport import AttemptError, Budget, Gate
 from .turns import Lane, Turns
 
 log = logging.getLogger("rollcall_client")
@@ -40,8 +48,13 @@ log = logging.getLogger("rollcall_client")
 PAUSE_MIN = 0.05
 PAUSE_MAX = 1.0
 
-SLOW_ROUNDS_MAX = 3
-"""A request fails after so many rounds without a connection in time. That time also runs while the loop is busy."""
+PROBE_TIMEOUT = 10.0
+"""Long enough for a slow connection, and short enough to notice that a vanished node is back."""
+
+ABOUT_ONE_NODE = re.compile(
+    r"(/ns/[^/]+)?/(api/cluster/(status|connections|digest|backup)|metrics|livez|readyz|healthz?)(\?|$)"
+)
+"""At another node, these paths would answer another question."""
 
 NODE_TIMEOUT_MS_MAX = 60_000
 """The longest timeout that a node accepts."""
@@ -69,11 +82,24 @@ class Request:
     lane: Lane = "calls"
     cluster: GrantingCluster | None = None
     """The only cluster that may answer. If it is not known yet, the first that accepts the request. None for any."""
+    node_timeout: float = math.inf
+    """How long a node may wait, if that is less than the client does."""
 
     @property
     def is_read(self) -> bool:
         """Whether it changes nothing."""
         return self.method in ("GET", "HEAD")
+
+    @property
+    def is_lookup(self) -> bool:
+        """Whether it reads the registry, which every node can show."""
+        return self.is_read and not ABOUT_ONE_NODE.match(self.path)
+
+    @property
+    def awaits_revision(self) -> bool:
+        """Whether a node that is behind lets it wait."""
+        names = ("min_revision", "after_revision", "cursor")
+        return "Last-Event-ID" in self.headers or any(name in names for name, _ in self.params)
 
 
 @dataclass
@@ -90,25 +116,15 @@ class _Failures:
     """Whether a node of the present round has not reached the revision that the client wrote last."""
     limits: dict[str, LimitError] = field(default_factory=dict)
     """The endpoints whose nodes have reached a limit of their own."""
-    slow: bool = False
-    """Whether an attempt of the present round ran out of time."""
-    rounds: int = 0
 
     def begin_round(self) -> None:
-        self.reached = self.behind = self.slow = False
-        self.rounds += 1
-
-    @property
-    def may_pass(self) -> bool:
-        """Whether another round is worth its time."""
-        return self.reached or (self.slow and self.rounds < SLOW_ROUNDS_MAX)
+        self.reached = self.behind = False
 
     def add(self, endpoint: str, error: AttemptError) -> None:
         self.reasons[endpoint] = error.reason
         self.answered |= bool(error.code)
         self.timed_out |= error.timed_out
         self.may_have_been_applied |= not error.not_applied
-        self.slow |= error.timed_out
         self.reached |= error.reached
         self.behind |= error.code == "revision_not_reached"
         if isinstance(error.__cause__, LimitError):
@@ -143,16 +159,19 @@ class Nodes:
         self._preferred = 0
         self._own_writes = OwnWrites()
         self._turns = Turns()
+        self._comparison = Comparison(self._endpoints)
+        self.staleness = Staleness()
 
     def leave_to_parent(self) -> object:
         """Forgets the connections in a forked child, and returns them."""
-        parents = self._transport, self._turns
-        self._transport, self._turns = None, Turns()
+        parents = self._transport, self._turns, self._comparison
+        self._transport, self._turns, self._comparison = None, Turns(), Comparison(self._endpoints)
         self.token.unlock()
         return parents
 
     async def close(self) -> None:
         """Closes all connections."""
+        await self._comparison.close()
         if self._transport is not None:
             await self._transport.aclose()
             self._transport = None
@@ -163,46 +182,127 @@ class Nodes:
 
     def avoid(self, endpoint: str) -> None:
         """Lets the next request begin at another endpoint than this one."""
+        self._comparison.forget(endpoint)
         if self._endpoints[self._preferred] == endpoint:
             self._preferred = (self._preferred + 1) % len(self._endpoints)
 
     async def send(self, request: Request, timeout: float | None = None) -> httpx2.Response:
         """Returns the answer of the first node that processes the request."""
-        _, response = await self.find(request, timeout)
-        return response
+        return (await self.find(request, timeout)).response
 
-    async def find(self, request: Request, timeout: float | None = None) -> tuple[str, httpx2.Response]:
-        """Does as `send`, and also returns the endpoint of the node."""
+    async def find(self, request: Request, timeout: float | None = None) -> Answer:
+        """Does as `send`, and also returns what is known about the node."""
         timeout = self.limit(timeout)
         deadline = monotonic() + timeout
         async with self._turns.take(request.lane, timeout):
-            return await self._rounds(request, timeout, deadline)
+            async with aclosing(Race()) as race:
+                answer = await self._rounds(request, timeout, deadline, race)
+            # A stale node of an earlier epoch refuses a resume point, and does not say that it is stale.
+            is_gone = request.is_stream and answer.response.status_code == 410
+            if request.is_lookup and (answer.stale_since is not None or is_gone):
+                answer = await self._best(request, answer, deadline)
+        return self._accept(request, answer)
 
-    async def _rounds(self, request: Request, timeout: float, deadline: float) -> tuple[str, httpx2.Response]:
-        pause, failures = PAUSE_MIN, _Failures()
+    async def find_better(self, request: Request, stale: Answer) -> Answer | None:
+        """Returns the answer of a node that is current, or newer than a stale one. None if there is none."""
+        answer = await self._ask_better(request, stale, self.timeout)
+        return answer and self._accept(request, answer)
+
+    def _accept(self, request: Request, answer: Answer) -> Answer:
+        """Learns from the answer that the program gets. Raises it if it is a refusal."""
+        if request.is_lookup and answer.shows_registry:
+            self.staleness.note(answer.endpoint, answer.stale_since)
+        if not answer.response.is_success:
+            error = Refusal.read(answer.response).error()
+            if refuses_token(error) and self.token.may_be_renewed:
+                error.retry_after = RENEWAL_PAUSE
+            raise error
+        self._own_writes.note(answer.response, is_write=not (request.is_read or request.only_renews))
+        return answer
+
+    async def _best(self, request: Request, first: Answer, deadline: float) -> Answer:
+        best = None
+        try:
+            # The other half is for what follows, such as later pages or a snapshot.
+            best = await self._ask_better(request, first, (deadline - monotonic()) / 2) or first
+            return best
+        finally:
+            if best is not first:
+                await first.response.aclose()
+
+    async def _ask_better(self, request: Request, own: Answer, timeout: float) -> Answer | None:
+        now, timeout = monotonic(), min(timeout, PROBE_TIMEOUT)
+        # A long poll has waited already.
+        params = tuple(param for param in request.params if param[0] not in ("wait_ms", "after_revision"))
+        request = replace(request, params=params)
+        better = await self._comparison.better_than(own, partial(self._probe, request), now + timeout / 2)
+        for endpoint in better:
+            answer = await self._try(endpoint, request, now + timeout, timeout / len(better))
+            if answer is not None:
+                is_as_new = answer.stale_since is not None and answer.position >= own.position
+                if answer.is_current or is_as_new or answer.response.status_code == 410:
+                    self._preferred = self._endpoints.index(endpoint)
+                    return answer
+                await answer.response.aclose()
+            self._comparison.forget(endpoint)
+        return None
+
+    async def _probe(self, like: Request, endpoint: str) -> Answer | None:
+        """Asks for next to nothing, to get the headers. A token may allow only lookups, or only watches."""
+        path = like.path if like.is_stream else "/api/services"
+        request = Request("GET", path, (("name", "rollcall-probe"),), is_stream=like.is_stream)
+        answer = await self._try(endpoint, request, monotonic() + PROBE_TIMEOUT, PROBE_TIMEOUT)
+        if answer is not None:
+            await answer.response.aclose()
+        return answer
+
+    async def _try(self, endpoint: str, request: Request, deadline: float, share: float) -> Answer | None:
+        """Makes an attempt whose failure does not concern the program."""
         own_write = self._own_writes.last if request.after_own_writes else None
+        try:
+            return await self._attempt(endpoint, request, own_write, deadline, share)
+        except (AttemptError, RollcallError) as error:
+            log.debug("%s %s failed at %s: %s", request.method, request.path, endpoint, error)
+            return None
+
+    async def _rounds(self, request: Request, timeout: float, deadline: float, race: Race) -> Answer:
+        pause, failures, first = PAUSE_MIN, _Failures(), self._endpoints[self._preferred]
+        own_write = self._own_writes.last if request.after_own_writes else None
+        # In the first round, a node that is cut off must not hold the request while another has the revision.
+        asked = replace(request, node_timeout=REVISION_WAIT) if request.awaits_revision else request
         while True:
             failures.begin_round()
-            for endpoint, share in self._shares(request, deadline):
-                try:
-                    response = await self._attempt(endpoint, request, share, own_write)
-                except AttemptError as error:
-                    log.debug("%s %s failed at %s: %s", request.method, request.path, endpoint, error)
-                    failures.add(endpoint, error)
-                    if not (request.can_repeat or error.not_applied):
-                        raise failures.error(timeout) from error
-                else:
-                    self._preferred = self._endpoints.index(endpoint)
-                    self._own_writes.note(response, is_write=not (request.is_read or request.only_renews))
-                    return endpoint, response
+            for entered, share in self._shares(request, deadline):
+                race.enter(entered, partial(self._attempt, entered, asked, own_write, deadline, share))
+                while entered in race.endpoints and (endpoint := await race.ready(share)):
+                    try:
+                        answer = await race.finish(endpoint)
+                    except AttemptError as error:
+                        log.debug("%s %s failed at %s: %s", request.method, request.path, endpoint, error)
+                        failures.add(endpoint, error)
+                        self._comparison.forget(endpoint)
+                        if not (request.can_repeat or error.not_applied):
+                            self.avoid(endpoint)
+                            raise failures.error(timeout) from error
+                    else:
+                        # A late answer of the first node must not undo a move that another request has made.
+                        if endpoint != first and (answer.response.is_success or answer.shows_registry):
+                            self._preferred = self._endpoints.index(endpoint)
+                        return answer
+            asked = request
             if own_write is not None and failures.behind:
                 self._own_writes.forget(own_write)
                 own_write = None
                 continue
             left = deadline - monotonic()
-            if left < PAUSE_MIN or not failures.may_pass:
+            if left < PAUSE_MIN or not (failures.reached or race.endpoints):
+                late = AttemptError("no connection in time", reached=False, not_applied=True, timed_out=True)
+                for endpoint in race.endpoints:
+                    failures.add(endpoint, late)
                 raise failures.error(timeout)
-            await asyncio.sleep(min(pause * random.uniform(0.5, 1), left / 2))
+            if not race.endpoints:
+                # Otherwise the wait for those connections is the pause.
+                await asyncio.sleep(min(pause * random.uniform(0.5, 1), left / 2))
             pause = min(pause * 2, PAUSE_MAX)
 
     def _shares(self, request: Request, deadline: float) -> Iterator[tuple[str, float]]:
@@ -215,35 +315,38 @@ class Nodes:
                 yield endpoint, left / (len(order) - step) if request.can_repeat else left
 
     async def _attempt(
-        self, endpoint: str, request: Request, timeout: float, own_write: OwnWrite | None
-    ) -> httpx2.Response:
+        self,
+        endpoint: str,
+        request: Request,
+        own_write: OwnWrite | None,
+        deadline: float,
+        share: float,
+        gate: Gate | None = None,
+    ) -> Answer:
         """Sends the request to one node. If the node refuses the token, tries once more with a new one."""
-        deadline = monotonic() + timeout
-
-        def left() -> float:
-            return max(deadline - monotonic(), 0.0)
+        budget = Budget(deadline, share, gate)
 
         async def exchange(token: str | None) -> httpx2.Response:
-            built = self._build(endpoint, request, left(), own_write, token)
-            return await transport.exchange(self._connections(), built, left(), request.is_stream)
+            built = self._build(endpoint, request, budget.left, own_write, token)
+            return await transport.exchange(self._connections(), built, budget, request.is_stream)
 
-        token = await self.token.current(timeout)
+        token = await self.token.current(deadline - monotonic())
         response = await exchange(token)
-        if response.status_code == 401 and (newer := await self.token.after(token, left())):
+        if response.status_code == 401 and (newer := await self.token.after(token, deadline - monotonic())):
             response = await exchange(newer)
+        answer = Answer.read(endpoint, response)
+        self._comparison.note(answer)
         if response.is_success:
             self.token.was_accepted = True
             if request.cluster is not None:
-                request.cluster.learn(response.headers.get(HEADER))
-            return response
+                request.cluster.learn(answer.cluster)
+            return answer
         refusal = Refusal.read(response)
         if own_write is not None and (instead := self._own_writes.after_refusal(own_write, refusal)) != own_write:
-            return await self._attempt(endpoint, request, left(), instead)
-        error = refusal.error()
-        if refuses_token(error) and self.token.may_be_renewed:
-            error.retry_after = RENEWAL_PAUSE
+            return await self._attempt(endpoint, request, instead, deadline, share, gate)
         if not refusal.may_succeed_elsewhere:
-            raise error
+            return answer
+        error = refusal.error()
         not_applied = request.is_read or not refusal.may_have_been_applied
         raise AttemptError(str(error), reached=True, not_applied=not_applied, code=refusal.code) from error
 
@@ -256,7 +359,7 @@ class Nodes:
         self, endpoint: str, request: Request, timeout: float, own_write: OwnWrite | None, token: str | None
     ) -> httpx2.Request:
         # The node gets a little less time, so that its own answer arrives before the client gives up.
-        node_timeout = timeout * 0.9
+        node_timeout = min(timeout * 0.9, request.node_timeout)
         params = request.params
         if own_write is not None:
             params = (*params, *own_write.params)

@@ -1,19 +1,18 @@
 """Sends one request to one node."""
 
 import asyncio
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Awaitable, Callable, Generator, Mapping
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import cache
 from ipaddress import ip_address
+from time import monotonic
 from typing import Any
 
 import httpx2
 
 from ..settings import Settings
 from .turns import CONNECTIONS_KEPT
-
-CONNECT_TIMEOUT = 1.0
-"""Nodes share a network, and a dead one must not use up the whole time of a request."""
 
 IDLE_MAX = 30.0
 """Many load balancers close a connection after 60 s without a request, perhaps while the next one is on its way."""
@@ -22,6 +21,9 @@ TEXT_BYTES_MAX = 64 << 20
 """Four times the longest page of a node. Without a limit, a short compressed body could fill the memory."""
 
 Factory = Callable[[], httpx2.AsyncBaseTransport]
+
+Gate = Callable[[], Awaitable[None]]
+"""Called when the connection is ready. The request is sent when it returns."""
 
 _in_memory: list[Factory] = []
 
@@ -97,20 +99,47 @@ class AttemptError(Exception):
         """The node's word for the reason, if it gave one."""
 
 
+@dataclass(frozen=True)
+class Budget:
+    """The time of one attempt. Its connection may take until the deadline."""
+
+    deadline: float
+    share: float
+    """How long the node may take once it has the request."""
+    gate: Gate | None = None
+
+    @property
+    def left(self) -> float:
+        """How long the node may take if it gets the request now."""
+        return max(min(self.deadline - monotonic(), self.share), 0.0)
+
+
 async def exchange(
-    transport: httpx2.AsyncBaseTransport, request: httpx2.Request, timeout: float, is_stream: bool
+    transport: httpx2.AsyncBaseTransport, request: httpx2.Request, budget: Budget, is_stream: bool
 ) -> httpx2.Response:
     """Returns the complete answer. If a stream is wanted and the node sends one, its body is still to be read."""
-    sent = False
+    sent, limit = False, asyncio.timeout_at(budget.deadline)
+    connection: Any = None
 
-    async def trace(event: str, _info: Mapping[str, Any]) -> None:
-        nonlocal sent
-        sent = sent or event.endswith("send_request_headers.started")
+    async def trace(event: str, info: Mapping[str, Any]) -> None:
+        nonlocal sent, connection
+        if event.endswith("connect_tcp.complete"):
+            connection = info["return_value"]
+        elif event.endswith("start_tls.failed"):
+            # httpcore2 leaves the socket open if a handshake is cancelled.
+            await connection.aclose()
+        elif event.endswith("send_request_headers.started"):
+            if budget.gate is not None:
+                await budget.gate()
+            if limit.expired():
+                raise TimeoutError
+            sent = True
+            limit.reschedule(monotonic() + budget.left)
 
-    request.extensions = {"timeout": {"connect": min(CONNECT_TIMEOUT, timeout)}, "trace": trace}
+    request.extensions = {"trace": trace}
     response = None
     try:
-        async with asyncio.timeout(timeout):
+        async with limit:
             response = await transport.handle_async_request(request)
             response.request = request
             return response if is_stream and response.is_success else await _read(response)
