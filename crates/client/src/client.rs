@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use reqwest::header::{HeaderMap, HeaderValue};
@@ -15,9 +16,11 @@ use rollcall_api::{
 use rollcall_names::Resolver;
 use rollcall_signature::{SigningKey, SigningKeyError};
 use serde::Serialize;
+use tokio::time::Instant;
 
 use crate::backup::Backup;
 use crate::cluster::{ChangeTerms, ClusterChange};
+use crate::connecting;
 use crate::departures::Departures;
 use crate::endpoints::Endpoints;
 use crate::error::{BuildError, Error, with_sources};
@@ -25,15 +28,14 @@ use crate::granting_cluster::GrantingCluster;
 use crate::node_search::NodeSearch;
 use crate::own_writes::OwnWrites;
 use crate::query::{Consistency, DiscoverQuery, Federated, WatchQuery};
-use crate::request::{Repeat, Request, unready};
+use crate::request::{Repeat, Request};
+use crate::response::unready;
 use crate::shared_heartbeats::WaitingLeases;
+use crate::staleness::{Listener, Staleness};
 use crate::tls;
 use crate::token::{GivenToken, Token};
 use crate::turns::Turns;
-use crate::watch::Watch;
-
-/// How long to wait for a connection. Nodes share a network, and a dead one must not use up the whole timeout.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+use crate::watch::{Floor, Watch};
 
 /// How long to keep a connection without requests. Many load balancers close it after 60 s, perhaps while the next
 /// request is on its way.
@@ -45,8 +47,8 @@ const JOIN_TOKENS: [&str; 3] = ["api", "cluster", "tokens"];
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
-/// The time in which an idle node sends three bookmarks.
-const WATCH_SILENCE_MAX_DEFAULT: Duration = Duration::from_secs(30);
+/// Nodes send at least every 8 s, and a watch must leave a frozen one within 15 s (P19).
+const WATCH_SILENCE_MAX_DEFAULT: Duration = Duration::from_secs(10);
 
 /// A client of a cluster. It sends each request to any of its endpoints. Cheap to clone; clones share their
 /// connections.
@@ -56,6 +58,8 @@ pub struct Client {
     timeout: Duration,
     /// The only cluster that may answer. None for any.
     cluster: Option<GrantingCluster>,
+    /// None if each watch has its own.
+    floor: Option<Floor>,
 }
 
 #[derive(Debug)]
@@ -71,6 +75,8 @@ struct Shared {
     waiting_leases: WaitingLeases,
     departures: Departures,
     turns: Turns,
+    staleness: Staleness,
+    is_probe_due: AtomicBool,
 }
 
 /// Settings for a [`Client`].
@@ -85,6 +91,8 @@ pub struct Builder {
     signing_key: Option<Result<SigningKey, SigningKeyError>>,
     timeout: Option<Duration>,
     watch_silence_max: Option<Duration>,
+    on_staleness: Listener,
+    probes: bool,
     pub(crate) resolver: Resolver,
 }
 
@@ -164,10 +172,24 @@ impl Builder {
         self
     }
 
-    /// How long a watch may be silent before its connection counts as dead. Default: 30 s. Nodes send something at
+    /// How long a watch may be silent before its connection counts as dead. Default: 10 s. Nodes send something at
     /// least every 8 s.
     pub fn watch_silence_max(mut self, silence_max: Duration) -> Self {
         self.watch_silence_max = Some(silence_max);
+        self
+    }
+
+    /// Calls a function with the age of the data when only stale nodes answer, and with none when that ends. Without
+    /// one, the client logs both. A lookup waits until the function returns.
+    pub fn on_staleness(mut self, on_staleness: impl Fn(Option<Duration>) + Send + Sync + 'static) -> Self {
+        self.on_staleness = Listener(Arc::new(on_staleness));
+        self
+    }
+
+    /// Looks for a ready node if the first request is a write. For programs that end after one: at a node that is
+    /// frozen or cut off, the outcome of their write would be unknown each time.
+    pub fn probe_before_first_write(mut self) -> Self {
+        self.probes = true;
         self
     }
 
@@ -191,12 +213,11 @@ impl Builder {
                 .map_err(|_| BuildError::Header { what: "tenant", header: "X-Tenant-ID" })?;
             headers.insert(TENANT_ID, value);
         }
-        let http = tls::configure(reqwest::Client::builder(), self.ca, self.identity, &endpoints.urls())?
+        let http = connecting::configure(reqwest::Client::builder(), resolver.clone());
+        let http = tls::configure(http, self.ca, self.identity, &endpoints.urls())?
             .default_headers(headers)
             .user_agent(concat!("rollcall-client/", env!("CARGO_PKG_VERSION")))
-            .connect_timeout(CONNECT_TIMEOUT)
             .pool_idle_timeout(IDLE_TIMEOUT)
-            .dns_resolver(Arc::new(resolver.clone()))
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()
             .build()
@@ -214,9 +235,11 @@ impl Builder {
             waiting_leases: WaitingLeases::default(),
             departures: Departures::default(),
             turns: Turns::default(),
+            staleness: Staleness::new(self.on_staleness),
+            is_probe_due: self.probes.into(),
         };
         let timeout = self.timeout.unwrap_or(TIMEOUT_DEFAULT);
-        Ok(Client { shared: Arc::new(shared), timeout, cluster: None })
+        Ok(Client { shared: Arc::new(shared), timeout, cluster: None, floor: None })
     }
 }
 
@@ -239,6 +262,13 @@ impl Client {
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
+    }
+
+    /// Returns the same client for watches and directories that make one result together: none starts from an older
+    /// state than another has delivered. It rather waits for a node that has this state.
+    #[must_use]
+    pub fn with_monotonic_watches(&self) -> Self {
+        Self { floor: Some(self.floor()), ..self.clone() }
     }
 
     /// Returns the same client for requests about leases that this cluster granted.
@@ -326,7 +356,7 @@ impl Client {
     /// # Errors
     /// Only if no node responds. A cluster without a leader also has a status.
     pub async fn cluster_status(&self) -> Result<ClusterStatusResponse, Error> {
-        self.send(&Request::new(Method::GET, &["api", "cluster", "status"], Repeat::Safe)).await
+        self.send(&Request::new(Method::GET, &["api", "cluster", "status"], Repeat::Safe).without_comparison()).await
     }
 
     /// Changes the members of the cluster, their roles, or the leader. Not repeated if the outcome is unknown: check
@@ -444,11 +474,12 @@ impl Client {
                 .pop_if_empty()
                 .push("readyz");
             let mut get = self.shared.http.get(url).timeout(self.timeout);
+            let deadline = Instant::now() + self.timeout;
             if let Some(token) = self.token() {
                 get = get.bearer_auth(token.current());
             }
             asked.spawn(async move {
-                let fault = match get.send().await {
+                let fault = match connecting::send(get, deadline).await {
                     Ok(response) if response.status().is_success() => None,
                     Ok(response) => Some(unready(response).await),
                     Err(error) => Some(match tls::find_trouble(&error) {
@@ -467,16 +498,8 @@ impl Client {
         endpoints.zip(answers).map(|(endpoint, (_, fault))| Readiness { endpoint, fault }).collect()
     }
 
-    /// Waits for the first successful lookup of an endpoint's host name, or for a failed one. While a name server is
-    /// dead, that can take longer than [`CONNECT_TIMEOUT`]. The hosts of the other endpoints are looked up meanwhile.
-    pub(crate) async fn find_host(&self, endpoint: &Url) {
-        let host = endpoint.host_str().unwrap_or_default();
-        if !self.shared.resolver.is_known(host) {
-            let endpoints = self.shared.endpoints.urls();
-            endpoints.iter().filter_map(Url::host_str).for_each(|host| self.shared.resolver.prefetch(host));
-            // If the lookup fails, the request that follows reports the error.
-            let _ = self.shared.resolver.lookup(host).await;
-        }
+    pub(crate) fn resolver(&self) -> &Resolver {
+        &self.shared.resolver
     }
 
     pub(crate) fn http(&self) -> &reqwest::Client {
@@ -514,6 +537,18 @@ impl Client {
 
     pub(crate) fn departures(&self) -> &Departures {
         &self.shared.departures
+    }
+
+    pub(crate) fn known_staleness(&self) -> &Staleness {
+        &self.shared.staleness
+    }
+
+    pub(crate) fn take_probe(&self) -> bool {
+        self.shared.is_probe_due.swap(false, Ordering::Relaxed)
+    }
+
+    pub(crate) fn floor(&self) -> Floor {
+        self.floor.clone().unwrap_or_default()
     }
 
     pub(crate) fn turns(&self) -> &Turns {

@@ -4,10 +4,12 @@ use bytes::Bytes;
 use reqwest::Method;
 use rollcall_api::{ClusterReport, ConnectionsResponse, ReadinessCheck, TokenList};
 use serde::Deserialize;
+use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::{Repeat, Request};
+use crate::staleness::Shown;
 
 /// Whether a node is well.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -35,7 +37,23 @@ impl Client {
     /// # Errors
     /// If no node responds, or the token may not read.
     pub async fn cluster_report(&self) -> Result<ClusterReport, Error> {
-        self.send(&Request::new(Method::GET, &["api", "cluster", "status"], Repeat::Safe)).await
+        self.send(&Request::new(Method::GET, &["api", "cluster", "status"], Repeat::Safe).without_comparison()).await
+    }
+
+    /// As [`Self::cluster_report`], but from a node that has a leader, if the client knows one. A node that is cut off
+    /// would blame all others. Later requests go to the same node.
+    ///
+    /// # Errors
+    /// As [`Self::cluster_report`].
+    pub async fn current_cluster_report(&self) -> Result<ClusterReport, Error> {
+        let request = Request::new(Method::GET, &["api", "cluster", "status"], Repeat::Safe);
+        let deadline = Instant::now() + self.timeout();
+        let mut reply = self.fetch(&request).await?;
+        // A node that was cut off since its start has a status too, but cannot say how old that is.
+        if reply.shown().is_none() {
+            reply = self.compare(&request, reply, &Shown::default(), deadline).await;
+        }
+        self.parse(reply)
     }
 
     /// Has the members open new connections to each other. A node before version 0.3 has none of them `checked`.

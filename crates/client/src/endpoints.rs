@@ -79,8 +79,18 @@ impl Endpoints {
 
     /// Numbers of the endpoints, beginning with the one that responded last.
     pub(crate) fn in_order(&self) -> Vec<usize> {
-        let (count, first) = (self.urls().len(), self.preferred.load(Ordering::Relaxed));
+        let (count, first) = (self.urls().len(), self.preferred());
         (0..count).map(|step| (first + step) % count).collect()
+    }
+
+    /// Numbers of all other endpoints.
+    pub(crate) fn except(&self, endpoint: usize) -> Vec<usize> {
+        let count = self.urls().len();
+        (1..count).map(|step| (endpoint + step) % count).collect()
+    }
+
+    pub(crate) fn preferred(&self) -> usize {
+        self.preferred.load(Ordering::Relaxed)
     }
 
     pub(crate) fn prefer(&self, endpoint: usize) {

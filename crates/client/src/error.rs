@@ -117,7 +117,8 @@ pub enum Error {
     },
 }
 
-/// What is wrong with a watch's connection. A [`Watch`](crate::Watch) recovers from the first six by itself.
+/// What is wrong with a watch's connection. A [`Watch`](crate::Watch) recovers from the first six and
+/// the last by itself.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WatchFault {
@@ -145,6 +146,8 @@ pub enum WatchFault {
     NoResumePoint { event: String },
     #[error("an unexpected `{event}` event arrived")]
     OutOfPlace { event: String },
+    #[error("the node has an older state than this client has seen")]
+    Behind,
 }
 
 impl WatchFault {
@@ -155,7 +158,8 @@ impl WatchFault {
             | Self::Silent { .. }
             | Self::TooSlow
             | Self::Restored
-            | Self::NoStream => true,
+            | Self::NoStream
+            | Self::Behind => true,
             Self::TooLarge { .. } | Self::NoResumePoint { .. } | Self::OutOfPlace { .. } => false,
         }
     }

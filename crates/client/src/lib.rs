@@ -4,6 +4,8 @@
 //! - A write with an unknown outcome is repeated only if a second execution does no harm. No request waits longer
 //!   than its timeout.
 //! - A client finds its own writes at any node.
+//! - Lookups and watches leave a node that has lost its leader. If all nodes have, they use the newest state, and
+//!   [`Client::staleness`] says how old it is.
 //! - A [`KeepAlive`] and a [`Watch`] outlast any failure of the cluster. They wait for it at their start, too.
 //! - A [`Watch`] delivers every change once and in order, over any number of connections and nodes. If it cannot, it
 //!   says so and starts again.
@@ -97,14 +99,15 @@
 //! # }
 //! ```
 //!
-//! Read in this order: [`Client`], `request` (how a request finds a node), `own_writes`, `leases`, [`KeepAlive`],
-//! `granting_cluster`, `shared_heartbeats`, `departures`, [`Watch`], [`Directory`], [`Error`].
+//! Read in this order: [`Client`], `request` (how a request finds a node), `connecting`, `staleness`, `own_writes`,
+//! `leases`, [`KeepAlive`], `granting_cluster`, `shared_heartbeats`, `departures`, [`Watch`], [`Directory`], [`Error`].
 
 mod backup;
 mod bindings;
 mod client;
 mod cluster;
 mod compression;
+mod connecting;
 mod departures;
 mod diagnostics;
 mod directory;
@@ -123,11 +126,13 @@ mod pick;
 mod query;
 mod reporter;
 mod request;
+mod response;
 mod search;
 mod shared_heartbeats;
 mod signature;
 mod sleep_watch;
 mod sources;
+mod staleness;
 mod tls;
 mod token;
 mod turns;

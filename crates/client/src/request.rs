@@ -4,39 +4,46 @@
 //! next endpoint
 //!
 //! - if it cannot connect, or the node says that it cannot answer now (502, 503, 504);
+//! - if the connection is slow. The client keeps waiting for that too: see `connecting`;
 //! - if the connection breaks or the node does not respond in its share of the time, but only for requests that may
 //!   be repeated.
 //!
 //! After a round without a response the client pauses, a little longer each time, until the request's timeout has
-//! passed. If no endpoint accepted a connection in a round, the request fails at once: whether to wait for a cluster
+//! passed. If all endpoints refuse the connection, the request fails at once: whether to wait for a cluster
 //! to start is up to the caller. With the endpoint `mdns:`, the client searches for other nodes first.
 //!
-//! Reads include what the client wrote before: see `own_writes`. Many requests at once wait: see `turns`.
+//! Reads include what the client wrote before: see `own_writes`. Many requests at once wait: see `turns`. A stale
+//! answer is compared with others: see `staleness`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use reqwest::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
+use reqwest::header::{ACCEPT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use reqwest::{Method, RequestBuilder, Response, Url};
 use rollcall_api::header::{CLUSTER, REQUEST_TIMEOUT_MS};
-use rollcall_api::{Problem, QuotaKind, segment};
+use rollcall_api::{QuotaKind, segment};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::compression;
+use crate::connecting::{self, ENDPOINT_HEAD_START, Race};
 use crate::error::{Error, WatchFault};
 use crate::granting_cluster::GrantingCluster;
 use crate::own_writes::{OwnWrite, REVISION_NOT_REACHED, REVISION_WAIT};
 use crate::query::Consistency;
+use crate::response::{Failure, Reply, ResponseKind, WholeBody, timed_out, transport_failure};
+use crate::staleness::{STALE_AFTER, Shown};
 use crate::tls::TlsTrouble;
 use crate::turns::Lane;
 
 /// What a response takes on its way from a busy node.
 const RESPONSE_TIME: Duration = Duration::from_millis(100);
+
+/// The longest search for a ready node before a write.
+const PROBE_TIME: Duration = Duration::from_secs(2);
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -59,19 +66,24 @@ pub(crate) enum Repeat {
     IfNotApplied,
 }
 
+#[derive(Clone)]
 pub(crate) struct Request {
-    method: Method,
+    pub(crate) method: Method,
     /// Path segments before percent-encoding.
     path: Vec<String>,
     query: Vec<(&'static str, String)>,
-    headers: HeaderMap,
+    pub(crate) headers: HeaderMap,
     body: Option<Vec<u8>>,
     repeat: Repeat,
     lane: Lane,
     /// Whether the response names the revision of a change. Heartbeats that only renew leases change nothing.
-    is_write: bool,
+    pub(crate) is_write: bool,
     /// Whether the response must include what this client wrote last.
     after_own_writes: bool,
+    /// Whether a stale answer is compared with those of the other endpoints.
+    is_compared: bool,
+    /// A stream that starts behind this state counts as a failure.
+    pub(crate) floor: Option<Shown>,
 }
 
 impl Request {
@@ -80,7 +92,19 @@ impl Request {
         let is_write = method != Method::GET;
         let (query, headers) = (Vec::new(), HeaderMap::new());
         let lane = if is_write { Lane::Writes } else { Lane::Reads };
-        Self { method, path, query, headers, body: None, repeat, lane, is_write, after_own_writes: false }
+        Self {
+            method,
+            path,
+            query,
+            headers,
+            body: None,
+            repeat,
+            lane,
+            is_write,
+            after_own_writes: false,
+            is_compared: !is_write,
+            floor: None,
+        }
     }
 
     /// For requests that renew leases.
@@ -96,6 +120,15 @@ impl Request {
     /// Includes what this client wrote last, unless the read has requirements of its own.
     pub(crate) fn after_own_writes(self, consistency: Consistency) -> Self {
         Self { after_own_writes: consistency == Consistency::default(), ..self }
+    }
+
+    /// For reads that take the first answer, even a stale one.
+    pub(crate) fn without_comparison(self) -> Self {
+        Self { is_compared: false, ..self }
+    }
+
+    pub(crate) fn not_behind(self, floor: Option<Shown>) -> Self {
+        Self { floor, ..self }
     }
 
     pub(crate) fn query(mut self, parameters: Vec<(&'static str, String)>) -> Self {
@@ -118,6 +151,22 @@ impl Request {
         Ok(self)
     }
 
+    /// How long a node may hold this request before the others were asked. A node that is cut off waits for a leader or
+    /// a revision as long as it may.
+    fn first_wait(&self, timeout: Duration) -> Duration {
+        // For these, a healthy node waits for other machines too.
+        let is_slow =
+            matches!(self.path.get(1).map(String::as_str), Some("cluster" | "sources" | "federation" | "alerts"))
+                || self.query.iter().any(|(name, _)| ["federated", "task"].contains(name));
+        match self.repeat {
+            _ if is_slow => timeout,
+            _ if self.method == Method::GET => REVISION_WAIT,
+            // A write outlasts an ordinary failover.
+            Repeat::Safe => STALE_AFTER,
+            Repeat::IfNotApplied => STALE_AFTER.min(timeout / 2),
+        }
+    }
+
     fn url(&self, endpoint: &Url) -> Url {
         let mut url = endpoint.clone();
         url.path_segments_mut()
@@ -131,11 +180,29 @@ impl Request {
     }
 }
 
-/// Why one attempt at one endpoint failed.
-struct Failure {
-    error: Error,
-    /// Whether no node can have received the request.
-    unsent: bool,
+/// The time limits of one attempt.
+#[derive(Clone, Copy)]
+pub(crate) struct Times {
+    /// For the response, once there is a connection.
+    response: Duration,
+    /// The most that the node is told to take.
+    node: Duration,
+    /// For everything, with the connection.
+    deadline: Instant,
+}
+
+impl Times {
+    pub(crate) fn new(response: Duration, deadline: Instant) -> Self {
+        Self { response, node: response, deadline }
+    }
+}
+
+/// What a request does after all endpoints have failed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rounds {
+    UntilTimeout,
+    /// It fails, because its caller has pauses of its own.
+    One,
 }
 
 /// The errors of all attempts so far.
@@ -180,39 +247,91 @@ impl FailedAttempts {
 impl Client {
     /// Sends a request until a node responds or the timeout has passed, and parses the response as JSON.
     pub(crate) async fn send<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
-        let (at, WholeBody { status, body }) = self.fetch(request).await?;
-        let answer = serde_json::from_slice(&body).map_err(|source| self.unreadable(at, status, source))?;
+        self.parse(self.fetch(request).await?)
+    }
+
+    /// Parses a response as JSON, and prefers its endpoint from now on.
+    pub(crate) fn parse<T: DeserializeOwned>(&self, reply: Reply<WholeBody>) -> Result<T, Error> {
+        let (at, WholeBody { status, body, .. }) = reply.into_result()?;
+        let unreadable =
+            |source| Error::Answer { endpoint: self.endpoint(at).to_string(), status: status.as_u16(), source };
+        let answer = serde_json::from_slice(&body).map_err(unreadable)?;
         self.endpoints().prefer(at);
         Ok(answer)
     }
 
     /// The part of [`send`](Self::send) that is the same for all types. Boxed, because the compiler would otherwise
     /// generate its code again in each program that uses this crate.
-    fn fetch<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<(usize, WholeBody), Error>> {
-        Box::pin(self.find_endpoint::<WholeBody>(request, request.lane))
-    }
-
-    fn unreadable(&self, endpoint: usize, status: StatusCode, source: serde_json::Error) -> Error {
-        Error::Answer { endpoint: self.endpoint(endpoint).to_string(), status: status.as_u16(), source }
+    pub(crate) fn fetch<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<Reply<WholeBody>, Error>> {
+        Box::pin(self.in_turn::<WholeBody>(request, request.lane))
     }
 
     /// Opens a stream with the same retries as [`send`](Self::send), and returns the index of its endpoint.
     pub(crate) async fn open(&self, request: &Request) -> Result<(usize, Response), Error> {
-        let (at, response) = self.find_endpoint::<Response>(request, Lane::Streams).await?;
+        let (at, response) = self.in_turn::<Response>(request, Lane::Streams).await?.into_result()?;
         self.endpoints().prefer(at);
         Ok((at, response))
     }
 
-    /// Returns the first response, and the index of its endpoint.
-    async fn find_endpoint<A: ResponseKind>(&self, request: &Request, lane: Lane) -> Result<(usize, A), Error> {
+    /// As [`open`](Self::open), but begins at this endpoint, and fails as soon as all have failed.
+    pub(crate) async fn open_from(&self, first: usize, request: &Request) -> Result<(usize, Response), Error> {
         let deadline = Instant::now() + self.timeout();
-        let left = || deadline.saturating_duration_since(Instant::now());
+        let reply = self.find_endpoint(request, first, Rounds::One, deadline).await?;
+        self.improve(request, reply, Lane::Streams, deadline).await.into_result()
+    }
+
+    async fn in_turn<A: ResponseKind>(&self, request: &Request, lane: Lane) -> Result<Reply<A>, Error> {
+        let deadline = Instant::now() + self.timeout();
+        let Ok(_turn) = tokio::time::timeout_at(deadline, self.turns().take(lane)).await else {
+            return Err(FailedAttempts::default().into_error(self));
+        };
+        if self.take_probe() && request.is_write && self.endpoints().urls().len() > 1 {
+            let probe = Request::new(Method::GET, &["readyz"], Repeat::Safe);
+            let until = Instant::now() + PROBE_TIME.min(self.timeout() / 4);
+            // If no node is ready, the write itself finds out why.
+            if let Ok(ready) = self.find_endpoint::<WholeBody>(&probe, 0, Rounds::One, until).await {
+                self.endpoints().prefer(ready.at);
+            }
+        }
+        let reply = self.find_endpoint(request, self.endpoints().preferred(), Rounds::UntilTimeout, deadline).await?;
+        Ok(self.improve(request, reply, lane, deadline).await)
+    }
+
+    /// Replaces a stale answer if another endpoint has a better one.
+    async fn improve<A: ResponseKind>(
+        &self,
+        request: &Request,
+        mut reply: Reply<A>,
+        lane: Lane,
+        deadline: Instant,
+    ) -> Reply<A> {
+        let Some(mut shown) = reply.shown().filter(|_| request.is_compared) else { return reply };
+        if shown.is_stale() {
+            // Streams are few and last long, so each is worth a comparison.
+            if !matches!(lane, Lane::Streams) && !self.known_staleness().take_comparison(reply.at) {
+                return reply;
+            }
+            reply = self.compare(request, reply, &shown, deadline).await;
+            shown = reply.shown().unwrap_or(shown);
+        }
+        self.settle_at(reply.at, shown.staleness);
+        reply
+    }
+
+    /// Returns the first answer.
+    async fn find_endpoint<A: ResponseKind>(
+        &self,
+        request: &Request,
+        first: usize,
+        rounds: Rounds,
+        deadline: Instant,
+    ) -> Result<Reply<A>, Error> {
+        let left = move || deadline.saturating_duration_since(Instant::now());
+        let part = move |count: usize| left() / u32::try_from(count).unwrap_or(u32::MAX);
         let mut pause = PAUSE_MIN;
         let mut failures = FailedAttempts::default();
-        let Ok(_turn) = tokio::time::timeout_at(deadline, self.turns().take(lane)).await else {
-            return Err(failures.into_error(self));
-        };
         let mut own_write = self.own_write_for(request);
+        let mut race = Race::new(ENDPOINT_HEAD_START.min(part(self.endpoints().urls().len())));
         loop {
             let can_find_others = match self.find_nodes(left()).await {
                 Ok(can_find_others) => can_find_others,
@@ -221,41 +340,62 @@ impl Client {
                     return Err(failures.into_error(self));
                 }
             };
-            let (mut reached_any, mut is_behind, endpoints) = (false, false, self.endpoints().in_order());
-            for (step, &at) in endpoints.iter().enumerate() {
-                // If the request may be repeated, a node that hangs uses up only its share of the time.
-                let part = left() / u32::try_from(endpoints.len() - step).unwrap_or(u32::MAX);
-                let share = match request.repeat {
-                    Repeat::Safe => part,
-                    Repeat::IfNotApplied => left(),
-                };
-                // The node could not answer in time. So the outcome, which is known now, would be unknown.
-                let is_too_late = request.repeat == Repeat::IfNotApplied && failures.any() && share < RESPONSE_TIME;
-                if share.is_zero() || is_too_late {
-                    break;
-                }
-                match self.attempt::<A>(&self.endpoint(at), request, own_write, share, part).await {
-                    Ok(answer) => return Ok((at, answer)),
-                    Err(Failure { error, unsent }) => {
-                        reached_any |= !unsent;
-                        is_behind |= error.code() == Some(REVISION_NOT_REACHED);
-                        let repeatable = request.repeat == Repeat::Safe || !error.may_have_been_applied();
-                        if !(repeatable && may_succeed_elsewhere(&error)) {
-                            return Err(error.after_unknown_outcome(failures.outcome_unknown));
-                        }
-                        tracing::debug!(%error, "trying the next endpoint");
-                        failures.add(error);
+            let (count, is_first_round) = (self.endpoints().urls().len(), !failures.any());
+            for step in 0..count {
+                let at = (first + step) % count;
+                race.add(self.endpoint(at), async move {
+                    // If the request may be repeated, a node that hangs uses up only its share of the time.
+                    let share = match request.repeat {
+                        Repeat::Safe => part(count - step),
+                        Repeat::IfNotApplied => left(),
+                    };
+                    // The node could not answer in time. So the outcome, which is known now, would be unknown.
+                    let is_retry = step > 0 || !is_first_round;
+                    if share.is_zero() || request.repeat == Repeat::IfNotApplied && is_retry && share < RESPONSE_TIME
+                    {
+                        return None;
                     }
+                    let node = if is_first_round && count > 1 { request.first_wait(share) } else { share };
+                    Some(self.attempt::<A>(at, request, own_write, Times { response: share, node, deadline }).await)
+                });
+            }
+            let (mut reached_any, mut is_behind) = (false, false);
+            while let Some(reply) = race.next().await {
+                let Some(reply) = reply else { continue };
+                let is_answer = reply.shown().is_some();
+                let (error, unsent) = match reply.result {
+                    Err(Failure { error, unsent, .. }) if !is_answer => (error, unsent),
+                    _ => return Ok(reply),
+                };
+                reached_any |= !unsent;
+                is_behind |= error.code() == Some(REVISION_NOT_REACHED);
+                let repeatable = request.repeat == Repeat::Safe || !error.may_have_been_applied();
+                if !(repeatable && may_succeed_elsewhere(&error)) {
+                    // This write cannot leave a node that is frozen or cut off, but the next one can.
+                    if matches!(error, Error::Timeout { .. } | Error::Refused { status: 502..=504, .. }) {
+                        self.endpoints().prefer(reply.at + 1);
+                    }
+                    return Err(error.after_unknown_outcome(failures.outcome_unknown));
                 }
+                tracing::debug!(%error, "trying the next endpoint");
+                failures.add(error);
             }
             if is_behind && let Some(write) = own_write.take() {
                 self.own_writes().forget(write);
                 continue;
             }
-            if left() < PAUSE_MIN || !(reached_any || can_find_others) {
+            let connecting = race.unfinished();
+            (0..connecting).for_each(|_| self.endpoints().count_connection(false));
+            let may_retry = rounds == Rounds::UntilTimeout && (reached_any || can_find_others);
+            let is_over = match connecting {
+                0 => left() < PAUSE_MIN || !may_retry,
+                // Without another error, wait for that of the connection.
+                _ => left() < PAUSE_MIN && failures.any(),
+            };
+            if is_over {
                 return Err(failures.into_error(self));
             }
-            tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..=1.0)).min(left() / 2)).await;
+            race.pause(pause.mul_f64(rand::random_range(0.5..=1.0)).min(left().max(PAUSE_MIN) / 2));
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
@@ -267,46 +407,37 @@ impl Client {
         request: &Request,
         timeout: Duration,
     ) -> Result<Response, Error> {
-        let deadline = Instant::now() + timeout;
-        let left = || deadline.saturating_duration_since(Instant::now());
+        let times = Times::new(timeout, Instant::now() + timeout);
         self.find_nodes(timeout).await?;
-        let (own_write, endpoint) = (self.own_write_for(request), self.endpoint(endpoint));
-        let mut opened = self.attempt::<Response>(&endpoint, request, own_write, left(), left()).await;
-        let is_behind = opened.as_ref().is_err_and(|failure| failure.error.code() == Some(REVISION_NOT_REACHED));
-        if is_behind && let Some(write) = own_write {
-            self.own_writes().forget(write);
-            opened = self.attempt::<Response>(&endpoint, request, None, left(), left()).await;
-        }
-        opened.map_err(|failure| failure.error)
+        self.attempt(endpoint, request, None, times).await.result.map_err(|failure| failure.error)
     }
 
-    fn own_write_for(&self, request: &Request) -> Option<OwnWrite> {
+    pub(crate) fn own_write_for(&self, request: &Request) -> Option<OwnWrite> {
         self.own_writes().last().filter(|_| request.after_own_writes)
     }
 
-    /// Tries one endpoint. Waits up to `lookup_timeout` if its host name was never resolved.
-    async fn attempt<A: ResponseKind>(
+    /// Tries one endpoint.
+    pub(crate) async fn attempt<A: ResponseKind>(
         &self,
-        endpoint: &Url,
+        at: usize,
         request: &Request,
         own_write: Option<OwnWrite>,
-        timeout: Duration,
-        lookup_timeout: Duration,
-    ) -> Result<A, Failure> {
-        let started = Instant::now();
-        if tokio::time::timeout(lookup_timeout, self.find_host(endpoint)).await.is_err() {
-            let error = timed_out(endpoint, lookup_timeout, false);
-            return Err(Failure { error, unsent: true });
+        times: Times,
+    ) -> Reply<A> {
+        let (started, endpoint) = (Instant::now(), &self.endpoint(at));
+        let reply = |result| Reply { at, took: started.elapsed(), result };
+        let found = connecting::as_connecting(self.find_host(endpoint));
+        if tokio::time::timeout_at(times.deadline, found).await.is_err() {
+            return reply(Err(timed_out(endpoint, times.response, false)));
         }
-        let left = || timeout.saturating_sub(started.elapsed());
-        let mut result = self.exchange::<A>(endpoint, request, own_write, left()).await;
+        let mut result = self.exchange::<A>(endpoint, request, own_write, times).await;
         let refused = own_write.zip(result.as_ref().err());
         let instead = refused.and_then(|(write, failure)| self.own_writes().after_refusal(write, &failure.error));
         if let Some(instead) = instead {
-            result = self.exchange::<A>(endpoint, request, instead, left()).await;
+            result = self.exchange::<A>(endpoint, request, instead, times).await;
         }
         self.endpoints().count_connection(!result.as_ref().is_err_and(|failure| failure.unsent));
-        result
+        reply(result)
     }
 
     /// Sends the request with the current token, and once more if that was replaced meanwhile. A node applies no
@@ -316,13 +447,17 @@ impl Client {
         endpoint: &Url,
         request: &Request,
         own_write: Option<OwnWrite>,
-        timeout: Duration,
+        times: Times,
     ) -> Result<A, Failure> {
-        let started = Instant::now();
-        let send = |token: Option<Arc<str>>| {
-            let left = timeout.saturating_sub(started.elapsed());
-            let built = self.build_request(endpoint, request, own_write, left);
-            A::attempt(self, endpoint, request, token.into_iter().fold(built, RequestBuilder::bearer_auth), left)
+        let send = |token: Option<Arc<str>>| async move {
+            let built = self.build_request(endpoint, request, own_write, times);
+            let built = token.into_iter().fold(built, RequestBuilder::bearer_auth);
+            let exchange = Box::pin(async {
+                let sent = connecting::send(built, times.deadline).await;
+                A::read(self, endpoint, request, sent.map_err(|source| transport_failure(endpoint, source))?).await
+            });
+            let result = connecting::limit(times.response, times.deadline, exchange).await;
+            result.unwrap_or_else(|| Err(timed_out(endpoint, times.response, true)))
         };
         let Some(token) = self.token() else { return send(None).await };
         let sent = token.current();
@@ -358,11 +493,12 @@ impl Client {
         endpoint: &Url,
         request: &Request,
         own_write: Option<OwnWrite>,
-        timeout: Duration,
+        times: Times,
     ) -> RequestBuilder {
+        let timeout = times.response.min(times.deadline.saturating_duration_since(Instant::now()));
         let mut url = request.url(endpoint);
         // The node gets less time, so that its own timeout response arrives before ours.
-        let mut node_timeout = timeout - (timeout / 10).max(RESPONSE_TIME.min(timeout / 2));
+        let mut node_timeout = times.node.min(timeout - (timeout / 10).max(RESPONSE_TIME.min(timeout / 2)));
         if let Some(write) = own_write {
             url.query_pairs_mut().extend_pairs(write.parameters());
             let endpoints = u32::try_from(self.endpoints().urls().len()).unwrap_or(u32::MAX);
@@ -383,135 +519,6 @@ impl Client {
     }
 }
 
-/// A kind of response that a request can wait for.
-trait ResponseKind: Sized {
-    /// Sends the request to one endpoint.
-    fn attempt(
-        client: &Client,
-        endpoint: &Url,
-        request: &Request,
-        built: RequestBuilder,
-        timeout: Duration,
-    ) -> impl Future<Output = Result<Self, Failure>> + Send;
-}
-
-/// A response that is read completely.
-struct WholeBody {
-    status: StatusCode,
-    body: Bytes,
-}
-
-impl ResponseKind for WholeBody {
-    async fn attempt(
-        client: &Client,
-        endpoint: &Url,
-        request: &Request,
-        built: RequestBuilder,
-        timeout: Duration,
-    ) -> Result<Self, Failure> {
-        let in_vain = |source| transport_failure(endpoint, timeout, source);
-        let response = built.timeout(timeout).send().await.map_err(in_vain)?;
-        let status = response.status();
-        client.own_writes().note(response.headers(), request.is_write && status.is_success());
-        let cluster = response.headers().get(CLUSTER).cloned();
-        let is_compressed = compression::is_compressed(response.headers());
-        let body = response.bytes().await.map_err(in_vain)?;
-        let body = if is_compressed { compression::decompress(&body) } else { Ok(body) };
-        if !status.is_success() {
-            // The status says enough to try another node.
-            return Err(refused(status, &body.unwrap_or_default()));
-        }
-        let body = body.map_err(|source| undecodable(endpoint, status, &source))?;
-        // Reads grant no lease.
-        if let Some(granting) = client.granting_cluster().filter(|_| request.method != Method::GET) {
-            granting.learn(cluster.as_ref());
-        }
-        Ok(Self { status, body })
-    }
-}
-
-/// A response whose body is a stream, of events if the request accepts these. Reading the body has no timeout here.
-impl ResponseKind for Response {
-    async fn attempt(
-        _client: &Client,
-        endpoint: &Url,
-        request: &Request,
-        built: RequestBuilder,
-        timeout: Duration,
-    ) -> Result<Self, Failure> {
-        let in_vain = |source| transport_failure(endpoint, timeout, source);
-        let opened = async {
-            let response = built.send().await.map_err(in_vain)?;
-            let status = response.status();
-            if !status.is_success() {
-                return Err(refused(status, &response.bytes().await.map_err(in_vain)?));
-            }
-            let events_wanted = request.headers.get(ACCEPT).is_some_and(|wanted| wanted == EVENT_STREAM);
-            let media_type = response.headers().get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
-            if events_wanted && !media_type.starts_with(EVENT_STREAM.as_bytes()) {
-                let error = Error::Watch { endpoint: endpoint.to_string(), source: WatchFault::NoStream };
-                return Err(Failure { error, unsent: false });
-            }
-            Ok(response)
-        };
-        match tokio::time::timeout(timeout, opened).await {
-            Ok(opened) => opened,
-            Err(_) => Err(Failure { error: timed_out(endpoint, timeout, true), unsent: false }),
-        }
-    }
-}
-
-fn transport_failure(endpoint: &Url, timeout: Duration, source: reqwest::Error) -> Failure {
-    let unsent = source.is_connect();
-    let error = if source.is_timeout() && !unsent {
-        timed_out(endpoint, timeout, true)
-    } else {
-        Error::Unreachable {
-            endpoint: endpoint.to_string(),
-            may_have_been_applied: !unsent,
-            source: source.without_url(),
-        }
-    };
-    Failure { error, unsent }
-}
-
-fn timed_out(endpoint: &Url, timeout: Duration, may_have_been_applied: bool) -> Error {
-    let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-    Error::Timeout { endpoint: endpoint.to_string(), timeout_ms, may_have_been_applied }
-}
-
-fn undecodable(endpoint: &Url, status: StatusCode, source: &std::io::Error) -> Failure {
-    let source = serde::de::Error::custom(format_args!("decompress the body: {source}"));
-    let error = Error::Answer { endpoint: endpoint.to_string(), status: status.as_u16(), source };
-    Failure { error, unsent: false }
-}
-
-fn refused(status: StatusCode, body: &[u8]) -> Failure {
-    let error = Error::Refused { status: status.as_u16(), problem: Box::new(problem(status, body)) };
-    Failure { error, unsent: false }
-}
-
-/// The problem in a node's response. If something else responded, a problem that describes the status.
-fn problem(status: StatusCode, body: &[u8]) -> Problem {
-    serde_json::from_slice(body).unwrap_or_else(|_| Problem {
-        status: status.as_u16(),
-        title: status.canonical_reason().unwrap_or("unknown status").to_owned(),
-        code: NOT_FROM_NODE.to_owned(),
-        ..Problem::default()
-    })
-}
-
-/// Returns why a node is not ready: the failed checks, if the response lists them.
-pub(crate) async fn unready(response: Response) -> String {
-    let status = response.status();
-    let body = response.bytes().await.unwrap_or_default();
-    let failed: Vec<_> = problem(status, &body).errors.into_iter().map(|check| check.message).collect();
-    match failed.is_empty() {
-        true => format!("answers {status}"),
-        false => format!("answers {status}: {}", failed.join("; ")),
-    }
-}
-
 /// Whether another endpoint may answer a request that failed with this error.
 fn may_succeed_elsewhere(error: &Error) -> bool {
     match error {
@@ -522,7 +529,7 @@ fn may_succeed_elsewhere(error: &Error) -> bool {
                 || problem.quota.is_some_and(|exceeded| exceeded.quota == QuotaKind::Watchers)
         }
         Error::Refused { status, .. } => matches!(status, 502..=504),
-        Error::Watch { source: WatchFault::NoStream, .. } => true,
+        Error::Watch { source: WatchFault::NoStream | WatchFault::Behind, .. } => true,
         Error::Answer { .. } | Error::Request { .. } | Error::Sign { .. } | Error::Id { .. } => false,
         Error::Search { .. } | Error::Watch { .. } => false,
     }
@@ -538,10 +545,9 @@ mod tests {
     use tokio::sync::Semaphore;
 
     use super::*;
-    use crate::client::CONNECT_TIMEOUT;
 
     #[tokio::test]
-    async fn request_waits_for_lookups_slower_than_the_connect_timeout() {
+    async fn request_waits_for_slow_lookups_of_host_names() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let port = listener.local_addr().expect("an address").port();
         tokio::spawn(async move {
@@ -567,7 +573,7 @@ mod tests {
         let hasty = client.with_timeout(Duration::from_millis(100)).digest(None).await.expect_err("there is no time");
         assert!(matches!(hasty, Error::Timeout { may_have_been_applied: false, .. }), "{hasty:?}");
         let mut asked = pin!(client.digest(None));
-        assert!(tokio::time::timeout(CONNECT_TIMEOUT * 11 / 10, &mut asked).await.is_err(), "it still waits");
+        assert!(tokio::time::timeout(ENDPOINT_HEAD_START * 11 / 10, &mut asked).await.is_err(), "it still waits");
         answers.add_permits(1);
         let answered = asked.await.expect_err("there is none");
         assert_eq!(answered.status(), Some(404), "{answered:?}");

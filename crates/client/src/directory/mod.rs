@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::client::Client;
 use crate::error::{Error, with_sources};
 use crate::query::{Filters, WatchQuery};
-use crate::watch::{Watch, WatchEvent};
+use crate::watch::{DataAge, Watch, WatchEvent};
 use view::{Entry, View};
 
 pub use view::Strategy;
@@ -36,7 +36,7 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 /// Reads need no
 /// `await`, and lock only to copy a pointer. While the cluster is down, the last known state stays, and [`error`](Self::error)
 /// says why it is not updated. The state is always complete: during a new snapshot, the old state stays until the new
-/// one is whole.
+/// one is whole. It never goes back to an older revision, unless the registry was restored.
 #[derive(Debug)]
 pub struct Directory {
     state: watch::Receiver<State>,
@@ -44,6 +44,7 @@ pub struct Directory {
     started: Instant,
     /// Counts the picks, for round robin.
     turn: AtomicUsize,
+    age: DataAge,
     task: JoinHandle<()>,
 }
 
@@ -94,10 +95,11 @@ impl Directory {
 
     fn new(client: &Client, query: WatchQuery) -> Self {
         let (sender, state) = watch::channel(State::default());
-        let task = tokio::spawn(update_state(client.clone(), query, sender));
+        let age = DataAge::default();
+        let task = tokio::spawn(update_state(client.with_monotonic_watches(), query, age.clone(), sender));
         // A random start, so that clients that start together do not all pick the same instance first.
         let turn = AtomicUsize::new(rand::random_range(0..usize::MAX / 2));
-        Self { state, started: Instant::now(), turn, task }
+        Self { state, started: Instant::now(), turn, age, task }
     }
 
     /// Waits until all matching instances are known. Returns at once if they are.
@@ -163,6 +165,12 @@ impl Directory {
         self.state.borrow().error.clone()
     }
 
+    /// How old the instances may be, if that is more than 3 s: the directory has a stale node, or none. It grows with
+    /// time. None while the directory is current.
+    pub fn staleness(&self) -> Option<Duration> {
+        self.age.staleness()
+    }
+
     /// Reports the changes of this directory, beginning with those since its start.
     pub fn updates(&self) -> Updates {
         Updates(self.state.clone())
@@ -181,11 +189,11 @@ impl Drop for Directory {
 
 /// Keeps the state up to date. A refusal before the first complete state is the caller's mistake, and ends the task.
 /// A later one may be temporary, such as an expired token, so the task retries.
-async fn update_state(client: Client, query: WatchQuery, sender: watch::Sender<State>) {
+async fn update_state(client: Client, query: WatchQuery, age: DataAge, sender: watch::Sender<State>) {
     let any_status = !query.filters.statuses.is_empty();
     let mut builder = StateBuilder { state: sender.borrow().clone(), any_status, ..StateBuilder::default() };
     loop {
-        let mut watch = Watch::unopened(client.clone(), &query);
+        let mut watch = Watch::unopened(client.clone(), &query, age.clone());
         while let Some(event) = watch.next().await {
             builder.handle(event);
             for _ in 1..EVENTS_PER_VIEW_MAX {

@@ -1,9 +1,12 @@
 //! Watches: streams of changes that reconnect by themselves.
 //!
-//! [`Watch`] is the public type. `session` follows the registry over many connections,
-//! `federated` compares the instances of other clusters, and `sse` parses Server-Sent Events.
+//! [`Watch`] is the public type. `session` follows the registry over many connections, `better_node` leaves a
+//! stale node, `progress` knows how new the delivered state is, `federated` compares the instances of other clusters,
+//! and `sse` parses Server-Sent Events.
 
+mod better_node;
 mod federated;
+mod progress;
 mod session;
 mod sse;
 
@@ -17,6 +20,7 @@ use rollcall_api::{ResumePoint, ServiceObject, ServiceUpdate};
 use crate::client::Client;
 use crate::error::Error;
 use crate::query::WatchQuery;
+pub(crate) use progress::{DataAge, Floor};
 use session::Session;
 
 /// An event of a [`Watch`].
@@ -39,7 +43,7 @@ pub enum WatchEvent {
     /// repeat no change. This event only tells people and programs that the known state may be out of date.
     /// It comes once more if the watch then has to wait for a new token in the client's file.
     Interrupted { error: Error },
-    /// The watch has a connection again, to this endpoint.
+    /// The watch has a connection again, to this endpoint. Or it has left a stale node for this one.
     Resumed { endpoint: String },
 }
 
@@ -64,6 +68,9 @@ pub enum InitCause {
 /// its last item. It reads only while it is polled, over one connection. A node disconnects a client that reads too
 /// slowly; the watch then continues where it was.
 ///
+/// At a stale node, the watch moves to a current or newer one as soon as there is one. It never starts again with an
+/// older state than it has delivered.
+///
 /// With
 /// [`WatchQuery::federated`] it also delivers changes of other clusters' instances, in the order of each cluster. If changes happened during an interruption, or faster than the client read, it delivers only the difference. These changes have no resume points. If several clusters have an instance with the same id, each is delivered, with its `origin`.
 #[must_use = "a watch does nothing unless polled"]
@@ -78,14 +85,14 @@ type EventWithPoint = (Result<WatchEvent, Error>, Option<ResumePoint>);
 impl Watch {
     /// Opens a watch. If no node accepts it for now, its first event says why.
     pub(crate) async fn open(client: Client, query: &WatchQuery) -> Result<Self, Error> {
-        let mut session = Session::new(client, query);
+        let mut session = Session::new(client, query, DataAge::default());
         session.open().await?;
         Ok(Self::new(session))
     }
 
     /// Creates a watch that connects when it is first polled.
-    pub(crate) fn unopened(client: Client, query: &WatchQuery) -> Self {
-        Self::new(Session::new(client, query))
+    pub(crate) fn unopened(client: Client, query: &WatchQuery, age: DataAge) -> Self {
+        Self::new(Session::new(client, query, age))
     }
 
     fn new(session: Session) -> Self {

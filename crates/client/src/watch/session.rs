@@ -3,29 +3,36 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, OptionFuture};
 use reqwest::header::{ACCEPT, HeaderName, HeaderValue};
 use reqwest::{Method, Response};
 use rollcall_api::header::CLUSTER;
-use rollcall_api::watch::Snapshot;
+use rollcall_api::watch::{Bookmark, Snapshot};
 use rollcall_api::{ResumePoint, ServiceUpdate};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use super::better_node::{Better, Search};
 use super::federated::FederatedInstances;
+use super::progress::{DataAge, Floor};
 use super::sse::{Decoder, EVENT_SIZE_MAX, Frame, TooLarge};
 use super::{InitCause, WatchEvent};
 use crate::client::Client;
 use crate::error::{Error, WatchFault, with_sources};
 use crate::query::{Consistency, WatchQuery, WatchStart};
 use crate::request::{EVENT_STREAM, NOT_FROM_NODE, Repeat, Request};
+use crate::staleness::{Age, STALE_AFTER, Shown};
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Minimum time for a node to respond. It may first have to apply changes that another node has already sent.
-const OPEN_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// The longest pause after a stale node has ended a stream.
+const SENT_AWAY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Silence is counted in this many waits. A pause of this process, however long, uses up only one.
+const SILENCE_STEPS: u32 = 5;
 
 /// Reads events from one node, and connects to another when that fails.
 pub(super) struct Session {
@@ -40,6 +47,12 @@ pub(super) struct Session {
     /// Index of the connected endpoint, or of the one to try next.
     endpoint: usize,
     connection: Option<Connection>,
+    /// Runs beside the connection to a stale node.
+    search: Option<BoxFuture<'static, Option<Better>>>,
+    /// The last complete state of this watch, or else the floor at its start.
+    delivered: Option<Shown>,
+    floor: Floor,
+    age: DataAge,
     /// The cluster of the last connection, if its node named one.
     cluster: Option<HeaderValue>,
     /// Upper bound of the next pause. The actual pause is random, so that the watchers of a dead node do not reach
@@ -62,17 +75,27 @@ struct Connection {
     endpoint: String,
     response: Response,
     decoder: Decoder,
+    /// None while the node is current.
+    staleness: Option<Age>,
+    /// Whether a bookmark has said that the node is stale. Those of nodes up to version 0.3 never do.
+    has_stale_bookmarks: bool,
+    /// The waits without a message since the last one.
+    silent_steps: u32,
 }
 
 impl Session {
-    pub(super) fn new(client: Client, query: &WatchQuery) -> Self {
+    pub(super) fn new(client: Client, query: &WatchQuery, age: DataAge) -> Self {
         Self {
             parameters: query.parameters(),
             federated: query.federated.then(FederatedInstances::default),
             start: query.start,
             init_cause: InitCause::Start,
             endpoint: client.endpoints().in_order()[0],
+            delivered: client.floor().get(),
+            floor: client.floor(),
+            age,
             client,
+            search: None,
             connection: None,
             cluster: None,
             pause_max: PAUSE_MIN,
@@ -95,10 +118,10 @@ impl Session {
     /// Opens the first connection with the retries of a normal request. If no node accepts it for now, this queues
     /// the interruption as the first event.
     pub(super) async fn open(&mut self) -> Result<(), Error> {
-        let opened = match self.client.open(&self.request()).await {
+        let opened = match self.client.open(&self.request(self.start)).await {
             Err(error) if self.is_start_over(&error) => {
                 self.start_over();
-                self.client.open(&self.request()).await
+                self.client.open(&self.request(self.start)).await
             }
             opened => opened,
         };
@@ -143,16 +166,27 @@ impl Session {
             self.connect().await?;
             return Ok(None);
         };
-        let frame = connection.next(self.client.watch_silence_max()).await?;
-        self.pause_max = PAUSE_MIN;
-        self.handle(&frame)
+        tokio::select! {
+            frame = connection.next(self.client.watch_silence_max()) => {
+                let event = self.handle(&frame?)?;
+                if let Some(point) = self.resume_point() {
+                    self.pause_max = PAUSE_MIN;
+                    self.delivered = Some(self.shown(point));
+                    self.floor.raise(self.shown(point));
+                }
+                Ok(event)
+            }
+            Some(better) = OptionFuture::from(self.search.as_mut()) => {
+                self.searched(better);
+                Ok(None)
+            }
+        }
     }
 
     async fn connect(&mut self) -> Result<(), Error> {
         tokio::time::sleep_until(self.retry_at).await;
-        let timeout =
-            (self.client.timeout() / self.endpoint_count()).max(OPEN_TIMEOUT_MIN).min(self.client.timeout());
-        let response = self.client.open_at(self.endpoint, &self.request(), timeout).await?;
+        let (endpoint, response) = self.client.open_from(self.endpoint, &self.request(self.start)).await?;
+        self.endpoint = endpoint;
         let clusters = self.cluster.as_ref().zip(response.headers().get(CLUSTER));
         if clusters.is_some_and(|(last, now)| last != now) && self.start != WatchStart::Snapshot {
             // Revisions of the last cluster mean nothing here. The next connection starts with a snapshot.
@@ -181,13 +215,84 @@ impl Session {
                 WatchStart::After(_) | WatchStart::AfterRevision(_) => federated.restart_snapshot(),
             }
         }
-        self.connection = Some(Connection { endpoint, response, decoder: Decoder::default() });
+        let staleness = Shown::of(response.headers()).filter(Shown::is_stale).map(|shown| Age::new(shown.staleness));
+        let decoder = Decoder::default();
+        self.connection =
+            Some(Connection { endpoint, response, decoder, staleness, has_stale_bookmarks: false, silent_steps: 0 });
+        // A snapshot was compared with those of other nodes, and counts only once it is complete.
+        if self.start != WatchStart::Snapshot {
+            self.judge_node(self.client.endpoints().except(self.endpoint));
+        }
+    }
+
+    /// Handles what a bookmark says about its node.
+    fn note_staleness(&mut self, staleness: Option<Duration>) {
+        let Some(connection) = &mut self.connection else { return };
+        if staleness.is_some() || connection.has_stale_bookmarks {
+            (connection.staleness, connection.has_stale_bookmarks) = (staleness.map(Age::new), staleness.is_some());
+            self.judge_node(self.client.endpoints().except(self.endpoint));
+        } else if connection.staleness.is_some() {
+            // The node is current again, or of an older version. Only a new stream tells which.
+            self.judge_node(self.client.endpoints().in_order());
+        }
+    }
+
+    /// Stays at a current node. At a stale one, looks for a better one among these endpoints.
+    fn judge_node(&mut self, endpoints: Vec<usize>) {
+        self.age.set(self.staleness());
+        if self.staleness().is_none() {
+            self.search = None;
+            self.client.settle_at(self.endpoint, Duration::ZERO);
+        } else if self.search.is_none() {
+            let opened = || Shown::of(self.connection.as_ref()?.response.headers());
+            let stale = self.resume_point().map(|point| self.shown(point)).or_else(opened).unwrap_or_default();
+            let (resume, snapshot) = (self.request(self.start), self.request(WatchStart::Snapshot));
+            let search = Search { client: self.client.clone(), endpoints, stale, resume, snapshot };
+            self.search = Some(Box::pin(search.run()));
+        }
+    }
+
+    /// Moves to the better node, if there is one. Changes that the old stream has delivered meanwhile come again, and
+    /// are skipped.
+    fn searched(&mut self, better: Option<Better>) {
+        self.search = None;
+        if let Some(Better { endpoint, response, is_snapshot }) = better {
+            if is_snapshot {
+                self.start_over();
+            }
+            if std::mem::replace(&mut self.endpoint, endpoint) != endpoint {
+                self.queued.push_back(WatchEvent::Resumed { endpoint: self.endpoint_name() });
+            }
+            self.connected(response);
+            // All others were just asked.
+            self.search = None;
+        }
+        self.client.settle_at(self.endpoint, self.staleness().map_or(Duration::ZERO, Age::get));
+    }
+
+    /// None unless the watch is connected to a stale node.
+    fn staleness(&self) -> Option<Age> {
+        self.connection.as_ref()?.staleness
+    }
+
+    /// The state of the connected node at a point.
+    fn shown(&self, ResumePoint { epoch, revision }: ResumePoint) -> Shown {
+        let staleness = self.staleness().map_or(Duration::ZERO, Age::get);
+        Shown { cluster: self.cluster.clone(), epoch: Some(epoch), revision, staleness }
     }
 
     /// Handles a lost connection. Returns the final error, or the start of an interruption, or none if that was
     /// reported already.
     fn lost(&mut self, error: Error) -> Option<Result<WatchEvent, Error>> {
-        self.connection = None;
+        let was_stale = self.staleness().is_some();
+        (self.connection, self.search) = (None, None);
+        let was_silent = matches!(error, Error::Watch { source: WatchFault::Silent { .. }, .. });
+        self.age.lose_node(if was_silent { self.client.watch_silence_max() } else { Duration::ZERO });
+        // A node without a leader ends its streams for clients that do not compare. It accepts new ones.
+        if was_stale && matches!(error, Error::Watch { source: WatchFault::Ended, .. }) {
+            self.retry_at = Instant::now() + SENT_AWAY_PAUSE.mul_f64(rand::random_range(0.5..=1.0));
+            return None;
+        }
         if self.is_start_over(&error) {
             self.start_over();
             return None;
@@ -198,7 +303,7 @@ impl Session {
         }
         let pause = self.pause_max.mul_f64(rand::random_range(0.0..=1.0));
         self.pause_max = (self.pause_max * 2).min(PAUSE_MAX);
-        self.retry_at = Instant::now() + pause.max(error.retry_after() / self.endpoint_count());
+        self.retry_at = Instant::now() + pause.max(error.retry_after());
         self.endpoint = self.endpoint.wrapping_add(1);
         // A stream ends with its token, and only the next attempt shows that reason.
         let has_new_reason = error.awaits_token() && !std::mem::replace(&mut self.awaits_token, true);
@@ -226,6 +331,11 @@ impl Session {
                 let point = self.point(frame)?;
                 let gone = self.federated.as_mut().map(FederatedInstances::synced).unwrap_or_default();
                 if in_snapshot {
+                    // The response may have named no epoch, or the old stream has gone on since the request.
+                    if self.delivered.as_ref().is_some_and(|delivered| self.shown(point).is_behind(delivered)) {
+                        return Err(self.fault(WatchFault::Behind));
+                    }
+                    self.age.set(self.staleness());
                     self.start = WatchStart::After(point);
                     return Ok(Some(WatchEvent::Synced(point)));
                 }
@@ -247,7 +357,10 @@ impl Session {
             }
             "bookmark" if !in_snapshot => {
                 let point = self.point(frame)?;
-                Ok(self.advance(point))
+                let Bookmark { staleness_ms, .. } = self.parse(frame)?;
+                let bookmark = self.advance(point);
+                self.note_staleness(staleness_ms.map(Duration::from_millis).filter(|age| *age > STALE_AFTER));
+                Ok(bookmark)
             }
             "resync" => Err(self.fault(WatchFault::TooSlow)),
             "snapshot" | "synced" | "change" => Err(self.out_of_place(frame)),
@@ -295,16 +408,19 @@ impl Session {
         }
     }
 
-    fn request(&self) -> Request {
+    /// A resumed stream is not compared before it is read, because its changes are news at any node.
+    fn request(&self, start: WatchStart) -> Request {
         let request = Request::new(Method::GET, &["api", "services", "watch"], Repeat::Safe)
             .query(self.parameters.clone())
             .header(ACCEPT, HeaderValue::from_static(EVENT_STREAM));
-        match self.start {
-            WatchStart::Snapshot => request.after_own_writes(Consistency::default()),
-            WatchStart::AfterRevision(revision) => request.query(vec![("from_revision", revision.to_string())]),
+        match start {
+            WatchStart::Snapshot => request.after_own_writes(Consistency::default()).not_behind(self.floor.get()),
+            WatchStart::AfterRevision(revision) => {
+                request.query(vec![("from_revision", revision.to_string())]).without_comparison()
+            }
             WatchStart::After(point) => {
                 let point = HeaderValue::from_str(&point.to_string()).expect("digits and a dash are a header value");
-                request.header(LAST_EVENT_ID, point)
+                request.header(LAST_EVENT_ID, point).without_comparison()
             }
         }
     }
@@ -330,19 +446,18 @@ impl Session {
     fn endpoint_name(&self) -> String {
         self.client.endpoint(self.endpoint).to_string()
     }
-
-    fn endpoint_count(&self) -> u32 {
-        u32::try_from(self.client.endpoints().urls().len()).unwrap_or(u32::MAX)
-    }
 }
 
 impl Connection {
     /// Returns the next message. Only the time spent waiting here counts as silence, not the time between calls.
     async fn next(&mut self, silence_max: Duration) -> Result<Frame, Error> {
-        let deadline = Instant::now() + silence_max;
+        let mut deadline = Instant::now() + silence_max / SILENCE_STEPS;
         loop {
             match self.decoder.next() {
-                Ok(Some(frame)) => return Ok(frame),
+                Ok(Some(frame)) => {
+                    self.silent_steps = 0;
+                    return Ok(frame);
+                }
                 Ok(None) => {}
                 Err(TooLarge) => return Err(self.fault(WatchFault::TooLarge { size_max: EVENT_SIZE_MAX })),
             }
@@ -350,6 +465,10 @@ impl Connection {
                 Ok(Ok(Some(piece))) => self.decoder.push(&piece),
                 Ok(Ok(None)) => return Err(self.fault(WatchFault::Ended)),
                 Ok(Err(source)) => return Err(self.fault(WatchFault::Broken { source: source.without_url() })),
+                Err(_) if self.silent_steps + 1 < SILENCE_STEPS => {
+                    self.silent_steps += 1;
+                    deadline = Instant::now() + silence_max / SILENCE_STEPS;
+                }
                 Err(_) => {
                     let silence_ms = u64::try_from(silence_max.as_millis()).unwrap_or(u64::MAX);
                     return Err(self.fault(WatchFault::Silent { silence_ms }));

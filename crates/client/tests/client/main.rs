@@ -9,6 +9,8 @@ mod one_cluster;
 mod own_writes;
 mod release_6e6da21;
 mod shared_heartbeats;
+mod slow_connections;
+mod stale;
 mod stub;
 mod turns;
 mod watch;

@@ -75,6 +75,14 @@ impl Feed {
         Self { headers: format!("rollcall-cluster: {cluster}\r\n"), ..self }
     }
 
+    /// The same stream, from a node that says where it starts and how old that may be.
+    pub(crate) fn showing(mut self, point: &str, staleness_ms: u64) -> Self {
+        let (epoch, revision) = point.split_once('-').expect("a resume point");
+        self.headers += &format!("rollcall-epoch: {epoch}\r\nrollcall-revision: {revision}\r\n");
+        self.headers += &format!("rollcall-staleness-ms: {staleness_ms}\r\n");
+        self
+    }
+
     /// Sends bytes, in a separate packet if the kernel allows.
     pub(crate) fn send(&self, piece: impl AsRef<[u8]>) {
         self.sender.send(Some(piece.as_ref().to_vec())).expect("the stream is read");

@@ -1,0 +1,207 @@
+//! Leaves a stale node for a better one, and tells the program if there is none (P19).
+//!
+//! A node without a leader cannot tell whether it is cut off or the quorum is gone. So it answers, and says how old its
+//! state may be. The client then sends the same read to its other endpoints, and compares.
+
+use std::cmp::Reverse;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use reqwest::header::{HeaderMap, HeaderValue};
+use rollcall_api::header::{CLUSTER, EPOCH, REVISION, STALE_AFTER_MS, STALENESS_MS};
+use tokio::time::Instant;
+
+use crate::client::Client;
+use crate::request::{Request, Times};
+use crate::response::{Reply, ResponseKind};
+
+pub(crate) const STALE_AFTER: Duration = Duration::from_millis(STALE_AFTER_MS);
+
+/// How much longer than the stale node the others may take.
+pub(crate) const COMPARE_TIME: Duration = Duration::from_millis(1_500);
+
+/// How long lookups stay with a stale node after no other was better.
+const COMPARE_PAUSE: Duration = Duration::from_secs(5);
+
+/// The state of the registry that a response shows.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Shown {
+    /// Nodes of version 0.1 name neither cluster nor epoch.
+    pub(crate) cluster: Option<HeaderValue>,
+    pub(crate) epoch: Option<u64>,
+    pub(crate) revision: u64,
+    pub(crate) staleness: Duration,
+}
+
+impl Shown {
+    /// None unless this is the response to a read.
+    pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
+        let number = |name: &str| headers.get(name)?.to_str().ok()?.parse::<u64>().ok();
+        Some(Self {
+            staleness: Duration::from_millis(number(STALENESS_MS)?),
+            revision: number(REVISION).unwrap_or_default(),
+            epoch: number(EPOCH),
+            cluster: headers.get(CLUSTER).cloned(),
+        })
+    }
+
+    pub(crate) fn is_stale(&self) -> bool {
+        self.staleness > STALE_AFTER
+    }
+
+    pub(crate) fn is_same_cluster(&self, other: &Self) -> bool {
+        self.cluster.as_ref().zip(other.cluster.as_ref()).is_none_or(|(own, other)| own == other)
+    }
+
+    /// Whether this is current, and may replace a stale state. A restore makes another cluster with a higher epoch.
+    /// Any other cluster may be an empty one that a node founded by mistake.
+    pub(crate) fn is_current_for(&self, stale: &Self) -> bool {
+        !self.is_stale() && (self.is_same_cluster(stale) || self.epoch > stale.epoch)
+    }
+
+    /// Whether a watch would go back if it showed this after `reached`.
+    pub(crate) fn is_behind(&self, reached: &Self) -> bool {
+        let is_older = match self.epoch == reached.epoch {
+            true => self.revision < reached.revision,
+            false => self.is_stale() && self.epoch.is_some() && self.epoch < reached.epoch,
+        };
+        is_older && self.is_same_cluster(reached)
+    }
+}
+
+/// The reply that best replaces a stale state: a current one, or else the newest of the same cluster.
+pub(crate) fn best<A: ResponseKind>(replies: Vec<Reply<A>>, stale: &Shown) -> Option<Reply<A>> {
+    replies.into_iter().filter(|reply| rank(reply, stale).is_some()).max_by_key(|reply| rank(reply, stale))
+}
+
+fn rank<A: ResponseKind>(reply: &Reply<A>, stale: &Shown) -> Option<(bool, u64, u64, Reverse<Duration>)> {
+    let shown = reply.shown().filter(|shown| shown.is_current_for(stale) || shown.is_same_cluster(stale))?;
+    let epoch = shown.epoch.or(stale.epoch).unwrap_or_default();
+    Some((!shown.is_stale(), epoch, shown.revision, Reverse(shown.staleness)))
+}
+
+/// An age that grows with time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Age(Duration, Instant);
+
+impl Age {
+    pub(crate) fn new(age: Duration) -> Self {
+        Self(age, Instant::now())
+    }
+
+    pub(crate) fn get(self) -> Duration {
+        self.0.saturating_add(self.1.elapsed())
+    }
+}
+
+/// See [`Builder::on_staleness`](crate::Builder::on_staleness).
+#[derive(Clone)]
+pub(crate) struct Listener(pub(crate) Arc<dyn Fn(Option<Duration>) + Send + Sync>);
+
+impl Default for Listener {
+    fn default() -> Self {
+        Self(Arc::new(|staleness| match staleness {
+            Some(age) => tracing::warn!(age_s = age.as_secs(), "only stale nodes answer; using the newest state"),
+            None => tracing::info!("a current node answers again"),
+        }))
+    }
+}
+
+impl fmt::Debug for Listener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Listener")
+    }
+}
+
+/// Whether a client has only stale nodes.
+#[derive(Debug)]
+pub(crate) struct Staleness {
+    fallback: Mutex<Option<Fallback>>,
+    listener: Listener,
+}
+
+/// The best of the stale nodes.
+#[derive(Debug)]
+struct Fallback {
+    endpoint: usize,
+    age: Age,
+    compared_at: Instant,
+}
+
+impl Staleness {
+    pub(crate) fn new(listener: Listener) -> Self {
+        Self { fallback: Mutex::default(), listener }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Fallback>> {
+        self.fallback.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether a lookup with a stale answer of this endpoint must ask the others. In a known outage, one does so for all.
+    pub(crate) fn take_comparison(&self, endpoint: usize) -> bool {
+        let mut fallback = self.lock();
+        let Some(fallback) = fallback.as_mut().filter(|fallback| fallback.endpoint == endpoint) else { return true };
+        let is_due = fallback.compared_at.elapsed() >= COMPARE_PAUSE;
+        if is_due {
+            fallback.compared_at = Instant::now();
+        }
+        is_due
+    }
+}
+
+impl Client {
+    /// How old the data may be, if the last lookup or watch found only stale nodes: nodes that have not heard from a
+    /// leader for more than 3 s. It grows with time. None once a current node has answered.
+    pub fn staleness(&self) -> Option<Duration> {
+        self.known_staleness().lock().as_ref().map(|fallback| fallback.age.get())
+    }
+
+    /// Uses this endpoint from now on, because it is current or no other is better.
+    pub(crate) fn settle_at(&self, endpoint: usize, staleness: Duration) {
+        self.endpoints().prefer(endpoint);
+        let (known, staleness) = (self.known_staleness(), Some(staleness).filter(|age| *age > STALE_AFTER));
+        let fallback = staleness.map(|age| Fallback { endpoint, age: Age::new(age), compared_at: Instant::now() });
+        let before = std::mem::replace(&mut *known.lock(), fallback);
+        if before.is_some() != staleness.is_some() {
+            (known.listener.0)(staleness);
+        }
+    }
+
+    /// Asks the other endpoints after a stale reply, and returns the best of all.
+    pub(crate) async fn compare<A: ResponseKind>(
+        &self,
+        request: &Request,
+        reply: Reply<A>,
+        stale: &Shown,
+        deadline: Instant,
+    ) -> Reply<A> {
+        let timeout = reply.took + COMPARE_TIME;
+        let times = Times::new(timeout, deadline.min(Instant::now() + timeout));
+        let replies = self.ask_all(&self.endpoints().except(reply.at), request, stale, times).await;
+        best(replies, stale).filter(|other| rank(other, stale) > rank(&reply, stale)).unwrap_or(reply)
+    }
+
+    /// Sends a read to these endpoints at the same time. Returns their replies up to the first current one.
+    pub(crate) async fn ask_all<A: ResponseKind>(
+        &self,
+        endpoints: &[usize],
+        request: &Request,
+        stale: &Shown,
+        times: Times,
+    ) -> Vec<Reply<A>> {
+        let (own_write, mut replies) = (self.own_write_for(request), Vec::new());
+        let mut asked: FuturesUnordered<_> =
+            endpoints.iter().map(|at| self.attempt::<A>(*at, request, own_write, times)).collect();
+        while let Some(reply) = asked.next().await {
+            let is_current = reply.shown().is_some_and(|shown| shown.is_current_for(stale));
+            replies.push(reply);
+            if is_current {
+                break;
+            }
+        }
+        replies
+    }
+}
