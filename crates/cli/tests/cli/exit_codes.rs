@@ -226,3 +226,23 @@ fn bench_needs_a_node_and_failover_needs_consent() {
     let (code, _, err) = run(&mut rollcall(&["bench", "failover", "--kill", "--endpoint", &endpoint]));
     assert_eq!(code, Some(6), "{err}");
 }
+
+#[test]
+fn doctor_fails_if_it_could_check_no_node() {
+    let (member, _reserved) = crate::support::reserve_address();
+    let status = json!({
+        "cluster_id": "c", "epoch": 0, "node_id": 1, "leader_id": 1, "term": 1, "revision": 1, "applied_index": 7,
+        "committed_index": 7, "cluster_time_ms": 5, "members": [{
+            "node_id": 1, "role": "voter", "api_address": member, "peer_address": member, "reachable": true,
+            "applied_index": 7, "lag_entries": 0, "feature_level": 6,
+        }],
+    });
+    // The first request is for the node, and the second for the cluster.
+    let requests = std::cell::Cell::new(0);
+    let stub = Stub::start(move |_| match requests.replace(requests.get() + 1) {
+        1 => (200, status.clone()),
+        _ => (500, problem(500, "internal")),
+    });
+    let (code, out, err) = run(&mut rollcall(&["cluster", "doctor", "--endpoint", &stub.endpoint]));
+    assert!(code == Some(9) && out.contains("no node could be checked"), "{code:?} {out}{err}");
+}

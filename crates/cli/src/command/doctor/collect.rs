@@ -1,7 +1,7 @@
 //! Asks the nodes of a cluster. Only reads.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use jiff::Timestamp;
@@ -31,15 +31,23 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
     let client = client(global)?;
     // The given endpoints come first: an address of the membership may not be reachable from this machine.
     let given = given_endpoints(global);
-    let mut views = ask_all(global, &given).await;
+    let mut timeout = NODE_TIMEOUT;
+    let mut views = ask_all(global, &given, timeout).await;
     // A node that founded a cluster by mistake is alone in it.
     let cluster = match views.iter().rev().max_by_key(|view| view.cluster.status.members.len()) {
         Some(view) => view.cluster.clone(),
-        None => attempt("ask for the cluster status", client.cluster_report().await)?,
+        None => {
+            let asked_at = Instant::now();
+            let cluster = attempt("ask for the cluster status", client.current_cluster_report().await)?;
+            // The connections may only be slow.
+            timeout += asked_at.elapsed();
+            views = ask_all(global, &given, timeout).await;
+            cluster
+        }
     };
     let members = cluster.status.members.iter().map(|member| contacts::endpoint_of(global, &member.api_address));
     let members: Vec<_> = members.filter(|endpoint| !given.contains(endpoint)).collect();
-    views.extend(ask_all(global, &members).await);
+    views.extend(ask_all(global, &members, timeout).await);
 
     // Other rules explain a silent member.
     let is_known = |endpoint: &String| {
@@ -85,7 +93,7 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
         }
     };
     let mut nodes = BTreeMap::new();
-    for (id, (node, unread)) in own.keys().zip(join_all(own.values().map(examine)).await) {
+    for (id, (node, unread)) in own.keys().zip(join_all(own.values().map(|view| examine(view, timeout))).await) {
         nodes.insert(*id, node);
         missing.extend(unread);
     }
@@ -118,18 +126,18 @@ pub(super) fn impatient(client: &Client) -> Client {
 }
 
 /// Leaves out endpoints that do not answer.
-async fn ask_all(global: &Global, endpoints: &[String]) -> Vec<View> {
+async fn ask_all(global: &Global, endpoints: &[String], timeout: Duration) -> Vec<View> {
     let asked = endpoints.iter().map(|endpoint| async move {
         let client = contacts::client_of(global, endpoint)?;
-        let cluster = impatient(&client).cluster_report().await.ok()?;
+        let cluster = client.with_timeout(timeout.min(client.timeout())).cluster_report().await.ok()?;
         Some(View { endpoint: endpoint.clone(), client, cluster })
     });
     join_all(asked).await.into_iter().flatten().collect()
 }
 
 /// Also returns what the node did not say, and why.
-async fn examine(view: &View) -> (Node, Vec<String>) {
-    let (client, status) = (impatient(&view.client), &view.cluster.status);
+async fn examine(view: &View, timeout: Duration) -> (Node, Vec<String>) {
+    let (client, status) = (view.client.with_timeout(timeout.min(view.client.timeout())), &view.cluster.status);
     let (health, metrics) = tokio::join!(client.health(), client.metrics());
     let mut missing = Vec::new();
     let mut note = |what: &str, error: &Error| {

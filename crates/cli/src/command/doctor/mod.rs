@@ -20,7 +20,7 @@ use super::config;
 use crate::args::{Doctor, Global};
 use crate::failure::Failure;
 use crate::output;
-use facts::{Facts, Finding};
+use facts::{Facts, Finding, Severity};
 
 #[derive(Serialize)]
 struct Report {
@@ -54,6 +54,11 @@ fn judge(facts: &Facts) -> Vec<Finding> {
     let rules = members::RULES.iter().chain(founders::RULES).chain(condition::RULES);
     let mut findings: Vec<_> = rules.flat_map(|rule| rule(facts)).collect();
     findings.extend(facts.waiting.iter().cloned());
+    if facts.nodes.is_empty() {
+        let what = "no node could be checked: the cluster gave its status, but no member answers this machine";
+        let help = "name the client address of each node by --endpoint, or run this command on a node's machine";
+        findings.push(Finding::new(Severity::Critical, "no_node_checked", what, help));
+    }
     findings.sort();
     findings
 }
