@@ -128,7 +128,8 @@ impl<'c, F> Copies<'c, F> {
     }
 
     async fn check_id(&self, id: &str) -> Result<(), Error> {
-        match self.client.get(id, Consistency::default()).await {
+        // A stale node may not know the instance that the copy would replace.
+        match self.client.get(id, Consistency { linearizable: true, ..Consistency::default() }).await {
             Ok(known) if known.metadata.get(COPIED_FROM).is_some_and(|mark| mark == self.origin) => Ok(()),
             Ok(_) => Err(Error::IdTaken { origin: self.origin.to_owned() }),
             Err(error) if is_lost(&error) => Ok(()),

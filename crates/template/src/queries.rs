@@ -46,7 +46,8 @@ pub(crate) enum Standing {
 
 impl Queries {
     pub(crate) fn new(client: &Client) -> Self {
-        Self { client: client.clone(), queries: Vec::new() }
+        // A query that a template adds later must not bring an older state into the files.
+        Self { client: client.with_monotonic_watches(), queries: Vec::new() }
     }
 
     /// Follows these queries too.

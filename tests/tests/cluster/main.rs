@@ -37,6 +37,7 @@ mod search_model;
 mod secured;
 mod signed;
 mod soorma;
+mod stale_clients;
 mod sync;
 mod sync_agents;
 mod template;

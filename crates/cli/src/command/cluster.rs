@@ -20,6 +20,8 @@ pub(super) const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// A node that does not answer in this time is not ready.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
+const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(10);
+
 pub(super) async fn run(global: &Global, command: &Cluster) -> Result<(), Failure> {
     match command {
         Cluster::Init(args) => super::cluster_init::run(args, global.output),
@@ -49,7 +51,9 @@ pub(super) async fn wait(client: &Client, wanted: &Wait, timeout: Duration) -> R
     let deadline = Instant::now() + timeout;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
-        let client = client.with_timeout(PROBE_TIMEOUT.min(left.max(POLL_PAUSE)));
+        // Later probes get more time, because the connection may be slow.
+        let probe = timeout.saturating_sub(left).clamp(PROBE_TIMEOUT, PROBE_TIMEOUT_MAX);
+        let client = client.with_timeout(probe.min(left.max(POLL_PAUSE)));
         let missing = match missing(&client, wanted).await {
             None if !wanted.exactly.is_empty() => {
                 keep::difference(&client, &wanted.exactly, wanted.domain.as_deref()).await?
@@ -87,7 +91,7 @@ async fn missing(client: &Client, wanted: &Wait) -> Option<String> {
         }
     }
     let voters_wanted = wanted.voters?;
-    match client.cluster_status().await {
+    match client.current_cluster_report().await.map(|report| report.status) {
         Err(error) => Some(format!("no cluster status: {error}")),
         Ok(status) => {
             let voters = status.members.iter().filter(|member| member.role == Role::Voter);

@@ -23,7 +23,7 @@ pub(super) async fn run(global: &Global, flags: &StatusFlags) -> Result<(), Fail
     if flags.watch {
         return watch(global).await;
     }
-    let status = attempt("ask for the cluster status", client(global)?.cluster_report().await)?;
+    let status = attempt("ask for the cluster status", client(global)?.current_cluster_report().await)?;
     output::show(global.output, &status, describe)
 }
 
@@ -34,7 +34,7 @@ async fn watch(global: &Global) -> Result<(), Failure> {
     let mut before: Option<(Instant, ClusterStatusResponse)> = None;
     loop {
         let result = tokio::select! {
-            result = client.cluster_report() => result,
+            result = client.current_cluster_report() => result,
             _ = signals.next() => return Ok(()),
         };
         let text = match (global.output, result) {

@@ -55,7 +55,7 @@ pub(super) struct Members {
 
 impl Members {
     pub(super) async fn read(client: &Client) -> Result<Self, Error> {
-        let report = client.cluster_report().await?;
+        let report = client.current_cluster_report().await?;
         Ok(Self { nodes: report.nodes(), status: report.status })
     }
 

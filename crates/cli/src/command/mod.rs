@@ -40,6 +40,7 @@ mod whoami;
 use std::future::Future;
 use std::path::Path;
 use std::pin::{Pin, pin};
+use std::time::Duration;
 
 use rollcall_client::{Builder, Client};
 use rollcall_server::config::{LogFormat, LogLevel};
@@ -51,6 +52,7 @@ use crate::client_config;
 use crate::failure::Failure;
 use crate::logging;
 use crate::orphans;
+use crate::output;
 
 /// The feature level of this program.
 const FEATURE_LEVEL: u64 = rollcall_server::offline::FEATURE_LEVEL.0;
@@ -146,7 +148,8 @@ fn build(builder: Builder) -> Result<Client, Failure> {
 }
 
 fn builder(global: &Global, tenant: Option<&str>) -> Result<Builder, Failure> {
-    let mut builder = Client::builder().endpoints(global.endpoints());
+    let mut builder =
+        Client::builder().endpoints(global.endpoints()).on_staleness(tell_staleness).probe_before_first_write();
     if let Some(ca) = &global.ca {
         builder = builder.ca(read_pem(ca)?);
     }
@@ -169,6 +172,14 @@ fn builder(global: &Global, tenant: Option<&str>) -> Result<Builder, Failure> {
         builder = builder.timeout(timeout);
     }
     Ok(builder)
+}
+
+fn tell_staleness(staleness: Option<Duration>) {
+    let Some(age) = staleness else { return output::note("a current node answers again") };
+    let age = format_duration(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+    output::write_stderr(&format!(
+        "warning: only stale nodes answer: they have no leader, and the data is {age} old\n"
+    ));
 }
 
 /// Adds to a failed request what was attempted.

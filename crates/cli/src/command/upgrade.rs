@@ -44,7 +44,9 @@ pub(super) async fn run(global: &Global, args: &Upgrade) -> Result<(), Failure> 
 }
 
 async fn check(global: &Global, client: &Client) -> Result<(Check, ClusterStatusResponse), Error> {
-    // First, because it makes the nodes read changed certificates. The status has their warnings.
+    // This chooses the node for the next requests.
+    client.current_cluster_report().await?;
+    // Before the status, because it makes the nodes read changed certificates. The status has their warnings.
     let connections = contacts::check(global, client).await?;
     let cluster = client.cluster_report().await?;
     Ok((Check::new(&cluster, &connections), cluster.status))

@@ -2,10 +2,12 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use rollcall_client::api::{Capability, Kind, Locality, RegisterRequest, ServiceObject, Status as ReportedStatus};
-use rollcall_client::{Client, Directory, Filters, Updates};
+use rollcall_client::{Client, Consistency, Directory, DiscoverQuery, Filters, Updates};
 use serde_json::{Map, Value};
+use tokio::time::sleep;
 
 use super::instance::{Entries, Entry, Instance, Listing, Status};
 use super::wire::fit;
@@ -18,8 +20,12 @@ use crate::reconciler::Source;
 /// A node accepts 256 names in a filter. With more services, it sends all instances.
 const FILTER_NAMES_MAX: usize = 256;
 
+/// Until the next snapshot after a stale one.
+const STALE_PAUSE: Duration = Duration::from_secs(1);
+
 /// The instances that are no copies from a registry.
 pub(crate) struct Originals<'o> {
+    client: Client,
     directory: Directory,
     updates: Updates,
     /// Empty for all.
@@ -37,7 +43,7 @@ impl<'o> Originals<'o> {
         let directory = Directory::start(client, filters);
         let updates = directory.updates();
         let listing = Listing { knows_others: true, ..Listing::default() };
-        Self { directory, updates, services, listing, position }
+        Self { client: client.clone(), directory, updates, services, listing, position }
     }
 
     fn read(&mut self) {
@@ -58,6 +64,15 @@ impl<'o> Originals<'o> {
 impl Source<Instance> for Originals<'_> {
     async fn load(&mut self) -> Result<(), Error> {
         ready(&self.directory).await?;
+        // The copies may be newer than a stale snapshot. A directory that was current once can only stand still.
+        while self.directory.staleness().is_some() {
+            let consistency = Consistency { linearizable: true, ..Consistency::default() };
+            let latest = DiscoverQuery { limit: Some(1), consistency, ..DiscoverQuery::default() };
+            self.client.discover(&latest).await.map_err(Error::rollcall("find a node that has a leader"))?;
+            sleep(STALE_PAUSE).await;
+            *self = Self::new(&self.client, self.services, self.position.clone());
+            ready(&self.directory).await?;
+        }
         self.read();
         Ok(())
     }
