@@ -29,7 +29,7 @@ pub struct Node {
     environment: Vec<(String, String)>,
     /// Another program than the one that was built.
     program: Option<PathBuf>,
-    open_files: Option<u64>,
+    pub(crate) open_files: Option<u64>,
     process: Process,
 }
 

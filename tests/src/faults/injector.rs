@@ -150,7 +150,7 @@ impl fmt::Display for FaultCounts {
     }
 }
 
-struct ActiveFault {
+pub(crate) struct ActiveFault {
     fault: Fault,
     nodes: Vec<usize>,
     /// The packets before the fault.
@@ -265,6 +265,12 @@ impl FaultInjector {
     }
 
     async fn inject(&mut self, testbed: &mut Testbed, run: &Run, fault: Fault, nodes: Vec<usize>) -> ActiveFault {
+        let active = self.begin(testbed, fault, nodes).await;
+        ActiveFault { outage_since_us: fault.hits_all_nodes().then(|| run.call_log.now_us()), ..active }
+    }
+
+    /// Begins a fault at these nodes. It lasts until [`Self::repair`].
+    pub(crate) async fn begin(&mut self, testbed: &mut Testbed, fault: Fault, nodes: Vec<usize>) -> ActiveFault {
         let before = testbed.network.as_ref().map(|network| network.counts()).unwrap_or_default();
         *self.counts.faults.entry(fault).or_default() += 1;
         match fault {
@@ -302,8 +308,7 @@ impl FaultInjector {
                 self.break_network(testbed, fault, &nodes);
             }
         }
-        let outage_since_us = fault.hits_all_nodes().then(|| run.call_log.now_us());
-        ActiveFault { fault, nodes, before, outage_since_us }
+        ActiveFault { fault, nodes, before, outage_since_us: None }
     }
 
     fn kill(&mut self, testbed: &mut Testbed, nodes: &[usize]) {
@@ -326,7 +331,7 @@ impl FaultInjector {
         const MORE: u64 = 4;
         let node = &testbed.cluster.nodes[index];
         let open = std::fs::read_dir(format!("/proc/{}/fd", node.pid())).map_or(64, Iterator::count) as u64;
-        set_descriptor_limit(node.pid(), open + MORE);
+        set_descriptor_limit(node, open + MORE);
         let address = node.client_address();
         let connecting = (0..MORE * 4).map(|_| {
             let address = address.clone();
@@ -351,18 +356,22 @@ impl FaultInjector {
             }
             Fault::Lossy => {
                 let delay_ms_max = self.random.random_range(5..60);
-                network.set(|_, _| Link { cut: false, lost_percent: 20, delay_ms_max });
+                network.set(|_, _| Link { lost_percent: 20, delay_ms_max, ..Link::default() });
             }
             _ => network.set(|from, to| cut(is_hit(from) != is_hit(to))),
         }
     }
 
-    /// Ends a fault, and starts nodes again that it has ended.
     async fn end(&mut self, testbed: &mut Testbed, run: &Run, active: ActiveFault) {
-        let ActiveFault { fault, nodes, before, outage_since_us } = active;
-        if let Some(since_us) = outage_since_us {
+        if let Some(since_us) = active.outage_since_us {
             run.call_log.record_outage(since_us, run.call_log.now_us());
         }
+        self.repair(testbed, active).await;
+    }
+
+    /// Ends a fault, and starts nodes again that it has ended.
+    pub(crate) async fn repair(&mut self, testbed: &mut Testbed, active: ActiveFault) {
+        let ActiveFault { fault, nodes, before, .. } = active;
         if fault.is_network() {
             let network = testbed.network.as_ref().expect("the network with the fault");
             // Two followers may send each other nothing, and neither do dead nodes.
@@ -430,7 +439,7 @@ impl FaultInjector {
             }
             Fault::NoDescriptors => {
                 if !restart_if_ended(node) {
-                    set_descriptor_limit(node.pid(), 20_000);
+                    set_descriptor_limit(node, 20_000);
                     self.starved.push(index);
                 }
             }
@@ -443,7 +452,7 @@ impl FaultInjector {
     /// After a shortage of descriptors, a node may notice a failed operation only at its next write or checkpoint,
     /// and then it ends. So this waits until each such node has written a checkpoint, or has ended and was started
     /// again.
-    async fn wait_for_starved(&mut self, testbed: &mut Testbed) {
+    pub(crate) async fn wait_for_starved(&mut self, testbed: &mut Testbed) {
         let end = Instant::now() + CHECKPOINT_DEADLINE;
         let mut pending: Vec<(usize, Option<u64>)> = self.starved.drain(..).map(|index| (index, None)).collect();
         while !pending.is_empty() {
@@ -488,9 +497,9 @@ fn restart_if_ended(node: &mut Node) -> bool {
 }
 
 /// Sets the soft limit of a running process. The hard limit stays, so the soft limit can be raised again.
-fn set_descriptor_limit(pid: u32, count: u64) {
-    let pid = Pid::from_raw(pid.cast_signed());
-    let maximum = rustix::process::getrlimit(Resource::Nofile).maximum;
+fn set_descriptor_limit(node: &Node, count: u64) {
+    let pid = Pid::from_raw(node.pid().cast_signed());
+    let maximum = node.open_files.or(rustix::process::getrlimit(Resource::Nofile).maximum);
     let limit = Rlimit { current: Some(count.min(maximum.unwrap_or(count))), maximum };
     prlimit(pid, Resource::Nofile, limit).expect("a child's limits can be set");
 }

@@ -42,7 +42,7 @@ fn unavailable(what: &str) -> impl FnOnce(rustix::io::Errno) -> Unavailable {
     move |error| Unavailable { what: what.to_owned(), source: error.into() }
 }
 
-/// The network namespace of one node.
+/// The network namespace of one machine.
 #[derive(Clone, Debug)]
 pub struct Namespace {
     pub address: String,
@@ -50,6 +50,12 @@ pub struct Namespace {
 }
 
 impl Namespace {
+    /// Moves the calling thread to this namespace, with the sockets and programs that it creates from now on.
+    pub fn join(&self) {
+        move_into_link_name_space(self.handle.as_fd(), Some(LinkNameSpaceType::Network))
+            .expect("a namespace of this process");
+    }
+
     /// Makes the program run in this namespace.
     #[expect(unsafe_code, reason = "only one system call runs between fork and exec")]
     pub fn enter(&self, command: &mut Command) {
@@ -60,13 +66,15 @@ impl Namespace {
     }
 }
 
-/// What happens to packets from one node to another.
+/// What happens to packets from one machine to another.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Link {
     pub cut: bool,
     pub lost_percent: u32,
     /// Each packet has a random delay up to this, so packets overtake each other.
     pub delay_ms_max: u64,
+    /// Delays the first packet of each TCP connection, and no other.
+    pub connect_delay_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -85,13 +93,15 @@ struct Rules {
     counts: PacketCounts,
 }
 
-/// The last number of the clients' address. Nodes have the numbers from 1.
+/// The last number of the clients' address. Nodes have the numbers from 1, and further machines those after this.
 const CLIENTS: usize = 200;
 pub(super) const CLIENTS_ADDRESS: &str = "10.77.0.200";
 
 #[derive(Debug)]
 pub struct Network {
     pub namespaces: Vec<Namespace>,
+    /// The machines without a node. The first is that of the clients.
+    pub machines: Vec<Namespace>,
     rules: Arc<Mutex<Rules>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -101,19 +111,26 @@ impl Network {
     /// Creates a namespace for each node, and one for the clients. The calling thread moves to the namespace of the
     /// clients, with all threads that it starts later. So call this before starting a runtime.
     pub fn new(count: usize, seed: u64) -> Result<Self, Unavailable> {
+        Self::with_machines(count, 1, seed)
+    }
+
+    /// As [`Self::new`], with this many [`Self::machines`].
+    pub fn with_machines(count: usize, machines: usize, seed: u64) -> Result<Self, Unavailable> {
         let (mut namespaces, mut devices) = (Vec::new(), Vec::new());
-        for number in 1..=count {
+        for number in (1..=count).chain(CLIENTS..CLIENTS + machines) {
             let (device, namespace) =
                 std::thread::spawn(move || create_namespace(number)).join().expect("no panic")?;
             namespaces.push(namespace);
             devices.push(device);
         }
-        devices.push(create_namespace(CLIENTS)?.0);
-        let links = vec![vec![Link::default(); count + 1]; count + 1];
+        let machines = namespaces.split_off(count);
+        machines[0].join();
+        let links = vec![vec![Link::default(); devices.len()]; devices.len()];
         let rules = Arc::new(Mutex::new(Rules { links, counts: PacketCounts::default() }));
         let stop = Arc::new(AtomicBool::new(false));
         let switch = Switch {
             devices,
+            nodes: count,
             rules: rules.clone(),
             random: SmallRng::seed_from_u64(seed),
             delayed: BinaryHeap::new(),
@@ -121,7 +138,7 @@ impl Network {
         };
         let stopped = stop.clone();
         let thread = Some(std::thread::spawn(move || switch.run(&stopped)));
-        Ok(Self { namespaces, rules, stop, thread })
+        Ok(Self { namespaces, machines, rules, stop, thread })
     }
 
     fn rules(&self) -> MutexGuard<'_, Rules> {
@@ -139,6 +156,14 @@ impl Network {
         }
     }
 
+    /// Changes the links between a node and one of [`Self::machines`], in both directions.
+    pub fn change(&self, node: usize, machine: usize, change: impl Fn(&mut Link)) {
+        let (mut rules, machine) = (self.rules(), self.namespaces.len() + machine);
+        change(&mut rules.links[node][machine]);
+        change(&mut rules.links[machine][node]);
+    }
+
+    /// Repairs the links between nodes.
     pub fn heal(&self) {
         self.set(|_, _| Link::default());
     }
@@ -216,8 +241,9 @@ enum Decision {
 }
 
 struct Switch {
-    /// The interfaces of the nodes, and then the one of the clients.
+    /// The interfaces of the nodes, and then those of the other machines.
     devices: Vec<OwnedFd>,
+    nodes: usize,
     rules: Arc<Mutex<Rules>>,
     random: SmallRng,
     delayed: BinaryHeap<Delayed>,
@@ -255,7 +281,7 @@ impl Switch {
     fn receive(&mut self, from: usize, packet: &[u8]) {
         let Some(to) = self.destination(packet) else { return };
         self.received += 1;
-        match self.decide(from, to) {
+        match self.decide(from, to, packet) {
             Decision::Drop => {}
             Decision::Forward => send(self.devices[to].as_fd(), packet),
             Decision::Delay(delay) => {
@@ -264,7 +290,7 @@ impl Switch {
         }
     }
 
-    fn decide(&mut self, from: usize, to: usize) -> Decision {
+    fn decide(&mut self, from: usize, to: usize, packet: &[u8]) -> Decision {
         let mut rules = self.rules.lock().expect("no panic while the rules are locked");
         let link = rules.links[from][to];
         let counts = &mut rules.counts;
@@ -275,6 +301,10 @@ impl Switch {
         if self.random.random_range(0..100) < link.lost_percent || self.delayed.len() >= DELAYED_MAX {
             counts.lost += 1;
             return Decision::Drop;
+        }
+        if link.connect_delay_ms > 0 && opens_connection(packet) {
+            counts.delayed += 1;
+            return Decision::Delay(Duration::from_millis(link.connect_delay_ms));
         }
         if link.delay_ms_max == 0 {
             counts.delivered += 1;
@@ -303,11 +333,17 @@ impl Switch {
             return None;
         }
         match usize::from(packet[19]) {
-            CLIENTS => Some(self.devices.len() - 1),
-            number if (1..self.devices.len()).contains(&number) => Some(number - 1),
+            number @ CLIENTS.. => Some(self.nodes + number - CLIENTS).filter(|index| *index < self.devices.len()),
+            number if (1..=self.nodes).contains(&number) => Some(number - 1),
             _ => None,
         }
     }
+}
+
+/// Whether an IPv4 packet is TCP with SYN and without ACK.
+fn opens_connection(packet: &[u8]) -> bool {
+    let header_bytes = usize::from(packet[0] & 0x0f) * 4;
+    packet[9] == 6 && packet.get(header_bytes + 13).is_some_and(|flags| flags & 0x12 == 0x02)
 }
 
 /// If the queue of the device is full, the packet is lost.

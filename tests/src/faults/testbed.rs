@@ -39,18 +39,19 @@ pub fn with_testbed<T>(nodes: usize, seed: u64, body: impl AsyncFnOnce(Testbed) 
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
     runtime.block_on(async {
-        let testbed = Testbed::new(nodes, network).await;
+        let testbed = Testbed::new(nodes, network, |node| node).await;
         body(testbed).await
     })
 }
 
 impl Testbed {
-    async fn new(count: usize, network: Result<Network, String>) -> Self {
+    /// `prepare` can change each node before its first start.
+    pub(crate) async fn new(count: usize, network: Result<Network, String>, prepare: impl Fn(Node) -> Node) -> Self {
         let directory = tempfile::Builder::new().prefix("rollcall-").tempdir().expect("a temporary directory");
         let libraries = Libraries::build();
         let (mut nodes, mut disks) = (Vec::new(), Vec::new());
         for index in 0..count {
-            let node = create_node(directory.path(), index, network.as_ref().ok());
+            let node = prepare(create_node(directory.path(), index, network.as_ref().ok()));
             let disk = Disk::new(libraries.clone(), &node.data_dir());
             nodes.push(node.with_environment(&disk.environment()));
             disks.push(disk);
