@@ -22,6 +22,7 @@
 //! | [`ControlPlane`] | Kubernetes without a kubelet |
 //! | [`consul`], [`etcd`], [`zookeeper`], [`generator`] | clusters of Rollcall's peers and load for them, for comparison |
 //! | [`faults`] | a cluster under random faults, and the check of every promise |
+//! | [`drill`] | what callers are told under faults, against what really runs |
 
 mod agents;
 mod api;
@@ -32,6 +33,7 @@ mod compose;
 pub mod consul;
 mod dns;
 mod docker;
+pub mod drill;
 pub mod etcd;
 mod events;
 pub mod faults;

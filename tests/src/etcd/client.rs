@@ -71,7 +71,7 @@ pub enum EtcdError {
 
 /// The transport of [`Grpc`].
 #[derive(Clone, Debug)]
-struct Connection(SendRequest<Body>);
+pub(crate) struct Connection(pub(crate) SendRequest<Body>);
 
 impl Service<Request<Body>> for Connection {
     type Response = Response<Incoming>;

@@ -3,6 +3,7 @@
 mod connections;
 mod corrupted;
 mod disks;
+mod drill;
 mod edge;
 mod schemas;
 mod storms;

@@ -1,0 +1,288 @@
+//! A short drill, and its judge on written records: see `rollcall_tests::drill`.
+
+use rollcall_tests::drill::{self, Plan};
+use rollcall_tests::skip;
+
+#[test]
+fn p5_p14_p18_p19_callers_get_the_truth() {
+    let scenes = ["cut-from-peers", "issuer-down+kill-all", "no-quorum"].map(|scene| scene.parse().unwrap());
+    match drill::run(&Plan::Only(scenes.to_vec()), crate::seed(1), &mut std::io::stdout()) {
+        Ok(record) => {
+            let verdict = drill::judge(&record);
+            assert!(verdict.passed(), "\n{verdict}");
+        }
+        Err(missing) => skip("the drill", missing),
+    }
+}
+
+/// All times are in seconds. The fault lasts from 100 to 130.
+mod rules {
+    use std::ops::Range;
+    use std::time::Duration;
+
+    use rollcall_tests::drill::record::{Caller, Instance, Look, Offer, Play, Port, Pulse, State};
+    use rollcall_tests::drill::{
+        FAULTS, Harm, KINDS, KNOWN_FAILURES, OBSERVERS, Plan, Record, Scene, Standing, judge,
+    };
+    use rollcall_tests::faults::Fault;
+
+    const END: i64 = 300;
+    const STEADY: Port = 0;
+    const SUBJECT: Port = 1;
+    const ALL: &[usize] = &[0, 1, 2];
+
+    struct Case(Record);
+
+    fn ms(seconds: Range<i64>) -> Range<i64> {
+        seconds.start * 1_000..seconds.end * 1_000
+    }
+
+    fn offer(ports: &[Port]) -> Offer {
+        ports.iter().copied().collect()
+    }
+
+    fn case(scene: &str, nodes: &[usize]) -> Case {
+        let play = Play {
+            scene: scene.parse().expect("a scene"),
+            nodes: nodes.iter().copied().collect(),
+            span: ms(100..130),
+        };
+        let pulses = std::array::from_fn(|_| (0..END).map(|at| Pulse { at: at * 1_000, staleness_ms: 0 }).collect());
+        Case(Record { plays: vec![play], pulses, end: END * 1_000, ..Record::default() }).offered("Eureka", 0)
+    }
+
+    impl Case {
+        /// Adds an instance. The next two functions change it.
+        fn offered(mut self, kind: &str, at: i64) -> Self {
+            let kind = KINDS.iter().find(|it| it.name == kind).expect("a kind");
+            let instance = Instance { kind, service: "web".to_owned(), died: None, gone: None, states: Vec::new() };
+            self.0.instances.insert(self.0.instances.len() as Port, instance);
+            self.becomes(State::Offered, at)
+        }
+
+        fn becomes(mut self, state: State, at: i64) -> Self {
+            self.0.instances.values_mut().next_back().expect("an instance").states.push((at * 1_000, state));
+            self
+        }
+
+        fn dies(mut self, at: i64) -> Self {
+            let instance = self.0.instances.values_mut().next_back().expect("an instance");
+            (instance.died, instance.gone) = (Some(at * 1_000), Some(at * 1_000));
+            self
+        }
+
+        /// These nodes have no leader during the fault.
+        fn stale(mut self, nodes: &[usize]) -> Self {
+            for node in nodes {
+                self.0.pulses[*node][100..130].iter_mut().for_each(|pulse| pulse.staleness_ms = pulse.at - 100_000);
+            }
+            self
+        }
+
+        fn stalls(mut self, span: Range<i64>) -> Self {
+            self.0.stalls.push(ms(span));
+            self
+        }
+
+        fn looks(mut self, observer: &str, times: Range<i64>, answer: Result<Offer, String>) -> Self {
+            let observer = OBSERVERS.iter().find(|it| it.name == observer).expect("an observer");
+            let look = |at| Look { service: "web".to_owned(), span: ms(at..at), answer: answer.clone() };
+            self.0.callers.push(Caller { observer, looks: times.map(look).collect() });
+            self
+        }
+
+        fn sees(self, observer: &str, at: i64, offer: Offer) -> Self {
+            self.looks(observer, at..at + 1, Ok(offer))
+        }
+
+        /// Lets every kind and every observer do something before the fault.
+        fn complete(mut self) -> Self {
+            for kind in KINDS {
+                self = self.offered(kind.name, 10).dies(11).becomes(State::Removed, 12);
+            }
+            for observer in OBSERVERS {
+                self = self.sees(observer.name, 0, offer(&[])).sees(observer.name, 1, offer(&[STEADY]));
+            }
+            self
+        }
+
+        fn found(&self) -> Vec<(Harm, Standing)> {
+            judge(&self.0).findings.iter().map(|finding| (finding.harm, finding.standing)).collect()
+        }
+
+        #[track_caller]
+        fn violates(self, harms: &[Harm]) {
+            assert_eq!(self.found(), Vec::from_iter(harms.iter().map(|harm| (*harm, Standing::Violation))));
+            assert_eq!(judge(&self.complete().0).passed(), harms.is_empty());
+        }
+
+        #[track_caller]
+        fn holds(self) {
+            self.violates(&[]);
+        }
+
+        #[track_caller]
+        fn counts(self, harm: Harm, reason: &'static str) {
+            assert_eq!(self.found(), [(harm, Standing::Counted(reason))]);
+            assert!(judge(&self.complete().0).passed());
+        }
+    }
+
+    /// A live instance leaves, and is back at once.
+    fn loss(scene: &str, nodes: &[usize], kind: &str, state: State) -> Case {
+        case(scene, nodes).offered(kind, 0).becomes(state, 110).becomes(State::Offered, 110)
+    }
+
+    #[test]
+    fn p18_live_instance_is_neither_hidden_nor_removed() {
+        loss("kill", &[0], "JWT", State::Removed).violates(&[Harm::Removed]);
+        loss("kill", &[0], "Consul TTL", State::Expired).violates(&[Harm::Removed]);
+        loss("kill", &[0], "renews", State::Degraded).violates(&[Harm::Hidden]);
+        loss("kill", &[0], "JWT", State::Removed).stalls(100..104).counts(Harm::Removed, "the drill was starved");
+        loss("kill", &[0], "JWT", State::Removed).stalls(50..60).violates(&[Harm::Removed]);
+        loss("checks-off", &[], "Consul HTTP", State::Hidden).counts(Harm::Hidden, "checks are off");
+        loss("checks-off", &[], "sync files", State::Hidden).violates(&[Harm::Hidden]);
+        loss("kill+cut-from-instances", &[0, 1], "JWT", State::Removed).counts(Harm::Removed, "two faulty nodes");
+        loss("kill+cut-from-instances", &[0], "JWT", State::Removed).violates(&[Harm::Removed]);
+        let new = || case("cut-from-peers", &[0]).stale(&[0]).offered("JWT", 101);
+        new().sees("command line", 116, offer(&[STEADY])).holds();
+        new().sees("command line", 117, offer(&[STEADY])).violates(&[Harm::Hidden]);
+    }
+
+    #[test]
+    fn p5_outage_removes_no_live_instance() {
+        for scene in ["kill-all", "no-quorum", "kill+freeze-leader", "issuer-down+kill-all"] {
+            loss(scene, ALL, "fixed period", State::Removed).stale(ALL).violates(&[Harm::Removed]);
+        }
+    }
+
+    #[test]
+    fn p4_dead_instance_leaves_in_time() {
+        let leaves = |scene, kind, at| case(scene, &[0]).offered(kind, 0).dies(101).becomes(State::Removed, at);
+        let late = &[Harm::DeadOffered, Harm::DeadListed];
+        leaves("kill", "sync files", 124).holds();
+        leaves("kill", "sync files", 125).violates(late);
+        leaves("kill", "sync files", 125).stalls(110..112).holds();
+        leaves("freeze", "JWT", 125).violates(late);
+        leaves("freeze", "JWT", 116).becomes(State::Offered, 130).becomes(State::Removed, 145).holds();
+        leaves("kill", "JWT", 116).becomes(State::Offered, 130).becomes(State::Removed, 145).violates(late);
+        leaves("no-quorum", "JWT", 153).stale(ALL).holds();
+        leaves("no-quorum", "JWT", 154).stale(ALL).violates(late);
+        leaves("protection", "JWT", 153).holds();
+        leaves("checks-off", "renews", 153).holds();
+        leaves("checks-off", "JWT", 153).violates(late);
+        case("kill", &[0])
+            .offered("Consul HTTP", 0)
+            .dies(101)
+            .becomes(State::Hidden, 105)
+            .violates(&[Harm::DeadListed]);
+    }
+
+    fn outdated(observer: &str, at: i64) -> Case {
+        let case = case("cut-from-peers", &[0]).offered("JWT", 0).dies(90).becomes(State::Removed, 101);
+        case.sees(observer, at, offer(&[STEADY, SUBJECT]))
+    }
+
+    #[test]
+    fn p19_caller_follows_the_cluster() {
+        outdated("Rust directory", 116).stale(&[0]).holds();
+        outdated("Rust directory", 117).stale(&[0]).violates(&[Harm::Outdated]);
+        outdated("Rust directory", 117).stalls(105..107).holds();
+        outdated("Rust directory", 145).stale(ALL).holds();
+        outdated("Rust directory", 146).stale(ALL).violates(&[Harm::Outdated]);
+        outdated("DNS", 117).stale(&[0]).counts(Harm::Outdated, "another's client at a stale node");
+        outdated("DNS", 146).stale(&[0]).violates(&[Harm::Outdated]);
+        outdated("DNS", 117).violates(&[Harm::Outdated]);
+    }
+
+    #[test]
+    fn p19_caller_says_that_all_nodes_are_stale() {
+        let says = |stale, at| {
+            case("no-quorum", &[0, 1]).sees("command line", at, Offer { says_stale: Some(stale), ..offer(&[STEADY]) })
+        };
+        says(false, 116).stale(ALL).violates(&[Harm::NoWarning]);
+        says(false, 115).stale(ALL).holds();
+        says(false, 116).stale(&[0]).holds();
+        says(true, 116).stale(ALL).holds();
+    }
+
+    #[test]
+    fn p14_stale_node_denies_no_service() {
+        let stale = || case("kill+cut-from-peers", &[0, 1]).stale(ALL);
+        stale().sees("DNS", 120, offer(&[])).violates(&[Harm::Denied]);
+        stale().looks("DNS", 120..121, Err("refused".to_owned())).holds();
+    }
+
+    #[test]
+    fn stale_node_ends_its_streams() {
+        let stream = |node, opened: i64, at| {
+            let offer = Offer { stream: Some((node, opened * 1_000)), ..offer(&[STEADY]) };
+            case("cut-from-peers", &[0]).stale(&[0]).sees("xDS", at, offer)
+        };
+        stream(0, 50, 129).violates(&[Harm::StreamKept]);
+        stream(0, 50, 115).holds();
+        stream(0, 115, 129).holds();
+        stream(1, 50, 129).holds();
+    }
+
+    #[test]
+    fn lookups_continue_while_a_node_answers() {
+        let fails = |times| case("no-quorum", &[0, 1]).looks("HTTP behind HAProxy", times, Err("503".to_owned()));
+        fails(100..130).stale(ALL).violates(&[Harm::NoAnswer]);
+        fails(100..110).holds();
+        let mut all_down = fails(100..130);
+        all_down.0.pulses.iter_mut().for_each(|pulses| drop(pulses.drain(100..130)));
+        all_down.holds();
+    }
+
+    #[test]
+    fn known_failures_excuse_only_their_cases() {
+        for known in KNOWN_FAILURES {
+            for (fault, &(kind, harm)) in
+                known.faults.iter().flat_map(|fault| known.cases.iter().map(move |it| (fault, it)))
+            {
+                assert!(["Consul HTTP", "renews", "MCP by address", "sync files"].contains(&kind));
+                let state = if harm == Harm::Hidden { State::Hidden } else { State::Removed };
+                assert_eq!(loss(fault, &[0], kind, state).found(), [(harm, Standing::Known(known))]);
+                loss(fault, &[0], "JWT", state).violates(&[harm]);
+                loss("kill", &[0], kind, state).violates(&[harm]);
+                assert!(judge(&case(fault, &[0]).0).to_string().contains(&format!("did not occur for {kind}")));
+            }
+        }
+    }
+
+    #[test]
+    fn idle_kind_or_observer_fails_the_run() {
+        let mut record = case("kill", &[0]).complete().0;
+        record.instances.retain(|_, instance| instance.kind.name != "JWT");
+        record.callers.retain(|caller| caller.observer.name != "xDS");
+        assert_eq!(judge(&record).failures, ["no instance of JWT came and went", "xDS saw no change"]);
+        assert!(!judge(&record).passed());
+    }
+
+    #[test]
+    fn verdict_has_figures_and_violations() {
+        let text =
+            judge(&outdated("command line", 120).offered("Eureka", 0).becomes(State::Removed, 110).0).to_string();
+        assert!(text.contains("| cut-from-peers | 1 | 0 | 1 | 30 | 19 | 0 |"), "{text}");
+        assert!(
+            text.contains(
+                "01:50 cut-from-peers at node 1: the cluster removed a live instance (P5, P18): 1 × Eureka"
+            ),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn full_run_plays_every_fault_and_then_pairs() {
+        assert!(Fault::ALL.iter().all(|storm| FAULTS.iter().any(|fault| fault.storm() == Some(*storm))));
+        let time = Duration::from_secs(30 * 60);
+        let scene = |number, elapsed| Plan::For(time).scene(1, number, elapsed).map(|scene| scene.to_string());
+        let required: Vec<String> = (0..).map_while(|number| scene(number, time)).collect();
+        assert!(FAULTS.iter().all(|fault| required.iter().any(|scene| scene == fault.name)));
+        assert!(scene(required.len(), time / 2).unwrap().contains('+'));
+        for text in ["", "kil", "kill+kill", "kill+kill-all", "one-way+cut-from-peers"] {
+            assert!(text.parse::<Scene>().is_err(), "{text}");
+        }
+    }
+}
