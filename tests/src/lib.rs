@@ -62,7 +62,7 @@ pub use compose::Compose;
 pub use dns::dns_query;
 pub use docker::{Docker, base_image, workspace};
 pub use events::{Event, Events};
-pub use key_server::{KeyServer, SigningKey};
+pub use key_server::{HeldAnswer, KeyServer, SigningKey};
 pub use kubernetes::ControlPlane;
 pub use local_network::{LAN_IPV4, LAN_IPV6, enter_local_network};
 pub use node::{Node, clean_command, rollcall};

@@ -37,10 +37,10 @@ async fn expires_at(api: &Api) -> [u64; 2] {
     .await
 }
 
-async fn until_lease_lasts(api: &Api, until: u64) {
+async fn until_lease_lasts(api: &Api, until: u64, kind: &str) {
     // Nodes only estimate cluster time.
     let lasts = || async { (expires_at(api).await[0] + 500 >= until).then_some(()) };
-    wait_until("the lease has one TTL again", Duration::from_secs(30), lasts).await;
+    wait_until(&format!("{kind}: the lease has one TTL again"), Duration::from_secs(30), lasts).await;
 }
 
 #[tokio::test]
@@ -48,7 +48,6 @@ async fn p5_each_kind_of_outage_gives_one_ttl() {
     const TTL_MS: u64 = 200_000;
     let mut cluster = Cluster::start(3).await;
     for kind in ["all restart", "followers are killed", "all are frozen", "only a follower is left"] {
-        println!("{kind}");
         let (leader, follower) = (cluster.leader().await, cluster.follower().await);
         let api = cluster.nodes[leader].api.clone();
         api.register("web-1", TTL_MS).await;
@@ -65,7 +64,7 @@ async fn p5_each_kind_of_outage_gives_one_ttl() {
         }
         cluster.nodes.iter_mut().for_each(|node| if node.is_running() { node.cont() } else { node.start() });
         cluster.ready().await;
-        until_lease_lasts(&api, began_at + TTL_MS).await;
+        until_lease_lasts(&api, began_at + TTL_MS, kind).await;
     }
     cluster.assert_equal_digests().await;
 }
