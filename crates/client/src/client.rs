@@ -16,20 +16,18 @@ use rollcall_api::{
 use rollcall_names::Resolver;
 use rollcall_signature::{SigningKey, SigningKeyError};
 use serde::Serialize;
-use tokio::time::Instant;
 
 use crate::backup::Backup;
 use crate::cluster::{ChangeTerms, ClusterChange};
 use crate::connecting;
 use crate::departures::Departures;
 use crate::endpoints::Endpoints;
-use crate::error::{BuildError, Error, with_sources};
+use crate::error::{BuildError, Error};
 use crate::granting_cluster::GrantingCluster;
 use crate::node_search::NodeSearch;
 use crate::own_writes::OwnWrites;
 use crate::query::{Consistency, DiscoverQuery, Federated, WatchQuery};
 use crate::request::{Repeat, Request};
-use crate::response::unready;
 use crate::shared_heartbeats::WaitingLeases;
 use crate::staleness::{Listener, Staleness};
 use crate::tls;
@@ -456,46 +454,6 @@ impl Client {
         let request = Request::new(Method::GET, &["api", "cluster", "backup"], Repeat::Safe);
         let (at, response) = self.open(&request).await?;
         Ok(Backup { endpoint: self.endpoint(at).to_string(), response })
-    }
-
-    /// Asks every endpoint once, all at the same time, whether it is ready. The results are in the order of the
-    /// endpoints.
-    pub async fn ready(&self) -> Vec<Readiness> {
-        let searched = self.find_nodes(self.timeout).await;
-        let endpoints = self.shared.endpoints.urls();
-        if let Err(error) = searched {
-            return vec![Readiness { endpoint: endpoints[0].to_string(), fault: Some(with_sources(&error)) }];
-        }
-        let mut asked = tokio::task::JoinSet::new();
-        for (at, endpoint) in endpoints.iter().enumerate() {
-            let mut url = endpoint.clone();
-            url.path_segments_mut()
-                .expect("the builder accepts only http URLs, and those have a path")
-                .pop_if_empty()
-                .push("readyz");
-            let mut get = self.shared.http.get(url).timeout(self.timeout);
-            let deadline = Instant::now() + self.timeout;
-            if let Some(token) = self.token() {
-                get = get.bearer_auth(token.current());
-            }
-            asked.spawn(async move {
-                let fault = match connecting::send(get, deadline).await {
-                    Ok(response) if response.status().is_success() => None,
-                    Ok(response) => Some(unready(response).await),
-                    Err(error) => Some(match tls::find_trouble(&error) {
-                        Some(trouble) => trouble.to_string(),
-                        None if error.is_connect() => "nothing listens there".to_owned(),
-                        None => "does not answer".to_owned(),
-                    }),
-                };
-                (at, fault)
-            });
-        }
-        let mut answers = asked.join_all().await;
-        answers.sort_by_key(|(at, _)| *at);
-        answers.iter().for_each(|(_, fault)| self.shared.endpoints.count_connection(fault.is_none()));
-        let endpoints = endpoints.iter().map(Url::to_string);
-        endpoints.zip(answers).map(|(endpoint, (_, fault))| Readiness { endpoint, fault }).collect()
     }
 
     pub(crate) fn resolver(&self) -> &Resolver {

@@ -1,15 +1,17 @@
 //! What one node says about itself and its cluster, for operators.
 
 use bytes::Bytes;
-use reqwest::Method;
+use reqwest::{Method, Url};
 use rollcall_api::{ClusterReport, ConnectionsResponse, ReadinessCheck, TokenList};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use crate::client::Client;
-use crate::error::Error;
+use crate::client::{Client, Readiness};
+use crate::error::{Error, with_sources};
 use crate::request::{Repeat, Request};
+use crate::response::unready;
 use crate::staleness::Shown;
+use crate::{connecting, tls};
 
 /// Whether a node is well.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -100,6 +102,46 @@ impl Client {
     pub async fn metrics(&self) -> Result<String, Error> {
         let (_, body) = self.ask_one(&Request::new(Method::GET, &["metrics"], Repeat::Safe)).await?;
         Ok(String::from_utf8_lossy(&body).into_owned())
+    }
+
+    /// Asks every endpoint once, all at the same time, whether it is ready. The results are in the order of the
+    /// endpoints.
+    pub async fn ready(&self) -> Vec<Readiness> {
+        let searched = self.find_nodes(self.timeout()).await;
+        let endpoints = self.endpoints().urls();
+        if let Err(error) = searched {
+            return vec![Readiness { endpoint: endpoints[0].to_string(), fault: Some(with_sources(&error)) }];
+        }
+        let mut asked = tokio::task::JoinSet::new();
+        for (at, endpoint) in endpoints.iter().enumerate() {
+            let mut url = endpoint.clone();
+            url.path_segments_mut()
+                .expect("the builder accepts only http URLs, and those have a path")
+                .pop_if_empty()
+                .push("readyz");
+            let mut get = self.http().get(url).timeout(self.timeout());
+            let deadline = Instant::now() + self.timeout();
+            if let Some(token) = self.token() {
+                get = get.bearer_auth(token.current());
+            }
+            asked.spawn(async move {
+                let fault = match connecting::send(get, deadline).await {
+                    Ok(response) if response.status().is_success() => None,
+                    Ok(response) => Some(unready(response).await),
+                    Err(error) => Some(match tls::find_trouble(&error) {
+                        Some(trouble) => trouble.to_string(),
+                        None if error.is_connect() => "nothing listens there".to_owned(),
+                        None => "does not answer".to_owned(),
+                    }),
+                };
+                (at, fault)
+            });
+        }
+        let mut answers = asked.join_all().await;
+        answers.sort_by_key(|(at, _)| *at);
+        answers.iter().for_each(|(_, fault)| self.endpoints().count_connection(fault.is_none()));
+        let endpoints = endpoints.iter().map(Url::to_string);
+        endpoints.zip(answers).map(|(endpoint, (_, fault))| Readiness { endpoint, fault }).collect()
     }
 
     /// Sends a request to one endpoint, once. Returns the endpoint and the whole body.
