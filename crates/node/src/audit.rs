@@ -85,7 +85,7 @@ impl AuditRecord {
             | Command::Renew { .. }
             | Command::Expire { .. }
             | Command::EndOutage
-            | Command::StoreKeys { .. }
+            | Command::StoreKeys(_)
             | Command::Observe { .. }
             | Command::ForgetObserved { .. }
             | Command::JoinToken(JoinTokenCommand::Spend(_))

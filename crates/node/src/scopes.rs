@@ -198,7 +198,7 @@ impl Node {
             // Only nodes send these.
             Command::Expire { .. }
             | Command::EndOutage
-            | Command::StoreKeys { .. }
+            | Command::StoreKeys(_)
             | Command::Observe { .. }
             | Command::ForgetObserved { .. } => Ok(()),
         }

@@ -2,7 +2,6 @@
 //! Outcomes return to the node that received the request.
 
 use std::fmt;
-use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -18,7 +17,7 @@ use crate::quota::QuotaKind;
 use crate::registration::{PackedRegistration, Status};
 use crate::scopes::Names;
 use crate::state::{
-    FetchedKeys, JoinToken, JoinTokenCommand, JoinTokenRefusal, OwnerKey, SignatureCommand, SignatureMode,
+    JoinToken, JoinTokenCommand, JoinTokenRefusal, KeyFetch, OwnerKey, SignatureCommand, SignatureMode,
     SignatureRefusal, Signing,
 };
 use crate::tenant_setting::{SettingChange, SettingOutcome};
@@ -150,11 +149,7 @@ pub enum Command {
     /// Changes an issuer or a binding rule.
     Binding(BindingCommand),
     /// Stores a key set that a node has fetched. Its outcome is that of a setting.
-    StoreKeys {
-        keys: Arc<FetchedKeys>,
-        /// `began_at_ms` of the set that was stored when the fetch began. That one is certainly older.
-        after: Option<i64>,
-    },
+    StoreKeys(Box<KeyFetch>),
     /// Changes peer clusters, or applies what a peer sent.
     Federation(FederationCommand),
     /// Removes the health check result of an incarnation that no node checks any more.
@@ -200,7 +195,7 @@ macro_rules! actor_of {
             | Command::Observe { .. }
             | Command::Signatures(_)
             | Command::Binding(_)
-            | Command::StoreKeys { .. }
+            | Command::StoreKeys(_)
             | Command::Federation(_)
             | Command::ForgetObserved { .. } => None,
         }
@@ -294,7 +289,7 @@ impl Command {
                 64 + reason_bytes + of_actor(by)
             }
             Self::Binding(BindingCommand::Put(row)) => row.size(),
-            Self::StoreKeys { keys, .. } => 2_048 + keys.jwks.len(),
+            Self::StoreKeys(fetch) => 2_048 + fetch.jwks.len(),
             Self::Federation(command) => command.bytes(),
             Self::ChangeSetting { change, by, .. } => change.bytes() + of_actor(by),
             Self::Define { change, .. } => change.bytes(),

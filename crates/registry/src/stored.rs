@@ -22,7 +22,7 @@ use crate::ids::{ClusterTime, FeatureLevel, InstanceId, LeaseId, TenantId, Term}
 use crate::metadata::Metadata;
 use crate::registration::{PackedRegistration, Status};
 use crate::scopes::Names;
-use crate::state::{FetchedKeys, JoinTokenCommand, SignatureCommand, Signing};
+use crate::state::{JoinTokenCommand, KeyFetch, SignatureCommand, Signing};
 use crate::tenant_setting::SettingChange;
 
 type StoredRegistration<'a> = (Cow<'a, PackedRegistration>, Condition);
@@ -64,7 +64,7 @@ pub(crate) enum StoredCommand<'a> {
     Binding(Cow<'a, BindingCommand>),
     DefineWithin(Cow<'a, TenantId>, Cow<'a, DefinitionChange>, Cow<'a, Names>),
     EndOutage,
-    StoreKeys(Cow<'a, FetchedKeys>, Option<i64>),
+    StoreKeys(Cow<'a, KeyFetch>),
 }
 
 /// A write on behalf of an actor. New commands need no variant here, because their own form has the actor.
@@ -108,7 +108,7 @@ impl Command {
         let of_actor = |by: &Option<Actor>| -> u64 { if by.is_some() { 3 } else { 1 } };
         let of_signing = |signing: &Option<Signing>| -> u64 { if signing.is_some() { 4 } else { 1 } };
         FeatureLevel(match self {
-            Self::EndOutage | Self::StoreKeys { .. } => 8,
+            Self::EndOutage | Self::StoreKeys(_) => 8,
             _ if self.actor().is_some_and(|actor| matches!(actor.scope, WriteScope::Visible { .. })) => 7,
             Self::Define { within: Some(_), .. } => 7,
             Self::Register { checks: Some(_), .. } | Self::Health { .. } | Self::Binding(_) => 7,
@@ -218,7 +218,7 @@ impl<'a> From<&'a Command> for StoredCommand<'a> {
                 Self::Observe(Borrowed(tenant), Borrowed(id), *lease, *verdict)
             }
             Command::Binding(command) => Self::Binding(Borrowed(command)),
-            Command::StoreKeys { keys, after } => Self::StoreKeys(Borrowed(keys), *after),
+            Command::StoreKeys(fetch) => Self::StoreKeys(Borrowed(fetch)),
             Command::Signatures(command) => Self::Signatures(Borrowed(command)),
             Command::Federation(command) => Self::Federation(Borrowed(command)),
             Command::ForgetObserved { tenant, id, lease } => {
@@ -275,7 +275,7 @@ impl From<StoredCommand<'_>> for Command {
                 Self::from(StoredCommand::Deregister(tenant, removal)).signed(signing)
             }
             StoredCommand::Binding(command) => Self::Binding(command.into_owned()),
-            StoredCommand::StoreKeys(keys, after) => Self::StoreKeys { keys: keys.into_owned().into(), after },
+            StoredCommand::StoreKeys(fetch) => Self::StoreKeys(fetch.into_owned().into()),
             StoredCommand::Signatures(command) => Self::Signatures(command.into_owned()),
             StoredCommand::Federation(command) => Self::Federation(command.into_owned()),
             StoredCommand::ForgetObserved(tenant, id, lease) => {
@@ -409,8 +409,8 @@ mod tests {
                 "0901740c01",
                 "08056a77743a700301016101016201017001740100",
                 "16",
-                "1700016901750001016a03027b7d0106",
-                "1701030303030303030303030303030303030303030303030303030303030303030303027b7d0106",
+                "1700016901750001016a027b7d01020103",
+                "17010303030303030303030303030303030303030303030303030303030303030303027b7d01020103",
             ]
         );
         for (command, stored) in commands.iter().zip(&stored) {

@@ -49,7 +49,7 @@ pub(super) enum FetchError {
 
 pub(super) struct KeyServer {
     /// That of the set, or with `discovers` that of the issuer's server.
-    pub(super) url: String,
+    url: String,
     /// The issuer that the discovery document must name.
     discovers: Option<String>,
     /// Sent only to the origin of `url`.
@@ -83,6 +83,10 @@ impl KeyServer {
         let client = client_for(&url).tls_certs_only(authorities).redirect(redirect::Policy::none()).build()?;
         let discovers = issuer.jwks_url.is_none().then(|| issuer.url.clone());
         Ok(Self { url, discovers, token: issuer.token.clone(), client })
+    }
+
+    pub(super) fn shown_url(&self) -> String {
+        without_login(&self.url)
     }
 
     /// Returns the text of the set.
@@ -119,9 +123,9 @@ impl KeyServer {
         match answer.status() {
             status if status.is_success() => {}
             status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
-                return Err(FetchError::Denied { url: url.to_owned(), status });
+                return Err(FetchError::Denied { url: without_login(url), status });
             }
-            status => return Err(FetchError::Status { url: url.to_owned(), status }),
+            status => return Err(FetchError::Status { url: without_login(url), status }),
         }
         let mut text = Vec::new();
         while let Some(chunk) = answer.chunk().await.map_err(FetchError::Ask)? {
@@ -134,6 +138,14 @@ impl KeyServer {
         let text = text_file::decode(text).map_err(FetchError::Text)?;
         if text.len() > KEY_SET_BYTES_MAX { Err(FetchError::TooLarge) } else { Ok(text) }
     }
+}
+
+/// For the log: `jwt_jwks_url` may have a user and a password.
+fn without_login(text: &str) -> String {
+    let Ok(mut url) = Url::parse(text) else { return text.to_owned() };
+    // These fail only for URLs that can have neither.
+    let _ = (url.set_username(""), url.set_password(None));
+    url.into()
 }
 
 /// Without TLS, an attacker on the network path could add a key.

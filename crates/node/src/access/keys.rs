@@ -215,6 +215,15 @@ pub(super) fn parse(text: &str) -> Result<KeySet, SetError> {
     if set.is_empty() { Err(SetError::Empty { keys: described }) } else { Ok(set) }
 }
 
+/// A set with only what verifies signatures. A secret that its server shows by mistake must not reach disks and backups.
+pub(super) fn public_part(text: &str) -> String {
+    const PUBLIC: [&str; 10] = ["kty", "use", "key_ops", "alg", "kid", "crv", "n", "e", "x", "y"];
+    let set: Value = serde_json::from_str(text).unwrap_or_default();
+    let public = |key: &Value| PUBLIC.into_iter().filter_map(|name| Some((name, key.get(name)?.clone()))).collect();
+    let keys: Vec<Value> = set["keys"].as_array().into_iter().flatten().map(public).collect();
+    serde_json::json!({ "keys": keys }).to_string()
+}
+
 /// The members that decide whether a key is usable. Their spelling matters (RFC 7517 and 7518).
 fn describe(key: &Value) -> String {
     let member = |name| format!("{name} {}", key.get(name).unwrap_or(&Value::Null));

@@ -9,8 +9,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rollcall_registry::state::{FetchedKeys, KeyOrigin};
-use rollcall_registry::{Command, State};
+use rollcall_registry::state::{FetchedKeys, KeyFetch, KeyOrigin};
+use rollcall_registry::{Command, State, WallTime};
 use rollcall_replica::Replica;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -60,8 +60,8 @@ struct Known {
 struct Fetch {
     jwks: String,
     began_at: Instant,
-    /// As in [`Command::StoreKeys`].
-    after: Option<i64>,
+    /// As in [`KeyFetch`].
+    after: Option<WallTime>,
     /// Whether another set was stored meanwhile, which may be newer. Then this one is not in use.
     is_contested: bool,
 }
@@ -73,8 +73,8 @@ pub(super) struct FetchFailure {
 }
 
 impl Known {
-    fn stored_at(&self) -> Option<i64> {
-        self.stored.as_ref().map(|stored| stored.began_at_ms)
+    fn stored_at(&self) -> Option<WallTime> {
+        self.stored.as_ref().map(|stored| stored.began_at)
     }
 
     /// A fetch in progress may have missed a new key. But the first one is what a new issuer waits for.
@@ -171,12 +171,13 @@ impl RemoteKeySet {
     async fn fetch(&self) {
         self.known.send_modify(|known| known.begun += 1);
         let (after, began_at) = (self.known.borrow().stored_at(), Instant::now());
-        let (fetched, error) = match self.server.fetch().await.map(|jwks| (keys::parse(&jwks), jwks)) {
-            Ok((Ok(set), jwks)) => (Some((set, jwks)), None),
-            Ok((Err(error @ SetError::Empty { .. }), jwks)) => (Some((KeySet::new(), jwks)), Some(error.into())),
-            Ok((Err(error), _)) => (None, Some(FetchError::from(error))),
-            Err(error) => (None, Some(error)),
-        };
+        let (fetched, error) =
+            match self.server.fetch().await.map(|jwks| (keys::parse(&jwks), keys::public_part(&jwks))) {
+                Ok((Ok(set), jwks)) => (Some((set, jwks)), None),
+                Ok((Err(error @ SetError::Empty { .. }), jwks)) => (Some((KeySet::new(), jwks)), Some(error.into())),
+                Ok((Err(error), _)) => (None, Some(FetchError::from(error))),
+                Err(error) => (None, Some(error)),
+            };
         self.known.send_modify(|known| {
             if let Some((set, jwks)) = fetched {
                 let is_contested = known.stored_at() != after;
@@ -184,7 +185,8 @@ impl RemoteKeySet {
                 known.set = Arc::new(set);
                 known.use_stored();
             }
-            let (url, keys, failure) = (&self.server.url, known.set.len(), error.map(|error| with_sources(&error)));
+            let (url, keys, failure) =
+                (self.server.shown_url(), known.set.len(), error.map(|error| with_sources(&error)));
             match &failure {
                 _ if failure == known.failure => {}
                 Some(error) => tracing::warn!(url, error, keys, "cannot fetch the key set for tokens"),
@@ -204,6 +206,11 @@ impl RemoteKeySet {
                     known.unstored.take_if(|latest| Arc::ptr_eq(latest, &fetch));
                     known.stored = replica.registry().read(|state| self.stored_in(state));
                     known.use_stored();
+                    // A jump of the leader's clock can make the newer fetch lose. The issuer knows which is right.
+                    let winner = known.stored.as_ref().filter(|stored| Some(stored.began_at) != fetch.after);
+                    if winner.is_some_and(|winner| *winner.jwks != fetch.jwks) {
+                        known.want_fetch();
+                    }
                 }),
                 Some(_) => sleep(STORE_RETRY_INTERVAL).await,
                 None => drop(changes.changed().await),
@@ -217,14 +224,14 @@ impl RemoteKeySet {
         if replica.is_leaderless() {
             return false;
         }
-        let age_ms = i64::try_from(fetch.began_at.elapsed().as_millis()).unwrap_or(i64::MAX);
-        let began_at_ms = replica.cluster_time().0.cast_signed() - age_ms;
-        let keys =
-            Arc::new(FetchedKeys { origin: self.origin.clone(), began_at_ms, jwks: fetch.jwks.as_str().into() });
-        replica
-            .submit(Command::StoreKeys { keys, after: fetch.after }, Instant::now() + COMMAND_TIMEOUT)
-            .await
-            .is_ok()
+        let report = KeyFetch {
+            origin: self.origin.clone(),
+            jwks: fetch.jwks.as_str().into(),
+            reported_at: replica.cluster_time(),
+            age_ms: u64::try_from(fetch.began_at.elapsed().as_millis()).unwrap_or(u64::MAX),
+            after: fetch.after,
+        };
+        replica.submit(Command::StoreKeys(report.into()), Instant::now() + COMMAND_TIMEOUT).await.is_ok()
     }
 }
 

@@ -428,6 +428,16 @@ async fn keys_removed_by_issuer_become_invalid() {
 }
 
 #[test]
+fn secrets_of_a_key_server_are_neither_stored_nor_logged() {
+    let mut set = key_set();
+    (set["keys"][0], set["keys"][1]["d"]) = (json!({ "kty": "oct", "k": "s3cret" }), json!("s3cret"));
+    let stored = keys::public_part(&set.to_string());
+    assert!(!stored.contains("s3cret") && keys::parse(&stored).unwrap().len() == 1, "{stored}");
+    let server = key_server::KeyServer::at("https://me:s3cret@issuer.invalid/keys".to_owned()).unwrap();
+    assert_eq!(server.shown_url(), "https://issuer.invalid/keys");
+}
+
+#[test]
 fn jwt_config_faults_name_their_settings() {
     let keys = |config: JwtConfig| config.faults().into_iter().map(|(key, _)| key).collect::<Vec<_>>();
     assert_eq!(keys(JwtConfig::default()), [""; 0]);

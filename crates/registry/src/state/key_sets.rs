@@ -10,7 +10,7 @@ use super::tables::{Row, RowFormat};
 use crate::binding::{Binding, BindingKey, Issuer};
 use crate::command::Refusal;
 use crate::digest::DigestFields;
-use crate::ids::BindingName;
+use crate::ids::{BindingName, ClusterTime, WallTime};
 use crate::tenant_setting::SettingOutcome;
 
 /// A set has a few keys of a few hundred bytes.
@@ -44,13 +44,23 @@ impl KeyOrigin {
     }
 }
 
+/// What a node reports of one fetch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyFetch {
+    pub origin: KeyOrigin,
+    pub jwks: Box<str>,
+    pub reported_at: ClusterTime,
+    /// The real time from the start of the fetch to this report. Cluster time may have stood still meanwhile.
+    pub age_ms: u64,
+    /// `began_at` of the set that was stored at the start. That one is older, whatever a clock says.
+    pub after: Option<WallTime>,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchedKeys {
     pub origin: KeyOrigin,
-    /// When the fetch began: the cluster time of its proposal, less the real time since. So fetches keep their order
-    /// although cluster time stood still between them.
-    pub began_at_ms: i64,
-    /// As the server sent it.
+    /// When the fetch began, by the leader's wall clock.
+    pub began_at: WallTime,
     pub jwks: Box<str>,
 }
 
@@ -80,7 +90,7 @@ impl Row for Arc<FetchedKeys> {
 
     fn digest(&self, fields: &mut DigestFields) {
         fields.texts(["key set", &self.jwks]);
-        fields.number(self.began_at_ms.cast_unsigned());
+        fields.number(self.began_at.0);
         fields.numbers(Self::key_bytes(&self.origin).into_iter().map(u64::from));
     }
 
@@ -99,18 +109,17 @@ impl State {
     }
 
     /// Changes nothing if the stored set is of a later fetch, or if the issuer has changed meanwhile.
-    pub(super) fn store_keys(
-        &mut self,
-        keys: &Arc<FetchedKeys>,
-        after: Option<i64>,
-    ) -> Result<SettingOutcome, Refusal> {
+    pub(super) fn store_keys(&mut self, fetch: &KeyFetch) -> Result<SettingOutcome, Refusal> {
+        let age_ms = fetch.age_ms.saturating_add(fetch.reported_at.ms_until(self.now));
+        let began_at = WallTime(self.wall.0.saturating_sub(age_ms));
+        let keys = Arc::new(FetchedKeys { origin: fetch.origin.clone(), began_at, jwks: fetch.jwks.clone() });
         if keys.fault(self).is_some() {
             return Err(Refusal::SettingOutOfBounds);
         }
-        let stored = self.fetched_keys(&keys.origin).map(|stored| stored.began_at_ms);
-        let changed = self.is_in_use(&keys.origin) && (stored == after || stored < Some(keys.began_at_ms));
+        let stored = self.fetched_keys(&keys.origin).map(|stored| stored.began_at);
+        let changed = self.is_in_use(&keys.origin) && (stored == fetch.after || stored < Some(began_at));
         if changed {
-            self.tables.key_sets.put(keys.clone());
+            self.tables.key_sets.put(keys);
             self.drop_unused_keys();
         }
         Ok(SettingOutcome { changed, revision: self.revision })
@@ -125,7 +134,7 @@ impl State {
     pub(super) fn drop_unused_keys(&mut self) {
         let sets = || self.tables.key_sets.values();
         let of_settings = || sets().filter(|set| matches!(set.origin, KeyOrigin::Setting(_)));
-        let oldest = of_settings().min_by_key(|set| set.began_at_ms).filter(|_| of_settings().count() > SETTINGS_MAX);
+        let oldest = of_settings().min_by_key(|set| set.began_at).filter(|_| of_settings().count() > SETTINGS_MAX);
         let unused: Vec<_> = sets().filter(|set| !self.is_in_use(&set.origin)).chain(oldest).map(Row::key).collect();
         for origin in unused {
             self.tables.key_sets.take(&origin);
@@ -139,9 +148,12 @@ mod tests {
     use crate::Options;
     use crate::binding::BindingCommand;
 
-    fn store(state: &mut State, origin: &KeyOrigin, began_at_ms: i64, after: Option<i64>) -> bool {
-        let keys = FetchedKeys { origin: origin.clone(), began_at_ms, jwks: "{}".into() };
-        let changed = state.store_keys(&keys.into(), after).unwrap().changed;
+    /// Reports a fetch at the wall time 100.
+    fn store(state: &mut State, origin: &KeyOrigin, began_at: u64, after: Option<u64>) -> bool {
+        state.wall = WallTime(100);
+        let (reported_at, age_ms, after) = (ClusterTime(0), 100 - began_at, after.map(WallTime));
+        let fetch = KeyFetch { origin: origin.clone(), jwks: "{}".into(), reported_at, age_ms, after };
+        let changed = state.store_keys(&fetch).unwrap().changed;
         state.assert_consistent();
         changed
     }
@@ -152,10 +164,9 @@ mod tests {
         assert!(store(&mut state, &origin, 20, None));
         assert!(!store(&mut state, &origin, 10, None));
         assert!(store(&mut state, &origin, 30, None));
-        // These began without a quorum, so cluster time stood still.
-        assert!(store(&mut state, &origin, -50, Some(30)));
-        assert!(!store(&mut state, &origin, -60, Some(30)));
-        assert!(store(&mut state, &origin, -40, Some(30)));
+        assert!(store(&mut state, &origin, 25, Some(30)), "only a clock says that it is older");
+        state.now = ClusterTime(20);
+        assert!(!store(&mut state, &origin, 40, None), "the report has waited for 20 ms");
     }
 
     #[test]

@@ -58,7 +58,7 @@ pub use join_tokens::{
     Admission, JOIN_TOKEN_TTL_MS_MAX, JOIN_TOKEN_USES_MAX, JOIN_TOKENS_MAX, JoinToken, JoinTokenCommand, JoinTokenId,
     JoinTokenRefusal, NODE_ADDRESS_BYTES_MAX,
 };
-pub use key_sets::{FetchedKeys, KEY_SET_BYTES_MAX, KeyOrigin};
+pub use key_sets::{FetchedKeys, KEY_SET_BYTES_MAX, KeyFetch, KeyOrigin};
 pub use loaded_instances::LoadedInstances;
 pub use lookup::Lookup;
 pub use machines::Machine;
@@ -245,7 +245,7 @@ impl State {
                 self.observe(tenant, id, *lease, *verdict).map(|revision| Outcome::Observed { revision })
             }
             Command::Binding(command) => self.change_binding(command).map(Outcome::TenantSetting),
-            Command::StoreKeys { keys, after } => self.store_keys(keys, *after).map(Outcome::TenantSetting),
+            Command::StoreKeys(fetch) => self.store_keys(fetch).map(Outcome::TenantSetting),
             Command::Signatures(command) => self.change_signatures(command),
             Command::Federation(command) => self.apply_federation(command),
             Command::ForgetObserved { tenant, id, lease } => {

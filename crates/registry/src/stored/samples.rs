@@ -132,9 +132,8 @@ pub(super) fn bindings() -> Vec<Command> {
 pub(super) fn outages() -> Vec<Command> {
     let name = crate::BindingName::parse("i").expect("a name");
     let issuer = KeyOrigin::Issuer { name, url: "u".into(), discovery_url: None, jwks_url: Some("j".into()) };
-    let store = |origin| Command::StoreKeys {
-        keys: FetchedKeys { origin, began_at_ms: -2, jwks: "{}".into() }.into(),
-        after: Some(3),
-    };
+    let (reported_at, after) = (ClusterTime(1), Some(crate::WallTime(3)));
+    let store =
+        |origin| Command::StoreKeys(KeyFetch { origin, jwks: "{}".into(), reported_at, age_ms: 2, after }.into());
     vec![Command::EndOutage, store(issuer), store(KeyOrigin::Setting([3; 32]))]
 }

@@ -132,7 +132,7 @@ impl Model {
                 self.deregister((tenant.clone(), id.clone()), *lease, *condition, by.as_ref(), *signing)
             }
             Command::Signatures(command) => self.change_signatures(command),
-            Command::Binding(_) | Command::StoreKeys { .. } => {
+            Command::Binding(_) | Command::StoreKeys(_) => {
                 unreachable!("no other command depends on issuers and rules")
             }
             Command::Federation(_) => unreachable!("tests/federation covers these commands"),

@@ -44,7 +44,7 @@ fn p13_no_two_kinds_share_a_number() {
 fn p13_outages_and_key_sets_have_their_bytes() {
     let name = rollcall_registry::BindingName::parse("i").unwrap();
     let origin = KeyOrigin::Issuer { name, url: "u".into(), discovery_url: None, jwks_url: Some("j".into()) };
-    let keys = Arc::new(FetchedKeys { origin, began_at_ms: -2, jwks: "{}".into() });
+    let keys = Arc::new(FetchedKeys { origin, began_at: WallTime(3), jwks: "{}".into() });
     assert_eq!(
         [row(&Outage { ended_at: ClusterTime(300) }), row(&keys)],
         ["5d01fb2c01", "5e0100016901750001016a03027b7d"]
