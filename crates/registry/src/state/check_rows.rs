@@ -138,17 +138,19 @@ impl State {
 
     /// When the TTL of a check runs out. None if it has none, or has expired.
     pub fn check_deadline(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<ClusterTime> {
-        self.check_expires_at(self.tables.checks.rows.get(&CheckKey::new(tenant, subject, id))?)
+        let row = self.tables.checks.rows.get(&CheckKey::new(tenant, subject, id))?;
+        Some(self.with_check_grace(row, row.expires_at?))
     }
 
-    fn check_expires_at(&self, row: &CheckRow) -> Option<ClusterTime> {
-        let (deadline, CheckKey { tenant, subject, id }) = (row.expires_at?, &row.key);
+    /// The removal of an instance waits too, because an outage may have refused the report that would avert it.
+    fn with_check_grace(&self, row: &CheckRow, deadline: ClusterTime) -> ClusterTime {
+        let CheckKey { tenant, subject, id } = &row.key;
         let ttl_ms = self.check(tenant, subject, id).and_then(|check| check.definition.ttl_ms());
-        Some(ttl_ms.map_or(deadline, |ttl_ms| self.with_grace(deadline, ttl_ms)))
+        ttl_ms.map_or(deadline, |ttl_ms| self.with_grace(deadline, ttl_ms))
     }
 
     fn check_due(&self, row: &CheckRow) -> Option<ClusterTime> {
-        self.check_expires_at(row).into_iter().chain(row.removes_at).min()
+        Some(self.with_check_grace(row, row.due()?))
     }
 
     fn edit_check_row(&mut self, key: CheckKey, edit: impl FnOnce(&mut CheckRow)) {
@@ -236,7 +238,7 @@ impl State {
         /// How long a deadline waits each time that protection keeps its instance.
         const PROTECTED_MS: u64 = 10_000;
         let row = &self.tables.checks.rows[&key];
-        let removes = self.check_due(row) == row.removes_at;
+        let removes = row.due() == row.removes_at;
         let slot = match &key.subject {
             Subject::Machine(name) if removes => return self.forget_idle_machine(&key.tenant, name),
             Subject::Machine(name) => return self.expire_machine_check(&key.tenant, name, &key.id),

@@ -88,11 +88,11 @@ impl Window {
             match places.entry(ip) {
                 Entry::Occupied(place) => {
                     let (_, deadline) = &mut all[*place.get()];
-                    *deadline = view.deadline.min(*deadline);
+                    *deadline = view.expires_at.min(*deadline);
                 }
                 Entry::Vacant(place) if self.is_whole || all.len() < room => {
                     place.insert(all.len());
-                    all.push((ip, view.deadline));
+                    all.push((ip, view.expires_at));
                 }
                 Entry::Vacant(_) => break,
             }
@@ -102,7 +102,7 @@ impl Window {
 
     /// The host names of the instances.
     pub(super) fn names(&self) -> List<Name<Vec<u8>>> {
-        let names = self.addressed().filter_map(|(address, view)| Some((host_name(&address.host)?, view.deadline)));
+        let names = self.addressed().filter_map(|(address, view)| Some((host_name(&address.host)?, view.expires_at)));
         self.list(names.collect())
     }
 
@@ -117,7 +117,7 @@ impl Window {
                 Entry::Occupied(mut place) => {
                     let (at, first_id) = place.get_mut();
                     let (service, deadline) = &mut all[*at];
-                    *deadline = view.deadline.min(*deadline);
+                    *deadline = view.expires_at.min(*deadline);
                     if id < *first_id {
                         (*first_id, service.weight) = (id, weight);
                     }
@@ -125,7 +125,7 @@ impl Window {
                 Entry::Vacant(place) => {
                     let Some(target) = Target::new(&place.key().0, port, domain) else { continue };
                     place.insert((all.len(), id));
-                    all.push((Service { weight, port, target }, view.deadline));
+                    all.push((Service { weight, port, target }, view.expires_at));
                 }
             }
         }
@@ -141,7 +141,7 @@ impl Window {
         if fitting < labels.len() || !self.is_whole {
             response.set_truncated(true);
         }
-        let ttl_s = self.rule.before(self.instances[..fitting].iter().map(|view| view.deadline));
+        let ttl_s = self.rule.before(self.instances[..fitting].iter().map(|view| view.expires_at));
         for label in &labels[..fitting] {
             response.push(Section::Answer, QUESTION, ttl_s, Data::Pointer(WireName(&[label.as_str()], protocol)));
         }
@@ -154,7 +154,7 @@ impl Window {
         let texts = ["txtvers=1".to_owned(), format!("id={}", view.instance.id())].into_iter().chain(version);
         // A part of an id would be another id.
         let texts: Vec<_> = texts.filter(|text| text.len() <= TEXT_BYTES_MAX).collect();
-        let ttl_s = self.rule.before(std::iter::once(view.deadline));
+        let ttl_s = self.rule.before(std::iter::once(view.expires_at));
         response.push(Section::Answer, QUESTION, ttl_s, Data::Texts(&texts));
     }
 }
@@ -542,14 +542,14 @@ mod tests {
             all.map(|records| records.right_until().map(|until| until.0))
         };
         assert_eq!(right_until(&window), [Some(55_000); 2]);
-        window.instances[1].deadline = ClusterTime(30_000);
+        window.instances[1].expires_at = ClusterTime(30_000);
         assert_eq!(right_until(&window), [Some(25_000); 2], "the first lease decides");
         window.rule.now = ClusterTime(25_001);
         assert_eq!(right_until(&window), [Some(26_000); 2], "the TTL is 4 s");
         let addresses = window.addresses(true, 0);
         let found = answer("web.service", Rtype::A, 512, |response| addresses.write(response, 0));
         assert!(found.answer().unwrap().all(|record| record.unwrap().ttl().as_secs() == 4));
-        window.instances[0].deadline = ClusterTime(30_400);
+        window.instances[0].expires_at = ClusterTime(30_400);
         assert_eq!(right_until(&window), [Some(25_400); 2], "a small answer may have only this instance, with 5 s");
         window.rule.now = ClusterTime(30_001);
         assert_eq!(right_until(&window), [None; 2], "a lease has run out");
