@@ -4,6 +4,7 @@
 #[path = "../resolvers/backends.rs"]
 mod backends;
 mod proxy;
+mod stale;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

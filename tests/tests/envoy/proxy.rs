@@ -47,8 +47,8 @@ fn replace(text: &str, old: &str, new: &str) -> String {
     text.replace(old, new)
 }
 
-fn port_value(address: &str) -> String {
-    format!("port_value: {}}}", address.rsplit(':').next().expect("host and port"))
+fn socket_address(address: &str) -> String {
+    format!("{{address: {}}}", address.replace(':', ", port_value: "))
 }
 
 impl Envoy {
@@ -58,7 +58,7 @@ impl Envoy {
         let nodes = cluster.nodes.iter().map(rollcall_tests::Node::client_address);
         let ports = [service.address(), admin.address()].into_iter().chain(nodes);
         for (documented, port) in [10_000, 10_001, 7_900, 7_910, 7_920].iter().zip(ports) {
-            text = replace(&text, &format!("port_value: {documented}}}"), &port_value(&port));
+            text = replace(&text, &socket_address(&format!("127.0.0.1:{documented}")), &socket_address(&port));
         }
         text = text.replace("translator", SERVICE);
         let begin = text.find("api_config_source:").expect("the source of the endpoints");

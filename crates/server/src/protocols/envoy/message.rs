@@ -26,6 +26,8 @@ pub(super) struct ErrorDetail {
 /// A request of the variant "state of the world".
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct DiscoveryRequest {
+    #[prost(string, tag = "1")]
+    pub(super) version_info: String,
     #[prost(message, optional, tag = "2")]
     pub(super) node: Option<ClientNode>,
     #[prost(string, repeated, tag = "3")]

@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use rollcall_api::Problem;
 use rollcall_node::ReadPoint;
+use rollcall_node::watch::StreamEnd;
 use rollcall_replica::Consistency;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -57,7 +58,7 @@ fn or_default<'de, T: Deserialize<'de> + Default, D: Deserializer<'de>>(deserial
         (status = 408, description = "`body_timeout`", body = Problem),
         (status = 413, description = "`body_too_large`: more than 1 MiB; `answer_too_large`: more than 100000 instances behind a name, or 64 MiB", body = Problem),
         (status = 415, description = "`unsupported_media_type`: the body is compressed", body = Problem),
-        (status = 503, description = "`not_ready`: this node has not caught up yet; `overloaded`", body = Problem),
+        (status = 503, description = "`not_ready`: this node has not caught up yet, or it has no leader and the client has other endpoints; `overloaded`", body = Problem),
     ),
 )]
 pub(super) async fn endpoints(
@@ -94,6 +95,10 @@ pub(super) async fn endpoints(
     let read_point = ReadPoint { revision, freshness };
     if version == version_info {
         return Ok(with_read_headers(read_point, StatusCode::NOT_MODIFIED.into_response()));
+    }
+    // Envoy polls the nodes in turn, so it may have newer endpoints from another.
+    if !version_info.is_empty() && envoy.node.stale_for().is_some() {
+        return Err(rollcall_node::Error::from(StreamEnd::NoLeader).into());
     }
     let mut text = format!(r#"{{"version_info":"{version}","type_url":"{ENDPOINTS}","resources":["#).into_bytes();
     for (n, (name, endpoints)) in found.iter().enumerate() {

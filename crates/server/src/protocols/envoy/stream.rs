@@ -35,6 +35,9 @@ const COLLECTION: Duration = Duration::from_millis(100);
 /// A wait for changes ends after this time, and another one begins.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
 
+/// How often a stream that holds its endpoints back looks whether the node has a leader again.
+const LEADER_INTERVAL: Duration = Duration::from_secs(1);
+
 static SESSIONS: WorkKind = WorkKind::new();
 
 /// The types that a method serves.
@@ -83,6 +86,7 @@ pub(super) async fn serve<M: ClientMessage>(
         subscriptions: BTreeMap::new(),
         watched: BTreeMap::new(),
         collected_at: None,
+        brought: None,
     };
     let parts = (Box::new(session), VecDeque::<Bytes>::new());
     Ok(grpc_response(stream::try_unfold(parts, |(mut session, mut parts)| async move {
@@ -117,6 +121,8 @@ struct Session {
     watched: BTreeMap<String, WatchedName>,
     /// When the client gets the changes that the node collects. None if there are none.
     collected_at: Option<Instant>,
+    /// The version of the endpoints that the client has from an earlier stream, until this one sends or adds some.
+    brought: Option<String>,
 }
 
 struct WatchedName {
@@ -152,8 +158,10 @@ impl Session {
                     self.collected_at.get_or_insert_with(|| Instant::now() + COLLECTION);
                 }
                 () = wait_until(self.collected_at) => {
-                    self.collected_at = None;
-                    return Ok(ResourceType::Endpoints);
+                    self.collected_at = self.may_be_behind_client().then(|| Instant::now() + LEADER_INTERVAL);
+                    if self.collected_at.is_none() {
+                        return Ok(ResourceType::Endpoints);
+                    }
                 }
             }
         }
@@ -176,6 +184,7 @@ impl Session {
             let (client, reason) = (&self.client, shortened(reason));
             tracing::warn!(client, ?requested, reason, untold, "an xDS client rejected a response");
         }
+        let is_first = !self.subscriptions.contains_key(&requested);
         let subscription = self.subscriptions.entry(requested).or_default();
         let confirms_endpoints = requested == ResourceType::Endpoints && request.rejection.is_none();
         let asks_again = !self.is_delta && confirms_endpoints && subscription.confirm(&request.nonce);
@@ -186,6 +195,7 @@ impl Session {
             return Err(Status::resource_exhausted(format!("a stream has at most {NAMES_MAX} names of each type")));
         }
         if requested == ResourceType::Endpoints {
+            self.brought = request.version.filter(|_| is_first);
             self.watch_names().map_err(grpc_status)?;
         }
         Ok(Some(requested))
@@ -218,15 +228,27 @@ impl Session {
             ResourceType::Cluster => self.derive(changed, resource::cluster),
             ResourceType::Endpoints => self.find_endpoints().await?,
         };
+        if changed == ResourceType::Endpoints {
+            if self.may_be_behind_client() && self.brought != Some(joint_version(&present)) {
+                self.watched.values_mut().for_each(|name| name.wait = None);
+                self.collected_at = Some(Instant::now() + LEADER_INTERVAL);
+                return Ok(None);
+            }
+            self.brought = None;
+        }
         let Some(subscription) = self.subscriptions.get_mut(&changed) else { return Ok(None) };
         let Some(resources) = subscription.respond(present, self.is_delta) else { return Ok(None) };
-        let versions = resources.iter().map(|resource| (resource.name.as_str(), resource.version.as_str()));
         let head = ResponseHead {
-            version: version_of_all(versions),
+            version: joint_version(&resources),
             type_url: changed.url().to_owned(),
             nonce: subscription.nonce(),
         };
         Ok(Some(encode_response(&head, resources, self.is_delta)))
+    }
+
+    /// Without a quorum, clients go from node to node. One that was cut off earlier must not take them back in time.
+    fn may_be_behind_client(&self) -> bool {
+        self.brought.is_some() && self.envoy.node.stale_for().is_some()
     }
 
     /// Makes the resources that depend on their names only.
@@ -273,6 +295,10 @@ impl Session {
         }
         Ok(present)
     }
+}
+
+fn joint_version(resources: &[Resource]) -> String {
+    version_of_all(resources.iter().map(|resource| (resource.name.as_str(), resource.version.as_str())))
 }
 
 fn wait_for_change(node: &Node, connection: &Arc<WatchConnection>, query: &EndpointQuery, after: Revision) -> Wait {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::message::{DeltaDiscoveryRequest, DiscoveryRequest, Resource};
+use super::version_of_all;
 
 /// The name for all resources of a type. Clients that use it ask for no resource by name.
 const ALL: &str = "*";
@@ -21,6 +22,8 @@ pub(super) struct Request {
     /// Why the client rejected that response.
     pub(super) rejection: Option<String>,
     pub(super) names: Names,
+    /// That of all resources which the client has. None if it lacks one.
+    pub(super) version: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,20 +39,25 @@ pub(super) enum Names {
 
 impl From<DiscoveryRequest> for Request {
     fn from(request: DiscoveryRequest) -> Self {
-        let DiscoveryRequest { node, resource_names, type_url, response_nonce, error_detail } = request;
+        let DiscoveryRequest { version_info, node, resource_names, type_url, response_nonce, error_detail } = request;
         Self {
             client: node.map(|node| node.id),
             type_url,
             nonce: response_nonce,
             rejection: error_detail.map(|error| error.message),
             names: Names::All(resource_names),
+            version: Some(version_info).filter(|version| !version.is_empty()),
         }
     }
 }
 
 impl From<DeltaDiscoveryRequest> for Request {
     fn from(request: DeltaDiscoveryRequest) -> Self {
+        let known = &request.initial_resource_versions;
+        let names = request.resource_names_subscribe.iter();
+        let versions: Option<BTreeMap<_, _>> = names.map(|name| Some((&**name, &**known.get(name)?))).collect();
         Self {
+            version: versions.map(|versions| version_of_all(versions.into_iter())),
             client: request.node.map(|node| node.id),
             type_url: request.type_url,
             nonce: request.response_nonce,
