@@ -19,14 +19,14 @@ impl SigningKey {
         Self(name.to_owned(), EncodingKey::from_ec_der(&rcgen::KeyPair::generate().expect("a key").serialize_der()))
     }
 
-    /// A token that is valid for a year.
+    /// A token that is valid for a year, and so through any jump of a node's clock.
     pub fn sign(&self, mut claims: Value) -> String {
         claims["exp"] = (jsonwebtoken::get_current_timestamp() + 365 * 86_400).into();
         let header = Header { kid: Some(self.0.clone()), ..Header::new(Algorithm::ES256) };
         jsonwebtoken::encode(&header, &claims, &self.1).expect("a token")
     }
 
-    fn public(&self) -> Jwk {
+    pub(crate) fn public(&self) -> Jwk {
         let mut key = Jwk::from_encoding_key(&self.1, Algorithm::ES256).expect("a public key");
         key.common.key_id = Some(self.0.clone());
         key
@@ -51,8 +51,8 @@ struct Shared {
 }
 
 impl KeyServer {
-    pub async fn start(host: &str, keys: &[&SigningKey]) -> Self {
-        let listener = TcpListener::bind((host, 0)).await.expect("a port");
+    pub async fn start(keys: &[&SigningKey]) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("http://{}/keys", listener.local_addr().expect("an address"));
         let shared = Arc::<Mutex<Shared>>::default();
         let served = shared.clone();

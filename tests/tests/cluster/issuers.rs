@@ -79,7 +79,7 @@ async fn rotate_and_restart(cluster: &mut Cluster, server: &KeyServer, [old, new
 #[tokio::test]
 async fn p18_keys_of_an_issuer_reach_every_node_and_survive_restarts() {
     let (old, new) = (SigningKey::new("old"), SigningKey::new("new"));
-    let server = KeyServer::start("127.0.0.1", &[&old]).await;
+    let server = KeyServer::start(&[&old]).await;
     let mut cluster = start_with_issuer(&server).await;
     rotate_and_restart(&mut cluster, &server, [&old, &new]).await;
     let doctor = output_of(&cluster, ["cluster", "doctor"]);
@@ -98,7 +98,7 @@ async fn p18_keys_of_an_issuer_reach_every_node_and_survive_restarts() {
 #[tokio::test]
 async fn p18_keys_of_the_setting_survive_restarts_and_count_only_for_their_url() {
     let (old, new) = (SigningKey::new("old"), SigningKey::new("new"));
-    let server = KeyServer::start("127.0.0.1", &[&old]).await;
+    let server = KeyServer::start(&[&old]).await;
     let mut cluster = start(&["--snapshot-entries", "2"]).await;
     cluster.nodes.iter_mut().for_each(|node| node.set_variable("ROLLCALL_JWT_JWKS_URL", Some(&server.url)));
     restart(&mut cluster).await;
@@ -115,7 +115,7 @@ async fn p18_keys_of_the_setting_survive_restarts_and_count_only_for_their_url()
 #[tokio::test]
 async fn slow_fetch_counts_unless_a_later_one_has_overtaken_it() {
     let [first, withdrawn, last] = ["first", "withdrawn", "last"].map(SigningKey::new);
-    let server = KeyServer::start("127.0.0.1", &[&first]).await;
+    let server = KeyServer::start(&[&first]).await;
     let cluster = start_with_issuer(&server).await;
     // Each node's own first fetch ends before one is held.
     for node in &cluster.nodes {
