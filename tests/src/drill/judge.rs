@@ -131,13 +131,21 @@ impl Judge<'_> {
     /// `last` is when the cluster last had the instance.
     fn deadline(&self, instance: &Instance, since: Ms, allowed_ms: Ms, last: &Span) -> Ms {
         let mut pauses = self.outages.clone();
+        if instance.kind.checker == Checker::Nodes {
+            // A check can move whenever a node leaves or returns, and then counts its failures from zero.
+            let faults = self.record.plays.iter().filter(|play| !play.nodes.is_empty()).map(|play| &play.span);
+            let moves = self.stale.iter().flatten().chain(faults).flat_map(|span| [span.start, span.end]);
+            pauses.extend(moves.map(|at| at..at));
+        }
         for Play { scene, span, .. } in &self.record.plays {
             if scene.has(Effect::Protects)
                 || (scene.has(Effect::StopsChecks) && instance.kind.checker == Checker::Nodes)
             {
                 pauses.push(span.clone());
             }
-            if (scene.has(Effect::HoldsRequests) || scene.has(Effect::CutsPeers)) && span.contains(&since) {
+            if (scene.has(Effect::HoldsRequests) || scene.has(Effect::CutsPeers))
+                && (span.start - GAP_MS..span.end).contains(&since)
+            {
                 // A late request renews the lease, or brings the instance back. TCP doubles its pauses meanwhile.
                 let start = if last.start > since { since } else { span.end };
                 pauses.push(start..span.end + (span.end - span.start));

@@ -99,9 +99,9 @@ pub static KINDS: &[Kind] = &[
         ..checked("Consul HTTP", |agent| agent.consul_http().boxed())
     },
     checked("renews", |agent| agent.renews().boxed()),
-    // Two reads must fail, and each may take 10 s. A node that takes over counts from zero.
+    // Two reads must fail, and each may take 10 s.
     Kind {
-        offered_ms_max: TAKEOVER_MS + 3 * (TTL_MS / 3 + 10_000),
+        offered_ms_max: TAKEOVER_MS + 2 * (TTL_MS / 3 + 10_000),
         listed_ms_max: TTL_MS + REAP_MS,
         ..checked("MCP by address", |agent| agent.mcp().boxed())
     },

@@ -168,6 +168,8 @@ mod rules {
         leaves("kill", "JWT", 116).becomes(State::Offered, 130).becomes(State::Removed, 145).violates(late);
         leaves("no-quorum", "JWT", 153).stale(ALL).holds();
         leaves("no-quorum", "JWT", 154).stale(ALL).violates(late);
+        leaves("kill", "MCP by address", 177).holds();
+        leaves("kill", "MCP by address", 178).violates(&[Harm::DeadOffered]);
         leaves("protection", "JWT", 153).holds();
         leaves("checks-off", "renews", 153).holds();
         leaves("checks-off", "JWT", 153).violates(late);
