@@ -92,15 +92,17 @@ impl Verdict<'_> {
     fn table(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "| fault | runs | live hidden | live removed | dead offered, s | beyond the cluster, s: our clients | others |"
+            "| fault | runs | live hidden | live removed | live missed by a caller | dead offered, s | beyond the cluster, s: our clients | others |"
         )?;
-        writeln!(f, "|---|--:|--:|--:|--:|--:|--:|")?;
+        writeln!(f, "|---|--:|--:|--:|--:|--:|--:|--:|")?;
         let row = |play: &Play| if play.scene.inner.is_some() { "pairs" } else { play.scene.outer.name };
         for name in FAULTS.iter().map(|fault| fault.name).chain(["pairs"]) {
             let plays: Vec<usize> =
                 (0..self.figures.len()).filter(|play| row(&self.record.plays[*play]) == name).collect();
-            let [hidden, removed] = [Harm::Hidden, Harm::Removed].map(|harm| {
+            let columns = [(Harm::Hidden, false), (Harm::Removed, false), (Harm::Hidden, true)];
+            let [hidden, removed, missed] = columns.map(|(harm, by_caller)| {
                 let findings = self.findings.iter().filter(|it| it.harm == harm && plays.contains(&it.play));
+                let findings = findings.filter(|it| it.observer.is_some() == by_caller);
                 findings.map(|it| (it.play, it.port)).collect::<BTreeSet<_>>().len()
             });
             let longest = |figure: fn(&Figures) -> Ms| {
@@ -109,7 +111,11 @@ impl Verdict<'_> {
             if let [Some(dead), Some(ours), Some(others)] =
                 [longest(|it| it.dead_ms), longest(|it| it.beyond_by_ours_ms), longest(|it| it.beyond_ms)]
             {
-                writeln!(f, "| {name} | {} | {hidden} | {removed} | {dead} | {ours} | {others} |", plays.len())?;
+                writeln!(
+                    f,
+                    "| {name} | {} | {hidden} | {removed} | {missed} | {dead} | {ours} | {others} |",
+                    plays.len()
+                )?;
             }
         }
         Ok(())

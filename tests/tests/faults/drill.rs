@@ -266,7 +266,7 @@ mod rules {
     fn verdict_has_figures_and_violations() {
         let text =
             judge(&outdated("command line", 120).offered("Eureka", 0).becomes(State::Removed, 110).0).to_string();
-        assert!(text.contains("| cut-from-peers | 1 | 0 | 1 | 30 | 19 | 0 |"), "{text}");
+        assert!(text.contains("| cut-from-peers | 1 | 0 | 1 | 0 | 30 | 19 | 0 |"), "{text}");
         assert!(
             text.contains(
                 "01:50 cut-from-peers at node 1: the cluster removed a live instance (P5, P18): 1 × Eureka"
