@@ -6,5 +6,7 @@ import sys
 from rollcall_client import Client
 
 instance, service, url, ttl_ms = sys.argv[1:]
-with Client() as client, client.register(service, url, id=instance, ttl=int(ttl_ms) / 1000, visibility="internal"):
+ttl = int(ttl_ms) / 1000
+# A call that waits gives up during an outage, and its registration may still be applied.
+with Client() as client, client.register(service, url, id=instance, ttl=ttl, visibility="internal", wait=False):
     signal.pause()
