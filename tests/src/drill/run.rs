@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use super::faults::{DEADLINE, OPEN_FILES, Stage};
 use super::fleet::{Fleet, Group};
 use super::issuer::{self, Issuer};
-use super::judge::unproved;
+use super::judge::{judge, unproved};
 use super::observers::start_proxies;
 use super::record::{Ms, NODES, Play, Record, State};
 use super::reference::{follow_cluster, notice_stalls};
@@ -65,6 +65,10 @@ pub fn run(plan: &Plan, seed: u64, progress: &mut impl Write) -> Result<Record, 
         let mut record = world.record().clone();
         if ended.is_err() {
             record.failures.push("the run broke off: see the panic above".to_owned());
+        }
+        if !judge(&record).passed() {
+            let _ =
+                writeln!(progress, "The logs of nodes, agents and callers stay in {}", directory.keep().display());
         }
         record
     }))
@@ -139,6 +143,9 @@ impl Drill {
             }
         }
         self.wait_for_none(|record| [unproved(record), unready(record, [&steady, &doomed])].concat()).await;
+        for (number, node) in (1..).zip(&self.stage.testbed.cluster.nodes) {
+            std::fs::write(world.directory.join(format!("node-{number}.log")), node.log()).expect("a writable file");
+        }
     }
 
     async fn play(&mut self, scene: Scene, nodes: &[Vec<usize>; 2], progress: &mut impl Write) {

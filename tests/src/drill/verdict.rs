@@ -139,8 +139,11 @@ impl Verdict<'_> {
                 write!(f, "- {time} {play}: {} {}", observer.unwrap_or("the cluster"), harm.text())?;
                 let instances: Vec<_> =
                     BTreeSet::from_iter(findings.iter().filter_map(|it| it.kind.zip(it.port))).into_iter().collect();
-                let kinds =
-                    instances.chunk_by(|a, b| a.0 == b.0).map(|same| format!("{} × {}", same.len(), same[0].0));
+                let kinds = instances.chunk_by(|a, b| a.0 == b.0).map(|same| match observer {
+                    Some(_) => format!("{} × {}", same.len(), same[0].0),
+                    // The ports lead to the agents' logs.
+                    None => format!("{} {:?}", same[0].0, Vec::from_iter(same.iter().map(|(_, port)| port))),
+                });
                 let details = kinds.chain(findings[0].error.clone()).collect::<Vec<_>>().join(", ");
                 writeln!(f, "{}{details}", if details.is_empty() { "" } else { ": " })?;
             }

@@ -269,7 +269,7 @@ mod rules {
         assert!(text.contains("| cut-from-peers | 1 | 0 | 1 | 0 | 30 | 19 | 0 |"), "{text}");
         assert!(
             text.contains(
-                "01:50 cut-from-peers at node 1: the cluster removed a live instance (P5, P18): 1 × Eureka"
+                "01:50 cut-from-peers at node 1: the cluster removed a live instance (P5, P18): Eureka [2]"
             ),
             "{text}"
         );
