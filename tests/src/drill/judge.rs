@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::faults::{Effect, Target};
 use super::kinds::Checker;
 use super::record::{Caller, Instance, Look, Ms, NODES, Offer, Play, Port, Record, Span, State};
-use super::verdict::{Figures, Finding, Harm, Standing, Verdict};
+use super::verdict::{Figures, Finding, Harm, Standing, Verdict, heading};
 use super::{KINDS, KNOWN_FAILURES, OBSERVERS};
 
 /// P19: how long a caller may differ from the cluster. It may also be without an answer or a warning for so long.
@@ -48,6 +48,12 @@ pub fn judge(record: &Record) -> Verdict<'_> {
     if record.plays.is_empty() {
         verdict.failures.push("no fault was played".to_owned());
         return verdict;
+    }
+    // Outages excuse much, so one faulty node must not cause a long one.
+    for play in record.plays.iter().filter(|play| play.nodes.len() <= 1) {
+        if overlap(&judge.outages, &play.span) - overlap(&judge.stalls, &play.span) > LAG_MS_MAX {
+            verdict.failures.push(format!("{} left the cluster without a leader for 15 s", heading(play)));
+        }
     }
     for (port, instance) in &record.instances {
         judge.live_instance(*port, instance, &mut verdict);
@@ -248,9 +254,10 @@ impl Judge<'_> {
                 && by_cluster.is_some_and(|kind| known.cases.contains(&(kind.name, harm)))
         });
         let is_pair_of_nodes = scene.inner.is_some() && scene.outer.target != Target::NoNode && nodes.len() > 1;
-        // P14 always holds, and P5 does if two nodes are out.
+        // P14 always holds, and all that is promised without a quorum does if two nodes are out.
         let still_holds = harm == Harm::Denied
-            || (harm == Harm::Removed && scene.faults().all(|fault| fault.has(Effect::TakesOut)));
+            || (matches!(harm, Harm::Removed | Harm::NoWarning | Harm::NoAnswer)
+                && scene.faults().all(|fault| fault.has(Effect::TakesOut)));
         let is_loss = by_cluster.is_some() && matches!(harm, Harm::Hidden | Harm::Removed);
         let standing = if (is_pair_of_nodes || scene.has(Effect::LosesPackets)) && !still_holds {
             Standing::Counted("two faulty nodes")

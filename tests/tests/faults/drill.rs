@@ -73,6 +73,7 @@ mod rules {
 
         /// These nodes have no leader during the fault.
         fn stale(mut self, nodes: &[usize]) -> Self {
+            self.0.plays[0].nodes.extend(nodes);
             for node in nodes {
                 self.0.pulses[*node][100..130].iter_mut().for_each(|pulse| pulse.staleness_ms = pulse.at - 100_000);
             }
@@ -260,6 +261,13 @@ mod rules {
         record.callers.retain(|caller| caller.observer.name != "xDS");
         assert_eq!(judge(&record).failures, ["no instance of JWT came and went", "xDS saw no change"]);
         assert!(!judge(&record).passed());
+    }
+
+    #[test]
+    fn long_outage_by_one_faulty_node_fails_the_run() {
+        let mut record = case("kill", &[0]).stale(ALL).complete().0;
+        record.plays[0].nodes = [0].into();
+        assert_eq!(judge(&record).failures, ["kill at node 1 left the cluster without a leader for 15 s"]);
     }
 
     #[test]
