@@ -126,6 +126,12 @@ def test_p19_lookups_at_the_same_time_all_move_and_share_one_probe(node: Make) -
     assert (asyncio.run(program()), good.probes) == ({"new"}, 1)
 
 
+@pytest.mark.parametrize(("epoch", "expected"), [(0, "own"), (1, "other")], ids=["founded by mistake", "restored"])
+def test_p14_only_a_restored_cluster_replaces_a_stale_one(node: Make, epoch: int, expected: str) -> None:
+    with client_of(node("own", 7, STALE), node("other", 9, epoch=epoch, cluster="c2")) as client:
+        assert ids(client) == [expected]
+
+
 def test_p19_stale_not_found_is_not_final(node: Make) -> None:
     with client_of(node("old", 7, STALE), node("new", 9)) as client:
         assert client.get("new").id == "new"

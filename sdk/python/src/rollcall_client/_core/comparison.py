@@ -79,7 +79,9 @@ class Comparison:
             self._found[endpoint] = answer
 
     def _current(self, own: Answer) -> list[Answer]:
-        current = [found for found in self._found.values() if found.is_current and found.endpoint != own.endpoint]
+        current = [
+            found for found in self._found.values() if found.is_current_for(own) and found.endpoint != own.endpoint
+        ]
         # Random, so that the clients of a stale node do not all move to the same one.
         return sorted(current, key=lambda found: (not is_same_cluster(found.cluster, own.cluster), random.random()))
 

@@ -240,7 +240,7 @@ class Nodes:
             answer = await self._try(endpoint, request, now + timeout, timeout / len(better))
             if answer is not None:
                 is_as_new = answer.stale_since is not None and answer.position >= own.position
-                if answer.is_current or is_as_new or answer.response.status_code == 410:
+                if answer.is_current_for(own) or is_as_new or answer.response.status_code == 410:
                     self._preferred = self._endpoints.index(endpoint)
                     return answer
                 await answer.response.aclose()

@@ -49,6 +49,12 @@ class Answer:
         """Whether a node has read its state for it, as also for a "not found"."""
         return self.is_current or self.stale_since is not None
 
+    def is_current_for(self, stale: "Answer") -> bool:
+        """A restore makes another cluster with a higher epoch. Any other may be one that a node founded by mistake."""
+        return self.is_current and (
+            is_same_cluster(self.cluster, stale.cluster) or self.position[0] > stale.position[0]
+        )
+
 
 def stale_since(staleness_ms: int | None) -> float | None:
     """When a node that reports this staleness last was current. None if it is not stale."""
