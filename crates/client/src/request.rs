@@ -155,15 +155,16 @@ impl Request {
     /// a revision as long as it may.
     fn first_wait(&self, timeout: Duration) -> Duration {
         // For these, a healthy node waits for other machines too.
-        let is_slow =
-            matches!(self.path.get(1).map(String::as_str), Some("cluster" | "sources" | "federation" | "alerts"))
-                || self.query.iter().any(|(name, _)| ["federated", "task"].contains(name));
+        let is_slow = matches!(
+            self.path.get(1).map(String::as_str),
+            Some("cluster" | "sources" | "federation" | "alerts" | "issuers")
+        ) || self.query.iter().any(|(name, _)| ["federated", "task"].contains(name));
         match self.repeat {
             _ if is_slow => timeout,
             _ if self.method == Method::GET => REVISION_WAIT,
             // A write outlasts an ordinary failover.
             Repeat::Safe => STALE_AFTER,
-            Repeat::IfNotApplied => STALE_AFTER.min(timeout / 2),
+            Repeat::IfNotApplied => timeout / 2,
         }
     }
 

@@ -54,7 +54,7 @@ impl Failure {
 }
 
 /// A kind of response that a request can wait for.
-pub(crate) trait ResponseKind: Sized + Send {
+pub(crate) trait ResponseKind: Sized + Send + 'static {
     /// Reads as much as the request waits for.
     fn read(
         client: &Client,

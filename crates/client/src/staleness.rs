@@ -20,11 +20,14 @@ use crate::response::{Reply, ResponseKind};
 
 pub(crate) const STALE_AFTER: Duration = Duration::from_millis(STALE_AFTER_MS);
 
-/// How much longer than the stale node the others may take.
+/// How much longer than the stale node the others may take, unless a sixth of the timeout is more.
 pub(crate) const COMPARE_TIME: Duration = Duration::from_millis(1_500);
 
 /// How long lookups stay with a stale node after no other was better.
 const COMPARE_PAUSE: Duration = Duration::from_secs(5);
+
+/// Behind a load balancer, stale and current answers may alternate. That must not fill the log.
+const WARNING_PAUSE: Duration = Duration::from_secs(10);
 
 /// The state of the registry that a response shows.
 #[derive(Clone, Debug, Default)]
@@ -120,6 +123,8 @@ impl fmt::Debug for Listener {
 #[derive(Debug)]
 pub(crate) struct Staleness {
     fallback: Mutex<Option<Fallback>>,
+    /// When the listener last heard of stale data, and whether it has not heard of the end yet.
+    warned: Mutex<(Option<Instant>, bool)>,
     listener: Listener,
 }
 
@@ -133,7 +138,17 @@ struct Fallback {
 
 impl Staleness {
     pub(crate) fn new(listener: Listener) -> Self {
-        Self { fallback: Mutex::default(), listener }
+        Self { fallback: Mutex::default(), warned: Mutex::default(), listener }
+    }
+
+    /// Whether the listener must hear that the data has become stale, or current.
+    fn take_news(&self, is_stale: bool) -> bool {
+        let (at, stands) = &mut *self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_news = is_stale != *stands && (!is_stale || at.is_none_or(|at| at.elapsed() >= WARNING_PAUSE));
+        if is_news {
+            (*at, *stands) = (is_stale.then(Instant::now).or(*at), is_stale);
+        }
+        is_news
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Fallback>> {
@@ -164,8 +179,8 @@ impl Client {
         self.endpoints().prefer(endpoint);
         let (known, staleness) = (self.known_staleness(), Some(staleness).filter(|age| *age > STALE_AFTER));
         let fallback = staleness.map(|age| Fallback { endpoint, age: Age::new(age), compared_at: Instant::now() });
-        let before = std::mem::replace(&mut *known.lock(), fallback);
-        if before.is_some() != staleness.is_some() {
+        *known.lock() = fallback;
+        if known.take_news(staleness.is_some()) {
             (known.listener.0)(staleness);
         }
     }
@@ -178,10 +193,25 @@ impl Client {
         stale: &Shown,
         deadline: Instant,
     ) -> Reply<A> {
-        let timeout = reply.took + COMPARE_TIME;
+        let timeout = reply.took + COMPARE_TIME.max(self.timeout() / 6);
         let times = Times::new(timeout, deadline.min(Instant::now() + timeout));
         let replies = self.ask_all(&self.endpoints().except(reply.at), request, stale, times).await;
-        best(replies, stale).filter(|other| rank(other, stale) > rank(&reply, stale)).unwrap_or(reply)
+        let slow = replies.iter().filter(|other| other.shown().is_none() && other.took >= COMPARE_TIME);
+        let slow: Vec<_> = slow.map(|other| other.at).collect();
+        let best = best(replies, stale).filter(|other| rank(other, stale) > rank(&reply, stale)).unwrap_or(reply);
+        if !slow.is_empty() && best.shown().is_some_and(|shown| shown.is_stale()) {
+            tokio::spawn(self.clone().ask_slow::<A>(slow, request.clone(), stale.clone()));
+        }
+        best
+    }
+
+    /// Gives endpoints the whole timeout, while no caller waits. If one is current, the next lookup goes there.
+    async fn ask_slow<A: ResponseKind>(self, endpoints: Vec<usize>, request: Request, stale: Shown) {
+        let times = Times::new(self.timeout(), Instant::now() + self.timeout());
+        let last = self.ask_all::<A>(&endpoints, &request, &stale, times).await.pop();
+        if let Some(reply) = last.filter(|reply| reply.shown().is_some_and(|shown| shown.is_current_for(&stale))) {
+            self.endpoints().prefer(reply.at);
+        }
     }
 
     /// Sends a read to these endpoints at the same time. Returns their replies up to the first current one.

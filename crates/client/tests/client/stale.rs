@@ -65,6 +65,29 @@ async fn p19_lookup_finds_the_current_node_behind_a_frozen_one_and_stays_there()
 }
 
 #[tokio::test]
+async fn p19_node_that_was_too_slow_for_a_comparison_gets_more_time_afterwards() {
+    let stale = answering("old", [1, 0, 7, STALE]).await;
+    let slow = Stub::start(|_, before| if before == 0 { Reaction::Hang } else { answer("new", [1, 0, 9, 0]) }).await;
+    let client = Client::builder().endpoints([&stale.endpoint, &slow.endpoint]).build().expect("a client");
+    assert_eq!(get(&client).await, "old");
+    slow.until(|seen| seen.len() == 2).await;
+    while get(&client).await != "new" {}
+}
+
+#[tokio::test]
+async fn alternating_answers_of_a_load_balancer_warn_rarely() {
+    let (told, started) = (Arc::new(AtomicU64::new(0)), Instant::now());
+    let (balancer, tell) =
+        (Stub::start(|_, before| answer("a", [1, 0, 7, before as u64 % 2 * STALE])).await, told.clone());
+    let builder = Client::builder().endpoints([&balancer.endpoint]);
+    let client = builder.on_staleness(move |_| _ = tell.fetch_add(1, Ordering::SeqCst)).build().expect("a client");
+    for _ in 0..20 {
+        get(&client).await;
+    }
+    assert!((2..=2 + started.elapsed().as_secs() / 5).contains(&told.load(Ordering::SeqCst)));
+}
+
+#[tokio::test]
 async fn p19_lookup_takes_the_newest_answer_of_its_cluster() {
     let cases = [
         ([1, 2, 3, STALE], "other"),
@@ -95,7 +118,7 @@ async fn p19_client_with_only_stale_nodes_says_so_once_and_compares_rarely() {
     for _ in 0..10 {
         assert_eq!(get(&client).await, "first");
     }
-    assert!(frozen.seen().len() as u64 <= 1 + started.elapsed().as_secs() / 5);
+    assert!(frozen.seen().len() as u64 <= 2 * (1 + started.elapsed().as_secs() / 5));
     assert!(client.staleness() > age);
 
     staleness.store(0, Ordering::SeqCst);
@@ -116,7 +139,7 @@ async fn p19_node_may_hold_a_request_for_long_only_after_all_were_asked() {
     get(&client(&[&cut_off.endpoint, &late.endpoint])).await;
     let seen = cut_off.seen();
     let waits: Vec<u64> = seen.iter().filter_map(|it| it.header("x-request-timeout-ms")?.parse().ok()).collect();
-    assert!(matches!(waits[..], [1_000, 3_000, 1_000, 3_001..=60_000]), "{waits:?}");
+    assert!(matches!(waits[..], [1_000, 3_001..=60_000, 1_000, 3_001..=60_000]), "{waits:?}");
 }
 
 #[tokio::test]
