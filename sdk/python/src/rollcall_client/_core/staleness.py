@@ -50,7 +50,7 @@ class Answer:
         return self.is_current or self.stale_since is not None
 
     def is_current_for(self, stale: "Answer") -> bool:
-        """A restore makes another cluster with a higher epoch. Any other may be one that a node founded by mistake."""
+        """A restore makes another cluster with a higher epoch. A node may have founded any other by mistake."""
         return self.is_current and (
             is_same_cluster(self.cluster, stale.cluster) or self.position[0] > stale.position[0]
         )
