@@ -422,7 +422,8 @@ mod tests {
         let by = [8, 5, b'j', b'w', b't', b':', b'p', 0, 1, b't'];
         for before in [&[][..], &by[..]] {
             let forms = (0..).map(|number| [before, &[number]].concat());
-            let known: Vec<_> = forms.take_while(|form| !read(form).unwrap_err().contains("variant index")).collect();
+            let known: Vec<_> =
+                forms.take_while(|form| !read(form).is_err_and(|error| error.contains("variant index"))).collect();
             assert!(known.len() > 8, "{known:?}");
             for form in known {
                 assert!(stored.iter().any(|stored| stored.starts_with(&form)), "no sample has the form {form:?}");

@@ -11,7 +11,9 @@ const OUTAGE: Duration = Duration::from_secs(5);
 /// How much of its TTL a lease has used before an outage.
 const USED_MS: u64 = 4_000;
 
+/// The status has the time of the last log entry, so this writes one.
 async fn cluster_time(api: &Api) -> u64 {
+    api.register("clock", 3_600_000).await;
     wait_until("the node has a status", DEADLINE, || async { api.status().await?["cluster_time_ms"].as_u64() }).await
 }
 
@@ -21,8 +23,6 @@ async fn use_some_ttl(api: &Api) -> u64 {
         Some(cluster_time(api).await).filter(|now| *now >= until)
     })
     .await;
-    // Only the log knows the time after a restart of all nodes.
-    api.register("clock", 3_600_000).await;
     until
 }
 

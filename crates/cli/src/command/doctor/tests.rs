@@ -153,11 +153,11 @@ fn quorum_on_one_machine_or_in_one_zone_is_found() {
     // Without metrics, the addresses say it. A cluster on loopback is a trial.
     let mut facts = healthy();
     facts.nodes.clear();
-    expect(&facts, &[]);
+    expect(&facts, &[(Critical, "no_node_checked", &[])]);
     for member in &mut facts.cluster.status.members {
         member.peer_address = format!("127.0.0.1:79{}1", member.node_id);
     }
-    expect(&facts, &[(Advice, "quorum_on_one_machine", &[1, 2, 3])]);
+    expect(&facts, &[(Critical, "no_node_checked", &[]), (Advice, "quorum_on_one_machine", &[1, 2, 3])]);
 }
 
 #[test]
