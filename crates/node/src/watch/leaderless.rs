@@ -1,7 +1,7 @@
 //! Ends the streams of a node without a leader, for clients that cannot compare nodes: they then try another one.
 //!
-//! The node cannot tell whether it is cut off or the quorum is gone. So it accepts new streams, and ends those in a later
-//! round. Without a quorum all nodes do that, and they must not overload each other.
+//! The node cannot tell whether it is cut off or the quorum is gone. So it accepts new streams, and ends those in a
+//! later round. Without a quorum all nodes do that, and they must not overload each other.
 
 use std::time::Duration;
 
