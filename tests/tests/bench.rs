@@ -160,7 +160,7 @@ async fn plan_is_calibrated_and_checked(cluster: &Cluster) {
     let load = [&load[..], &["--duration", "1s"]].concat();
     let calibrate = format!("--calibrate={file}");
     let calibrate = [&load[..], &[calibrate.as_str()]].concat();
-    let plan = wait_until("the costs are measured", CALIBRATION_DEADLINE, || async {
+    let plan = wait_until("each cost is measured above zero", CALIBRATION_DEADLINE, || async {
         let Output { status, stdout, stderr } = run(cluster, "plan", &calibrate).await;
         let error = String::from_utf8_lossy(&stderr);
         // On a busy machine, such short measurements can contradict each other. The program then gives no plan.
@@ -168,14 +168,13 @@ async fn plan_is_calibrated_and_checked(cluster: &Cluster) {
             return None;
         }
         assert!(status.success(), "{error}");
-        Some(serde_json::from_slice::<Value>(&stdout).expect("the plan is JSON"))
+        let plan: Value = serde_json::from_slice(&stdout).expect("the plan is JSON");
+        // Noise can also hide a cost, which is a difference of measurements.
+        let costs = ["entry", "heartbeat", "registration", "lookup", "event"].map(|part| &plan["costs"][part]);
+        let has_all = costs.iter().all(|cost| number(&cost["node_us"]) + number(&cost["client_us"]) > 0.0);
+        has_all.then_some(plan)
     })
     .await;
-    for part in ["entry", "heartbeat", "registration", "lookup", "event"] {
-        let cost = &plan["costs"][part];
-        assert!(number(&cost["node_us"]) + number(&cost["client_us"]) > 0.0, "{part}: {plan:#}");
-    }
-
     assert!(number(&plan["costs"]["fleet"]["document_bytes"]) > 500.0, "{plan:#}");
 
     // The exit code depends on how busy the machine is.
