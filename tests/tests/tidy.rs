@@ -12,6 +12,8 @@ const CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("rollcall-api", &[]),
     ("rollcall-signature", &[]),
     ("rollcall-names", &[]),
+    ("rollcall-limiter", &[]),
+    ("rollcall-check", &["rollcall-api", "rollcall-limiter", "rollcall-names", "rollcall-registry"]),
     ("rollcall-agents", &["rollcall-api"]),
     ("rollcall-mdns", &[]),
     ("rollcall-text-file", &[]),
@@ -20,6 +22,8 @@ const CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
         "rollcall-node",
         &[
             "rollcall-api",
+            "rollcall-check",
+            "rollcall-limiter",
             "rollcall-names",
             "rollcall-net",
             "rollcall-registry",
@@ -32,6 +36,7 @@ const CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
         &[
             "rollcall-agents",
             "rollcall-api",
+            "rollcall-limiter",
             "rollcall-mdns",
             "rollcall-names",
             "rollcall-net",
@@ -46,7 +51,7 @@ const CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("rollcall-template", &["rollcall-client", "rollcall-text-file"]),
     (
         "rollcall-sync",
-        &["rollcall-agents", "rollcall-client", "rollcall-node", "rollcall-registry", "rollcall-text-file"],
+        &["rollcall-agents", "rollcall-check", "rollcall-client", "rollcall-registry", "rollcall-text-file"],
     ),
     ("rollcall-bench", &["rollcall-api", "rollcall-text-file"]),
     ("rollcall-sim", &["rollcall-registry", "rollcall-replica"]),
@@ -79,7 +84,7 @@ const RESTRICTED_LIBRARIES: &[(&str, &[&str])] = &[
     ("mdns-sd", &["rollcall-mdns"]),
     ("rmcp", &["rollcall-agents", "rollcall-server"]),
     ("utoipa", &["rollcall-api", "rollcall-server"]),
-    ("tonic", &["rollcall-node", "rollcall-server", "rollcall-tests"]),
+    ("tonic", &["rollcall-check", "rollcall-server", "rollcall-tests"]),
     ("prometheus-client", &["rollcall-net", "rollcall-node", "rollcall-server"]),
     ("opentelemetry", &["rollcall-server", "rollcall-tests"]),
     ("opentelemetry_sdk", &["rollcall-server"]),

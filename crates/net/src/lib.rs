@@ -19,7 +19,7 @@
 //! | [`client_stream`] | lets a watch feed write to a connection without waking its HTTP task |
 //! | [`port`] | binds further ports, for protocols such as DNS |
 //! | [`peer`] | requests and snapshots between nodes, over connections that are kept open |
-//! | [`outbound`] | decides which addresses a node may connect to on a client's request |
+//! | [`outbound`] | makes HTTP clients for the services that an operator configures |
 //! | [`log_limit`] | limits log lines that outsiders can cause |
 
 pub mod address;

@@ -5,9 +5,9 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::{BoxFuture, FutureExt};
 use http::HeaderMap;
+use rollcall_check::addresses::Network;
 use rollcall_net::Warning;
 use rollcall_net::files::FileBudget;
-use rollcall_net::outbound::Network;
 use rollcall_net::tls::{ClientCertificate, Tls};
 use rollcall_registry::{Epoch, Scopes, SignatureMode, State, TenantId, Viewer, WallTime};
 use rollcall_replica::{Check, NodeId, PendingNode, Replica, SubmitError};

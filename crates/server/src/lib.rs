@@ -44,8 +44,8 @@ pub mod telemetry;
 pub use config::{Checks, Config, ConfigError, Settings};
 pub use probe::Probe;
 pub use protocols::soorma::run_schema_worker_if_asked;
-pub use rollcall_net::outbound::{Network, NetworkError};
 pub use rollcall_net::tls;
+pub use rollcall_node::checks::{Network, NetworkError};
 pub use rollcall_node::{
     ADMIN_TOKEN, JwtConfig, JwtConfigError, RESET_REQUEST, Secret, SetError, ShowToken, audit, cluster_of_backup,
     generate_token,

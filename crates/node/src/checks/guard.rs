@@ -15,12 +15,12 @@ use rollcall_registry::{ClusterTime, Command, Instance, LeaseId, LeaseSet, Tenan
 use tokio::task::{AbortHandle, JoinSet, yield_now};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::finding::Obstacle;
 use super::overdue::{CheckEnd, CheckedLeases, Decision, Due, lead_ms};
-use super::plan::Plan;
 use super::schedule::TICK_MS;
 use super::{READ_BATCH, SUBMIT_TIMEOUT, Shared};
 use crate::history::{HistoryCursor, Progress};
+use rollcall_check::finding::Obstacle;
+use rollcall_check::plan::Plan;
 
 /// How far expiry may go beyond the time of a decision. A lease that was not overdue then, or was not registered yet,
 /// lasts longer.

@@ -21,38 +21,36 @@
 //! use the same rules to read documents ([`fetch`]) and to resolve names ([`hosts`]). One named check also keeps a
 //! registration current: [`source`].
 
-mod attempt;
-mod dial;
 mod fetch;
-mod finding;
 mod follow;
-mod grpc;
 mod guard;
-mod headers;
 mod hosts;
-mod http;
-mod local;
 mod named;
 mod overdue;
-mod plan;
-mod probe;
 mod schedule;
 mod share;
 mod source;
-mod tcp;
-mod verdict;
 
 use std::collections::{HashSet, VecDeque};
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use rollcall_api::{CheckInfo, CheckObstacle, CheckResult, HealthCheck};
+pub use rollcall_check::addresses::{Network, NetworkError};
+use rollcall_check::dial::{Authorities, DialLimits, Dialer};
+use rollcall_check::finding::{self, Finding, Obstacle};
+use rollcall_check::plan::{self, Plan};
+pub use rollcall_check::{
+    CheckConfig, Connector, FetchError, HeaderError, INTERVAL_MS_MAX, INTERVAL_MS_MIN, Probe, ProbeHeaders,
+    ProbeMethod, RequestError, THRESHOLD_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN, TargetError, check_plain_url,
+    check_server_name, check_target, default_type, interval_ms,
+};
+use rollcall_check::{attempt, verdict};
 use rollcall_net::files::FileBudget;
 use rollcall_net::log_limit::LogLimiter;
-use rollcall_net::outbound::Network;
+use rollcall_net::tls;
 use rollcall_registry::{
     CheckScope, ClusterTime, Command, Instance, InstanceId, LeaseId, LeaseSet, Outcome, Subject, TenantChecks,
     TenantId, Verdict,
@@ -68,19 +66,8 @@ use crate::history::HistoryCursor;
 use crate::metrics::{CheckLabels, CheckMetrics};
 use crate::node::Node;
 use crate::time::{rfc3339, wall};
-use dial::{Dialer, Permits};
-pub use fetch::{Connector, FetchError, RequestError};
-use finding::{Finding, Obstacle};
 use guard::Guard;
-pub use headers::{HeaderError, ProbeHeaders};
 use hosts::Hosts;
-pub use local::{LocalProbe, LocalProber, LocalVerdict};
-use plan::Plan;
-pub use plan::{
-    INTERVAL_MS_MAX, INTERVAL_MS_MIN, THRESHOLD_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN, TargetError, check_plain_url,
-    check_target, default_type, interval_ms,
-};
-pub use probe::{Probe, ProbeMethod, check_server_name};
 use schedule::{Job, Origin, Schedule, TICK_MS};
 use share::{ProberTracker, Probers};
 use source::Follower;
@@ -107,14 +94,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// Checks that start later than this count as late.
 const LATE_TICKS: u64 = 1_000 / TICK_MS;
-
-/// A node's configuration for checks.
-#[derive(Clone, Debug)]
-pub struct CheckConfig {
-    pub enabled: bool,
-    pub allowed: Vec<Network>,
-    pub ca: Option<PathBuf>,
-}
 
 impl Node {
     /// Why this node may not make the check of this registration, as far as it knows before any connection. `url` is
@@ -151,8 +130,6 @@ struct Shared {
     fetches: Semaphore,
     fetch_log: LogLimiter,
     follower: OnceLock<Follower>,
-    /// Each read of a source holds its answers in memory.
-    source_reads: Permits,
     metrics: CheckMetrics,
     /// Whether some obsolete verdicts are left.
     must_retry_removals: AtomicBool,
@@ -196,10 +173,16 @@ impl Checker {
             // Until the guard knows the leases.
             replica.limit_expiry(ClusterTime(0));
         }
+        let ca = ca.map(|ca| -> Authorities {
+            Arc::new(move || {
+                tls::authorities(&ca).inspect_err(|error| tracing::warn!(%error, "cannot read check_ca")).ok()
+            })
+        });
+        let limits = DialLimits { lookups: files.lookups, further_attempts: files.further_attempts };
         Self(Arc::new(Shared {
             replica,
             enabled,
-            dialer: Dialer::new(&allowed, ca, &files),
+            dialer: Dialer::new(&allowed, ca, limits),
             hosts: Hosts::new(),
             probers: RwLock::new(Arc::new([])),
             is_ready: AtomicBool::new(false),
@@ -209,7 +192,6 @@ impl Checker {
             fetches: Semaphore::new(files.fetches),
             fetch_log: LogLimiter::default(),
             follower: OnceLock::new(),
-            source_reads: Permits::new(files.source_reads),
             metrics,
             must_retry_removals: AtomicBool::new(false),
             started_at: Instant::now(),
@@ -241,7 +223,7 @@ impl Checker {
             blocked = blocked.or_else(own);
             latest = schedule.latest(&key, instance.lease, name);
         }
-        let obstacle = blocked.filter(|_| !plan.is_strict).and_then(|(verdict, since)| {
+        let obstacle = blocked.filter(|_| plan.rigor != plan::Rigor::Strict).and_then(|(verdict, since)| {
             let (code, detail) = (verdict.as_str().to_owned(), finding::explain(verdict)?.to_owned());
             Some(CheckObstacle { code, detail, since })
         });

@@ -5,12 +5,12 @@
 use rollcall_registry::checks::SOURCE_CHECK;
 use rollcall_registry::{Check, CheckSource, CheckState, Command, HealthChange, Subject, TenantId, Verdict};
 
-use super::finding::{Finding, Obstacle};
-use super::headers::ProbeHeaders;
-use super::plan::Plan;
-use super::probe::Probe;
 use super::schedule::{Job, Origin, Recorded, Wanted};
 use super::{Progress, READ_BATCH, Shared};
+use rollcall_check::Probe;
+use rollcall_check::ProbeHeaders;
+use rollcall_check::finding::{Finding, Obstacle};
+use rollcall_check::plan::Plan;
 
 const NOT_RUN: &str = "the nodes do not run this check: checks are off for the nodes or the tenant";
 

@@ -9,12 +9,12 @@ use rollcall_registry::{LeaseId, Subject, TenantId, Verdict, WallTime};
 use slab::Slab;
 use smallvec::SmallVec;
 
-use super::finding::{Finding, Obstacle, round_score};
-use super::plan::Plan;
 use super::share;
-use super::verdict::Streak;
 use crate::api_types::to_api_verdict;
 use crate::time::rfc3339;
+use rollcall_check::finding::{Finding, Obstacle, round_score};
+use rollcall_check::plan::Plan;
+use rollcall_check::verdict::Streak;
 
 /// The precision of the schedule.
 pub(super) const TICK_MS: u64 = 100;
@@ -380,10 +380,10 @@ mod tests {
     use rollcall_api::CheckType;
     use rollcall_registry::InstanceId;
 
-    use super::super::finding::{Fault, PartKind};
-    use super::super::plan;
-    use super::super::verdict::Thresholds;
     use super::*;
+    use rollcall_check::finding::{Fault, PartKind};
+    use rollcall_check::plan;
+    use rollcall_check::verdict::Thresholds;
 
     const CONCURRENT_CHECKS_MAX: usize = 512;
     const TENANT_CHECKS_MAX: usize = tenant_checks_max(CONCURRENT_CHECKS_MAX);
@@ -406,8 +406,7 @@ mod tests {
             check_type: CheckType::Tcp,
             target: plan::Target { host, port: 1, tls: false, authority, path },
             endpoint: None,
-            is_plain: false,
-            is_strict: false,
+            rigor: plan::Rigor::Lenient,
             options: plan::Options::default(),
             service: "".into(),
             interval_ms: INTERVAL_MS,

@@ -20,17 +20,17 @@ use rollcall_registry::{
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::attempt::with_timeout;
-use super::fetch::{Connector, RequestError};
-use super::finding::{Failure, Fault, Finding, Obstacle, PartKind};
-use super::plan::{self, INTERVAL_MS_MIN, Plan, TIMEOUT_MS_MAX, Target};
 use super::schedule::{Job, Origin};
-use super::{Probe, ProbeHeaders, SUBMIT_TIMEOUT, Shared, http};
+use super::{Probe, ProbeHeaders, SUBMIT_TIMEOUT, Shared};
 use crate::audit::{self, AuditRecord};
 use crate::caller::Caller;
 use crate::error::Error;
 use crate::node::Node;
 use crate::scopes::{AliasReader, NameRule};
+use rollcall_check::attempt::{ms, with_timeout};
+use rollcall_check::finding::{Failure, Fault, Finding, Obstacle, PartKind};
+use rollcall_check::plan::{self, INTERVAL_MS_MIN, Plan, TIMEOUT_MS_MAX, Target};
+use rollcall_check::{Connector, RequestError};
 
 const INTERVAL_MS_MAX: u32 = 10_000;
 
@@ -172,14 +172,13 @@ impl Shared {
         let follower = self.follower.get().ok_or(Obstacle::Exhausted)?;
         // The plan of the job may be that of an earlier registration.
         let plan = spec.probe.plan(ProbeHeaders::default()).map_err(|_| Obstacle::Unresolved)?;
-        let _permits = self.source_reads.acquire(&instance.tenant).await;
         let started_at = Instant::now();
         let read = with_timeout(&plan, async {
             let connector = self.dialer.connector(&instance.tenant, &plan.target, plan.timeout_ms).await?;
             follower.reader.read(connector, &spec.source, instance).await.map_err(|error| error.0)
         });
         let read = read.await;
-        let response_ms = read.is_ok().then(|| http::ms(started_at.elapsed()));
+        let response_ms = read.is_ok().then(|| ms(started_at.elapsed()));
         let speaks_for_instance = spec.source.was_read && is_same_server(&plan.target, instance.registration().url);
         let failed = |result, fault| (if speaks_for_instance { result } else { Verdict::Healthy }, Err(fault));
         let (result, outcome) = match read {

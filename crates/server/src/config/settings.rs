@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rollcall_net::outbound::Network;
 use rollcall_node::Secret;
+use rollcall_node::checks::Network;
 use rollcall_registry::{AccessRole, TenantId};
 
 use super::words::{Checks, LogFormat, LogLevel, NodeRole, Signatures, WhenRemoved};

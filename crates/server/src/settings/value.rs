@@ -10,8 +10,8 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Command, ValueEnum};
 use jiff::{Span, SpanRelativeTo};
-use rollcall_net::outbound::Network;
 use rollcall_node::Secret;
+use rollcall_node::checks::Network;
 use rollcall_registry::{AccessRole, TenantId};
 use rollcall_text_file as text_file;
 

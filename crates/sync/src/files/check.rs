@@ -4,8 +4,8 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
+use rollcall_check::{LocalProbe, LocalProber};
 use rollcall_client::api::Status;
-use rollcall_node::checks::{LocalProbe, LocalProber};
 use rollcall_registry::Verdict;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncReadExt;

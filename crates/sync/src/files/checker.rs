@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use rollcall_check::{LocalProber, LocalVerdict};
 use rollcall_client::api::Status;
-use rollcall_node::checks::{LocalProber, LocalVerdict};
 use rollcall_registry::Verdict;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;

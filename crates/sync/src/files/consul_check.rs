@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use http::Method;
 use jiff::SignedDuration;
+use rollcall_check::{LocalProbe, Probe, ProbeHeaders, check_server_name};
 use rollcall_client::api::{Address, Host, Status};
-use rollcall_node::checks::{LocalProbe, Probe, ProbeHeaders, check_server_name};
 
 use super::check::{Check, Kind, Routine, Test};
 use super::tree::{Fault, Object};

@@ -5,10 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Method;
 use reqwest::Url as ParsedUrl;
+use rollcall_check::{INTERVAL_MS_MIN, LocalProbe, Probe, ProbeHeaders, TIMEOUT_MS_MIN, TargetError, default_type};
 use rollcall_client::api::{CheckType, HealthCheck, RegisterRequest, Status};
-use rollcall_node::checks::{
-    INTERVAL_MS_MIN, LocalProbe, Probe, ProbeHeaders, TIMEOUT_MS_MIN, TargetError, default_type,
-};
 use serde_json::{Map, Value, json};
 
 use super::check::{Check, Kind, Routine, Test};

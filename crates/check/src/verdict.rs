@@ -4,13 +4,13 @@ use rollcall_registry::Verdict;
 
 /// How many equal results in a row change a verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Thresholds {
-    pub(crate) passes: u32,
-    pub(crate) failures: u32,
+pub struct Thresholds {
+    pub passes: u32,
+    pub failures: u32,
     /// How many checks in a row that could not run.
-    pub(crate) obstacles: u32,
+    pub obstacles: u32,
     /// Whether these checks can find an error.
-    pub(crate) finds_errors: bool,
+    pub finds_errors: bool,
 }
 
 /// The same result several times in a row.
@@ -30,7 +30,7 @@ impl Repetition {
 
 /// The latest results of one instance at this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Streak {
+pub struct Streak {
     results: Option<Repetition>,
     /// How many results in a row were not healthy.
     failures: u32,
@@ -40,7 +40,7 @@ pub(super) struct Streak {
 
 impl Streak {
     /// Adds a result or an obstacle. An obstacle proves nothing, so the earlier results still count.
-    pub(super) fn add(&mut self, found: Verdict) {
+    pub fn add(&mut self, found: Verdict) {
         if found.is_obstacle() {
             self.obstacles = Repetition::extend(self.obstacles, found);
         } else {
@@ -50,12 +50,12 @@ impl Streak {
     }
 
     /// How many results in a row equal the last one.
-    pub(super) fn in_a_row(&self) -> u32 {
+    pub fn in_a_row(&self) -> u32 {
         self.results.map_or(0, |repetition| repetition.times)
     }
 
     /// Returns the new verdict if these results contradict the current one.
-    pub(super) fn verdict(&self, current: Option<Verdict>, needed: Thresholds) -> Option<Verdict> {
+    pub fn verdict(&self, current: Option<Verdict>, needed: Thresholds) -> Option<Verdict> {
         let Repetition { verdict, times } =
             self.obstacles.or(self.results).filter(|repetition| Some(repetition.verdict) != current)?;
         let is_enough = match verdict {

@@ -1,16 +1,16 @@
-//! Runs one check. Neither this nor what it calls needs a node or a registry's state.
+//! Runs one check.
 
 use std::time::Duration;
 
 use rollcall_api::CheckType;
 use rollcall_registry::{TenantId, Verdict};
 
-use super::dial::Dialer;
-use super::finding::{Failure, Fault, Finding, Obstacle, PartKind};
-use super::plan::Plan;
-use super::{grpc, http, tcp};
+use crate::dial::Dialer;
+use crate::finding::{Failure, Fault, Finding, Obstacle, PartKind};
+use crate::plan::{Plan, Rigor};
+use crate::{grpc, http, tcp};
 
-pub(super) async fn run(dialer: &Dialer, tenant: &TenantId, plan: &Plan) -> Result<Finding, Obstacle> {
+pub async fn run(dialer: &Dialer, tenant: &TenantId, plan: &Plan) -> Result<Finding, Obstacle> {
     let resolved = dialer.prepare(tenant, &plan.target, &plan.options, plan.timeout_ms).await?;
     let mut finding = match plan.check_type {
         CheckType::Http => http::check(plan, &resolved).await,
@@ -21,7 +21,7 @@ pub(super) async fn run(dialer: &Dialer, tenant: &TenantId, plan: &Plan) -> Resu
     if resolved.asks_for_certificate() && finding.is_cut_off() {
         return Err(Obstacle::NeedsCertificate);
     }
-    if plan.is_plain {
+    if plan.rigor != Rigor::Lenient {
         finding.result = plain_result(&finding);
     }
     Ok(finding)
@@ -39,8 +39,8 @@ fn plain_result(finding: &Finding) -> Verdict {
 
 /// A strict check that cannot run has failed: a container's name ends with the container. But a node that lacks file
 /// descriptors must not take its whole share out of service.
-pub(super) fn judge_obstacle(plan: &Plan, obstacle: Obstacle) -> Result<Finding, Obstacle> {
-    if !plan.is_strict || obstacle == Obstacle::Exhausted {
+pub fn judge_obstacle(plan: &Plan, obstacle: Obstacle) -> Result<Finding, Obstacle> {
+    if plan.rigor != Rigor::Strict || obstacle == Obstacle::Exhausted {
         return Err(obstacle);
     }
     let mut finding = Finding::new(&[(PartKind::Connectivity, Err(Fault::Blocked(obstacle.verdict())))], None);
@@ -49,19 +49,20 @@ pub(super) fn judge_obstacle(plan: &Plan, obstacle: Obstacle) -> Result<Finding,
 }
 
 /// Limits a request by the plan's timeout.
-pub(super) async fn with_timeout<T>(
-    plan: &Plan,
-    request: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
+pub async fn with_timeout<T>(plan: &Plan, request: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let timeout_ms = plan.timeout_ms;
     let answered = tokio::time::timeout(Duration::from_millis(timeout_ms.into()), request).await;
     answered.unwrap_or(Err(Fault::TimedOut { timeout_ms }.into()))
 }
 
+pub fn ms(duration: Duration) -> u32 {
+    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::{Probe, ProbeHeaders};
     use super::*;
+    use crate::{Probe, ProbeHeaders};
 
     #[test]
     fn plain_check_finds_errors() {
@@ -81,6 +82,6 @@ mod tests {
         let result = |plan: &Plan, obstacle| judge_obstacle(plan, obstacle).map(|finding| finding.result);
         assert_eq!(result(&strict, Obstacle::Unresolved), Ok(Verdict::Error));
         assert_eq!(result(&strict, Obstacle::Exhausted), Err(Obstacle::Exhausted));
-        assert_eq!(result(&Plan { is_strict: false, ..strict }, Obstacle::Unresolved), Err(Obstacle::Unresolved));
+        assert_eq!(result(&Plan { rigor: Rigor::Plain, ..strict }, Obstacle::Unresolved), Err(Obstacle::Unresolved));
     }
 }

@@ -3,8 +3,9 @@
 use std::fmt;
 
 use rollcall_api::CheckPart;
-use rollcall_net::outbound::BlockedAddress;
 use rollcall_registry::Verdict;
+
+use crate::addresses::BlockedAddress;
 
 /// If the instance gives no health answer, a score above this is healthy.
 const HEALTHY_ABOVE: f64 = 0.7;
@@ -16,7 +17,7 @@ const SLOW_MS: f64 = 5_000.0;
 
 /// Why a check could not run. It says nothing about the instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Obstacle {
+pub enum Obstacle {
     /// The name has no address, or no name server answered.
     Unresolved,
     Refused(BlockedAddress),
@@ -36,7 +37,7 @@ pub(super) enum Obstacle {
 
 impl Obstacle {
     /// The obstacle as the registry stores it.
-    pub(super) fn verdict(self) -> Verdict {
+    pub fn verdict(self) -> Verdict {
         match self {
             // The client that registered a name must not learn its internal address.
             Self::Unresolved | Self::Refused(_) | Self::NotNamed => Verdict::NoAddress,
@@ -47,7 +48,7 @@ impl Obstacle {
     }
 
     /// For the node's log.
-    pub(super) fn reason(self) -> &'static str {
+    pub fn reason(self) -> &'static str {
         match self {
             Self::Unresolved => "the name does not resolve",
             Self::Refused(BlockedAddress(kind)) => kind,
@@ -62,7 +63,7 @@ impl Obstacle {
 }
 
 /// For users: what the nodes lack, and which setting supplies it. None if the verdict is not an obstacle.
-pub(super) fn explain(verdict: Verdict) -> Option<&'static str> {
+pub fn explain(verdict: Verdict) -> Option<&'static str> {
     match verdict {
         Verdict::Healthy | Verdict::Degraded | Verdict::Error => None,
         Verdict::NoAddress => Some(
@@ -81,7 +82,7 @@ pub(super) fn explain(verdict: Verdict) -> Option<&'static str> {
 
 /// What is wrong with an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub enum Fault {
     NotListening,
     Unreachable,
     TimedOut {
@@ -136,7 +137,7 @@ impl std::error::Error for Fault {}
 
 /// Why a check got no answer. Only a fault counts against the instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
+pub enum Failure {
     Fault(Fault),
     Obstacle(Obstacle),
 }
@@ -153,7 +154,7 @@ impl From<Obstacle> for Failure {
     }
 }
 
-pub(super) fn separate_obstacle<T>(response: Result<T, Failure>) -> Result<Result<T, Fault>, Obstacle> {
+pub(crate) fn separate_obstacle<T>(response: Result<T, Failure>) -> Result<Result<T, Fault>, Obstacle> {
     match response {
         Ok(answer) => Ok(Ok(answer)),
         Err(Failure::Fault(fault)) => Ok(Err(fault)),
@@ -162,7 +163,7 @@ pub(super) fn separate_obstacle<T>(response: Result<T, Failure>) -> Result<Resul
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PartKind {
+pub enum PartKind {
     Connectivity,
     Endpoint,
     Serving,
@@ -170,7 +171,7 @@ pub(super) enum PartKind {
 }
 
 impl PartKind {
-    pub(super) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Connectivity => "connectivity",
             Self::Endpoint => "endpoint",
@@ -190,16 +191,16 @@ type Tried = (PartKind, Result<(), Fault>);
 
 /// The result of one check. Small, because a node keeps very many.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Finding {
-    pub(super) result: Verdict,
-    pub(super) response_ms: Option<u32>,
+pub struct Finding {
+    pub result: Verdict,
+    pub response_ms: Option<u32>,
     tried: [Option<Tried>; 2],
 }
 
 impl Finding {
     /// `tried` has the one or two parts of the check. `response_ms` is None if there was no answer. A health answer
     /// decides alone. Without one, the score decides.
-    pub(super) fn new(tried: &[Tried], response_ms: Option<u32>) -> Self {
+    pub fn new(tried: &[Tried], response_ms: Option<u32>) -> Self {
         let tried = [tried.first().copied(), tried.get(1).copied()];
         let mut finding = Self { result: Verdict::Healthy, response_ms, tried };
         let health_answer = finding.tried().find(|(part, _)| part.is_health_answer());
@@ -213,7 +214,7 @@ impl Finding {
         self.tried.iter().flatten().copied()
     }
 
-    pub(super) fn faults(&self) -> impl Iterator<Item = (PartKind, Fault)> {
+    pub fn faults(&self) -> impl Iterator<Item = (PartKind, Fault)> {
         self.tried().filter_map(|(part, outcome)| Some((part, outcome.err()?)))
     }
 
@@ -224,20 +225,20 @@ impl Finding {
     }
 
     /// The mean of all scores.
-    pub(super) fn score(&self) -> f64 {
+    pub fn score(&self) -> f64 {
         self.scores().map(|(_, score)| score).sum::<f64>() / self.scores().count() as f64
     }
 
     /// Whether the server closed the connection without an answer.
-    pub(super) fn is_cut_off(&self) -> bool {
+    pub(crate) fn is_cut_off(&self) -> bool {
         self.faults().any(|(_, fault)| matches!(fault, Fault::Tls | Fault::NoAnswer))
     }
 
-    pub(super) fn parts(&self) -> impl Iterator<Item = CheckPart> {
+    pub fn parts(&self) -> impl Iterator<Item = CheckPart> {
         self.scores().map(|(part, score)| CheckPart { part: part.name().to_owned(), score: round_score(score) })
     }
 
-    pub(super) fn issues(&self) -> Vec<String> {
+    pub fn issues(&self) -> Vec<String> {
         let issues = self.faults().map(|(part, fault)| format!("{}: {fault}", part.name()));
         let slow = self.response_ms.filter(|ms| speed_score(*ms) <= HEALTHY_ABOVE);
         let slow = slow.map(|ms| format!("{}: {ms} ms", PartKind::ResponseTime.name()));
@@ -245,7 +246,7 @@ impl Finding {
     }
 }
 
-pub(super) fn round_score(score: f64) -> f64 {
+pub fn round_score(score: f64) -> f64 {
     (score * 1e3).round() / 1e3
 }
 

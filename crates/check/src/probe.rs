@@ -13,14 +13,14 @@ use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::headers::ProbeHeaders;
-use super::plan::{Options, Plan, TIMEOUT_MS_DEFAULT, Target, TargetError, default_type, parse};
-use super::verdict::Thresholds;
+use crate::headers::ProbeHeaders;
+use crate::plan::{Options, Plan, Rigor, TIMEOUT_MS_DEFAULT, Target, TargetError, default_type, parse};
+use crate::verdict::Thresholds;
 
 const INTERVAL_MS_DEFAULT: u32 = 10_000;
 
 /// As for the URL of an instance.
-pub(super) const URL_BYTES_MAX: usize = 2_048;
+pub(crate) const URL_BYTES_MAX: usize = 2_048;
 
 /// A check must change nothing, so there are no other methods.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,7 +121,7 @@ impl Probe {
         target(&parse(&self.url)?)
     }
 
-    pub(super) fn plan(&self, headers: ProbeHeaders) -> Result<Plan, TargetError> {
+    pub fn plan(&self, headers: ProbeHeaders) -> Result<Plan, TargetError> {
         let (check_type, mut target) = (self.check_type(), self.target()?);
         let url_host = self.machine.as_deref().map(|machine| std::mem::replace(&mut target.host, machine.into()));
         let is_http = check_type == CheckType::Http;
@@ -129,8 +129,7 @@ impl Probe {
             check_type,
             endpoint: is_http.then(|| target.path.clone()),
             target,
-            is_plain: true,
-            is_strict: true,
+            rigor: Rigor::Strict,
             options: Options {
                 method: self.method,
                 own_request: None,

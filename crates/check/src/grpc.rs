@@ -17,11 +17,11 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use super::attempt::with_timeout;
-use super::dial::ResolvedTarget;
-use super::finding::{Failure, Fault, Finding, Obstacle, PartKind, separate_obstacle};
-use super::http::{AGENT, is_up, ms};
-use super::plan::{Plan, Target};
+use crate::attempt::{ms, with_timeout};
+use crate::dial::ResolvedTarget;
+use crate::finding::{Failure, Fault, Finding, Obstacle, PartKind, separate_obstacle};
+use crate::http::{AGENT, is_up};
+use crate::plan::{Plan, Rigor, Target};
 
 /// An answer has two bytes. Later versions of the protocol may add fields.
 const ANSWER_BYTES_MAX: usize = 1 << 10;
@@ -36,7 +36,7 @@ const WINDOW_BYTES: u32 = (64 << 10) - 1;
 /// service.
 const NO_HEALTH_ANSWER: [u32; 4] = [5, 7, 12, 16];
 
-pub(super) async fn check(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<Finding, Obstacle> {
+pub(crate) async fn check(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<Finding, Obstacle> {
     let started_at = Instant::now();
     let mut is_connected = false;
     let response = with_timeout(plan, async {
@@ -56,7 +56,8 @@ pub(super) async fn check(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<
     };
     let parts = [(PartKind::Connectivity, connectivity), (PartKind::Serving, serving)];
     // Many servers have no health service. That counts as a fault only if the check is strict or names a service.
-    let has_health_answer = plan.is_strict || !plan.service.is_empty() || !serving.is_err_and(has_no_health_answer);
+    let has_health_answer =
+        plan.rigor == Rigor::Strict || !plan.service.is_empty() || !serving.is_err_and(has_no_health_answer);
     Ok(Finding::new(if has_health_answer { &parts } else { &parts[..1] }, answered))
 }
 

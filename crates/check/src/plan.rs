@@ -1,16 +1,16 @@
 //! Decides how to check an instance, from its registration and its tenant's setting.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::PathBuf;
 
 use reqwest::Url;
 use rollcall_api::{CheckType, HealthCheck};
-use rollcall_net::outbound::{self, Network};
 use rollcall_registry::{CheckScope, Instance, MetadataValue, RegistrationView, TenantChecks, Verdict};
 
-use super::CheckConfig;
-use super::headers::{HeaderError, ProbeHeaders};
-use super::probe::{Probe, ProbeMethod, URL_BYTES_MAX};
-use super::verdict::Thresholds;
+use crate::addresses::{self, Network};
+use crate::headers::{HeaderError, ProbeHeaders};
+use crate::probe::{Probe, ProbeMethod, URL_BYTES_MAX};
+use crate::verdict::Thresholds;
 
 /// The key of the health endpoint in a registration's metadata, as in the kAI registry.
 const ENDPOINT_KEY: &str = "health_check_endpoint";
@@ -24,7 +24,7 @@ const INTERVAL_MS_DEFAULT_MAX: u32 = 60_000;
 
 pub const TIMEOUT_MS_MIN: u32 = 100;
 pub const TIMEOUT_MS_MAX: u32 = 10_000;
-pub(super) const TIMEOUT_MS_DEFAULT: u32 = 5_000;
+pub(crate) const TIMEOUT_MS_DEFAULT: u32 = 5_000;
 
 pub const THRESHOLD_MAX: u32 = 10;
 /// A single healthy result may be luck.
@@ -32,58 +32,81 @@ const PASSES_NEEDED: u32 = 2;
 /// As many heartbeats may get lost too.
 const FAILURES_NEEDED: u32 = 3;
 
+/// A node's configuration for checks.
+#[derive(Clone, Debug)]
+pub struct CheckConfig {
+    pub enabled: bool,
+    pub allowed: Vec<Network>,
+    pub ca: Option<PathBuf>,
+}
+
+/// What the results of a check mean. Each released spelling has its own rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rigor {
+    /// A `health_check` of the instance's URL. Each failure is `degraded`.
+    Lenient,
+    /// A `health_check` with its own URL. Answers mean what they mean in Consul.
+    Plain,
+    /// A named check. It is plain, and also fails if it cannot run: the instance must prove its health.
+    Strict,
+}
+
+impl Rigor {
+    /// The result if the instance does not answer.
+    pub fn failure(self) -> Verdict {
+        if self == Self::Lenient { Verdict::Degraded } else { Verdict::Error }
+    }
+}
+
 /// How to check an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Plan {
-    pub(super) check_type: CheckType,
-    pub(super) target: Target,
+pub struct Plan {
+    pub check_type: CheckType,
+    pub target: Target,
     /// For `http`: path and query of the health endpoint.
-    pub(super) endpoint: Option<Box<str>>,
-    /// Whether the check has its own URL. Then `target` and `endpoint` are of that URL.
-    pub(super) is_plain: bool,
-    /// Whether the instance must prove its health. Then the check also fails if it cannot run.
-    pub(super) is_strict: bool,
-    pub(super) options: Options,
+    pub endpoint: Option<Box<str>>,
+    pub rigor: Rigor,
+    pub options: Options,
     /// For `grpc`.
-    pub(super) service: Box<str>,
-    pub(super) interval_ms: u32,
-    pub(super) timeout_ms: u32,
-    pub(super) needed: Thresholds,
-    pub(super) renews: bool,
+    pub service: Box<str>,
+    pub interval_ms: u32,
+    pub timeout_ms: u32,
+    pub needed: Thresholds,
+    pub renews: bool,
 }
 
 /// How to connect, and what to send.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Options {
-    pub(super) method: ProbeMethod,
+pub struct Options {
+    pub method: ProbeMethod,
     /// Replaces `method`, and adds a body. Never in the checks of a node.
-    pub(super) own_request: Option<Box<(http::Method, bytes::Bytes)>>,
-    pub(super) headers: ProbeHeaders,
-    pub(super) ignores_redirects: bool,
-    pub(super) tls_skip_verify: bool,
+    pub(crate) own_request: Option<Box<(http::Method, bytes::Bytes)>>,
+    pub headers: ProbeHeaders,
+    pub ignores_redirects: bool,
+    pub tls_skip_verify: bool,
     /// The name in the certificate, if it is not the host of the target.
-    pub(super) tls_server_name: Option<Box<str>>,
+    pub tls_server_name: Option<Box<str>>,
 }
 
 impl Options {
     /// A client's headers go only to the operator's networks. Otherwise a client could send requests of its own making
     /// to any public server that trusts the nodes' addresses.
-    pub(super) fn may_go_to(&self, address: IpAddr, allowed: &[Network]) -> bool {
-        self.headers.is_empty() || outbound::is_named(address, allowed)
+    pub(crate) fn may_go_to(&self, address: IpAddr, allowed: &[Network]) -> bool {
+        self.headers.is_empty() || addresses::is_named(address, allowed)
     }
 }
 
 /// Where to connect, from the URL of the instance or of a plain check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Target {
+pub struct Target {
     /// A name or an address, without brackets.
-    pub(super) host: Box<str>,
-    pub(super) port: u16,
-    pub(super) tls: bool,
+    pub host: Box<str>,
+    pub port: u16,
+    pub tls: bool,
     /// Host and port as requests name them.
-    pub(super) authority: Box<str>,
+    pub authority: Box<str>,
     /// With the query.
-    pub(super) path: Box<str>,
+    pub path: Box<str>,
 }
 
 /// Why a URL does not fit a type of check.
@@ -111,7 +134,7 @@ pub enum TargetError {
 }
 
 impl Target {
-    pub(super) fn parse(url: &Url, check_type: CheckType) -> Result<Self, TargetError> {
+    pub fn parse(url: &Url, check_type: CheckType) -> Result<Self, TargetError> {
         let host = url.host_str().filter(|host| !host.is_empty()).ok_or(TargetError::NoHost)?;
         let tls = match (check_type, url.scheme()) {
             (CheckType::Http, "http") | (CheckType::Grpc, "grpc" | "http") | (CheckType::Tcp, _) => false,
@@ -133,7 +156,7 @@ impl Target {
 }
 
 /// Path and query of a URL, as requests name them.
-pub(super) fn path_of(url: &Url) -> String {
+pub(crate) fn path_of(url: &Url) -> String {
     let path = if url.path().is_empty() { "/" } else { url.path() };
     match url.query() {
         Some(query) => format!("{path}?{query}"),
@@ -150,7 +173,7 @@ fn append_path(url: &Url, endpoint: &str) -> String {
     path_of(&url)
 }
 
-pub(super) fn parse(url: &str) -> Result<Url, TargetError> {
+pub fn parse(url: &str) -> Result<Url, TargetError> {
     Url::parse(url).map_err(|_| TargetError::NoHost)
 }
 
@@ -175,7 +198,7 @@ pub fn check_plain_url(url: &str) -> Result<(), TargetError> {
 }
 
 /// The target of a `GET` for a URL.
-pub(super) fn plain_target(url: &str) -> Result<Target, TargetError> {
+pub fn plain_target(url: &str) -> Result<Target, TargetError> {
     let url = parse(url)?;
     let target = Target::parse(&url, CheckType::Http)?;
     let has_credentials = !url.username().is_empty() || url.password().is_some();
@@ -196,7 +219,7 @@ const LOCALHOST: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6
 const CHECKS_ARE_OFF: &str = "the nodes check no instances: their setting checks is off";
 
 /// Why the nodes may not make a check. None if they may, or if only a DNS query could tell.
-pub(super) fn obstacle(config: &CheckConfig, health_check: &HealthCheck, url: &str) -> Option<String> {
+pub fn obstacle(config: &CheckConfig, health_check: &HealthCheck, url: &str) -> Option<String> {
     if !config.enabled {
         return Some(CHECKS_ARE_OFF.to_owned());
     }
@@ -209,7 +232,7 @@ pub(super) fn obstacle(config: &CheckConfig, health_check: &HealthCheck, url: &s
 }
 
 /// As [`obstacle`], for a named check.
-pub(super) fn probe_obstacle(config: &CheckConfig, probe: &Probe, headers: &ProbeHeaders) -> Option<String> {
+pub fn probe_obstacle(config: &CheckConfig, probe: &Probe, headers: &ProbeHeaders) -> Option<String> {
     if !config.enabled {
         return Some(CHECKS_ARE_OFF.to_owned());
     }
@@ -227,7 +250,7 @@ fn address_obstacle(config: &CheckConfig, target: &Target, options: &Options, sh
         // A client must not learn which other names lead into private networks.
         Err(_) => return None,
     };
-    addresses.retain(|address| outbound::check_address(*address, &config.allowed).is_ok());
+    addresses.retain(|address| addresses::check_address(*address, &config.allowed).is_ok());
     if addresses.is_empty() {
         return Some(format!("the nodes may not connect to {shown}: their setting check_allow does not allow it"));
     }
@@ -251,7 +274,7 @@ pub fn interval_ms(registration_ms: Option<u32>, tenant_ms: Option<u32>, ttl_ms:
 
 impl Plan {
     /// None if nothing asks for checks of this instance, or if it cannot be checked.
-    pub(super) fn for_instance(instance: &Instance, tenant: Option<TenantChecks>) -> Option<Self> {
+    pub fn for_instance(instance: &Instance, tenant: Option<TenantChecks>) -> Option<Self> {
         let scope = tenant.map_or(CheckScope::Asked, |tenant| tenant.scope);
         if scope == CheckScope::Nobody {
             return None;
@@ -292,8 +315,7 @@ impl Plan {
             check_type,
             target,
             endpoint,
-            is_plain,
-            is_strict: false,
+            rigor: if is_plain { Rigor::Plain } else { Rigor::Lenient },
             options: Options::default(),
             service: service.unwrap_or_default().into(),
             interval_ms: interval_ms(registration_ms, tenant_ms, registration.ttl_ms, renews),
@@ -310,11 +332,11 @@ impl Plan {
     }
 
     /// Whether a check with this result renews the lease.
-    pub(super) fn renews_after(&self, result: Verdict) -> bool {
+    pub fn renews_after(&self, result: Verdict) -> bool {
         match result {
             Verdict::Healthy => self.renews,
             // Here this means that the server answered, and has too much to do. It must not lose its lease for that.
-            Verdict::Degraded => self.renews && self.is_plain,
+            Verdict::Degraded => self.renews && self.rigor != Rigor::Lenient,
             _ => false,
         }
     }
@@ -429,7 +451,7 @@ mod tests {
         // The instance's URL and metadata play no part.
         let check = r#"{"url":"https://B.example:8443/ready?deep=1#x"}"#;
         let own = plan("urn:x", &[(ENDPOINT_KEY, "/m")], Some(check), None).unwrap();
-        assert_eq!((own.check_type, own.is_plain, own.target.tls), (CheckType::Http, true, true));
+        assert_eq!((own.check_type, own.rigor, own.target.tls), (CheckType::Http, Rigor::Plain, true));
         assert_eq!((&*own.target.authority, own.endpoint.as_deref()), ("b.example:8443", Some("/ready?deep=1")));
         let Thresholds { passes, failures, obstacles, finds_errors } = own.needed;
         assert_eq!((passes, failures, obstacles, finds_errors), (1, 1, 3, true), "one result decides");

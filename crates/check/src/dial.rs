@@ -2,19 +2,14 @@
 //! address.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use rollcall_limiter::Limiter;
 use rollcall_names::{ATTEMPT_DELAY, connect_any};
-use rollcall_net::files::FileBudget;
-use rollcall_net::outbound::{self, BlockedAddress, Network};
-use rollcall_net::tls;
 use rollcall_registry::TenantId;
 use rustix::io::Errno;
 use rustls::client::ResolvesClientCert;
@@ -28,13 +23,15 @@ use rustls::{
 };
 use smallvec::SmallVec;
 use tokio::net::{TcpStream, lookup_host};
-use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OnceCell;
+use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-use super::finding::{Failure, Fault, Obstacle};
-use super::plan::{Options, Target};
+use crate::addresses::{self, BlockedAddress, Network};
+use crate::finding::{Failure, Fault, Obstacle};
+use crate::plan::{Options, Target};
 
 /// How many addresses of a name to try.
 const ADDRESSES_MAX: usize = 4;
@@ -42,58 +39,42 @@ const ADDRESSES_MAX: usize = 4;
 /// Allowed addresses.
 type Addresses = SmallVec<[SocketAddr; 1]>;
 
-pub(super) type Connection = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+pub type Connection = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
-pub(super) struct Dialer {
+/// Reads the authorities to trust in addition to those of this machine. It may block. None if it fails.
+pub type Authorities = Arc<dyn Fn() -> Option<RootCertStore> + Send + Sync>;
+
+/// How many files a dialer may open beside one connection for each check.
+#[derive(Clone, Copy, Debug)]
+pub struct DialLimits {
+    pub lookups: usize,
+    /// At further addresses of a name, while the first one is silent.
+    pub further_attempts: usize,
+}
+
+impl Default for DialLimits {
+    /// Fits the usual limit of 1,024 files.
+    fn default() -> Self {
+        Self { lookups: 128, further_attempts: 512 }
+    }
+}
+
+pub struct Dialer {
     allowed: Box<[Network]>,
-    /// Trusted in addition to the authorities of this machine.
-    ca: Option<PathBuf>,
+    ca: Option<Authorities>,
     roots: OnceCell<Arc<RootCertStore>>,
-    lookups: Permits,
-    further_attempts: Arc<Semaphore>,
-}
-
-/// Limits slow work in progress, such as name look-ups, for the node and for each tenant.
-pub(super) struct Permits {
-    all: Arc<Semaphore>,
-    /// So work that hangs delays only that of its own tenant.
-    tenant_max: usize,
-    /// Contains the tenants that use or wait for a permit.
-    by_tenant: Mutex<HashMap<TenantId, Weak<Semaphore>>>,
-}
-
-impl Permits {
-    pub(super) fn new(max: usize) -> Self {
-        Self { all: Arc::new(Semaphore::new(max)), tenant_max: max / 2, by_tenant: Mutex::default() }
-    }
-
-    /// Waits first for a permit of the tenant, then for one of the node.
-    pub(super) async fn acquire(&self, tenant: &TenantId) -> [OwnedSemaphorePermit; 2] {
-        let permit = self.tenant_permits(tenant).acquire_owned().await.expect("the semaphore is never closed");
-        [permit, self.all.clone().acquire_owned().await.expect("the semaphore is never closed")]
-    }
-
-    fn tenant_permits(&self, tenant: &TenantId) -> Arc<Semaphore> {
-        let mut by_tenant = self.by_tenant.lock();
-        if let Some(semaphore) = by_tenant.get(tenant).and_then(Weak::upgrade) {
-            return semaphore;
-        }
-        by_tenant.retain(|_, semaphore| semaphore.strong_count() > 0);
-        let semaphore = Arc::new(Semaphore::new(self.tenant_max));
-        by_tenant.insert(tenant.clone(), Arc::downgrade(&semaphore));
-        semaphore
-    }
+    lookups: Limiter<TenantId>,
+    further_attempts: Limiter<TenantId>,
 }
 
 impl Dialer {
-    pub(super) fn new(allowed: &[Network], ca: Option<PathBuf>, files: &FileBudget) -> Self {
-        let (lookups, further_attempts) =
-            (Permits::new(files.lookups), Arc::new(Semaphore::new(files.further_attempts)));
+    pub fn new(allowed: &[Network], ca: Option<Authorities>, limits: DialLimits) -> Self {
+        let (lookups, further_attempts) = (Limiter::new(limits.lookups), Limiter::new(limits.further_attempts));
         Self { allowed: allowed.into(), ca, roots: OnceCell::new(), lookups, further_attempts }
     }
 
     /// Does everything that a check needs before it can connect. `timeout_ms` limits the look-up of the name.
-    pub(super) async fn prepare<'p>(
+    pub(crate) async fn prepare<'p>(
         &self,
         tenant: &TenantId,
         target: &'p Target,
@@ -108,31 +89,28 @@ impl Dialer {
         }
         let roots = if target.tls && !options.tls_skip_verify { Some(self.roots().await?) } else { None };
         let (target, options) = (Cow::Borrowed(target), Cow::Borrowed(options));
-        let further_attempts = self.further_attempts.clone();
+        let further_attempts = (self.further_attempts.clone(), tenant.clone());
         Ok(ResolvedTarget { target, options, addresses, roots, client_auth: Arc::default(), further_attempts })
     }
 
     /// The allowed addresses of a host. Never empty.
-    pub(super) async fn resolve(
-        &self,
-        tenant: &TenantId,
-        host: &str,
-        timeout_ms: u32,
-    ) -> Result<Vec<IpAddr>, Obstacle> {
-        let judge = |address: IpAddr| outbound::check_address(address, &self.allowed);
+    pub async fn resolve(&self, tenant: &TenantId, host: &str, timeout_ms: u32) -> Result<Vec<IpAddr>, Obstacle> {
+        let judge = |address: IpAddr| addresses::check_address(address, &self.allowed);
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(vec![judge(address).map_err(Obstacle::Refused)?]);
         }
+        let timeout = Duration::from_millis(timeout_ms.into());
         // The wait for a permit must not count as the target's delay.
-        let permits = self.lookups.acquire(tenant).await;
+        let permit =
+            self.lookups.acquire(tenant, 1, Instant::now() + timeout).await.map_err(|_| Obstacle::Exhausted)?;
         let name = (host.to_owned(), 0);
-        // The look-up continues after a timeout, so it must keep its permits.
+        // The look-up continues after a timeout, so it must keep its permit.
         let lookup = tokio::spawn(async move {
             let found = lookup_host(name).await.map(|found| found.collect::<Vec<_>>());
-            drop(permits);
+            drop(permit);
             found
         });
-        let looked_up = tokio::time::timeout(Duration::from_millis(timeout_ms.into()), lookup).await;
+        let looked_up = tokio::time::timeout(timeout, lookup).await;
         let Ok(Ok(found)) = looked_up else { return Err(Obstacle::Unresolved) };
         let found =
             found.map_err(|error| if is_exhausted(&error) { Obstacle::Exhausted } else { Obstacle::Unresolved })?;
@@ -155,46 +133,36 @@ impl Dialer {
         let roots = self.roots.get_or_try_init(|| async {
             let ca = self.ca.clone();
             let reading = tokio::task::spawn_blocking(move || {
-                let mut roots = match ca {
-                    Some(ca) => tls::authorities(&ca)?,
-                    None => RootCertStore::empty(),
-                };
+                let mut roots = ca.map_or(Some(RootCertStore::empty()), |read| read())?;
                 roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-                Ok::<_, tls::FileFault>(Arc::new(roots))
+                Some(Arc::new(roots))
             });
-            match reading.await {
-                Ok(Ok(roots)) => Ok(roots),
-                Ok(Err(error)) => {
-                    tracing::warn!(%error, "cannot read check_ca");
-                    Err(Obstacle::UnreadableCa)
-                }
-                Err(_) => Err(Obstacle::UnreadableCa),
-            }
+            reading.await.ok().flatten().ok_or(Obstacle::UnreadableCa)
         });
         roots.await.cloned()
     }
 }
 
 /// Where to connect for a check, and whom to trust.
-pub(super) struct ResolvedTarget<'p> {
+pub struct ResolvedTarget<'p> {
     target: Cow<'p, Target>,
     options: Cow<'p, Options>,
     addresses: Addresses,
     /// None if no certificate must be verified.
     roots: Option<Arc<RootCertStore>>,
     client_auth: Arc<NoClientCertificate>,
-    further_attempts: Arc<Semaphore>,
+    further_attempts: (Limiter<TenantId>, TenantId),
 }
 
 impl ResolvedTarget<'_> {
-    pub(super) fn into_owned(self) -> ResolvedTarget<'static> {
+    pub(crate) fn into_owned(self) -> ResolvedTarget<'static> {
         let Self { target, options, addresses, roots, client_auth, further_attempts } = self;
         let (target, options) = (Cow::Owned(target.into_owned()), Cow::Owned(options.into_owned()));
         ResolvedTarget { target, options, addresses, roots, client_auth, further_attempts }
     }
 
     /// Opens a new connection, with TLS if the target needs it.
-    pub(super) async fn connect(&self, protocol: &[u8]) -> Result<Connection, Failure> {
+    pub async fn connect(&self, protocol: &[u8]) -> Result<Connection, Failure> {
         let stream = self.connect_tcp().await?;
         // Requests are small and must not wait for more data.
         let _ = stream.set_nodelay(true);
@@ -202,7 +170,7 @@ impl ResolvedTarget<'_> {
     }
 
     /// Whether the server asked for a client certificate. A node never has one.
-    pub(super) fn asks_for_certificate(&self) -> bool {
+    pub(crate) fn asks_for_certificate(&self) -> bool {
         self.client_auth.is_requested.load(Ordering::Relaxed)
     }
 
@@ -215,7 +183,8 @@ impl ResolvedTarget<'_> {
         // While the first address is silent, the others are tried beside it.
         let lacks_files = async {
             tokio::time::sleep(ATTEMPT_DELAY).await;
-            if let Ok(_files) = self.further_attempts.try_acquire_many(self.addresses.len() as u32 - 1) {
+            let (limiter, tenant) = &self.further_attempts;
+            if let Ok(_files) = limiter.try_acquire(tenant, self.addresses.len() - 1) {
                 std::future::pending::<()>().await;
             }
         };
@@ -355,8 +324,6 @@ impl ResolvesClientCert for NoClientCertificate {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt;
-
     use super::*;
 
     /// Only judges the address, and opens no connection.
@@ -365,7 +332,7 @@ mod tests {
         let (tenant, public) = (TenantId::parse("a").unwrap(), "2001:db9::1");
         let target = Target { host: public.into(), port: 80, tls: false, authority: "a".into(), path: "/".into() };
         let obstacle = async |allowed: &str, options: &Options| {
-            Dialer::new(&[allowed.parse().unwrap()], None, &FileBudget::default())
+            Dialer::new(&[allowed.parse().unwrap()], None, DialLimits::default())
                 .prepare(&tenant, &target, options, 100)
                 .await
                 .err()
@@ -375,21 +342,5 @@ mod tests {
         options.headers.add("x-key", "1").unwrap();
         assert_eq!(obstacle("::1", &options).await, Some(Obstacle::NotNamed));
         assert_eq!(obstacle(public, &options).await, None);
-    }
-
-    #[test]
-    fn p10_names_that_hang_hold_up_no_other_tenant() {
-        const TENANT_LOOKUPS_MAX: usize = 64;
-        let lookups = Permits::new(2 * TENANT_LOOKUPS_MAX);
-        let acquire = |tenant: &str| lookups.acquire(&TenantId::parse(tenant).unwrap()).now_or_never();
-        let mut hanging: Vec<_> = (0..TENANT_LOOKUPS_MAX).filter_map(|_| acquire("a")).collect();
-        assert_eq!(hanging.len(), TENANT_LOOKUPS_MAX);
-        assert!(acquire("a").is_none(), "the tenant has its share");
-        assert!(acquire("b").is_some());
-        hanging.pop();
-        assert!(acquire("a").is_some(), "one look-up has ended");
-        drop(hanging);
-        drop(acquire("c"));
-        assert_eq!(lookups.by_tenant.lock().len(), 1, "tenants without look-ups are removed");
     }
 }

@@ -7,7 +7,7 @@
 //! frameworks answer 404, 405 or 501. The node sends no body, and reads only the head of the answer.
 
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use http::response;
 use http_body_util::Full;
@@ -17,11 +17,11 @@ use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use reqwest::Url;
 
-use super::attempt::with_timeout;
-use super::dial::ResolvedTarget;
-use super::finding::{Failure, Fault, Finding, Obstacle, PartKind, separate_obstacle};
-use super::plan::{Plan, Target, path_of};
-use super::probe::ProbeMethod;
+use crate::attempt::{ms, with_timeout};
+use crate::dial::ResolvedTarget;
+use crate::finding::{Failure, Fault, Finding, Obstacle, PartKind, separate_obstacle};
+use crate::plan::{Plan, Rigor, Target, path_of};
+use crate::probe::ProbeMethod;
 
 /// For the status line and the headers.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -29,9 +29,9 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 /// Kubernetes follows as many.
 const REDIRECTS_MAX: usize = 10;
 
-pub(super) const AGENT: &str = concat!("rollcall-check/", env!("CARGO_PKG_VERSION"));
+pub(crate) const AGENT: &str = concat!("rollcall-check/", env!("CARGO_PKG_VERSION"));
 
-pub(super) async fn check(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<Finding, Obstacle> {
+pub(crate) async fn check(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<Finding, Obstacle> {
     let started_at = Instant::now();
     let Some(endpoint) = &plan.endpoint else {
         let response = with_timeout(plan, send(resolved, plan, Method::HEAD, &plan.target.path)).await;
@@ -46,7 +46,7 @@ pub(super) async fn check(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<
         return Ok(Finding::new(&[(PartKind::Connectivity, connectivity)], response_ms));
     };
     let status = separate_obstacle(with_timeout(plan, get_status(resolved, plan, endpoint)).await)?;
-    let passing = if plan.is_plain { 200..300 } else { 200..400 };
+    let passing = if plan.rigor == Rigor::Lenient { 200..400 } else { 200..300 };
     let health_answer =
         status.and_then(|status| if passing.contains(&status) { Ok(()) } else { Err(Fault::HttpCode(status)) });
     let response_ms = status.is_ok().then(|| ms(started_at.elapsed()));
@@ -55,7 +55,7 @@ pub(super) async fn check(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<
 }
 
 /// Whether this answer to `HEAD` shows a running server.
-pub(super) fn is_up(status: u16) -> bool {
+pub(crate) fn is_up(status: u16) -> bool {
     status < 500 || status == 501
 }
 
@@ -135,10 +135,6 @@ async fn send(
         Err(error) if error.is_parse() => Err(Fault::OtherProtocol.into()),
         Err(_) => Err(Fault::NoAnswer.into()),
     }
-}
-
-pub(super) fn ms(duration: Duration) -> u32 {
-    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]

@@ -65,11 +65,11 @@ impl ProbeHeaders {
         Self(Zeroizing::new(text.to_owned()))
     }
 
-    pub(super) fn contains(&self, name: &HeaderName) -> bool {
+    pub(crate) fn contains(&self, name: &HeaderName) -> bool {
         self.iter().any(|(known, _)| known == name.as_str())
     }
 
-    pub(super) fn to_map(&self) -> HeaderMap {
+    pub(crate) fn to_map(&self) -> HeaderMap {
         let headers = self.iter().filter_map(|(name, value)| {
             let mut value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
             value.set_sensitive(true);

@@ -4,16 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
-use rollcall_net::files::FileBudget;
 use rollcall_registry::{TenantId, Verdict};
 
-use super::attempt;
-use super::dial::Dialer;
-use super::fetch::{Connector, FetchError, RequestError};
-use super::headers::ProbeHeaders;
-use super::plan::{Plan, TargetError, plain_target};
-use super::probe::Probe;
-use super::verdict::{Streak, Thresholds};
+use crate::attempt;
+use crate::connector::{Connector, FetchError, RequestError};
+use crate::dial::{DialLimits, Dialer};
+use crate::headers::ProbeHeaders;
+use crate::plan::{Plan, TargetError, plain_target};
+use crate::probe::Probe;
+use crate::verdict::{Streak, Thresholds};
 
 /// One check, ready to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +35,7 @@ impl Default for LocalProber {
         Self(Dialer::new(
             &["0.0.0.0/0", "::/0"].map(|all| all.parse().expect("a network")),
             None,
-            &FileBudget::default(),
+            DialLimits::default(),
         ))
     }
 }
@@ -48,12 +47,12 @@ fn tenant() -> TenantId {
 impl LocalProber {
     /// For requests to the server of an `http` or `https` URL.
     pub async fn connector(&self, url: &str, timeout: Duration) -> Result<Connector, FetchError> {
-        Ok(self.0.connector(&tenant(), &plain_target(url)?, super::http::ms(timeout)).await.map_err(RequestError)?)
+        Ok(self.0.connector(&tenant(), &plain_target(url)?, attempt::ms(timeout)).await.map_err(RequestError)?)
     }
 
     /// Returns the result, and its cause unless it is healthy. A check that cannot run has failed.
     pub async fn run(&self, LocalProbe(plan): &LocalProbe, timeout: Duration) -> (Verdict, String) {
-        let plan = Plan { timeout_ms: super::http::ms(timeout), ..Plan::clone(plan) };
+        let plan = Plan { timeout_ms: attempt::ms(timeout), ..Plan::clone(plan) };
         match attempt::run(&self.0, &tenant(), &plan).await {
             Ok(finding) => {
                 (finding.result, finding.faults().next().map(|(_, fault)| fault.to_string()).unwrap_or_default())

@@ -1,0 +1,30 @@
+//! Runs health checks, and has the rules that turn their results into verdicts. It needs no node.
+//!
+//! - Every spelling of a check becomes a [`plan::Plan`].
+//! - A name is resolved once for each check, and only an allowed address gets a connection ([`addresses`]).
+//! - Of a server's answer, results show at most a number ([`finding`]).
+//!
+//! Read in this order: [`plan`], `probe`, [`attempt`], [`dial`], [`finding`], `http`, `tcp`, `grpc`, [`verdict`], `local`.
+
+pub mod addresses;
+pub mod attempt;
+mod connector;
+pub mod dial;
+pub mod finding;
+mod grpc;
+mod headers;
+mod http;
+mod local;
+pub mod plan;
+mod probe;
+mod tcp;
+pub mod verdict;
+
+pub use connector::{Connector, FetchError, RequestError};
+pub use headers::{HeaderError, ProbeHeaders};
+pub use local::{LocalProbe, LocalProber, LocalVerdict};
+pub use plan::{
+    CheckConfig, INTERVAL_MS_MAX, INTERVAL_MS_MIN, THRESHOLD_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN, TargetError,
+    check_plain_url, check_target, default_type, interval_ms,
+};
+pub use probe::{Probe, ProbeMethod, check_server_name};

@@ -1,0 +1,86 @@
+//! Lets tasks wait for their tenant's share.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use crate::shares::{Claim, Priority, Shares, Ticket};
+
+type Waiters<K> = Shares<K, Option<oneshot::Sender<()>>>;
+
+/// `K` names a tenant. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Limiter<K>(Arc<Mutex<Waiters<K>>>);
+
+/// The tenant's share had no room in time. That says nothing about the work itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("too much work is in progress")]
+pub struct Busy;
+
+/// Gives its amount back when it is dropped.
+#[derive(Debug)]
+pub struct Permit<K: Clone + Ord> {
+    limiter: Limiter<K>,
+    ticket: Ticket,
+}
+
+impl<K: Clone + Ord> Limiter<K> {
+    pub fn new(max: usize) -> Self {
+        Self(Arc::new(Mutex::new(Shares::new(max))))
+    }
+
+    pub async fn acquire(&self, tenant: &K, amount: usize, deadline: Instant) -> Result<Permit<K>, Busy> {
+        let (permit, started) = self.enqueue(tenant, amount);
+        timeout_at(deadline, started).await.map(|_| permit).map_err(|_| Busy)
+    }
+
+    pub fn try_acquire(&self, tenant: &K, amount: usize) -> Result<Permit<K>, Busy> {
+        let (permit, mut started) = self.enqueue(tenant, amount);
+        started.try_recv().map(|()| permit).map_err(|_| Busy)
+    }
+
+    fn enqueue(&self, tenant: &K, amount: usize) -> (Permit<K>, oneshot::Receiver<()>) {
+        let (start, started) = oneshot::channel();
+        let claim = Claim { tenant: tenant.clone(), priority: Priority::Highest, amount, due: 0 };
+        let mut waiters = self.0.lock();
+        let ticket = waiters.push(claim, Some(start));
+        wake(&mut waiters);
+        (Permit { limiter: self.clone(), ticket }, started)
+    }
+}
+
+fn wake<K: Clone + Ord>(waiters: &mut Waiters<K>) {
+    while let Some(start) = waiters.start_next().and_then(|(_, start)| start.take()) {
+        // A task that has given up is about to drop its permit.
+        let _ = start.send(());
+    }
+}
+
+impl<K: Clone + Ord> Drop for Permit<K> {
+    fn drop(&mut self) {
+        let mut waiters = self.limiter.0.lock();
+        waiters.remove(self.ticket);
+        wake(&mut waiters);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn p10_waiter_gets_room_or_gives_up_and_holds_up_no_other_tenant() {
+        let (limiter, soon) = (Limiter::new(8), || Instant::now() + Duration::from_secs(1));
+        let first = limiter.try_acquire(&'a', 4).unwrap();
+        assert_eq!(limiter.acquire(&'a', 1, soon()).await.err(), Some(Busy));
+        let (next, ()) = tokio::join!(limiter.acquire(&'a', 4, soon()), async {
+            assert!(limiter.try_acquire(&'b', 2).is_ok());
+            drop(first);
+        });
+        assert!(next.is_ok());
+    }
+}
