@@ -85,6 +85,7 @@ impl AuditRecord {
             | Command::Renew { .. }
             | Command::Expire { .. }
             | Command::EndOutage
+            | Command::Unanswered { .. }
             | Command::StoreKeys(_)
             | Command::Observe { .. }
             | Command::ForgetObserved { .. }

@@ -198,6 +198,7 @@ impl Node {
             // Only nodes send these.
             Command::Expire { .. }
             | Command::EndOutage
+            | Command::Unanswered { .. }
             | Command::StoreKeys(_)
             | Command::Observe { .. }
             | Command::ForgetObserved { .. } => Ok(()),

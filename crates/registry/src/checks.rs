@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::health::REASON_BYTES_MAX;
-use crate::ids::{InstanceId, WallTime};
+use crate::health::{REASON_BYTES_MAX, Verdict};
+use crate::ids::{InstanceId, LeaseId, WallTime};
 use crate::registration::{Status, text_enum};
 
 /// Most checks of one instance or machine.
@@ -191,6 +191,45 @@ impl Check {
 
 pub(crate) fn find<'a>(checks: &'a [Check], id: &str) -> Option<&'a Check> {
     checks.iter().find(|check| check.id() == id)
+}
+
+/// What the result of a check rests on. The position of a variant is the stored format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Basis {
+    /// A refused connection is an answer too.
+    #[default]
+    Answer,
+    Silence,
+    /// The check could not run at any node.
+    Obstacle,
+}
+
+/// The position of a variant is the stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UnansweredCheck {
+    /// The `health_check` of an incarnation. The verdict is `Degraded` or `Error`.
+    Registration { lease: LeaseId, verdict: Verdict },
+    /// One version of a named check, which becomes critical.
+    Named { id: Box<str>, version: u64, output: Box<str> },
+}
+
+/// A check that fails without an answer of its instance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unanswered {
+    pub check: UnansweredCheck,
+    /// Never [`Basis::Answer`].
+    pub basis: Basis,
+    /// Within this time, the nodes report the other checks that fail for the same cause.
+    pub wait_ms: u32,
+}
+
+impl Unanswered {
+    pub(crate) fn bytes(&self) -> usize {
+        match &self.check {
+            UnansweredCheck::Registration { .. } => 64,
+            UnansweredCheck::Named { id, output, .. } => 64 + id.len() + output.len(),
+        }
+    }
 }
 
 /// What a check or an order is about. The position of a variant is the stored format.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::access::{AccessToken, AccessTokenCommand, AccessTokenRefusal, Actor};
 use crate::binding::BindingCommand;
-use crate::checks::{HealthChange, RegisteredChecks, Subject};
+use crate::checks::{HealthChange, RegisteredChecks, Subject, Unanswered};
 use crate::definition::{Defined, DefinitionChange, DefinitionRefusal};
 use crate::federation::{FederationCommand, FederationOutcome, FederationRefusal};
 use crate::health::Verdict;
@@ -174,6 +174,12 @@ pub enum Command {
         change: HealthChange,
         by: Option<Actor>,
     },
+    /// Fails a check, as far as the tenant's protection from mass expiry allows. Its outcome is [`Outcome::Observed`].
+    Unanswered {
+        tenant: TenantId,
+        subject: Subject,
+        finding: Box<Unanswered>,
+    },
 }
 
 /// The actor in a command, as `Some(by)`. None if commands of this variant name no actor.
@@ -193,6 +199,7 @@ macro_rules! actor_of {
             | Command::Define { .. }
             | Command::AccessToken(_)
             | Command::Observe { .. }
+            | Command::Unanswered { .. }
             | Command::Signatures(_)
             | Command::Binding(_)
             | Command::StoreKeys(_)
@@ -279,6 +286,7 @@ impl Command {
                 registration.bytes() + checks.as_ref().map_or(0, |checks| checks.bytes()) + of_actor(by)
             }
             Self::Health { subject, change, by, .. } => subject.name().len() + change.bytes() + of_actor(by),
+            Self::Unanswered { subject, finding, .. } => subject.name().len() + finding.bytes(),
             Self::Renew { leases, by, .. } => leases.as_slice().len() * 8 + of_actor(by),
             Self::Heartbeat { metadata, by, .. } => {
                 metadata.as_ref().map_or(64, |metadata| metadata.bytes()) + of_actor(by)

@@ -72,8 +72,8 @@ pub use alerting::{
     TARGET_URL_BYTES_MAX, TARGETS_MAX,
 };
 pub use checks::{
-    Check, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, HealthChange, Lifetime, NewCheck,
-    RegisteredChecks, Subject,
+    Basis, Check, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, HealthChange, Lifetime,
+    NewCheck, RegisteredChecks, Subject, Unanswered, UnansweredCheck,
 };
 pub use command::{
     BatchId, Command, Condition, HeartbeatOutcome, LeaseSet, OnceBatch, Outcome, Proposal, Refusal, Registered,

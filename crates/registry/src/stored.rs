@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::access::{AccessTokenCommand, Actor, Grant, NewAccessToken, Verb, WriteScope};
 use crate::binding::BindingCommand;
-use crate::checks::{HealthChange, RegisteredChecks, Subject};
+use crate::checks::{HealthChange, RegisteredChecks, Subject, Unanswered};
 use crate::command::{Command, Condition, LeaseSet, RegisteredStatus};
 use crate::definition::DefinitionChange;
 use crate::federation::FederationCommand;
@@ -65,6 +65,7 @@ pub(crate) enum StoredCommand<'a> {
     DefineWithin(Cow<'a, TenantId>, Cow<'a, DefinitionChange>, Cow<'a, Names>),
     EndOutage,
     StoreKeys(Cow<'a, KeyFetch>),
+    Unanswered(Cow<'a, TenantId>, Cow<'a, Subject>, Cow<'a, Unanswered>),
 }
 
 /// A write on behalf of an actor. New commands need no variant here, because their own form has the actor.
@@ -108,7 +109,7 @@ impl Command {
         let of_actor = |by: &Option<Actor>| -> u64 { if by.is_some() { 3 } else { 1 } };
         let of_signing = |signing: &Option<Signing>| -> u64 { if signing.is_some() { 4 } else { 1 } };
         FeatureLevel(match self {
-            Self::EndOutage | Self::StoreKeys(_) => 8,
+            Self::EndOutage | Self::StoreKeys(_) | Self::Unanswered { .. } => 8,
             _ if self.actor().is_some_and(|actor| matches!(actor.scope, WriteScope::Visible { .. })) => 7,
             Self::Define { within: Some(_), .. } => 7,
             Self::Register { checks: Some(_), .. } | Self::Health { .. } | Self::Binding(_) => 7,
@@ -204,6 +205,9 @@ impl<'a> From<&'a Command> for StoredCommand<'a> {
                 Self::write(by.as_ref(), Borrowed(tenant), write)
             }
             Command::Expire { term, up_to, limit } => Self::Expire(*term, *up_to, *limit),
+            Command::Unanswered { tenant, subject, finding } => {
+                Self::Unanswered(Borrowed(tenant), Borrowed(subject), Borrowed(finding))
+            }
             Command::EndOutage => Self::EndOutage,
             Command::JoinToken(command) => Self::JoinToken(Borrowed(command)),
             Command::Define { tenant, change, within: Some(services) } => {
@@ -249,6 +253,10 @@ impl From<StoredCommand<'_>> for Command {
                 Self::deregister(tenant.into_owned(), id.into_owned(), lease, condition)
             }
             StoredCommand::Expire(term, up_to, limit) => Self::Expire { term, up_to, limit },
+            StoredCommand::Unanswered(tenant, subject, finding) => {
+                let finding = Box::new(finding.into_owned());
+                Self::Unanswered { tenant: tenant.into_owned(), subject: subject.into_owned(), finding }
+            }
             StoredCommand::EndOutage => Self::EndOutage,
             StoredCommand::JoinToken(command) => Self::JoinToken(command.into_owned()),
             StoredCommand::Define(tenant, change) => {

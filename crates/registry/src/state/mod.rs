@@ -39,6 +39,7 @@ mod schedule;
 mod sessions;
 mod shared_texts;
 mod signatures;
+mod silence;
 mod status_starts;
 mod stored_history;
 mod tables;
@@ -243,6 +244,9 @@ impl State {
             }
             Command::Observe { tenant, id, lease, verdict } => {
                 self.observe(tenant, id, *lease, *verdict).map(|revision| Outcome::Observed { revision })
+            }
+            Command::Unanswered { tenant, subject, finding } => {
+                self.unanswered(tenant, subject, finding).map(|revision| Outcome::Observed { revision })
             }
             Command::Binding(command) => self.change_binding(command).map(Outcome::TenantSetting),
             Command::StoreKeys(fetch) => self.store_keys(fetch).map(Outcome::TenantSetting),
