@@ -4,11 +4,15 @@ use std::time::Duration;
 
 use rollcall_api::CheckType;
 use rollcall_registry::{TenantId, Verdict};
+use tokio::time::Instant;
 
 use crate::dial::Dialer;
 use crate::finding::{Failure, Fault, Finding, Obstacle, PartKind};
 use crate::plan::{Plan, Rigor};
 use crate::{grpc, http, tcp};
+
+/// A timer may be so late on a machine that is only busy.
+const TIMER_DELAY: Duration = Duration::from_millis(250);
 
 pub async fn run(dialer: &Dialer, tenant: &TenantId, plan: &Plan) -> Result<Finding, Obstacle> {
     let resolved = dialer.prepare(tenant, &plan.target, &plan.options, plan.timeout_ms).await?;
@@ -37,10 +41,9 @@ fn plain_result(finding: &Finding) -> Verdict {
     }
 }
 
-/// A strict check that cannot run has failed: a container's name ends with the container. But a node that lacks file
-/// descriptors must not take its whole share out of service.
-pub fn judge_obstacle(plan: &Plan, obstacle: Obstacle) -> Result<Finding, Obstacle> {
-    if plan.rigor != Rigor::Strict || obstacle == Obstacle::Exhausted {
+/// A strict check that no node can run has failed: a container's name ends with the container.
+pub(crate) fn judge_obstacle(plan: &Plan, obstacle: Obstacle) -> Result<Finding, Obstacle> {
+    if plan.rigor != Rigor::Strict {
         return Err(obstacle);
     }
     let mut finding = Finding::new(&[(PartKind::Connectivity, Err(Fault::Blocked(obstacle.verdict())))], None);
@@ -51,8 +54,13 @@ pub fn judge_obstacle(plan: &Plan, obstacle: Obstacle) -> Result<Finding, Obstac
 /// Limits a request by the plan's timeout.
 pub async fn with_timeout<T>(plan: &Plan, request: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let timeout_ms = plan.timeout_ms;
-    let answered = tokio::time::timeout(Duration::from_millis(timeout_ms.into()), request).await;
-    answered.unwrap_or(Err(Fault::TimedOut { timeout_ms }.into()))
+    let (timeout, started_at) = (Duration::from_millis(timeout_ms.into()), Instant::now());
+    match tokio::time::timeout(timeout, request).await {
+        Ok(answered) => answered,
+        // This process stood still, so the instance did not have its time.
+        Err(_) if started_at.elapsed() > timeout + TIMER_DELAY.max(timeout / 4) => Err(Obstacle::Exhausted.into()),
+        Err(_) => Err(Fault::TimedOut { timeout_ms }.into()),
+    }
 }
 
 pub fn ms(duration: Duration) -> u32 {
@@ -75,13 +83,22 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn p18_timeout_of_a_frozen_process_says_nothing() {
+        let mut headers = ProbeHeaders::default();
+        let plan = Probe::new("tcp://a:1", &mut headers).unwrap().plan(headers).unwrap();
+        let hang = || with_timeout::<()>(&plan, std::future::pending());
+        assert_eq!(hang().await, Err(Fault::TimedOut { timeout_ms: 5_000 }.into()));
+        let (found, ()) = tokio::join!(hang(), tokio::time::advance(Duration::from_secs(7)));
+        assert_eq!(found, Err(Obstacle::Exhausted.into()));
+    }
+
     #[test]
     fn p16_strict_check_fails_if_its_name_is_gone() {
         let mut headers = ProbeHeaders::default();
         let strict = Probe::new("tcp://a:1", &mut headers).unwrap().plan(headers).unwrap();
         let result = |plan: &Plan, obstacle| judge_obstacle(plan, obstacle).map(|finding| finding.result);
         assert_eq!(result(&strict, Obstacle::Unresolved), Ok(Verdict::Error));
-        assert_eq!(result(&strict, Obstacle::Exhausted), Err(Obstacle::Exhausted));
         assert_eq!(result(&Plan { rigor: Rigor::Plain, ..strict }, Obstacle::Unresolved), Err(Obstacle::Unresolved));
     }
 }

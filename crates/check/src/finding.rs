@@ -1,9 +1,11 @@
 //! The results of checks. They contain only numbers and fixed texts, never text from the checked server.
+//! Nodes send them to each other as JSON.
 
 use std::fmt;
 
 use rollcall_api::CheckPart;
 use rollcall_registry::Verdict;
+use serde::{Deserialize, Serialize};
 
 use crate::addresses::BlockedAddress;
 
@@ -16,16 +18,16 @@ const FAST_MS: f64 = 500.0;
 const SLOW_MS: f64 = 5_000.0;
 
 /// Why a check could not run. It says nothing about the instance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
     /// The name has no address, or no name server answered.
     Unresolved,
-    Refused(BlockedAddress),
+    Refused(#[serde(skip, default = "refused_elsewhere")] BlockedAddress),
     /// The check has headers of a client, and `check_allow` does not name the address.
     NotNamed,
     /// This node's network or system has no route to the address.
     NoRoute,
-    /// This node has no file descriptor or memory for a connection.
+    /// This node lacked file descriptors, memory or processor time. Another attempt may well succeed.
     Exhausted,
     /// The file `check_ca` could not be read.
     UnreadableCa,
@@ -33,6 +35,10 @@ pub enum Obstacle {
     Untrusted,
     /// The server asks for a client certificate.
     NeedsCertificate,
+}
+
+fn refused_elsewhere() -> BlockedAddress {
+    BlockedAddress("the check_allow of another node does not allow the address")
 }
 
 impl Obstacle {
@@ -54,7 +60,7 @@ impl Obstacle {
             Self::Refused(BlockedAddress(kind)) => kind,
             Self::NotNamed => "headers go only to addresses that check_allow names",
             Self::NoRoute => "no route",
-            Self::Exhausted => "the node is out of file descriptors or memory",
+            Self::Exhausted => "the node is out of file descriptors, memory or processor time",
             Self::UnreadableCa => "cannot read check_ca",
             Self::Untrusted => "unknown authority",
             Self::NeedsCertificate => "the server asks for a client certificate",
@@ -81,7 +87,7 @@ pub fn explain(verdict: Verdict) -> Option<&'static str> {
 }
 
 /// What is wrong with an instance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fault {
     NotListening,
     Unreachable,
@@ -98,7 +104,7 @@ pub enum Fault {
     OtherProtocol,
     HttpCode(u16),
     Redirects,
-    /// Only for documents. A check reads no body.
+    /// Only for documents.
     TooLarge,
     Unusable,
     /// This and the next two say why the change of a source was not registered.
@@ -162,7 +168,7 @@ pub(crate) fn separate_obstacle<T>(response: Result<T, Failure>) -> Result<Resul
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PartKind {
     Connectivity,
     Endpoint,
@@ -190,7 +196,7 @@ impl PartKind {
 type Tried = (PartKind, Result<(), Fault>);
 
 /// The result of one check. Small, because a node keeps very many.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Finding {
     pub result: Verdict,
     pub response_ms: Option<u32>,
@@ -218,6 +224,10 @@ impl Finding {
         self.tried().filter_map(|(part, outcome)| Some((part, outcome.err()?)))
     }
 
+    pub fn fault(&self) -> Option<Fault> {
+        self.faults().next().map(|(_, fault)| fault)
+    }
+
     /// The score of each part. The response time is one too.
     fn scores(&self) -> impl Iterator<Item = (PartKind, f64)> {
         let tried = self.tried().map(|(part, outcome)| (part, if outcome.is_ok() { 1.0 } else { 0.0 }));
@@ -243,6 +253,51 @@ impl Finding {
         let slow = self.response_ms.filter(|ms| speed_score(*ms) <= HEALTHY_ABOVE);
         let slow = slow.map(|ms| format!("{}: {ms} ms", PartKind::ResponseTime.name()));
         issues.chain(slow).collect()
+    }
+}
+
+/// What one attempt has found, or why it could not run.
+pub type Found = Result<Finding, Obstacle>;
+
+/// How much one attempt says about the instance, the least first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Evidence {
+    Nothing,
+    /// This node cannot make the check.
+    Obstacle,
+    Silence,
+    /// No silence, but the cause may still be this node's firewall, network or clock.
+    Failure,
+    Answer,
+}
+
+impl Evidence {
+    pub(crate) fn of(found: &Found) -> Self {
+        let finding = match found {
+            Ok(finding) => finding,
+            Err(Obstacle::Exhausted) => return Self::Nothing,
+            Err(_) => return Self::Obstacle,
+        };
+        let Some(fault) = finding.fault() else {
+            // Without a fault, only a slow answer is not healthy.
+            return if finding.result == Verdict::Healthy { Self::Answer } else { Self::Failure };
+        };
+        match fault {
+            Fault::Blocked(_) => Self::Obstacle,
+            Fault::Unreachable | Fault::TimedOut { .. } => Self::Silence,
+            Fault::NotListening | Fault::Certificate | Fault::Tls | Fault::NoAnswer | Fault::NewUrlUnreachable => {
+                Self::Failure
+            }
+            Fault::OtherProtocol
+            | Fault::HttpCode(_)
+            | Fault::Redirects
+            | Fault::TooLarge
+            | Fault::Unusable
+            | Fault::OverQuota
+            | Fault::NotAllowed
+            | Fault::GrpcStatus(_)
+            | Fault::NotServing => Self::Answer,
+        }
     }
 }
 

@@ -5,9 +5,11 @@
 //! - Of a server's answer, results show at most a number ([`finding`]).
 //!
 //! Read in this order: [`plan`], `probe`, [`attempt`], [`dial`], [`finding`], `http`, `tcp`, `grpc`, [`verdict`], `local`.
+//! Then [`cluster`], for what several nodes do together.
 
 pub mod addresses;
 pub mod attempt;
+pub mod cluster;
 mod connector;
 pub mod dial;
 pub mod finding;

@@ -33,15 +33,12 @@ pub struct FileBudget {
     pub tenant_watching: usize,
     /// A handful for each member, plus reconnects after a partition. Each may hold about 270 KiB.
     pub peers: ConnectionLimit,
-    /// Regular checks. The leader makes as many for overdue leases. If 512 hang until the default timeout, 100 still
-    /// end every second.
+    /// Connections of checks. If all hang until the default timeout, 100 of one tenant still end every second.
     pub checks: usize,
     /// Attempts at further addresses of a name, while a check waits for the first.
     pub further_attempts: usize,
     /// Look-ups of names for checks. Each also occupies one of 512 threads for blocking work.
     pub lookups: usize,
-    /// Checks that read a source. Each may have a second connection, and holds its answers in memory.
-    pub source_reads: usize,
     /// Documents that clients ask the node to fetch, with up to two connections each.
     pub fetches: usize,
     /// Requests to the targets of alerts.
@@ -73,13 +70,13 @@ impl FileBudget {
         // At least two, because one tenant gets half of some shares.
         let share = |full: usize| (full * files.min(FILES_ENOUGH) / FILES_ENOUGH).max(2);
         let peers = ConnectionLimit { max: share(512).max(16), spare: share(64) };
-        let (checks, further_attempts, lookups, source_reads) = (share(512), share(256), share(128), share(128));
+        let (checks, further_attempts, lookups) = (2 * share(512), share(256) + share(128), share(128));
         let (fetches, alerts, embeddings, spare) = (share(32), share(128), share(32), share(256));
         // To members and to other clusters. Only operators add those.
         let dialled = share(256).max(12);
         let reserved = (OWN_FILES + store_files_max(files))
             + (peers.max + peers.spare + dialled)
-            + (2 * checks + further_attempts + lookups + source_reads + 2 * fetches)
+            + (checks + further_attempts + lookups + 2 * fetches)
             + (alerts + embeddings + spare);
         // Below 256 files the reserve would leave nothing, though it is hardly ever used in full. And clients alone must
         // not reach the 80 % at which monitoring reports a lack of files.
@@ -97,7 +94,6 @@ impl FileBudget {
             further_attempts: further_attempts + unused / 4,
             alerts: alerts + unused / 4,
             lookups,
-            source_reads,
             fetches,
             embeddings,
             connections_max,

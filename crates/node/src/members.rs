@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use rollcall_api::{CheckInfo, CheckResult, NodeWarning};
+use rollcall_api::{CheckResult, NodeWarning};
+use rollcall_check::cluster::{Reply, Request};
 use rollcall_net::Warning;
 use rollcall_registry::{Instance, InstanceId, LeaseId, TargetName, TenantId, WallTime};
-use rollcall_replica::NodeId;
+use rollcall_replica::{NodeId, Replica};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,8 @@ enum Question {
     Health,
     /// The answer is a list of [`CheckResult`], newest first.
     CheckResults { tenant: TenantId, id: InstanceId, lease: LeaseId, name: Option<String> },
+    /// The answer is a [`Reply`].
+    Attempts(Request),
     /// The answer is a [`Delivery`] for each target.
     Deliveries { tenant: TenantId },
 }
@@ -52,6 +55,11 @@ fn decode<T: DeserializeOwned>(answer: Option<Vec<u8>>) -> Option<T> {
     serde_json::from_slice(&answer?).ok()
 }
 
+/// Asks another node to try some checks, and fetches what it has found.
+pub(crate) async fn ask_for_attempts(replica: &Replica, node: NodeId, request: Request) -> Option<Reply> {
+    decode(replica.ask(node, &Question::Attempts(request).encode()).await)
+}
+
 impl Node {
     /// Answers another node. None for a question that this version does not know.
     pub(crate) fn answer_member(&self, question: &[u8]) -> Option<Vec<u8>> {
@@ -65,6 +73,7 @@ impl Node {
             Question::CheckResults { tenant, id, lease, name } => {
                 encode(&running.checker.results((tenant, id), lease, name.as_deref()))
             }
+            Question::Attempts(request) => encode(&running.checker.reply(request)?),
             Question::Deliveries { tenant } => encode(&running.deliveries.of_tenant(&tenant)),
         }
     }
@@ -81,12 +90,12 @@ impl Node {
         &self,
         by: &Caller,
         instance: &Instance,
-        check: &CheckInfo,
         name: Option<String>,
     ) -> Option<Vec<CheckResult>> {
         let ((tenant, id), lease) = (instance.key(), instance.lease);
         let question = Question::CheckResults { tenant, id, lease, name }.encode();
-        decode(self.running(by).replica.ask(check.prober, &question).await)
+        let running = self.running(by);
+        decode(running.replica.ask(running.checker.owner(instance)?, &question).await)
     }
 
     /// How the alerts arrive at each target of the caller's tenant. None if no leader answers.

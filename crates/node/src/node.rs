@@ -357,6 +357,7 @@ impl Node {
         let now =
             space.into_iter().chain(member_warnings.into_iter().flatten().flatten()).chain(self.0.backups.warning());
         let now = now.chain(self.embeddings().and_then(Embeddings::warning)).chain(self.key_warnings());
+        let now = now.chain(self.0.running.get().into_iter().flat_map(|running| running.checker.warnings()));
         let certificates = self.0.certificates.get().map(Tls::warnings);
         let certificates = certificates.into_iter().flatten();
         now.chain(self.0.warnings.get().into_iter().flatten().cloned()).chain(certificates).collect()

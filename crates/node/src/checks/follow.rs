@@ -1,25 +1,105 @@
 //! Keeps the schedule equal to this node's share of the checks in the registry.
 
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use rollcall_registry::{Command, Instance, Subject, TenantId};
+use rollcall_check::cluster::{Insertion, TARGETS_MAX, Wanted};
+use rollcall_check::plan::Plan;
+use rollcall_registry::{Command, Instance, Subject, TenantChecks, TenantId};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::schedule::{self, Insertion, Origin, Wanted};
-use super::{Progress, READ_BATCH, REFRESH_INTERVAL, REMOVALS_MAX, RETRY_AFTER, Shared, key_of, share};
+use super::share::{self, Probers};
+use super::{READ_BATCH, REFRESH_INTERVAL, Shared, TICK, allows_checks, ticks};
 use crate::history::{self, HistoryCursor};
 
+/// Limits on verdicts to remove because nothing asks for these checks any more.
+const REMOVALS_PER_TICK_MAX: usize = 32;
+const REMOVALS_MAX: usize = 10_000;
+
+/// When to scan the registry again after a removal failed, or after room for more targets appeared.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+
+/// How far the schedule follows the registry.
+pub(super) struct Progress {
+    /// None if the whole registry must be scanned.
+    position: Option<HistoryCursor>,
+    probers: Probers,
+    /// The tenants' settings for checks.
+    tenants: Vec<(TenantId, TenantChecks)>,
+    /// Whether any node runs checks.
+    has_checks_on: bool,
+    settings_read_at: Instant,
+    /// The machines as last read.
+    pub(super) machines: HashSet<(TenantId, Box<str>)>,
+    pub(super) machines_fingerprint: Option<u128>,
+    /// These remove the verdicts of checks that no longer run.
+    removals: VecDeque<Command>,
+    retry_at: Option<Instant>,
+    is_full: bool,
+}
+
+impl Progress {
+    pub(super) fn may_check(&self, tenant: &TenantId) -> bool {
+        self.has_checks_on && allows_checks(self.setting(tenant))
+    }
+
+    fn setting(&self, tenant: &TenantId) -> Option<TenantChecks> {
+        self.tenants.binary_search_by(|(known, _)| known.cmp(tenant)).ok().map(|index| self.tenants[index].1)
+    }
+}
+
+fn key_of(instance: &Instance) -> (TenantId, Subject) {
+    let (tenant, id) = instance.key();
+    (tenant, Subject::Instance(id))
+}
+
 impl Shared {
+    pub(super) async fn follow_registry(self: Arc<Self>) {
+        let mut progress = Progress {
+            position: None,
+            probers: Arc::new([]),
+            tenants: Vec::new(),
+            has_checks_on: true,
+            settings_read_at: Instant::now(),
+            machines: HashSet::new(),
+            machines_fingerprint: None,
+            removals: VecDeque::new(),
+            retry_at: None,
+            is_full: false,
+        };
+        let (mut removals, mut ticks) = (JoinSet::new(), ticks(TICK));
+        loop {
+            ticks.tick().await;
+            while removals.try_join_next().is_some() {}
+            if self.is_current() {
+                self.sync(&mut progress).await;
+                for command in progress.removals.drain(..progress.removals.len().min(REMOVALS_PER_TICK_MAX)) {
+                    removals.spawn(self.clone().remove_verdict(command));
+                }
+            }
+        }
+    }
+
+    /// Removes a verdict that no check will update.
+    async fn remove_verdict(self: Arc<Self>, command: Command) {
+        // The registry refuses this if the instance has left or registered again. Then no verdict is left either.
+        if self.submit(command).await.is_err() {
+            self.must_retry_removals.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Updates the schedule from the registry.
-    pub(super) async fn sync(&self, progress: &mut Progress) {
+    async fn sync(&self, progress: &mut Progress) {
         let now = Instant::now();
         let probers = self.probers.read().clone();
         if !Arc::ptr_eq(&probers, &progress.probers) {
             (progress.probers, progress.position) = (probers, None);
         }
         let must_retry_removals = self.must_retry_removals.swap(false, Ordering::Relaxed);
-        if must_retry_removals || (progress.retry_at.is_none() && self.schedule.lock().has_room_again()) {
+        if must_retry_removals || (progress.retry_at.is_none() && self.prober.lock().targets.has_room_again()) {
             progress.retry_at = Some(now + RETRY_AFTER);
         }
         if progress.retry_at.is_some_and(|at| at <= now) {
@@ -31,8 +111,9 @@ impl Shared {
             let tenants: Vec<_> = self.replica.registry().read(|state| {
                 state.tenant_settings().all_checks().map(|(tenant, checks)| (tenant.clone(), checks)).collect()
             });
-            if tenants != progress.tenants {
-                (progress.tenants, progress.position) = (tenants, None);
+            let has_checks_on = self.with_prober(|prober, now| prober.has_checks_on(now));
+            if tenants != progress.tenants || has_checks_on != progress.has_checks_on {
+                (progress.tenants, progress.has_checks_on, progress.position) = (tenants, has_checks_on, None);
             }
         }
         let is_synced = match progress.position {
@@ -43,13 +124,13 @@ impl Shared {
             self.scan(progress).await;
         }
         self.sync_machines(progress).await;
-        self.metrics.targets.set(i64::try_from(self.schedule.lock().len()).unwrap_or(i64::MAX));
+        self.metrics.targets.set(i64::try_from(self.prober.lock().targets.count()).unwrap_or(i64::MAX));
     }
 
     /// Applies the latest changes. Returns false if the history no longer has them.
     async fn apply_changes(&self, progress: &mut Progress, mut cursor: HistoryCursor) -> bool {
         loop {
-            let has_targets = self.schedule.lock().len() > 0;
+            let has_targets = self.prober.lock().targets.count() > 0;
             let (mut changes, revision) = (Vec::new(), cursor.revision);
             let reached = self.replica.registry().read(|state| {
                 cursor.advance(state, READ_BATCH, |change| {
@@ -81,11 +162,11 @@ impl Shared {
     async fn scan(&self, progress: &mut Progress) {
         progress.is_full = false;
         progress.removals.clear();
-        self.schedule.lock().begin_scan();
+        self.prober.lock().targets.begin_scan();
         progress.position = Some(self.visit_instances(|instance| self.update_target(progress, instance)).await);
         progress.machines_fingerprint = None;
         self.sync_machines(progress).await;
-        self.schedule.lock().end_scan();
+        self.prober.lock().targets.end_scan();
     }
 
     /// Reads the whole registry in parts. The caller must then apply the changes after the returned cursor.
@@ -113,27 +194,28 @@ impl Shared {
         if !self.is_own(progress, &instance.tenant, instance.id()) {
             return self.remove_target(instance);
         }
-        let (plan, lease) = (self.plan(instance, progress.setting(&instance.tenant)), instance.lease);
+        let plan =
+            Plan::for_instance(instance, progress.setting(&instance.tenant)).filter(|_| progress.has_checks_on);
         if plan.is_none() && instance.rare.observed().is_some() {
             let (tenant, id) = instance.key();
-            self.queue_removal(progress, Command::ForgetObserved { tenant, id, lease });
+            self.queue_removal(progress, Command::ForgetObserved { tenant, id, lease: instance.lease });
         }
         if plan.is_none() && instance.rare.checks().is_empty() {
             return self.remove_target(instance);
         }
-        let own = plan.map(|plan| Wanted { origin: Origin::Registration(lease), plan, is_urgent: false });
+        let own = plan.map(|plan| Wanted::of_registration(instance, plan));
         let key = key_of(instance);
         let named = self.named_targets(progress, &key, instance.rare.checks());
         self.set_targets(progress, key, own.into_iter().chain(named).collect());
     }
 
     pub(super) fn set_targets(&self, progress: &mut Progress, key: (TenantId, Subject), wanted: Vec<Wanted>) {
-        if self.schedule.lock().set(key, wanted, self.now()) == Insertion::Full {
+        if self.with_prober(|prober, now| prober.targets.set(key, wanted, now)) == Insertion::Full {
             self.metrics.refused.inc();
             if !std::mem::replace(&mut progress.is_full, true) {
                 tracing::warn!(
-                    max = schedule::TARGETS_MAX,
-                    "this node checks its maximum of instances, and ignores the others"
+                    max = TARGETS_MAX,
+                    "this node has its maximum of checks, and leaves out some of the tenant with the most"
                 );
             }
         }
@@ -148,10 +230,10 @@ impl Shared {
     }
 
     fn remove_target(&self, instance: &Instance) {
-        let mut schedule = self.schedule.lock();
+        let targets = &mut self.prober.lock().targets;
         // Every node comes here for every registration that it does not check, and a key is a copy of the id.
-        if schedule.len() > 0 {
-            schedule.remove(&key_of(instance));
+        if targets.count() > 0 {
+            targets.remove(&key_of(instance));
         }
     }
 }

@@ -1,68 +1,37 @@
-//! Keeps the leader from expiring a lease only because no node ran its check (P5).
-//!
-//! The node that should check an instance may be down, frozen or cut off, and a lease can be shorter than it takes to
-//! notice that. So the leader trusts only the log: if a renewal is overdue, it checks the instance itself. It limits
-//! expiry to the deadlines before the first one that still awaits such a check or its renewal.
-//!
-//! Every node follows which leases checks renew, so that a new leader need not scan the registry.
+//! Follows the leases that checks renew. At the leader, it limits expiry and renews leases as the [`Guard`] decides.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
+use rollcall_check::cluster::{Decision, Guard};
 use rollcall_net::log_limit::LogLimiter;
-use rollcall_registry::{ClusterTime, Command, Instance, LeaseId, LeaseSet, TenantId, Term};
-use tokio::task::{AbortHandle, JoinSet, yield_now};
-use tokio::time::{Instant, MissedTickBehavior};
+use rollcall_registry::{ClusterTime, Instance};
+use tokio::task::yield_now;
+use tokio::time::Instant;
 
-use super::overdue::{CheckEnd, CheckedLeases, Decision, Due, lead_ms};
-use super::schedule::TICK_MS;
-use super::{READ_BATCH, SUBMIT_TIMEOUT, Shared};
+use super::{READ_BATCH, SUBMIT_TIMEOUT, Shared, TICK, ticks};
 use crate::history::{HistoryCursor, Progress};
-use rollcall_check::finding::Obstacle;
-use rollcall_check::plan::Plan;
 
-/// How far expiry may go beyond the time of a decision. A lease that was not overdue then, or was not registered yet,
-/// lasts longer.
-const HORIZON_MS: u64 = 700;
-
-struct RunningCheck(AbortHandle);
-
-impl Drop for RunningCheck {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
-pub(super) struct Guard {
+pub(super) struct LeaseWatch {
     shared: Arc<Shared>,
     /// None if the whole registry must be scanned.
     cursor: Option<HistoryCursor>,
-    leases: CheckedLeases<RunningCheck>,
-    checks: JoinSet<(Due, CheckEnd)>,
-    /// The term in which this node leads.
-    term: Option<Term>,
+    guard: Guard,
     log: LogLimiter,
 }
 
-impl Guard {
+impl LeaseWatch {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        let (leases, checks, log) = (CheckedLeases::new(shared.checks_max), JoinSet::new(), LogLimiter::default());
-        Self { shared, cursor: None, leases, checks, term: None, log }
+        Self { shared, cursor: None, guard: Guard::default(), log: LogLimiter::default() }
     }
 
     pub(super) async fn run(mut self) {
-        let mut ticks = tokio::time::interval(Duration::from_millis(TICK_MS));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let (mut ticks, mut led_in) = (ticks(TICK), None);
         loop {
             ticks.tick().await;
             // The clock comes first: a node that has one has applied all registrations of earlier terms.
             let (term, now) = self.shared.replica.leader_clock().unzip();
-            if std::mem::replace(&mut self.term, term) != term {
-                // This node may have been frozen or cut off. Then its failed checks prove nothing.
+            if std::mem::replace(&mut led_in, term) != term {
                 self.shared.replica.limit_expiry(ClusterTime(0));
-                self.leases.forget_results();
-                self.checks = JoinSet::new();
             }
             self.follow_registry().await;
             if let Some(now) = now {
@@ -88,8 +57,10 @@ impl Guard {
                 })
             });
             for (ended, begun) in changes {
-                ended.into_iter().for_each(|lease| self.leases.remove(lease));
-                begun.iter().for_each(|instance| self.add(instance));
+                if let Some(lease) = ended.filter(|lease| self.guard.remove(*lease)) {
+                    self.shared.prober.lock().targets.remove_guest(lease);
+                }
+                begun.iter().for_each(|instance| self.guard.add(instance));
             }
             match progress {
                 Progress::CaughtUp => return,
@@ -100,101 +71,29 @@ impl Guard {
     }
 
     async fn scan(&mut self) {
-        self.leases = CheckedLeases::new(self.shared.checks_max);
-        let shared = self.shared.clone();
-        let add = |instance: &Arc<Instance>| {
-            if is_live(&instance) {
-                self.add(instance);
-            }
-        };
-        self.cursor = Some(shared.visit_instances(add).await);
+        self.guard = Guard::default();
+        self.cursor = Some(self.shared.visit_instances(|instance| self.guard.add(instance)).await);
     }
 
-    fn add(&mut self, instance: &Instance) {
-        // A tenant's setting can only shorten the interval, or forbid the check.
-        if !self.leases.contains(instance.lease)
-            && let Some(plan) = Plan::for_instance(instance, None).filter(|plan| plan.renews)
-        {
-            let lead_ms = lead_ms(instance.registration.ttl_ms(), plan.interval_ms);
-            self.leases.insert(instance.lease, instance.tenant.clone(), lead_ms);
-        }
-    }
-
-    async fn lead(&mut self, now: ClusterTime) {
-        for part in self.leases.doubtful(now).chunks(READ_BATCH) {
-            self.shared.replica.registry().read(|state| {
-                let deadlines = part.iter().filter_map(|lease| Some((*lease, state.deadline(*lease)?)));
-                deadlines.for_each(|(lease, deadline)| self.leases.set_deadline(lease, deadline));
-            });
+    async fn lead(&mut self, at: ClusterTime) {
+        let (replica, mut decision) = (&self.shared.replica, Decision::new(at));
+        for part in self.guard.doubtful(at).chunks(READ_BATCH) {
+            let overdue = replica.registry().read(|state| self.guard.overdue(state, at, part));
+            self.shared.with_prober(|prober, now| decision.add(prober, now, &overdue));
             yield_now().await;
         }
-        while let Some(ended) = self.checks.try_join_next() {
-            match ended {
-                Ok((due, end)) => self.leases.record(due, end),
-                Err(error) if error.is_panic() => tracing::error!(%error, "a bug ended a check"),
-                Err(_) => {}
+        replica.limit_expiry(decision.expiry_limit);
+        let leases = decision.spared();
+        if leases > 0 {
+            self.shared.metrics.spared.inc_by(leases as u64);
+            if self.log.admit(std::time::Instant::now()).is_some() {
+                tracing::warn!(leases, "the leader renews leases whose checks are off, or have no result in time");
             }
+            replica.submit_all(decision.renewals(), Instant::now() + SUBMIT_TIMEOUT).await;
         }
-        let start = |due| RunningCheck(self.checks.spawn(check(self.shared.clone(), due)));
-        let Decision { passed, unchecked, held_from } = self.leases.decide(now, start);
-        let before_held = held_from.map_or(u64::MAX, |deadline| deadline.0.saturating_sub(1));
-        self.shared.replica.limit_expiry(now.plus_ms(HORIZON_MS).min(ClusterTime(before_held)));
-
-        // These cannot wait for a check, because all later expiries would wait too.
-        let (failing, spared): (Vec<_>, Vec<_>) = unchecked.into_iter().partition(|due| self.is_failing(due.1));
-        failing.into_iter().for_each(|due| self.leases.record(due, CheckEnd::Failed));
-        if !spared.is_empty() && self.log.admit(std::time::Instant::now()).is_some() {
-            tracing::warn!(leases = spared.len(), "the nodes cannot run all checks in time, and renew these leases");
-        }
-        self.renew([passed, spared].concat()).await;
-    }
-
-    /// Whether the log says that the last checks of an instance have failed.
-    fn is_failing(&self, lease: LeaseId) -> bool {
-        planned(&self.shared, lease).is_none_or(|(instance, plan)| {
-            let verdict = instance.rare.observed().map(|observed| observed.verdict);
-            verdict.is_some_and(|verdict| !verdict.is_obstacle() && !plan.renews_after(verdict))
-        })
-    }
-
-    /// After an error, the next decision names the same leases again.
-    async fn renew(&self, leases: Vec<Due>) {
-        let mut commands = Vec::new();
-        for part in leases.chunks(READ_BATCH) {
-            let mut tenants: BTreeMap<TenantId, Vec<LeaseId>> = BTreeMap::new();
-            self.shared.replica.registry().read(|state| {
-                for instance in part.iter().filter_map(|(_, lease)| state.holder(*lease)) {
-                    tenants.entry(instance.tenant.clone()).or_default().push(instance.lease);
-                }
-            });
-            let renew = |(tenant, leases)| Command::Renew { tenant, leases: LeaseSet::new(leases), by: None };
-            commands.extend(tenants.into_iter().map(renew));
-        }
-        self.shared.replica.submit_all(commands, Instant::now() + SUBMIT_TIMEOUT).await;
     }
 }
 
 fn is_live(instance: &&Arc<Instance>) -> bool {
-    !instance.is_lapsed() && !instance.is_suspect()
-}
-
-/// None if the lease has ended, or if its tenant allows no checks.
-fn planned(shared: &Shared, lease: LeaseId) -> Option<(Arc<Instance>, Plan)> {
-    let (instance, tenant) = shared.replica.registry().read(|state| {
-        let instance = state.holder(lease)?;
-        Some((instance.clone(), state.tenant_settings().checks(&instance.tenant)))
-    })?;
-    shared.plan(&instance, tenant).map(|plan| (instance, plan))
-}
-
-/// The verdict remains the business of the node whose share the instance is.
-async fn check(shared: Arc<Shared>, due: Due) -> (Due, CheckEnd) {
-    let Some((instance, plan)) = planned(&shared, due.1) else { return (due, CheckEnd::Failed) };
-    let end = match shared.perform(&instance.tenant, &plan).await {
-        Ok(finding) if plan.renews_after(finding.result) => CheckEnd::Passed,
-        Err(Obstacle::Exhausted) => CheckEnd::NotRun,
-        // Other obstacles follow from the URL. An instance whose name is gone must not stay for ever.
-        Ok(_) | Err(_) => CheckEnd::Failed,
-    };
-    (due, end)
+    !instance.is_lapsed()
 }

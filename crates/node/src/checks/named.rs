@@ -2,47 +2,39 @@
 //!
 //! They renew no lease. The registry keeps an instance that lives by them, so they need no guard either.
 
-use rollcall_registry::checks::SOURCE_CHECK;
-use rollcall_registry::{Check, CheckSource, CheckState, Command, HealthChange, Subject, TenantId, Verdict};
-
-use super::schedule::{Job, Origin, Recorded, Wanted};
-use super::{Progress, READ_BATCH, Shared};
-use rollcall_check::Probe;
-use rollcall_check::ProbeHeaders;
-use rollcall_check::finding::{Finding, Obstacle};
+use rollcall_check::cluster::{Wanted, observe};
 use rollcall_check::plan::Plan;
+use rollcall_check::{Probe, ProbeHeaders};
+use rollcall_registry::checks::SOURCE_CHECK;
+use rollcall_registry::{Check, CheckSource, CheckState, Instance, Subject, TenantId};
+
+use super::follow::Progress;
+use super::{READ_BATCH, Shared};
 
 const NOT_RUN: &str = "the nodes do not run this check: checks are off for the nodes or the tenant";
 
-/// None if the nodes do not run this check.
-pub(super) fn plan(check: &Check, headers: ProbeHeaders) -> Option<Plan> {
-    let CheckSource::Nodes { spec } = &check.definition.source else { return None };
-    Probe::from_json(spec)?.plan(headers).ok()
-}
-
-fn observe((tenant, subject): &(TenantId, Subject), check: &Check, state: CheckState, output: &str) -> Command {
-    let change =
-        HealthChange::Observe { id: check.id().into(), version: check.version, state, output: output.into() };
-    Command::Health { tenant: tenant.clone(), subject: subject.clone(), change, by: None }
-}
-
-fn to_verdict(state: CheckState) -> Option<Verdict> {
-    match state {
-        CheckState::Unchecked | CheckState::Expired => None,
-        CheckState::Passing => Some(Verdict::Healthy),
-        CheckState::Warning => Some(Verdict::Degraded),
-        CheckState::Critical => Some(Verdict::Error),
-    }
-}
-
-fn output(plan: &Plan, finding: &Finding) -> String {
-    match finding.faults().next().filter(|_| finding.result != Verdict::Healthy) {
-        None => format!("{} check by the nodes passed", plan.check_type),
-        Some((_, fault)) => format!("{} check by the nodes failed: {fault}", plan.check_type),
-    }
+/// None if the nodes do not run this check. That of a machine has no instance.
+pub(super) fn plan(check: &Check, _instance: Option<&Instance>, headers: ProbeHeaders) -> Option<Plan> {
+    Probe::from_json(check.definition.spec()?)?.plan(headers).ok()
 }
 
 impl Shared {
+    /// Reads all at one moment, because a new secret must not go to an old URL.
+    pub(super) fn named_check(
+        &self,
+        (tenant, subject): &(TenantId, Subject),
+        id: &str,
+    ) -> Option<(Check, Option<Plan>)> {
+        let (check, view, headers) = self.replica.registry().read(|state| {
+            let secret = state.check_secret(tenant, subject, id);
+            let headers = secret.map(|secret| ProbeHeaders::from_text(secret.expose())).unwrap_or_default();
+            let view = if let Subject::Instance(id) = subject { state.get(tenant, id) } else { None };
+            Some((state.check(tenant, subject, id)?.clone(), view, headers))
+        })?;
+        let plan = plan(&check, view.as_ref().map(|view| &*view.instance), headers);
+        Some((check, plan))
+    }
+
     /// The checks to schedule for an instance or machine of this node's share.
     pub(super) fn named_targets(
         &self,
@@ -50,26 +42,18 @@ impl Shared {
         key: &(TenantId, Subject),
         checks: &[Check],
     ) -> Vec<Wanted> {
-        let (tenant, subject) = key;
         let mut wanted = Vec::new();
         for check in checks.iter().filter(|check| matches!(check.definition.source, CheckSource::Nodes { .. })) {
-            // `checks` may be from the history. A new secret must not go to an old URL.
-            let current = self.replica.registry().read(|state| {
-                let secret = state.check_secret(tenant, subject, check.id());
-                let headers = secret.map(|secret| ProbeHeaders::from_text(secret.expose())).unwrap_or_default();
-                Some((state.check(tenant, subject, check.id())?.clone(), headers))
-            });
-            let Some((check, headers)) = current else { continue };
-            let is_unchecked = check.state == CheckState::Unchecked;
-            if self.may_check(progress.setting(tenant)) {
-                let origin = Origin::Named { id: check.id().into(), version: check.version };
-                wanted.extend(plan(&check, headers).map(|plan| Wanted { origin, plan, is_urgent: is_unchecked }));
+            // `checks` may be from the history.
+            let Some((check, plan)) = self.named_check(key, check.id()) else { continue };
+            if progress.may_check(&key.0) {
+                wanted.extend(plan.map(|plan| Wanted::named(&check, plan)));
             } else if check.id() == SOURCE_CHECK {
                 // The lease decides, as for an agent that registers while checks are off.
                 if check.state != CheckState::Passing {
                     self.queue_removal(progress, observe(key, &check, CheckState::Passing, NOT_RUN));
                 }
-            } else if !is_unchecked || &*check.output != NOT_RUN {
+            } else if check.state != CheckState::Unchecked || &*check.output != NOT_RUN {
                 // Otherwise the last result would vouch for the instance for ever (P16).
                 self.queue_removal(progress, observe(key, &check, CheckState::Unchecked, NOT_RUN));
             }
@@ -98,35 +82,6 @@ impl Shared {
             if n % READ_BATCH == 0 {
                 tokio::task::yield_now().await;
             }
-        }
-    }
-
-    /// Proposes another state if the results contradict the current one, or another output if the cause of the failures
-    /// has changed and stays.
-    pub(super) async fn propose_state(
-        &self,
-        job: &Job,
-        finding: &Finding,
-        recorded: Recorded,
-        obstacle: Option<Obstacle>,
-    ) {
-        let Origin::Named { id, version } = &job.origin else { return };
-        let (tenant, subject) = &*job.key;
-        let check = self.replica.registry().read(|state| state.check(tenant, subject, id).cloned());
-        let Some(check) = check.filter(|check| check.version == *version) else { return };
-        let (current, output) = (to_verdict(check.state), output(&job.plan, finding));
-        let has_other_cause = current == Some(finding.result) && recorded.repeats_fault && *check.output != *output;
-        let state = match recorded.streak.verdict(current, job.plan.needed) {
-            Some(Verdict::Healthy) => CheckState::Passing,
-            Some(Verdict::Degraded) => CheckState::Warning,
-            Some(_) => CheckState::Critical,
-            None if has_other_cause && check.state != CheckState::Passing => check.state,
-            None => return,
-        };
-        if self.submit(observe(&job.key, &check, state, &output)).await.is_ok() && state != check.state {
-            self.metrics.verdicts.inc();
-            let (state, before, obstacle) = (state.as_str(), check.state.as_str(), obstacle.map(Obstacle::reason));
-            tracing::info!(%tenant, ?subject, check = &**id, state, before, obstacle, "a check changed its state");
         }
     }
 }

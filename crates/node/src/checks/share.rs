@@ -1,12 +1,12 @@
 //! Assigns instances to the nodes that check them. Each node computes this from its own view of the live nodes. Nodes
-//! may disagree for a while, because two checks of one instance do no harm and a verdict is not repeated.
+//! may disagree for a while, because each writes only certain results, and a verdict is not repeated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rollcall_check::cluster::hash;
 use rollcall_registry::{FeatureLevel, TenantId};
 use rollcall_replica::{ClusterStatus, MemberStatus, NodeId};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A node loses its share after missing this many answers in a row. So one late answer moves nothing.
 const MISSES_MAX: u32 = 3;
@@ -62,11 +62,6 @@ impl ProberTracker {
 pub(super) fn prober<'p>(probers: &'p [Prober], tenant: &TenantId, id: &str) -> Option<&'p Prober> {
     let name = hash(0, tenant, id);
     probers.iter().max_by_key(|prober| (mix(name ^ mix(prober.node_id)), prober.node_id))
-}
-
-/// Hashes the key of an instance.
-pub(super) fn hash(seed: u64, tenant: &TenantId, id: &str) -> u64 {
-    xxh3_64_with_seed(id.as_bytes(), xxh3_64_with_seed(tenant.as_str().as_bytes(), seed))
 }
 
 /// The mixing function of SplitMix64. It is a bijection, and each bit of the input affects all others.

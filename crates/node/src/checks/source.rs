@@ -20,7 +20,6 @@ use rollcall_registry::{
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::schedule::{Job, Origin};
 use super::{Probe, ProbeHeaders, SUBMIT_TIMEOUT, Shared};
 use crate::audit::{self, AuditRecord};
 use crate::caller::Caller;
@@ -28,6 +27,7 @@ use crate::error::Error;
 use crate::node::Node;
 use crate::scopes::{AliasReader, NameRule};
 use rollcall_check::attempt::{ms, with_timeout};
+use rollcall_check::cluster::CheckId;
 use rollcall_check::finding::{Failure, Fault, Finding, Obstacle, PartKind};
 use rollcall_check::plan::{self, INTERVAL_MS_MIN, Plan, TIMEOUT_MS_MAX, Target};
 use rollcall_check::{Connector, RequestError};
@@ -155,14 +155,9 @@ impl Node {
 }
 
 impl Shared {
-    /// None if the job is another check.
-    pub(super) fn source_of(&self, job: &Job) -> Option<(Arc<Instance>, Spec)> {
-        let ((tenant, Subject::Instance(id)), Origin::Named { id: check, .. }) = (&*job.key, &job.origin) else {
-            return None;
-        };
-        if &**check != SOURCE_CHECK {
-            return None;
-        }
+    /// None if this is another check.
+    pub(super) fn source_of(&self, check: &CheckId) -> Option<(Arc<Instance>, Spec)> {
+        let ((tenant, Subject::Instance(id)), Some(SOURCE_CHECK)) = (&*check.key, check.name()) else { return None };
         let instance = self.replica.registry().read(|state| state.get(tenant, id))?.instance;
         Spec::of(&instance).map(|spec| (instance, spec))
     }

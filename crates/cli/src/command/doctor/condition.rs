@@ -71,6 +71,14 @@ fn remedy(warning: &str) -> (Severity, &'static str) {
             "run `rollcall cluster backup` at each side, then replace the wrong one: docs/OPERATIONS.md#rollcallstatediffers",
         ),
         "issuer_keys" => (Severity::Warning, "the node's log and `rollcall issuer list` at that node say why"),
+        "checks_contradicted" => (
+            Severity::Warning,
+            "repair this node's way to the instances: firewall, routes, DNS, `check_allow`, `check_ca`",
+        ),
+        "checks_without_result" => (
+            Severity::Warning,
+            "the node has too many checks, or too few files: docs/OPERATIONS.md#rollcallcheckswithoutresult",
+        ),
         "slow_flush" => (Severity::Warning, "set `data_dir` to a directory on a faster disk"),
         "open_files" => {
             (Severity::Warning, "raise the limit: `LimitNOFILE=` of systemd, `ulimits:` of Compose, `ulimit -n`")

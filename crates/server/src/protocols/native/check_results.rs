@@ -76,7 +76,7 @@ async fn answer(
     };
     let results = match &mut check {
         Some(check) => {
-            let results = node.check_results(&by, &instance, check, name.map(str::to_owned)).await;
+            let results = node.check_results(&by, &instance, name.map(str::to_owned)).await;
             let results = results.ok_or_else(|| unavailable(check.prober).with_read_headers(shown))?;
             check.latest = results.first().cloned();
             results

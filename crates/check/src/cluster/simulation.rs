@@ -1,0 +1,267 @@
+//! Several nodes with the product's rules and one real registry. The network, the instances and the time are made up.
+
+mod scenarios;
+
+use std::collections::BTreeMap;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use rollcall_registry::registration::JsonText;
+use rollcall_registry::{
+    Check, CheckDefinition, CheckSource, CheckState, ClusterTime, Command, Condition, FeatureLevel, Instance,
+    InstanceId, NewCheck, Options, Proposal, RegisteredChecks, Registration, ServiceName, State, Status, TenantId,
+    Term, Verdict, WallTime,
+};
+
+use super::{Attempt, CheckId, Decision, Guard, Member, Ms, Origin, Prober, Reply, TICK_MS, Wanted, commands, hash};
+use crate::finding::{Fault, Finding, Found, Obstacle, PartKind};
+use crate::plan::Plan;
+use crate::{Probe, ProbeHeaders};
+
+/// Until the others notice that a node is gone, and a node that it has no leader.
+const NOTICE_MS: Ms = 3_000;
+
+pub(super) fn definition(id: &str, interval_ms: u32) -> CheckDefinition {
+    let probe = Probe { interval_ms, ..Probe::new("http://a/", &mut ProbeHeaders::default()).unwrap() };
+    let source = CheckSource::Nodes { spec: probe.to_json().into() };
+    CheckDefinition { id: id.into(), name: id.into(), notes: "".into(), source, remove_after_ms: Some(60_000) }
+}
+
+pub(super) fn plan_of(check: &Check) -> Plan {
+    Probe::from_json(check.definition.spec().unwrap()).unwrap().plan(ProbeHeaders::default()).unwrap()
+}
+
+fn wanted(instance: &Instance) -> Wanted {
+    match instance.rare.checks().first() {
+        Some(check) => Wanted::named(check, plan_of(check)),
+        None => Wanted::of_registration(instance, Plan::for_instance(instance, None).unwrap()),
+    }
+}
+
+/// What an attempt meets.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Meets {
+    AnswerAfter(Ms),
+    Error,
+    ClosedPort,
+    Silence,
+    Obstacle(Obstacle),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum NodeFault {
+    /// On the way to all instances.
+    Network(Meets),
+    /// From peers and instances.
+    CutOff,
+    Frozen,
+    /// It reaches no instance, and Raft works but its other messages do not.
+    Mute,
+}
+
+struct Node {
+    prober: Prober,
+    /// With their ends.
+    attempts: Vec<(Ms, Attempt, Found)>,
+    replies: Vec<(u64, Option<Reply>)>,
+}
+
+/// All checks have a timeout of 5 s.
+struct Cluster {
+    now: Ms,
+    random: StdRng,
+    state: State,
+    guard: Guard,
+    nodes: Vec<Node>,
+    leader: usize,
+    /// By id. Its first letter is the tenant.
+    instances: BTreeMap<String, Meets>,
+    /// And since when.
+    fault: Option<(usize, NodeFault, Ms)>,
+    /// The share of requests, and of replies, that get lost.
+    loss: f64,
+    /// Among which nodes the instances were last divided, and how many there were.
+    divided: (Vec<usize>, usize),
+    late_ms_max: BTreeMap<TenantId, Ms>,
+}
+
+fn tenant(id: &str) -> TenantId {
+    TenantId::parse(&id[..1]).unwrap()
+}
+
+impl Cluster {
+    /// With each node's setting `checks`.
+    fn new(seed: u64, enabled: &[bool]) -> Self {
+        let members: Vec<_> =
+            (0..enabled.len() as u64).map(|id| Member { id, is_voter: true, is_old: None }).collect();
+        let node = |(id, is_enabled): (u64, &bool)| {
+            let mut prober = Prober::new(id, *is_enabled, 1_024);
+            prober.set_members(&members);
+            Node { prober, attempts: Vec::new(), replies: Vec::new() }
+        };
+        Self {
+            now: 1_000_000 + seed * TICK_MS,
+            random: StdRng::seed_from_u64(seed),
+            state: State::new(Options::default()),
+            guard: Guard::default(),
+            nodes: (0..).zip(enabled).map(node).collect(),
+            leader: 0,
+            instances: BTreeMap::new(),
+            fault: None,
+            loss: 0.0,
+            divided: (Vec::new(), 0),
+            late_ms_max: BTreeMap::new(),
+        }
+    }
+
+    fn apply(&mut self, commands: Vec<Command>) {
+        let (stamp, wall) = (ClusterTime(self.now), WallTime(self.now));
+        self.state.apply(Term(1), &Proposal { stamp, wall, commands, once: Vec::new() });
+    }
+
+    /// With a check that renews a lease of three intervals, or else with a named one that removes it after a minute.
+    fn register(&mut self, id: &str, renews: bool, interval_ms: u32, meets: Meets) {
+        let (key, ttl_ms) = (InstanceId::parse(id).unwrap(), if renews { 3 * interval_ms } else { 86_400_000 });
+        let mut registration = Registration::new(key.clone(), ServiceName::parse("web").unwrap(), "http://a", ttl_ms);
+        registration.extras.health_check = renews.then(|| JsonText(r#"{"path":"/h","renews":true}"#.into()));
+        let command = Command::register(tenant(id), registration.pack(), Condition::None);
+        let check = NewCheck {
+            definition: definition("c", interval_ms),
+            secret: None,
+            first: CheckState::Unchecked,
+            output: "".into(),
+        };
+        let checks = RegisteredChecks { checks: vec![check], ..RegisteredChecks::default() };
+        self.apply(vec![if renews { command } else { command.with_checks(checks) }]);
+        self.guard.add(&self.state.get(&tenant(id), &key).unwrap().instance);
+        self.instances.insert(id.to_owned(), meets);
+        self.divided.0.clear();
+    }
+
+    fn instance(&self, id: &str) -> Option<std::sync::Arc<Instance>> {
+        self.state.get(&tenant(id), &InstanceId::parse(id).unwrap()).map(|view| view.instance)
+    }
+
+    fn is_active(&self, id: &str) -> bool {
+        self.instance(id).is_some_and(|instance| instance.status() == Status::Active)
+    }
+
+    fn fault_of(&self, node: usize) -> Option<NodeFault> {
+        self.fault.filter(|fault| fault.0 == node).map(|fault| fault.1)
+    }
+
+    fn is_away_for(&self, node: usize, ms: Ms) -> bool {
+        matches!(self.fault, Some((it, NodeFault::CutOff | NodeFault::Frozen, since)) if it == node && since + ms <= self.now)
+    }
+
+    /// Calls `verify` after each tick.
+    fn run(&mut self, ms: Ms, verify: impl Fn(&Self)) {
+        for _ in 0..ms / TICK_MS {
+            self.now += TICK_MS;
+            self.divide();
+            (0..self.nodes.len()).for_each(|node| self.tick(node));
+            self.lead();
+            verify(self);
+        }
+    }
+
+    /// A node that is away keeps its share, and the others take it too.
+    fn divide(&mut self) {
+        let present: Vec<_> = (0..self.nodes.len()).filter(|node| !self.is_away_for(*node, NOTICE_MS)).collect();
+        if self.divided.0 == present && (self.divided.1 == self.state.len() || !self.now.is_multiple_of(5_000)) {
+            return;
+        }
+        present.iter().for_each(|node| self.nodes[*node].prober.targets.begin_scan());
+        for instance in self.state.instances_after(None) {
+            let Some(owner) = present.iter().max_by_key(|node| hash(**node as u64, &instance.tenant, instance.id()))
+            else {
+                break;
+            };
+            let key = CheckId::of(instance, Origin::Registration(instance.lease)).key;
+            self.nodes[*owner].prober.targets.set((*key).clone(), vec![wanted(instance)], self.now);
+        }
+        present.iter().for_each(|node| self.nodes[*node].prober.targets.end_scan());
+        self.divided = (present, self.state.len());
+    }
+
+    fn tick(&mut self, index: usize) {
+        let (now, fault, is_current) = (self.now, self.fault_of(index), !self.is_away_for(index, NOTICE_MS));
+        let node = &mut self.nodes[index];
+        if matches!(fault, Some(NodeFault::Frozen | NodeFault::CutOff)) {
+            // Their answers get lost, or their timers fire first.
+            for (end, attempt, found) in
+                node.attempts.iter_mut().filter(|(_, _, it)| it.is_ok_and(|it| it.fault().is_none()))
+            {
+                let (took_ms, silence) = outcome(&attempt.plan, Meets::Silence);
+                (*end, *found) = (now + took_ms - TICK_MS, silence);
+            }
+        }
+        if fault == Some(NodeFault::Frozen) {
+            return;
+        }
+        for (_, attempt, found) in node.attempts.extract_if(.., |(end, ..)| *end <= now) {
+            node.prober.end_attempt(now, &attempt, found);
+        }
+        node.replies.drain(..).for_each(|(to, reply)| node.prober.end_request(now, to, reply));
+        for attempt in node.prober.tick(now, WallTime(now), is_current) {
+            let meets = match fault {
+                None => self.instances[attempt.check.key.1.name()],
+                Some(NodeFault::Network(meets)) => meets,
+                Some(_) => Meets::Silence,
+            };
+            let late_ms = self.late_ms_max.entry(attempt.check.key.0.clone()).or_default();
+            *late_ms = attempt.late_ms.max(*late_ms);
+            let (took_ms, found) = outcome(&attempt.plan, meets);
+            node.attempts.push((now + took_ms, attempt, found));
+        }
+        for conclusion in node.prober.conclusions(now) {
+            if !self.is_away_for(index, 0) {
+                self.apply(commands(&self.state, FeatureLevel(8), &conclusion).into_iter().flatten().collect());
+            }
+            self.nodes[index].prober.end_write(now, &conclusion);
+        }
+        for (to, request) in self.nodes[index].prober.requests(now) {
+            let is_linked = [index, to as usize]
+                .iter()
+                .all(|it| matches!(self.fault_of(*it), None | Some(NodeFault::Network(_))));
+            let arrives = is_linked && !self.random.random_bool(self.loss);
+            let (reply, asks) = arrives.then(|| self.nodes[to as usize].prober.reply(now, request)).flatten().unzip();
+            for ask in asks.into_iter().flatten() {
+                if let Some(instance) = self.instance(ask.check.key.1.name()) {
+                    self.nodes[to as usize].prober.add_errand(now, index as u64, ask, wanted(&instance).plan);
+                }
+            }
+            self.nodes[index].replies.push((to, reply.filter(|_| !self.random.random_bool(self.loss))));
+        }
+    }
+
+    /// A new leader begins at once, and gives no grace.
+    fn lead(&mut self) {
+        if self.is_away_for(self.leader, 0) {
+            self.leader = (self.leader + 1) % self.nodes.len();
+        }
+        if self.is_away_for(self.leader, 0) {
+            return;
+        }
+        let at = ClusterTime(self.now);
+        let (overdue, mut decision) =
+            (self.guard.overdue(&self.state, at, &self.guard.doubtful(at)), Decision::new(at));
+        decision.add(&mut self.nodes[self.leader].prober, self.now, &overdue);
+        self.apply(vec![Command::Expire { term: Term(1), up_to: decision.expiry_limit, limit: u32::MAX }]);
+        self.apply(decision.renewals());
+    }
+}
+
+/// How long an attempt takes, and what it finds.
+fn outcome(plan: &Plan, meets: Meets) -> (Ms, Found) {
+    let (took_ms, outcome) = match meets {
+        Meets::AnswerAfter(ms) => (ms, Ok(())),
+        Meets::Error => (1, Err(Fault::HttpCode(503))),
+        Meets::ClosedPort => (1, Err(Fault::NotListening)),
+        Meets::Silence => (plan.timeout_ms.into(), Err(Fault::TimedOut { timeout_ms: plan.timeout_ms })),
+        Meets::Obstacle(obstacle) => return (1, Err(obstacle)),
+    };
+    let mut finding = Finding::new(&[(PartKind::Endpoint, outcome)], outcome.ok().map(|()| took_ms as u32));
+    finding.result = if outcome.is_ok() { Verdict::Healthy } else { plan.rigor.failure() };
+    (took_ms, Ok(finding))
+}

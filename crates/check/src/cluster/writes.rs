@@ -1,0 +1,126 @@
+//! Decides what a result changes in the log. Most change nothing.
+
+use rollcall_registry::{
+    Basis, Check, CheckState, Command, FeatureLevel, HealthChange, LeaseId, LeaseSet, State, Subject, TenantId,
+    Unanswered, UnansweredCheck, Verdict,
+};
+
+use super::target::{Conclusion, Origin};
+use crate::finding::{Evidence, Finding};
+use crate::plan::Plan;
+
+/// From this level on, the log can tell silence from an answer.
+const BASIS_LEVEL: FeatureLevel = FeatureLevel(8);
+
+/// How much longer than its timeout a round takes to confirm silence.
+const CONFIRMATION_MS: u32 = 2_000;
+
+/// A renewal of the lease, and a new verdict. `level` is that of the cluster.
+pub fn commands(state: &State, level: FeatureLevel, conclusion: &Conclusion) -> [Option<Command>; 2] {
+    let Conclusion { check, plan, found, .. } = conclusion;
+    let has_failed = found.is_ok_and(|finding| finding.result == plan.rigor.failure());
+    let basis = match Evidence::of(found) {
+        Evidence::Silence if has_failed && level >= BASIS_LEVEL => Basis::Silence,
+        Evidence::Obstacle if has_failed && level >= BASIS_LEVEL => Basis::Obstacle,
+        _ => Basis::Answer,
+    };
+    let writer = Writer { state, conclusion, basis };
+    match &check.origin {
+        Origin::Registration(lease) => {
+            let renew =
+                || Command::Renew { tenant: check.key.0.clone(), leases: LeaseSet::new(vec![*lease]), by: None };
+            [found.is_ok_and(|it| plan.renews_after(it.result)).then(renew), writer.of_registration(*lease, level)]
+        }
+        Origin::Named { id, version } => [None, writer.of_named(id, *version)],
+    }
+}
+
+/// Gives a named check a state at once.
+pub fn observe((tenant, subject): &(TenantId, Subject), check: &Check, state: CheckState, output: &str) -> Command {
+    let change =
+        HealthChange::Observe { id: check.id().into(), version: check.version, state, output: output.into() };
+    Command::Health { tenant: tenant.clone(), subject: subject.clone(), change, by: None }
+}
+
+struct Writer<'a> {
+    state: &'a State,
+    conclusion: &'a Conclusion,
+    basis: Basis,
+}
+
+impl Writer<'_> {
+    /// The verdict to write, if the results contradict the last one or have another basis.
+    fn verdict(&self, shown: Option<Verdict>) -> Option<Verdict> {
+        let Conclusion { check, plan, found, streak, .. } = self.conclusion;
+        let basis = self.state.check_basis(&check.key.0, &check.key.1, check.name());
+        // Protection may hold a failure back.
+        let written = if basis == Basis::Answer { shown } else { Some(plan.rigor.failure()) };
+        let has_other_basis = basis != self.basis && found.is_ok_and(|finding| Some(finding.result) == written);
+        (*streak)?.verdict(written, plan.needed).or(written.filter(|_| has_other_basis))
+    }
+
+    fn unanswered(&self, check: UnansweredCheck) -> Command {
+        let ((tenant, subject), plan) = (&*self.conclusion.check.key, &self.conclusion.plan);
+        // By then, all like checks that fell silent at the same moment have their result too.
+        let wait_ms = plan.interval_ms + plan.timeout_ms + CONFIRMATION_MS;
+        let finding = Box::new(Unanswered { check, basis: self.basis, wait_ms });
+        Command::Unanswered { tenant: tenant.clone(), subject: subject.clone(), finding }
+    }
+
+    fn of_registration(&self, lease: LeaseId, level: FeatureLevel) -> Option<Command> {
+        let instance = self.state.holder(lease).filter(|instance| instance.lease == lease)?;
+        let shown = instance.rare.observed().map(|observed| observed.verdict);
+        let (verdict, (tenant, id)) = (self.verdict(shown)?, instance.key());
+        if self.basis != Basis::Answer {
+            return Some(self.unanswered(UnansweredCheck::Registration { lease, verdict }));
+        }
+        let observe = Command::Observe { tenant: tenant.clone(), id: id.clone(), lease, verdict };
+        // Older nodes cannot read obstacles. But the previous verdict no longer applies, so it is removed.
+        if observe.feature_level() <= level {
+            Some(observe)
+        } else {
+            shown.map(|_| Command::ForgetObserved { tenant, id, lease })
+        }
+    }
+
+    fn of_named(&self, id: &str, version: u64) -> Option<Command> {
+        let Conclusion { check: super::CheckId { key, .. }, plan, found, repeats_fault, .. } = self.conclusion;
+        let check = self.state.check(&key.0, &key.1, id).filter(|check| check.version == version)?;
+        let finding = found.ok()?;
+        let (shown, state) = (to_verdict(check.state), to_state(finding.result));
+        // Causes that alternate must not take a revision in each interval.
+        let keeps_output = check.state == state && !(*repeats_fault && state != CheckState::Passing);
+        let output = if keeps_output { check.output.clone() } else { output(plan, &finding).into() };
+        let has_other_cause = check.state == state && check.output != output;
+        (has_other_cause || self.verdict(shown).is_some()).then(|| match self.basis {
+            Basis::Answer => observe(key, check, state, &output),
+            Basis::Silence | Basis::Obstacle => {
+                self.unanswered(UnansweredCheck::Named { id: id.into(), version, output })
+            }
+        })
+    }
+}
+
+fn to_verdict(state: CheckState) -> Option<Verdict> {
+    match state {
+        CheckState::Unchecked | CheckState::Expired => None,
+        CheckState::Passing => Some(Verdict::Healthy),
+        CheckState::Warning => Some(Verdict::Degraded),
+        CheckState::Critical => Some(Verdict::Error),
+    }
+}
+
+fn to_state(result: Verdict) -> CheckState {
+    match result {
+        Verdict::Healthy => CheckState::Passing,
+        Verdict::Degraded => CheckState::Warning,
+        _ => CheckState::Critical,
+    }
+}
+
+fn output(plan: &Plan, finding: &Finding) -> String {
+    match finding.fault().filter(|_| finding.result != Verdict::Healthy) {
+        None => format!("{} check by the nodes passed", plan.check_type),
+        Some(fault) => format!("{} check by the nodes failed: {fault}", plan.check_type),
+    }
+}
