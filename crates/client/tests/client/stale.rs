@@ -71,7 +71,8 @@ async fn p19_node_that_was_too_slow_for_a_comparison_gets_more_time_afterwards()
     let client = Client::builder().endpoints([&stale.endpoint, &slow.endpoint]).build().expect("a client");
     assert_eq!(get(&client).await, "old");
     slow.until(|seen| seen.len() == 2).await;
-    while get(&client).await != "new" {}
+    let moved = async { while get(&client).await != "new" {} };
+    tokio::time::timeout(Duration::from_secs(60), moved).await.expect("the client takes the current node");
 }
 
 #[tokio::test]
@@ -139,7 +140,7 @@ async fn p19_node_may_hold_a_request_for_long_only_after_all_were_asked() {
     get(&client(&[&cut_off.endpoint, &late.endpoint])).await;
     let seen = cut_off.seen();
     let waits: Vec<u64> = seen.iter().filter_map(|it| it.header("x-request-timeout-ms")?.parse().ok()).collect();
-    assert!(matches!(waits[..], [1_000, 3_001..=60_000, 1_000, 3_001..=60_000]), "{waits:?}");
+    assert!(matches!(waits[..], [1_000, 20_000..=30_000, 1_000, 3_001..=60_000]), "{waits:?}");
 }
 
 #[tokio::test]

@@ -417,7 +417,9 @@ async fn keys_removed_by_issuer_become_invalid() {
     for withdrawn in [json!({ "keys": [] }), json!({ "keys": [key_set()["keys"][0]] })] {
         issuer.set_keys(withdrawn);
         advance_time(301).await;
+        let since = std::time::Instant::now();
         while issuer.auth.remote_key_set().unwrap().failure().is_none() {
+            assert!(since.elapsed().as_secs() < 60, "the node fetches the keys again");
             tokio::task::yield_now().await;
         }
         assert_eq!(issuer.status(Some("k1")).await, 503);
