@@ -6,7 +6,7 @@ use super::faults::{Effect, Target};
 use super::kinds::Checker;
 use super::record::{Caller, Instance, Look, Ms, NODES, Offer, Play, Port, Record, Span, State};
 use super::verdict::{Figures, Finding, Harm, Standing, Verdict, heading};
-use super::{KINDS, KNOWN_FAILURES, OBSERVERS};
+use super::{KINDS, OBSERVERS};
 
 /// P19: how long a caller may differ from the cluster. It may also be without an answer or a warning for so long.
 pub(super) const LAG_MS_MAX: Ms = 15_000;
@@ -249,10 +249,6 @@ impl Judge<'_> {
         let Play { scene, nodes, .. } = &self.record.plays[play];
         let kind = port.map(|port| self.record.instances[&port].kind);
         let by_cluster = kind.filter(|_| caller.is_none());
-        let known = KNOWN_FAILURES.iter().find(|known| {
-            scene.faults().any(|fault| known.faults.contains(&fault.name))
-                && by_cluster.is_some_and(|kind| known.cases.contains(&(kind.name, harm)))
-        });
         let is_pair_of_nodes = scene.inner.is_some() && scene.outer.target != Target::NoNode && nodes.len() > 1;
         // P14 always holds, and all that is promised without a quorum does if two nodes are out.
         let still_holds = harm == Harm::Denied
@@ -269,7 +265,7 @@ impl Judge<'_> {
         } else if is_loss && overlap(&self.stalls, &(at - STARVED_WITHIN_MS..at)) >= STARVED_MS {
             Standing::Counted("the drill was starved")
         } else {
-            known.map_or(Standing::Violation, Standing::Known)
+            Standing::Violation
         };
         Finding { at, play, harm, port, kind: kind.map(|kind| kind.name), observer, error: None, standing }
     }

@@ -8,7 +8,6 @@
 //! | [`KINDS`] | a way to stay registered |
 //! | [`OBSERVERS`] | a way to look |
 //! | [`FAULTS`] | a fault |
-//! | [`KNOWN_FAILURES`] | a violation that does not fail the run |
 
 mod backend;
 mod faults;
@@ -16,7 +15,6 @@ mod fleet;
 mod issuer;
 mod judge;
 mod kinds;
-mod known;
 mod observers;
 mod plan;
 pub mod record;
@@ -29,7 +27,6 @@ mod xds;
 pub use faults::{FAULTS, Fault};
 pub use judge::judge;
 pub use kinds::{KINDS, Kind};
-pub use known::{KNOWN_FAILURES, KnownFailure};
 pub use observers::{OBSERVERS, Observer};
 pub use plan::{Plan, Scene};
 pub use record::Record;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use super::FAULTS;
 use super::record::{Ms, Play, Port, Record};
-use super::{FAULTS, KNOWN_FAILURES, KnownFailure};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Harm {
@@ -38,7 +38,6 @@ impl Harm {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     Violation,
-    Known(&'static KnownFailure),
     /// No promise covers it, for this reason.
     Counted(&'static str),
 }
@@ -127,7 +126,6 @@ impl Verdict<'_> {
         for it in &self.findings {
             let title = match it.standing {
                 Standing::Counted(reason) => format!("Counted only, {reason}"),
-                Standing::Known(known) => format!("Known failure, {}", known.reason),
                 Standing::Violation => "VIOLATIONS".to_owned(),
             };
             sections.entry(title).or_default().entry((it.play, it.harm, it.observer)).or_default().push(it);
@@ -157,21 +155,7 @@ impl fmt::Display for Verdict<'_> {
         self.table(f)?;
         self.list(f)?;
         writeln!(f)?;
-        let Record { plays, instances, callers, end, .. } = self.record;
-        let was_played = |known: &&KnownFailure| {
-            plays.iter().flat_map(|play| play.scene.faults()).any(|fault| known.faults.contains(&fault.name))
-        };
-        for known in KNOWN_FAILURES.iter().filter(was_played) {
-            for &(kind, harm) in known.cases {
-                if !self
-                    .findings
-                    .iter()
-                    .any(|it| (it.standing, it.kind, it.harm) == (Standing::Known(known), Some(kind), harm))
-                {
-                    writeln!(f, "A known failure did not occur for {kind}: {}.", known.reason)?;
-                }
-            }
-        }
+        let Record { instances, callers, end, .. } = self.record;
         self.failures.iter().try_for_each(|failure| writeln!(f, "FAILURE: {failure}"))?;
         let looks: usize = callers.iter().map(|caller| caller.looks.len()).sum();
         let result = if self.passed() { "Passed" } else { "FAILED" };

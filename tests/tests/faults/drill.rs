@@ -21,9 +21,7 @@ mod rules {
     use std::time::Duration;
 
     use rollcall_tests::drill::record::{Caller, Instance, Look, Offer, Play, Port, Pulse, State};
-    use rollcall_tests::drill::{
-        FAULTS, Harm, KINDS, KNOWN_FAILURES, OBSERVERS, Plan, Record, Scene, Standing, judge,
-    };
+    use rollcall_tests::drill::{FAULTS, Harm, KINDS, OBSERVERS, Plan, Record, Scene, Standing, judge};
     use rollcall_tests::faults::Fault;
 
     const END: i64 = 300;
@@ -239,18 +237,10 @@ mod rules {
     }
 
     #[test]
-    fn known_failures_excuse_only_their_cases() {
-        for known in KNOWN_FAILURES {
-            for (fault, &(kind, harm)) in
-                known.faults.iter().flat_map(|fault| known.cases.iter().map(move |it| (fault, it)))
-            {
-                assert!(["Consul HTTP", "renews", "MCP by address", "sync files"].contains(&kind));
-                let state = if harm == Harm::Hidden { State::Hidden } else { State::Removed };
-                assert_eq!(loss(fault, &[0], kind, state).found(), [(harm, Standing::Known(known))]);
-                loss(fault, &[0], "JWT", state).violates(&[harm]);
-                loss("kill", &[0], kind, state).violates(&[harm]);
-                assert!(judge(&case(fault, &[0]).0).to_string().contains(&format!("did not occur for {kind}")));
-            }
+    fn p18_checks_have_no_excuse() {
+        for kind in ["Consul HTTP", "renews", "MCP by address"] {
+            loss("cut-from-instances", &[0], kind, State::Hidden).violates(&[Harm::Hidden]);
+            loss("checks-off", &[], kind, State::Removed).violates(&[Harm::Removed]);
         }
     }
 
