@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -20,6 +21,7 @@ struct State {
     /// Statuses of agents that do not answer 200.
     statuses: BTreeMap<String, u16>,
     request_counts: BTreeMap<String, u64>,
+    delay: Duration,
 }
 
 impl Agents {
@@ -51,6 +53,11 @@ impl Agents {
         self.state.lock().expect("no panic while locked").statuses.insert(id.to_owned(), status);
     }
 
+    /// Sets how long all agents take for an answer.
+    pub fn set_delay(&self, delay: Duration) {
+        self.state.lock().expect("no panic while locked").delay = delay;
+    }
+
     /// How many requests an agent has received.
     pub fn request_count(&self, id: &str) -> u64 {
         self.state.lock().expect("no panic while locked").request_counts.get(id).copied().unwrap_or(0)
@@ -73,12 +80,15 @@ async fn serve(stream: TcpStream, state: &Mutex<State>) {
                 return;
             }
         }
-        let status = {
+        let (status, delay) = {
             let mut state = state.lock().expect("no panic while locked");
             let status = state.statuses.get(&id).copied().unwrap_or(200);
             *state.request_counts.entry(id).or_default() += 1;
-            status
+            (status, state.delay)
         };
+        if !delay.is_zero() {
+            crate::wait_for(delay).await;
+        }
         let answer = format!("HTTP/1.1 {status} So\r\ncontent-length: 0\r\n\r\n");
         if stream.write_all(answer.as_bytes()).await.is_err() {
             return;

@@ -46,7 +46,7 @@ pub fn with_testbed<T>(nodes: usize, seed: u64, body: impl AsyncFnOnce(Testbed) 
 
 impl Testbed {
     /// `prepare` can change each node before its first start.
-    pub(crate) async fn new(count: usize, network: Result<Network, String>, prepare: impl Fn(Node) -> Node) -> Self {
+    pub async fn new(count: usize, network: Result<Network, String>, prepare: impl Fn(Node) -> Node) -> Self {
         let directory = tempfile::Builder::new().prefix("rollcall-").tempdir().expect("a temporary directory");
         let libraries = Libraries::build();
         let (mut nodes, mut disks) = (Vec::new(), Vec::new());

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
+use reqwest::Method;
 use rollcall_tests::{Agents, Api, Cluster, wait_until};
 use serde_json::json;
 
@@ -20,7 +22,7 @@ async fn wait_until_gone(api: &Api, name: &str) {
 }
 
 async fn register(api: &Api, name: &str, n: usize, url: &str, check_type: &str) {
-    let check = json!({"type": check_type, "interval_ms": 1_000, "timeout_ms": 10_000, "renews": true});
+    let check = json!({"type": check_type, "interval_ms": 1_000, "timeout_ms": 3_000, "renews": true});
     let body =
         json!({"id": format!("{name}-{n}"), "name": name, "url": url, "ttl_ms": TTL_MS, "health_check": check});
     wait_until("a registration succeeds", DEADLINE, || async {
@@ -64,4 +66,54 @@ async fn p5_lease_that_checks_renew_outlasts_the_checking_node() {
 
     drop(servers);
     wait_until_gone(api, "server").await;
+}
+
+#[tokio::test]
+async fn p18_lease_that_checks_renew_outlasts_the_time_without_checks() {
+    let servers = Agents::start().await;
+    let mut cluster = Cluster::start_with(1, &["--check-allow", "127.0.0.0/8"]).await;
+    let api = cluster.nodes[0].api.clone();
+    let assert_it_stays = async || {
+        let clock = json!({"name": "clock", "url": "urn:clock", "ttl_ms": 3 * TTL_MS});
+        api.post("/api/services/register", &clock).await.ok();
+        wait_until_gone(&api, "clock").await;
+        assert_eq!(api.ids("status=active").await.ok(), Some(vec!["server-0".to_owned()]));
+    };
+    register(&api, "server", 0, &servers.url("server"), "tcp").await;
+    api.send(api.request(Method::PUT, "/api/checks").json(&json!({"scope": "none"}))).await.expect("an answer").ok();
+    assert_it_stays().await;
+    api.delete("/api/checks").await.ok();
+
+    cluster.nodes[0].kill9();
+    cluster.nodes[0].add_argument("--checks=off");
+    cluster.nodes[0].start();
+    cluster.ready().await;
+    assert_it_stays().await;
+    assert!(api.metric("rollcall_check_leases_spared_total").await > Some(0));
+}
+
+#[tokio::test]
+async fn p10_p18_slow_instances_stay_beside_thousands_that_hang() {
+    let (slow, quick) = (Agents::start().await, Agents::start().await);
+    slow.set_delay(Duration::from_millis(2_500));
+    let hanging = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let hanging = format!("http://{}", hanging.local_addr().expect("an address"));
+    let cluster = Cluster::start_with(1, &["--check-allow", "127.0.0.0/8"]).await;
+    let (api, other) = (&cluster.nodes[0].api, cluster.nodes[0].api.clone().with_tenant("other"));
+    register(&other, "quick", 0, &quick.url("quick"), "http").await;
+    let registrations = stream::iter(0..3_030).for_each_concurrent(16, |n| {
+        let (name, url) = if n % 101 == 0 { ("slow", slow.url("slow")) } else { ("hanging", hanging.clone()) };
+        let check = json!({"path": "/health", "timeout_ms": 5_000, "renews": true});
+        let body = json!({"id": n.to_string(), "name": name, "url": url, "ttl_ms": 15_000, "health_check": check});
+        async move { drop(api.post("/api/services/register", &body).await.ok()) }
+    });
+    registrations.await;
+    let checks_before = quick.request_count("quick");
+    wait_until("P4: the hanging instances expire", 3 * DEADLINE, || async {
+        (api.try_get("/api/services?name=hanging&limit=1").await.ok()?.body["total_count"] == 0).then_some(())
+    })
+    .await;
+    assert_eq!(api.ids("status=active").await.ok().map(|ids| ids.len()), Some(30));
+    // In one queue with the hanging ones, it would have had one turn or two.
+    assert!(quick.request_count("quick") >= checks_before + 10);
 }

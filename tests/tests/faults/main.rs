@@ -1,5 +1,6 @@
 //! Tests of real processes with broken disks, networks and clients. `scripts/soak` runs the random faults for hours.
 
+mod checks;
 mod connections;
 mod corrupted;
 mod disks;
