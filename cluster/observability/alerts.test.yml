@@ -152,3 +152,33 @@ tests:
               summary: a cannot fetch the keys of 1 of its issuers
               description: It uses the last keys. Tokens with a new key do not work, and those with a withdrawn one still do.
               runbook: docs/OPERATIONS.md#rollcallissuerfailing
+
+  - name: checks contradicted for a moment, and then for long
+    interval: 1m
+    input_series:
+      - {series: 'rollcall_checks_contradicted{job="rollcall", instance="a"}', values: "0 1 0 9x10"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RollcallChecksContradicted, exp_alerts: []}
+      - eval_time: 6m
+        alertname: RollcallChecksContradicted
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rollcall, instance: a}
+            exp_annotations:
+              summary: a fails 9 health checks whose instances answer other nodes
+              description: The others have taken these checks over. With a second such node, healthy instances can be hidden.
+              runbook: docs/OPERATIONS.md#rollcallcheckscontradicted
+
+  - name: checks without a result for a moment, and then for long
+    interval: 1m
+    input_series:
+      - {series: 'rollcall_checks_without_result{job="rollcall", instance="a"}', values: "0 1 0 9x10"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RollcallChecksWithoutResult, exp_alerts: []}
+      - eval_time: 6m
+        alertname: RollcallChecksWithoutResult
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rollcall, instance: a}
+            exp_annotations:
+              summary: a has 9 health checks without a result
+              description: Their instances keep their last status, also if they have failed since.
+              runbook: docs/OPERATIONS.md#rollcallcheckswithoutresult

@@ -211,6 +211,24 @@ groups:
           description: It uses the last keys. Tokens with a new key do not work, and those with a withdrawn one still do.
           runbook: docs/OPERATIONS.md#rollcallissuerfailing
 
+      - alert: RollcallChecksContradicted
+        expr: rollcall_checks_contradicted > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{$labels.instance}} fails {{$value}} health checks whose instances answer other nodes"
+          description: The others have taken these checks over. With a second such node, healthy instances can be hidden.
+          runbook: docs/OPERATIONS.md#rollcallcheckscontradicted
+
+      - alert: RollcallChecksWithoutResult
+        expr: rollcall_checks_without_result > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{$labels.instance}} has {{$value}} health checks without a result"
+          description: Their instances keep their last status, also if they have failed since.
+          runbook: docs/OPERATIONS.md#rollcallcheckswithoutresult
+
       - alert: RollcallClockOff
         expr: abs(rollcall_clock_offset_seconds) > 1
         for: 5m

@@ -47,10 +47,12 @@ pub struct Attempt {
 }
 
 /// What an operator should know of the node's checks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Survey {
     /// Other nodes keep getting answers, and this one does not.
     pub contradicted: usize,
+    /// What this node finds in one of them.
+    pub example: Option<Found>,
     /// Their result is long overdue, or the node has no room for them.
     pub without_result: usize,
 }
@@ -169,10 +171,12 @@ impl Prober {
 
     fn take_stock(&mut self, now: Ms) {
         self.errands.retain(|_, errand| now < errand.asked_at + SILENCE_MS);
-        (self.surveyed_at, self.survey) = (now, Survey { contradicted: 0, without_result: self.targets.refused });
+        (self.surveyed_at, self.survey) =
+            (now, Survey { contradicted: 0, example: None, without_result: self.targets.refused });
         self.takeovers.clear();
         for (_, target) in self.targets.all().filter(|(_, target)| target.guest_until.is_none()) {
-            self.survey.contradicted += usize::from(target.is_contradicted());
+            self.survey.contradicted += usize::from(target.contradicted().is_some());
+            self.survey.example = self.survey.example.or(target.contradicted());
             self.survey.without_result += usize::from(target.due + OVERDUE_MS <= now);
             let taken_by = target.taken_by.filter(|_| self.takeovers.len() < TAKEOVERS_TOLD_MAX);
             self.takeovers.extend(taken_by.map(|node| (target.check.hash(), node)));
@@ -225,13 +229,13 @@ impl Prober {
         let Some(opinion) = opinion else { return };
         self.conclusions.push(target.conclude(id, opinion, self.wall, checks));
         // The node may just have got the check back.
-        let has_tried = target.attempt.is_some() || round.evidence_of(self.id).is_some();
+        let has_tried = target.attempt.is_some() || round.found_by(self.id).is_some();
         if Evidence::of(&opinion.found) == Evidence::Answer
             && (has_tried || target.taken_by.is_some() || !self.is_enabled)
         {
             target.taken_by = Some(opinion.node);
         }
-        round.evidence_of(self.id).into_iter().for_each(|own| target.compare_own(own));
+        round.found_by(self.id).into_iter().for_each(|own| target.compare_own(own));
         if self.is_enabled && target.taken_by.is_some() && !has_tried && target.attempted_at + TRIAL_MS <= now {
             target.attempt = Some(self.attempts.push(target.check.claim(Standing::Hanging, now), Purpose::Own(id)));
         }
@@ -273,7 +277,7 @@ impl Prober {
                 if target.round.as_mut().is_some_and(|round| round.close(self.id, found, now)) {
                     self.advance(now, id);
                 } else {
-                    target.compare_own(Evidence::of(&found));
+                    target.compare_own(found);
                 }
             }
             Some(Purpose::Errand(from, round)) => {

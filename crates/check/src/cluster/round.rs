@@ -62,8 +62,8 @@ impl Round {
         true
     }
 
-    pub(super) fn evidence_of(&self, node: NodeId) -> Option<Evidence> {
-        self.ended.iter().find(|opinion| opinion.node == node).map(|opinion| Evidence::of(&opinion.found))
+    pub(super) fn found_by(&self, node: NodeId) -> Option<Found> {
+        self.ended.iter().find(|opinion| opinion.node == node).map(|opinion| opinion.found)
     }
 
     /// One more node is asked if no attempt is open, or if all open ones take longer than `patience_ms`. So the timeouts
@@ -77,7 +77,7 @@ impl Round {
         }
         let open = self.open.iter().filter(|(node, _)| candidates.nodes.contains(node));
         let ask_at = open.clone().try_fold(0, |at: Ms, (_, since)| Some(at.max((*since)? + patience_ms)));
-        let is_new = |node: &&NodeId| self.open.iter().all(|it| it.0 != **node) && self.evidence_of(**node).is_none();
+        let is_new = |node: &&NodeId| self.open.iter().all(|it| it.0 != **node) && self.found_by(**node).is_none();
         match (candidates.nodes.iter().find(is_new), open.count()) {
             (Some(next), ..OPEN_MAX) if ask_at.is_some_and(|at| at <= now) => Step::Ask(*next),
             (Some(_), ..OPEN_MAX) => Step::Wait(ask_at),

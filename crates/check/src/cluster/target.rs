@@ -157,6 +157,8 @@ pub(super) struct Target {
     pub(super) last: Option<Found>,
     /// The node that makes the first attempt instead of this one.
     pub(super) taken_by: Option<NodeId>,
+    /// What this node has last found itself.
+    own: Option<Found>,
     contradictions: u8,
     /// Set if the check is not in this node's share, and only guards a lease.
     pub(super) guest_until: Option<Ms>,
@@ -180,6 +182,7 @@ impl Target {
             attempted_at: 0,
             last: None,
             taken_by: None,
+            own: None,
             contradictions: 0,
             guest_until: None,
         };
@@ -194,14 +197,15 @@ impl Target {
         from + (self.phase % interval + interval - from % interval) % interval
     }
 
-    /// Whether other nodes keep reaching the instance, and this one does not.
-    pub(super) fn is_contradicted(&self) -> bool {
-        self.contradictions == CONTRADICTIONS_NEEDED
+    /// What this node finds, if other nodes keep getting answers and it does not.
+    pub(super) fn contradicted(&self) -> Option<Found> {
+        self.own.filter(|_| self.contradictions == CONTRADICTIONS_NEEDED)
     }
 
     /// Compares this node's own attempt with the last result.
-    pub(super) fn compare_own(&mut self, own: Evidence) {
-        match (own, self.last.as_ref().map(Evidence::of)) {
+    pub(super) fn compare_own(&mut self, own: Found) {
+        self.own = Some(own);
+        match (Evidence::of(&own), self.last.as_ref().map(Evidence::of)) {
             (Evidence::Answer, _) => {
                 (self.taken_by, self.contradictions) = (None, self.contradictions.saturating_sub(1))
             }

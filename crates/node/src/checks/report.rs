@@ -97,14 +97,21 @@ impl Checker {
     }
 
     pub(crate) fn warnings(&self) -> impl Iterator<Item = Warning> {
-        let Survey { contradicted, without_result } = self.0.prober.lock().survey();
+        let Survey { contradicted, example, without_result } = self.0.prober.lock().survey();
+        let cause = example.map_or(Ok(None), |found| found.map(|finding| finding.fault()));
+        let cause = match cause {
+            Ok(Some(fault)) => fault.to_string(),
+            Ok(None) => "a slow answer".to_owned(),
+            Err(obstacle) => format!("cannot connect: {}", obstacle.reason()),
+        };
+        let fails = format!("fail only at this node ({cause}), so others have taken them over");
         let all = [
+            ("checks_contradicted", contradicted, fails),
             (
-                "checks_contradicted",
-                contradicted,
-                "get no answer at this node, but do at others, which have taken them over",
+                "checks_without_result",
+                without_result,
+                "get no result, so their instances keep their last status".to_owned(),
             ),
-            ("checks_without_result", without_result, "get no result, so their instances keep their last status"),
         ];
         let found = all.into_iter().filter(|(_, count, _)| *count > 0);
         found.map(|(name, count, what)| Warning {
