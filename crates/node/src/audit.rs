@@ -49,7 +49,8 @@ impl AuditRecord {
             Command::SetMaintenance { tenant, id, maintenance, .. } => {
                 (describe_maintenance(maintenance.is_some()), Some(tenant), id.to_string())
             }
-            Command::Health { tenant, subject, change, .. } => {
+            Command::Health { tenant, subject, change, .. }
+            | Command::HealthInMode { tenant, subject, change, .. } => {
                 return Self::for_health(tenant, subject, change, before);
             }
             Command::Signatures(SignatureCommand::SetMode { tenant, mode }) => {
@@ -85,6 +86,7 @@ impl AuditRecord {
             | Command::Renew { .. }
             | Command::Expire { .. }
             | Command::EndOutage
+            | Command::AdoptCheckRules
             | Command::Unanswered { .. }
             | Command::StoreKeys(_)
             | Command::Observe { .. }

@@ -1,12 +1,13 @@
 //! Named checks, and the orders that clients give for their own instances and machines.
 
-use rollcall_registry::checks::cut_output;
+use rollcall_registry::checks::{SOURCE_CHECK, cut_output};
 use rollcall_registry::{
-    CheckState, ClientOrder, Command, FeatureLevel, HealthChange, InstanceId, OrderKind, Outcome, Refusal, Revision,
-    SettingChange, Subject,
+    CheckState, ClientOrder, Command, FeatureLevel, HealthChange, InstanceId, NewCheck, OrderKind, Outcome, Refusal,
+    Revision, SettingChange, SignatureMode, Subject,
 };
 use rollcall_replica::SubmitError;
 
+use crate::access::forbidden;
 use crate::caller::Caller;
 use crate::error::Error;
 use crate::node::Node;
@@ -21,6 +22,22 @@ impl Node {
         self.running(by).replica.feature_level() >= NAMED_CHECKS_LEVEL
     }
 
+    fn is_at_check_rules(&self, by: &Caller) -> bool {
+        self.running(by).replica.feature_level() >= Command::AdoptCheckRules.feature_level()
+    }
+
+    /// The check of a source has rules of its own, so no other check may have its id. No client writes the members of a
+    /// specification.
+    pub(crate) fn check_reserved_id(&self, by: &Caller, command: &Command) -> Result<(), Error> {
+        let is_other = |NewCheck { definition, .. }: &NewCheck| {
+            &*definition.id == SOURCE_CHECK && !definition.spec().is_some_and(|spec| spec.contains(r#""source":"#))
+        };
+        match command.defined_checks().iter().any(is_other) && self.is_at_check_rules(by) {
+            true => Err(forbidden(format!("the id `{SOURCE_CHECK}` is reserved: give the check another one"))),
+            false => Ok(()),
+        }
+    }
+
     /// Changes a check or a client's order. A caller that may deregister an instance may do so. The caller gets the
     /// same answer for a hidden instance as for a missing one.
     pub async fn change_health(
@@ -32,7 +49,11 @@ impl Node {
         if matches!(&subject, Subject::Instance(id) if self.is_hidden(by, id)) {
             return Err(Error::Refused(Refusal::NotRegistered));
         }
-        let command = Command::Health { tenant: by.tenant.clone(), subject, change, by: None };
+        let (tenant, mode) = (by.tenant.clone(), self.config().signatures);
+        let command = match change.redefines() && mode != SignatureMode::default() && self.is_at_check_rules(by) {
+            true => Command::HealthInMode { tenant, subject, change, by: None, mode },
+            false => Command::Health { tenant, subject, change, by: None },
+        };
         match self.submit(by, command).await?.outcome {
             Outcome::Observed { revision } => Ok(revision),
             other => Err(into_refusal("a change of health", other)),

@@ -142,7 +142,8 @@ pub(crate) fn changed_id(command: &Command) -> Option<InstanceId> {
         Command::Register { registration, .. } => InstanceId::parse(registration.view().id).ok(),
         Command::Heartbeat { id, .. }
         | Command::Deregister { id, .. }
-        | Command::Health { subject: Subject::Instance(id), .. } => Some(id.clone()),
+        | Command::Health { subject: Subject::Instance(id), .. }
+        | Command::HealthInMode { subject: Subject::Instance(id), .. } => Some(id.clone()),
         _ => None,
     }
 }
@@ -154,6 +155,7 @@ impl Node {
 
     /// Checks the caller's scopes, and adds the caller to the command.
     pub(crate) fn authorize(&self, by: &Caller, mut command: Command) -> Result<Command, Error> {
+        self.check_reserved_id(by, &command)?;
         let Some((principal, actor)) = by.principal().zip(by.actor()) else { return Ok(command) };
         self.running(by).replica.registry().read(|state| self.check_command(state, by, principal, &command))?;
         if let Command::Define { within, .. } = &mut command {
@@ -183,8 +185,12 @@ impl Node {
             | Command::Health { change: HealthChange::Report { .. }, .. } => Ok(()),
             Command::Deregister { id, .. }
             | Command::SetMaintenance { id, .. }
-            | Command::Health { subject: Subject::Instance(id), .. } => rule.check_unclaimed(id),
-            Command::Health { subject: Subject::Machine(name), .. } => rule.check_has_scope("the machine", name),
+            | Command::Health { subject: Subject::Instance(id), .. }
+            | Command::HealthInMode { subject: Subject::Instance(id), .. } => rule.check_unclaimed(id),
+            Command::Health { subject: Subject::Machine(name), .. }
+            | Command::HealthInMode { subject: Subject::Machine(name), .. } => {
+                rule.check_has_scope("the machine", name)
+            }
             Command::AccessToken(AccessTokenCommand::Revoke { id, within }) if !by.has_first_scopes => {
                 let token = state.access_token(*id).filter(|token| within.covers(&token.reach));
                 token.map_or(Ok(()), |token| check_covers(scopes, &token.scopes))
@@ -198,6 +204,7 @@ impl Node {
             // Only nodes send these.
             Command::Expire { .. }
             | Command::EndOutage
+            | Command::AdoptCheckRules
             | Command::Unanswered { .. }
             | Command::StoreKeys(_)
             | Command::Observe { .. }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::endpoint::Endpoint;
 use crate::health::{REASON_BYTES_MAX, Verdict};
 use crate::ids::{InstanceId, LeaseId, WallTime};
 use crate::registration::{Status, text_enum};
@@ -88,6 +89,20 @@ impl CheckDefinition {
         if let CheckSource::Nodes { spec } = &self.source { Some(spec) } else { None }
     }
 
+    /// Whether the nodes check a path at the instance's URL.
+    pub fn is_relative(&self) -> bool {
+        self.spec().is_some_and(|spec| spec.starts_with(r#"{"url":"/"#))
+    }
+
+    /// Whether both name a host and port for the nodes, and these differ.
+    pub fn is_elsewhere_than(&self, other: &Self) -> bool {
+        self.endpoint().zip(other.endpoint()).is_some_and(|(own, other)| own != other)
+    }
+
+    pub(crate) fn endpoint(&self) -> Option<Endpoint> {
+        Endpoint::of_spec(self.spec()?)
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.id.len() + self.name.len() + self.notes.len() + self.spec().map_or(0, str::len)
     }
@@ -127,7 +142,7 @@ pub struct NewCheck {
 }
 
 impl NewCheck {
-    fn secret_text(&self) -> &str {
+    pub(crate) fn secret_text(&self) -> &str {
         self.secret.as_ref().map_or("", CheckSecret::expose)
     }
 
@@ -181,6 +196,16 @@ impl Check {
             self.since = wall;
         }
         (self.state, self.output) = (state, output.into());
+    }
+
+    /// Whether the nodes run the check, in this version.
+    pub(crate) fn takes_result_of(&self, version: u64) -> bool {
+        self.definition.spec().is_some() && self.version == version
+    }
+
+    pub(crate) fn differs_at_most_in_output(&self, other: &Self) -> bool {
+        let Self { definition, version, state, output: _, since } = self;
+        (version, state, since, definition) == (&other.version, &other.state, &other.since, &other.definition)
     }
 
     /// Whether a result changes the check. Outputs often contain a time, so that of a repeated pass is ignored.
@@ -331,6 +356,15 @@ impl HealthChange {
             Self::Order(order) => order.text_bytes().all(|bytes| bytes <= REASON_BYTES_MAX),
             Self::SetMachine(name) => is_id(name),
         }
+    }
+
+    pub(crate) fn defined(&self) -> &[NewCheck] {
+        if let Self::PutCheck(new) = self { std::slice::from_ref(new) } else { &[] }
+    }
+
+    /// Whether it changes which checks judge an instance. Results and orders do not.
+    pub fn redefines(&self) -> bool {
+        matches!(self, Self::PutCheck(_) | Self::RemoveCheck { .. } | Self::SetMachine(_))
     }
 
     /// The check that the change is about.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::access::{AccessToken, AccessTokenCommand, AccessTokenRefusal, Actor};
 use crate::binding::BindingCommand;
-use crate::checks::{HealthChange, RegisteredChecks, Subject, Unanswered};
+use crate::checks::{HealthChange, NewCheck, RegisteredChecks, Subject, Unanswered};
 use crate::definition::{Defined, DefinitionChange, DefinitionRefusal};
 use crate::federation::{FederationCommand, FederationOutcome, FederationRefusal};
 use crate::health::Verdict;
@@ -28,7 +28,7 @@ pub struct Proposal {
     /// The leader's cluster time when it proposed the entry.
     pub stamp: ClusterTime,
     pub wall: WallTime,
-    /// Renewals, expiries and ends of outages. Applying them twice does no harm.
+    /// Renewals, and what only the leader proposes. Applying them twice does no harm.
     pub commands: Vec<Command>,
     /// Batches that are applied at most once, however often a node proposes them.
     pub once: Vec<OnceBatch>,
@@ -180,6 +180,16 @@ pub enum Command {
         subject: Subject,
         finding: Box<Unanswered>,
     },
+    /// Switches to the rules for checks of feature level 8. Its outcome is that of a setting.
+    AdoptCheckRules,
+    /// [`Self::Health`] from a node whose signature mode is not the default.
+    HealthInMode {
+        tenant: TenantId,
+        subject: Subject,
+        change: HealthChange,
+        by: Option<Actor>,
+        mode: SignatureMode,
+    },
 }
 
 /// The actor in a command, as `Some(by)`. None if commands of this variant name no actor.
@@ -192,9 +202,11 @@ macro_rules! actor_of {
             | Command::Deregister { by, .. }
             | Command::SetMaintenance { by, .. }
             | Command::Health { by, .. }
+            | Command::HealthInMode { by, .. }
             | Command::ChangeSetting { by, .. } => Some(by),
             Command::Expire { .. }
             | Command::EndOutage
+            | Command::AdoptCheckRules
             | Command::JoinToken(_)
             | Command::Define { .. }
             | Command::AccessToken(_)
@@ -236,6 +248,17 @@ impl Command {
     /// The principal of the request that sent the command, if it names one.
     pub(crate) fn principal(&self) -> Option<&PrincipalId> {
         self.actor().map(|actor| &actor.principal)
+    }
+
+    /// The named checks that the command adds or replaces.
+    pub fn defined_checks(&self) -> &[NewCheck] {
+        if let Self::Register { checks: Some(given), .. } = self {
+            &given.checks
+        } else if let Self::Health { change, .. } | Self::HealthInMode { change, .. } = self {
+            change.defined()
+        } else {
+            &[]
+        }
     }
 
     /// Why an operator ends maintenance or a drain.
@@ -285,7 +308,9 @@ impl Command {
             Self::Register { registration, by, checks, .. } => {
                 registration.bytes() + checks.as_ref().map_or(0, |checks| checks.bytes()) + of_actor(by)
             }
-            Self::Health { subject, change, by, .. } => subject.name().len() + change.bytes() + of_actor(by),
+            Self::Health { subject, change, by, .. } | Self::HealthInMode { subject, change, by, .. } => {
+                subject.name().len() + change.bytes() + of_actor(by)
+            }
             Self::Unanswered { subject, finding, .. } => subject.name().len() + finding.bytes(),
             Self::Renew { leases, by, .. } => leases.as_slice().len() * 8 + of_actor(by),
             Self::Heartbeat { metadata, by, .. } => {
@@ -306,6 +331,7 @@ impl Command {
             Self::AccessToken(_) => 512,
             Self::Expire { .. }
             | Self::EndOutage
+            | Self::AdoptCheckRules
             | Self::JoinToken(_)
             | Self::Observe { .. }
             | Self::ForgetObserved { .. }

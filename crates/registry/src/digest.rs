@@ -75,6 +75,7 @@ pub(crate) fn hash_instance(instance: &Instance) -> u128 {
         Presence::Present => 0,
         Presence::Lapsed => 1,
         Presence::Suspect => 2,
+        Presence::Held => 3,
     };
     fields.numbers([presence, lease.0, revision.0, created_revision.0, registered_at.0]);
     fields.number(superseded.len() as u64);

@@ -149,6 +149,12 @@ impl Health {
             && machine_checks.is_empty()
     }
 
+    pub(crate) fn set_machine(&mut self, machine: Option<Box<str>>) {
+        if self.machine != machine {
+            (self.machine, self.machine_checks) = (machine, Vec::new());
+        }
+    }
+
     pub(crate) fn settle_lifetime(&mut self) {
         if self.lifetime == Lifetime::LeaseOrChecks && !self.checks.is_empty() {
             self.lifetime = Lifetime::Checks;

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::checks::{Check, CheckState, Lifetime};
-use crate::health::{self, Health, Observed, Order, Orders};
+use crate::checks::{Check, CheckState, Lifetime, Subject};
+use crate::health::{self, Health, Observed, Order, Orders, Verdict};
 use crate::ids::{InstanceId, LeaseId, PrincipalId, Revision, TenantId, WallTime};
 use crate::metadata::{Metadata, MetadataValue, Pair};
 use crate::registration::{PackedRegistration, RegistrationView, Status};
+use crate::stored::has_own_url;
 
 /// How many earlier leases of an id are remembered, so that a heartbeat with one of them is refused as superseded.
 /// With an even older lease, a heartbeat by id still gets this answer. A heartbeat by lease alone gets `not found`.
@@ -210,6 +211,8 @@ pub enum Presence {
     Lapsed,
     /// The lease has expired, but protection keeps the instance as if it had not.
     Suspect,
+    /// The lease is valid, but protection holds back the failure of a silent check. From feature level 8 on.
+    Held,
 }
 
 /// One registered endpoint. It is immutable, so readers, history and checkpoints share it. Each change creates a new
@@ -242,9 +245,38 @@ impl Instance {
         self.presence == Presence::Lapsed
     }
 
-    /// Whether the lease has expired together with so many others that protection keeps the instance.
+    /// Whether the lease or a check fell silent together with so many others that protection keeps the instance.
     pub fn is_suspect(&self) -> bool {
-        self.presence == Presence::Suspect
+        matches!(self.presence, Presence::Suspect | Presence::Held)
+    }
+
+    /// Whether the lease has not expired. That of a suspect may be valid.
+    pub fn has_lease(&self) -> bool {
+        matches!(self.presence, Presence::Present | Presence::Held)
+    }
+
+    /// The `health_check`, if it renews the lease. In compact JSON, the text can only be a member.
+    pub(crate) fn renewing_check(&self) -> Option<&str> {
+        self.registration().extras.health_check.filter(|check| check.contains(r#""renews":true"#))
+    }
+
+    /// Whether checks with this verdict renew the lease. None for an obstacle, and if no check renews it.
+    pub(crate) fn is_renewed_by(&self, verdict: Verdict) -> Option<bool> {
+        let check = self.renewing_check().filter(|_| !verdict.is_obstacle())?;
+        Some(verdict == Verdict::Healthy || verdict == Verdict::Degraded && has_own_url(check))
+    }
+
+    /// Whether the check that would renew the lease does not run. From feature level 8 on, the lease then removes nothing.
+    pub fn awaits_verdict(&self) -> bool {
+        self.rare.observed().map_or(self.is_lapsed(), |observed| observed.verdict.is_obstacle())
+            && self.renewing_check().is_some()
+    }
+
+    /// The instance's own named checks, then the copies of its machine's.
+    pub(crate) fn checks_by_subject(&self) -> impl Iterator<Item = (Subject, &Check)> {
+        let own = self.rare.checks().iter().map(|it| (Subject::Instance(InstanceId::from_checked(self.id())), it));
+        let machine = || Subject::Machine(self.rare.machine().unwrap_or_default().into());
+        own.chain(self.rare.machine_checks().iter().map(move |check| (machine(), check)))
     }
 
     /// About what the instance takes in memory or in a row.

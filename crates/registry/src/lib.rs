@@ -38,6 +38,7 @@ pub mod command;
 mod coordinates;
 pub mod definition;
 pub mod digest;
+mod endpoint;
 pub mod federation;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;

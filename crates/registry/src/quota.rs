@@ -1,7 +1,10 @@
 //! Quotas: how much of the cluster a tenant may use. An operator sets them, and without one there is no limit.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
+use crate::ids::TenantId;
 use crate::instance::Instance;
 use crate::metadata::Metadata;
 use crate::registration::{PackedRegistration, text_enum};
@@ -24,7 +27,7 @@ text_enum! {
 pub struct Quota {
     /// Most registered instances, including offline ones.
     pub registrations: Option<u64>,
-    /// Most bytes of registrations, with their named checks and the metadata that heartbeats report.
+    /// Most bytes of registrations, named checks, their secrets, machines, and the metadata that heartbeats report.
     pub bytes: Option<u64>,
     /// Most watchers at each node.
     pub watchers: Option<u64>,
@@ -49,6 +52,29 @@ impl Quota {
 pub struct Usage {
     pub registrations: u64,
     pub bytes: u64,
+}
+
+/// What the rows of a table count towards the quota of each tenant.
+#[derive(Debug, Default)]
+pub(crate) struct TenantBytes(BTreeMap<TenantId, u64>);
+
+impl TenantBytes {
+    pub(crate) fn of(&self, tenant: &TenantId) -> u64 {
+        self.0.get(tenant).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn add(&mut self, tenant: &TenantId, bytes: u64) {
+        if bytes > 0 {
+            *self.0.entry(tenant.clone()).or_default() += bytes;
+        }
+    }
+
+    pub(crate) fn subtract(&mut self, tenant: &TenantId, bytes: u64) {
+        if bytes > 0 {
+            let before = self.0.remove(tenant).expect("the bytes were added");
+            self.add(tenant, before - bytes);
+        }
+    }
 }
 
 /// The bytes of one registration that count towards the quota.

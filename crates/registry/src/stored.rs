@@ -22,7 +22,7 @@ use crate::ids::{ClusterTime, FeatureLevel, InstanceId, LeaseId, TenantId, Term}
 use crate::metadata::Metadata;
 use crate::registration::{PackedRegistration, Status};
 use crate::scopes::Names;
-use crate::state::{JoinTokenCommand, KeyFetch, SignatureCommand, Signing};
+use crate::state::{JoinTokenCommand, KeyFetch, SignatureCommand, SignatureMode, Signing};
 use crate::tenant_setting::SettingChange;
 
 type StoredRegistration<'a> = (Cow<'a, PackedRegistration>, Condition);
@@ -66,6 +66,8 @@ pub(crate) enum StoredCommand<'a> {
     EndOutage,
     StoreKeys(Cow<'a, KeyFetch>),
     Unanswered(Cow<'a, TenantId>, Cow<'a, Subject>, Cow<'a, Unanswered>),
+    AdoptCheckRules,
+    HealthInMode(Cow<'a, TenantId>, Cow<'a, Subject>, Cow<'a, HealthChange>, Cow<'a, Option<Actor>>, SignatureMode),
 }
 
 /// A write on behalf of an actor. New commands need no variant here, because their own form has the actor.
@@ -110,6 +112,8 @@ impl Command {
         let of_signing = |signing: &Option<Signing>| -> u64 { if signing.is_some() { 4 } else { 1 } };
         FeatureLevel(match self {
             Self::EndOutage | Self::StoreKeys(_) | Self::Unanswered { .. } => 8,
+            Self::AdoptCheckRules | Self::HealthInMode { .. } => 8,
+            _ if self.defined_checks().iter().any(|new| new.definition.is_relative()) => 8,
             _ if self.actor().is_some_and(|actor| matches!(actor.scope, WriteScope::Visible { .. })) => 7,
             Self::Define { within: Some(_), .. } => 7,
             Self::Register { checks: Some(_), .. } | Self::Health { .. } | Self::Binding(_) => 7,
@@ -160,7 +164,7 @@ fn of_registration(registration: &PackedRegistration) -> u64 {
 
 /// Whether a health check has a URL of its own. Nodes below level 6 cannot read such a check, and would ignore it. In
 /// compact JSON this text can only be a key, because quotes inside values are escaped.
-fn has_own_url(health_check: &str) -> bool {
+pub(crate) fn has_own_url(health_check: &str) -> bool {
     health_check.contains(r#""url":"#)
 }
 
@@ -207,6 +211,10 @@ impl<'a> From<&'a Command> for StoredCommand<'a> {
             Command::Expire { term, up_to, limit } => Self::Expire(*term, *up_to, *limit),
             Command::Unanswered { tenant, subject, finding } => {
                 Self::Unanswered(Borrowed(tenant), Borrowed(subject), Borrowed(finding))
+            }
+            Command::AdoptCheckRules => Self::AdoptCheckRules,
+            Command::HealthInMode { tenant, subject, change, by, mode } => {
+                Self::HealthInMode(Borrowed(tenant), Borrowed(subject), Borrowed(change), Borrowed(by), *mode)
             }
             Command::EndOutage => Self::EndOutage,
             Command::JoinToken(command) => Self::JoinToken(Borrowed(command)),
@@ -256,6 +264,11 @@ impl From<StoredCommand<'_>> for Command {
             StoredCommand::Unanswered(tenant, subject, finding) => {
                 let finding = Box::new(finding.into_owned());
                 Self::Unanswered { tenant: tenant.into_owned(), subject: subject.into_owned(), finding }
+            }
+            StoredCommand::AdoptCheckRules => Self::AdoptCheckRules,
+            StoredCommand::HealthInMode(tenant, subject, change, by, mode) => {
+                let (tenant, subject) = (tenant.into_owned(), subject.into_owned());
+                Self::HealthInMode { tenant, subject, change: change.into_owned(), by: by.into_owned(), mode }
             }
             StoredCommand::EndOutage => Self::EndOutage,
             StoredCommand::JoinToken(command) => Self::JoinToken(command.into_owned()),
@@ -358,8 +371,13 @@ mod tests {
     }
 
     #[test]
-    fn p13_commands_for_outages_need_level_8() {
-        assert!(samples::outages().iter().all(|command| command.feature_level() == FeatureLevel(8)));
+    fn p13_commands_for_outages_and_check_rules_need_level_8() {
+        assert!(
+            [samples::outages(), samples::check_rules()]
+                .concat()
+                .iter()
+                .all(|command| command.feature_level() == FeatureLevel(8))
+        );
     }
 
     #[test]
@@ -419,6 +437,11 @@ mod tests {
                 "16",
                 "1700016901750001016a027b7d01020103",
                 "17010303030303030303030303030303030303030303030303030303030303030303027b7d01020103",
+                "1801740001690004020109",
+                "18017400016901016304016f0209",
+                "19",
+                "1a01740001690101630002",
+                "1301740001690001630000010b7b2275726c223a222f227d0000000000",
             ]
         );
         for (command, stored) in commands.iter().zip(&stored) {

@@ -7,22 +7,25 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 use super::checkpoint::StateLoadError;
+use super::silence::{Failure, Silence};
 use super::tables::{Row, RowFormat, Table};
-use crate::checks::{self, CHECK_TEXT_BYTES_MAX, Check, CheckSecret, CheckState, NewCheck, Subject};
+use crate::checks::{self, Basis, CHECK_TEXT_BYTES_MAX, Check, CheckSecret, CheckState, NewCheck, Subject};
 use crate::digest::DigestFields;
+use crate::health::CheckScope;
 use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, TenantId};
 use crate::index::Slot;
-use crate::instance::{Instance, RareFields};
+use crate::instance::{Instance, Presence, RareFields};
+use crate::quota::TenantBytes;
 
 /// No check has this id. Its row says when a machine without instances is forgotten.
 pub(super) const WHOLE_MACHINE: &str = "";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CheckKey {
-    tenant: TenantId,
-    subject: Subject,
-    id: Box<str>,
+    pub(super) tenant: TenantId,
+    pub(super) subject: Subject,
+    pub(super) id: Box<str>,
 }
 
 impl CheckKey {
@@ -30,7 +33,18 @@ impl CheckKey {
         Self { tenant: tenant.clone(), subject: subject.clone(), id: id.into() }
     }
 
-    fn is_machine(&self) -> bool {
+    pub(super) fn of(instance: &Instance, id: &str) -> Self {
+        let (tenant, instance) = instance.key();
+        Self { tenant, subject: Subject::Instance(instance), id: id.into() }
+    }
+
+    pub(super) fn bytes(&self) -> Vec<u8> {
+        let name = self.subject.name().as_bytes();
+        let (kind, length) = ([0, u8::from(self.is_machine())], (name.len() as u16).to_be_bytes());
+        [self.tenant.as_str().as_bytes(), &kind, &length, name, self.id.as_bytes()].concat()
+    }
+
+    pub(super) fn is_machine(&self) -> bool {
         matches!(self.subject, Subject::Machine(_))
     }
 }
@@ -47,6 +61,10 @@ pub struct CheckRow {
 }
 
 impl CheckRow {
+    fn secret_bytes(&self) -> usize {
+        self.secret.as_ref().map_or(0, |secret| secret.expose().len())
+    }
+
     fn due(&self) -> Option<ClusterTime> {
         self.expires_at.into_iter().chain(self.removes_at).min()
     }
@@ -62,9 +80,7 @@ impl Row for CheckRow {
     }
 
     fn key_bytes(key: &CheckKey) -> Vec<u8> {
-        let name = key.subject.name().as_bytes();
-        let (kind, length) = ([0, u8::from(key.is_machine())], (name.len() as u16).to_be_bytes());
-        [key.tenant.as_str().as_bytes(), &kind, &length, name, key.id.as_bytes()].concat()
+        key.bytes()
     }
 
     fn digest(&self, fields: &mut DigestFields) {
@@ -80,8 +96,7 @@ impl Row for CheckRow {
     }
 
     fn bytes(&self) -> usize {
-        let secret = self.secret.as_ref().map_or(0, |secret| secret.expose().len());
-        256 + 2 * (self.key.subject.name().len() + self.key.id.len()) + secret
+        256 + 2 * (self.key.subject.name().len() + self.key.id.len()) + self.secret_bytes()
     }
 }
 
@@ -92,6 +107,7 @@ pub struct CheckRows {
     due: BTreeSet<(ClusterTime, CheckKey)>,
     /// Where `due` has the rows whose grace after an outage this node has noticed. Nodes may have different ones.
     deferred: BTreeMap<CheckKey, ClusterTime>,
+    pub(super) secret_bytes: TenantBytes,
 }
 
 impl Table for CheckRows {
@@ -103,11 +119,13 @@ impl Table for CheckRows {
 
     fn insert(&mut self, key: CheckKey, row: CheckRow) {
         self.due.extend(row.due().map(|due| (due, key.clone())));
+        self.secret_bytes.add(&key.tenant, row.secret_bytes() as u64);
         self.rows.insert(key, row);
     }
 
     fn remove(&mut self, key: &CheckKey) -> Option<CheckRow> {
         let (key, row) = self.rows.remove_entry(key)?;
+        self.secret_bytes.subtract(&key.tenant, row.secret_bytes() as u64);
         if let Some(due) = self.deferred.remove(&key).or(row.due()) {
             self.due.remove(&(due, key));
         }
@@ -127,6 +145,13 @@ impl Table for CheckRows {
         );
         let due: BTreeSet<_> = self.rows.values().filter_map(|row| Some((scheduled(row)?, row.key()))).collect();
         assert_eq!(self.due, due, "the deadlines of checks are not those of their rows");
+        for instance in state.entries.iter().flatten().map(|entry| &entry.instance) {
+            for check in instance.rare.checks() {
+                let key = CheckKey::of(instance, check.id());
+                let runs = self.rows.get(&key).is_some_and(|row| row.removes_at.is_some());
+                assert_eq!(runs, state.next_removal(&key, check).is_some(), "the removal by {check:?} is wrong");
+            }
+        }
     }
 }
 
@@ -140,6 +165,11 @@ impl State {
     pub fn check_deadline(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<ClusterTime> {
         let row = self.tables.checks.rows.get(&CheckKey::new(tenant, subject, id))?;
         Some(self.with_check_grace(row, row.expires_at?))
+    }
+
+    pub(super) fn removal_time(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<ClusterTime> {
+        let row = self.tables.checks.rows.get(&CheckKey::new(tenant, subject, id))?;
+        Some(self.with_check_grace(row, row.removes_at?))
     }
 
     /// The removal of an instance waits too, because an outage may have refused the report that would avert it.
@@ -167,13 +197,56 @@ impl State {
 
     /// Starts the TTL of a check again.
     pub(super) fn renew_check(&mut self, tenant: &TenantId, subject: &Subject, check: &Check) {
-        let expires_at = self.next_expiry(check);
-        self.edit_check_row(CheckKey::new(tenant, subject, check.id()), |row| row.expires_at = expires_at);
+        let key = CheckKey::new(tenant, subject, check.id());
+        let expires_at = self.next_expiry(&key, check);
+        self.edit_check_row(key, |row| row.expires_at = expires_at);
     }
 
-    fn next_expiry(&self, check: &Check) -> Option<ClusterTime> {
+    fn next_expiry(&self, key: &CheckKey, check: &Check) -> Option<ClusterTime> {
         let ttl_ms = check.definition.ttl_ms().filter(|_| check.state != CheckState::Expired)?;
-        Some(self.now.plus_ms(ttl_ms.into()))
+        (!self.tables.silences.contains_key(key)).then(|| self.now.plus_ms(ttl_ms.into()))
+    }
+
+    pub(super) fn has_checks_off(&self, tenant: &TenantId) -> bool {
+        self.tables.settings.checks(tenant).is_some_and(|checks| checks.scope == CheckScope::Nobody)
+    }
+
+    /// When the check removes its instance, if its time begins now. None while its time does not count.
+    fn next_removal(&self, key: &CheckKey, check: &Check) -> Option<ClusterTime> {
+        let after_ms = check.definition.remove_after_ms.filter(|_| !key.is_machine() && check.state.is_failing())?;
+        // A failure that the nodes have found names its cause. A first state that the client gave does not.
+        let is_found = check.state == CheckState::Critical && !check.output.is_empty();
+        let is_run = is_found && !self.has_checks_off(&key.tenant);
+        let counts = (is_run || check.definition.spec().is_none() || !self.has_check_rules())
+            && self.tables.silences.get(key).is_none_or(|it| it.basis != Basis::Obstacle && !it.removes);
+        counts.then(|| self.now.plus_ms(after_ms.into()))
+    }
+
+    /// Starts and cancels the deadlines of a check. Those that run already stay as they are.
+    pub(super) fn review_deadlines(&mut self, key: CheckKey, check: &Check) {
+        let (expires_at, removes_at) = (self.next_expiry(&key, check), self.next_removal(&key, check));
+        self.edit_check_row(key, |row| {
+            row.expires_at = expires_at.map(|at| row.expires_at.unwrap_or(at));
+            row.removes_at = removes_at.map(|at| row.removes_at.unwrap_or(at));
+        });
+    }
+
+    /// After a change of what counts towards the removals by checks that the nodes run. Reads all of the tenant's instances.
+    pub(super) fn review_removals(&mut self, tenant: &TenantId) {
+        self.suspects.forget_forecast(tenant);
+        let slots = self.ids(tenant).into_iter().flat_map(BTreeMap::values).copied();
+        for slot in slots.filter(|slot| !self.instance(*slot).rare.checks().is_empty()).collect::<Vec<_>>() {
+            let instance = self.instance(slot).clone();
+            let by_nodes = instance.rare.checks().iter().filter(|check| check.definition.spec().is_some());
+            for check in by_nodes.filter(|check| check.state.is_failing()) {
+                let key = CheckKey::of(&instance, check.id());
+                if let Some(silence) = self.tables.silences.get(&key).filter(|silence| silence.removes) {
+                    self.put_silence(Silence { removes: false, ..silence.clone() });
+                }
+                self.review_deadlines(key, check);
+            }
+            self.review_hold(slot);
+        }
     }
 
     pub(super) fn set_removal(&mut self, key: CheckKey, at: Option<ClusterTime>) {
@@ -189,7 +262,9 @@ impl State {
         put: &[NewCheck],
     ) {
         for gone in before.iter().filter(|check| checks::find(after, check.id()).is_none()) {
-            self.tables.checks.take(&CheckKey::new(tenant, subject, gone.id()));
+            let key = CheckKey::new(tenant, subject, gone.id());
+            self.end_silence(&key);
+            self.tables.checks.take(&key);
         }
         let is_instance = matches!(subject, Subject::Instance(_));
         let removal = |it: &Check| it.definition.remove_after_ms.filter(|_| is_instance && it.state.is_failing());
@@ -199,11 +274,15 @@ impl State {
             if new.is_none() && known == Some(check) {
                 continue;
             }
-            let (now, expires_at) = (self.now, self.next_expiry(check));
-            self.edit_check_row(CheckKey::new(tenant, subject, check.id()), |row| {
+            let key = CheckKey::new(tenant, subject, check.id());
+            if new.is_some() && (known != Some(check) || check.definition.ttl_ms().is_some()) {
+                self.end_silence(&key);
+            }
+            let (expires_at, removes_at) = (self.next_expiry(&key, check), self.next_removal(&key, check));
+            self.edit_check_row(key, |row| {
                 row.expires_at = expires_at;
-                if known.and_then(removal) != removal(check) {
-                    row.removes_at = removal(check).map(|ms| now.plus_ms(ms.into()));
+                if known.and_then(removal) != removal(check) || row.removes_at.is_some() != removes_at.is_some() {
+                    row.removes_at = removes_at;
                 }
                 if let Some(new) = new {
                     row.secret.clone_from(&new.secret);
@@ -214,8 +293,13 @@ impl State {
 
     pub(super) fn remove_check_rows(&mut self, instance: &Instance) {
         for check in instance.rare.checks() {
-            let (tenant, id) = instance.key();
-            self.tables.checks.take(&CheckKey { tenant, subject: Subject::Instance(id), id: check.id().into() });
+            self.tables.checks.take(&CheckKey::of(instance, check.id()));
+        }
+        for key in self.silences_of(instance).map(Row::key).collect::<Vec<_>>() {
+            self.tables.silences.take(&key);
+        }
+        if self.stage(instance).is_some() {
+            self.tables.holds.take(&instance.key());
         }
     }
 
@@ -235,46 +319,49 @@ impl State {
 
     /// Acts on the first deadline of a row.
     pub(super) fn expire_check(&mut self, key: CheckKey) {
-        /// How long a deadline waits each time that protection keeps its instance.
+        /// Below feature level 8, how long a deadline waits each time that protection keeps its instance.
         const PROTECTED_MS: u64 = 10_000;
         let row = &self.tables.checks.rows[&key];
         let removes = row.due() == row.removes_at;
+        let failure = Some(Failure::State(CheckState::Expired, "".into()));
+        let expired = Silence { key: key.clone(), basis: Basis::Silence, failure, removes };
         let slot = match &key.subject {
             Subject::Machine(name) if removes => return self.forget_idle_machine(&key.tenant, name),
-            Subject::Machine(name) => return self.expire_machine_check(&key.tenant, name, &key.id),
+            Subject::Machine(_) => return self.fail_machine_check(expired, 0),
             Subject::Instance(id) => self.slot(&key.tenant, id.as_str()).expect("a check has its instance"),
         };
-        if self.instance(slot).is_suspect() {
+        let check = self.check(&key.tenant, &key.subject, &key.id).expect("a row has its check");
+        let lacks_report = !removes || check.definition.ttl_ms().is_some() && check.state != CheckState::Critical;
+        let known = self.tables.silences.get(&key).map(|known| Silence { removes, ..known.clone() });
+        if !self.has_check_rules() && self.instance(slot).is_suspect() {
             let later = Some(self.now.plus_ms(PROTECTED_MS));
             self.edit_check_row(key, |row| if removes { row.removes_at = later } else { row.expires_at = later });
-        } else if removes {
+        } else if let Some(silence) = known.or(lacks_report.then_some(expired)) {
+            self.fail_silently(slot, silence, 0);
+        } else {
             self.tally.expired += 1;
             self.remove_instance(slot, ChangeKind::Expired);
-        } else {
-            let rare = self.with_expired(slot, |_, check| *check.id() == *key.id);
-            self.change_within(slot, Instance { rare, ..Instance::clone(self.instance(slot)) });
         }
     }
 
-    /// The fields of an instance whose lease lapses. The checks that run out with it expire in the same change.
-    pub(super) fn lapse_checks(&mut self, slot: Slot) -> RareFields {
-        self.with_expired(slot, |state, check| {
-            let entry = state.entry(slot);
-            let (tenant, id) = entry.instance.key();
-            let deadline = state.check_deadline(&tenant, &Subject::Instance(id), check.id());
-            let was_protected = entry.instance.is_suspect() && check.definition.ttl_ms() <= Some(entry.ttl_ms);
-            deadline.is_some_and(|deadline| was_protected || deadline <= state.expires_at(entry))
-        })
+    fn expires_with_lease(&self, slot: Slot, check: &Check) -> bool {
+        let entry = self.entry(slot);
+        let (tenant, id) = entry.instance.key();
+        let deadline = self.check_deadline(&tenant, &Subject::Instance(id), check.id());
+        let was_protected =
+            entry.instance.presence == Presence::Suspect && check.definition.ttl_ms() <= Some(entry.ttl_ms);
+        deadline.is_some_and(|deadline| was_protected || deadline <= self.expires_at(entry))
     }
 
-    /// Updates the rows. The caller must give the instance the fields that this returns.
-    fn with_expired(&mut self, slot: Slot, is_due: impl Fn(&Self, &Check) -> bool) -> RareFields {
+    /// The fields of an instance whose lease lapses. The checks that run out with it expire in the same change.
+    /// Updates the rows, so the caller must give the instance these fields.
+    pub(super) fn lapse_checks(&mut self, slot: Slot) -> RareFields {
         if self.instance(slot).rare.checks().is_empty() {
             return self.instance(slot).rare.clone();
         }
         let before = self.instance(slot).clone();
         let mut health = before.rare.health().clone();
-        for check in health.checks.iter_mut().filter(|check| is_due(self, check)) {
+        for check in health.checks.iter_mut().filter(|check| self.expires_with_lease(slot, check)) {
             check.set(CheckState::Expired, "", self.wall);
         }
         let (tenant, id) = before.key();
@@ -291,7 +378,7 @@ impl State {
             Subject::Machine(_) if removes_at.is_some() => false,
             subject => {
                 let check = self.check(&key.tenant, subject, &key.id);
-                check.is_some_and(|check| self.next_expiry(check).is_some() == expires_at.is_some())
+                check.is_some_and(|check| self.next_expiry(key, check).is_some() == expires_at.is_some())
             }
         };
         match self.tables.checks.rows.values().find(|row| !fits(row)) {

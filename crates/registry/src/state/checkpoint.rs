@@ -205,9 +205,12 @@ impl StateLoader {
             "a superseded lease belongs to another instance"
         } else if deadline > state.now.plus_ms(ttl_ms.into()) {
             "its deadline is later than its TTL allows"
-        } else if instance.is_lapsed() && (deadline > state.now || instance.registration.reap_after_ms() == 0) {
+        } else if instance.is_lapsed()
+            && (deadline > state.now
+                || instance.registration.reap_after_ms() == 0 && instance.renewing_check().is_none())
+        {
             "it is offline, but its lease has not run out"
-        } else if instance.is_suspect() && deadline > state.now {
+        } else if !instance.has_lease() && deadline > state.now {
             "it is suspect, but its lease has not run out"
         } else if instance.registered_at > state.wall {
             "its registration time is in the future"
@@ -244,6 +247,7 @@ impl StateLoader {
         self.state.finish_settings()?;
         self.state.check_federation()?;
         self.state.verify_check_rows()?;
+        self.state.finish_holds()?;
         let (found, expected) = (self.state.digest(), self.expected);
         if found != expected {
             return Err(StateLoadError::Digest { found, expected });

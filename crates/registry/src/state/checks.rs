@@ -1,16 +1,17 @@
 //! Changes of named checks, and the orders that clients give.
 
-use std::slice;
 use std::sync::Arc;
 
-use super::State;
+use super::check_rows::CheckKey;
 use super::tenant_settings::change_kind;
+use super::{SignatureMode, State};
 use crate::access::Actor;
 use crate::checks::{
-    self, CHECKS_MAX, Check, CheckSource, CheckState, ClientOrder, HealthChange, Lifetime, NewCheck,
+    self, CHECKS_MAX, Check, CheckDefinition, CheckSource, CheckState, ClientOrder, HealthChange, Lifetime, NewCheck,
     RegisteredChecks, Subject,
 };
 use crate::command::Refusal;
+use crate::endpoint::Endpoint;
 use crate::health::{Health, Order};
 use crate::ids::{InstanceId, Revision, TenantId};
 use crate::index::Slot;
@@ -24,9 +25,20 @@ const DEFINITIONS_BYTES_MAX: usize = 64 << 10;
 /// The same for a machine. It is less, because each of its instances stores a copy.
 const MACHINE_DEFINITIONS_BYTES_MAX: usize = 16 << 10;
 
-/// The checks that a change defines.
-pub(super) fn defined_by(change: &HealthChange) -> &[NewCheck] {
-    if let HealthChange::PutCheck(new) = change { slice::from_ref(new) } else { &[] }
+/// What an id has after a registration.
+pub(super) struct RegisteredHealth {
+    /// Without the checks and the order of its machine.
+    pub(super) health: Health,
+    /// The checks that the registration defines, or takes to another URL.
+    put: Vec<NewCheck>,
+}
+
+/// Who registers.
+#[derive(Clone, Copy)]
+pub(super) struct Registrant<'a> {
+    pub(super) by: Option<&'a Actor>,
+    /// The registration is signed, and replaces another one.
+    pub(super) signs_anew: bool,
 }
 
 impl State {
@@ -45,17 +57,23 @@ impl State {
         subject: &Subject,
         change: &HealthChange,
         by: Option<&Actor>,
+        mode: SignatureMode,
     ) -> Result<Revision, Refusal> {
         if !change.is_within_bounds() || !checks::is_id(subject.name()) {
             return Err(Refusal::SettingOutOfBounds);
         }
         let Subject::Instance(id) = subject else {
-            return self.change_machine(tenant, subject, change, by).map(|()| self.revision);
+            return self.change_machine(tenant, subject, change, by, mode).map(|()| self.revision);
         };
         let slot = self.slot(tenant, id.as_str()).ok_or(Refusal::NotRegistered)?;
         self.check_actor(slot, by)?;
+        if change.redefines() && self.has_check_rules() {
+            self.check_unsigned_checks(tenant, [slot].into_iter(), mode)?;
+        }
         let before = self.instance(slot).clone();
-        match repeated_report(before.rare.checks(), change) {
+        match repeated_report(before.rare.checks(), change)
+            .filter(|it| self.silence(tenant, subject, it.id()).is_none())
+        {
             Some(check) => {
                 self.renew_check(&before.tenant, subject, check);
                 self.renew_slot(slot);
@@ -88,16 +106,23 @@ impl State {
             }
             HealthChange::SetMachine(name) => {
                 self.check_room_on_machine(tenant, before.rare.machine(), Some(name))?;
-                health.machine = Some(name.clone());
+                health.set_machine(Some(name.clone()));
                 false
             }
         };
         let rare = before.rare.with_health(health);
         let after = self.on_its_machine(Instance { rare, reported_status, ..before.clone() });
+        let checks = [before.rare.checks(), after.rare.checks()];
         if matches!(change, HealthChange::PutCheck(_)) {
-            self.check_quota(tenant, Some(slot), instance_bytes(&after))?;
+            let secrets = self.secrets_growth(tenant, subject, checks, change.defined());
+            self.check_quota(tenant, Some(slot), instance_bytes(&after).saturating_add_signed(secrets))?;
+        } else if let Some(answered) = change.check_id().and_then(|id| checks::find(after.rare.checks(), id)) {
+            let key = CheckKey::new(tenant, subject, answered.id());
+            if self.end_silence(&key) {
+                self.review_deadlines(key, answered);
+            }
         }
-        self.update_check_rows(tenant, subject, [before.rare.checks(), after.rare.checks()], defined_by(change));
+        self.update_check_rows(tenant, subject, checks, change.defined());
         match renews {
             true => self.renew_with(slot, reported_status, after.rare),
             false => self.change_within(slot, after),
@@ -132,15 +157,14 @@ impl State {
         let position = checks.iter().position(|check| Some(check.id()) == change.check_id());
         let position = position.ok_or(Refusal::LeaseNotFound);
         let (fits, state, output) = match change {
-            HealthChange::PutCheck(_) => return self.put_checks(tenant, subject, checks, defined_by(change)),
+            HealthChange::PutCheck(_) => return self.put_checks(tenant, subject, checks, change.defined()),
             HealthChange::RemoveCheck { .. } => return position.map(|position| drop(checks.remove(position))),
             HealthChange::Order(_) | HealthChange::SetMachine(_) => return Ok(()),
             HealthChange::Report { state, output, .. } => {
                 (checks[position?].definition.ttl_ms().is_some(), *state, output)
             }
             HealthChange::Observe { version, state, output, .. } => {
-                let check = &checks[position?];
-                (check.definition.spec().is_some() && check.version == *version, *state, output)
+                (checks[position?].takes_result_of(*version), *state, output)
             }
         };
         if !fits {
@@ -171,7 +195,11 @@ impl State {
             };
             if *known.definition != *definition || self.check_secret(tenant, subject, known.id()) != secret.as_ref() {
                 known.definition = Arc::new(definition.clone());
-                known.version = self.now.0.max(known.version.saturating_add(1));
+                known.version = self.next_version(known);
+                // Otherwise the failure would pass for an answer, and count towards a removal.
+                if known.state == CheckState::Critical && self.silence(tenant, subject, known.id()).is_some() {
+                    known.output = "".into();
+                }
             }
             match definition.source {
                 CheckSource::Fixed => known.set(*first, output, self.wall),
@@ -190,14 +218,19 @@ impl State {
         if bytes > bytes_max { Err(Refusal::SettingOutOfBounds) } else { Ok(()) }
     }
 
-    /// The checks and orders that an id has after a registration, without those of its machine. It changes nothing.
+    fn next_version(&self, check: &Check) -> u64 {
+        self.now.0.max(check.version.saturating_add(1))
+    }
+
+    /// Changes nothing.
     pub(super) fn registered_health(
         &self,
         tenant: &TenantId,
         slot: Option<Slot>,
         registration: &RegistrationView<'_>,
         given: Option<&RegisteredChecks>,
-    ) -> Result<Health, Refusal> {
+        registrant: Registrant<'_>,
+    ) -> Result<RegisteredHealth, Refusal> {
         let before = slot.map(|slot| self.instance(slot));
         let mut health = before.map(|before| before.rare.health().clone()).unwrap_or_default();
         let is_other_service =
@@ -209,48 +242,100 @@ impl State {
         let has_source =
             given.is_some_and(|it| it.checks.iter().any(|new| &*new.definition.id == checks::SOURCE_CHECK));
         health.checks.retain(|it| it.id() != checks::SOURCE_CHECK || has_source && it.state == CheckState::Passing);
-        let Some(given) = given else {
-            // The client of a plain registration would not report to checks that took the place of a lease.
-            if is_other_service || health.lifetime != Lifetime::Lease || health.machine.is_some() {
-                health.checks = Vec::new();
-            }
-            return Ok(Health { machine: None, lifetime: Lifetime::Lease, ..health });
-        };
+        // The client of a plain registration would not report to checks that took the place of a lease.
+        let replace = is_other_service || health.lifetime != Lifetime::Lease || health.machine.is_some();
+        let plain = RegisteredChecks { replace, ..RegisteredChecks::default() };
+        let given = given.unwrap_or(&plain);
         if !given.is_within_bounds() {
             return Err(Refusal::SettingOutOfBounds);
         }
         self.check_room_on_machine(tenant, health.machine.as_deref(), given.machine.as_deref())?;
-        if given.replace {
+        // A signature covers all checks, so none is inherited from another client.
+        if given.replace || registrant.signs_anew && self.has_check_rules() {
             health.checks.retain(|check| given.checks.iter().any(|new| *new.definition.id == *check.id()));
         }
-        let subject = Subject::Instance(InstanceId::from_checked(registration.id));
-        self.put_checks(tenant, &subject, &mut health.checks, &given.checks)?;
-        (health.machine, health.lifetime) = (given.machine.clone(), given.lifetime);
+        let mut put = given.checks.clone();
+        if let Some(before) = before.filter(|_| self.has_check_rules() && !health.checks.is_empty()) {
+            self.move_checks(before, registration.url, registrant.by, &mut health.checks, &mut put);
+        }
+        if !put.is_empty() {
+            let subject = Subject::Instance(InstanceId::from_checked(registration.id));
+            self.put_checks(tenant, &subject, &mut health.checks, &put)?;
+        }
+        health.set_machine(given.machine.clone());
+        health.lifetime = given.lifetime;
         health.settle_lifetime();
-        Ok(health)
+        Ok(RegisteredHealth { health, put })
     }
 
-    /// Updates the rows of an id's checks. It must run before the instance gets these checks.
-    pub(super) fn prepare_checks(
+    /// If an instance gets another URL, nothing that was found at the former one may judge it.
+    fn move_checks(
+        &self,
+        before: &Instance,
+        url: &str,
+        by: Option<&Actor>,
+        checks: &mut Vec<Check>,
+        put: &mut Vec<NewCheck>,
+    ) {
+        let urls = [before.registration().url, url];
+        if urls[0] == urls[1] {
+            return;
+        }
+        let [from, to] = urls.map(Endpoint::of_url);
+        // The registrant may not be the client that gave the secret, and must not get it by naming its own server.
+        let keeps_secrets = urls[0].split(':').next() == urls[1].split(':').next()
+            && from.as_ref().map(|it| &it.host) == to.as_ref().map(|it| &it.host)
+            && (from == to || before.rare.registered_by() == by.map(|by| &by.principal));
+        let subject = Subject::Instance(before.key().1);
+        checks.retain_mut(|check| {
+            let known = check.definition.clone();
+            if known.is_relative() && put.iter().all(|new| new.definition.id != known.id) {
+                let secret =
+                    self.check_secret(&before.tenant, &subject, &known.id).filter(|_| keeps_secrets).cloned();
+                let definition = CheckDefinition::clone(&known);
+                put.push(NewCheck { definition, secret, first: CheckState::Unchecked, output: "".into() });
+            }
+            let Some(new) = put.iter().rfind(|new| new.definition.id == known.id) else {
+                return from.is_none() || from == to || known.endpoint() != from;
+            };
+            if known.is_relative() || new.definition.is_relative() || known.is_elsewhere_than(&new.definition) {
+                check.version = self.next_version(check);
+                check.set(new.first, &new.output, self.wall);
+            }
+            true
+        });
+    }
+
+    /// Checks the quota for a registration of `bytes`, and updates the rows of its checks. The instance must then get
+    /// what this returns.
+    pub(super) fn admit_health(
         &mut self,
         (tenant, id): (&TenantId, &str),
         slot: Option<Slot>,
-        after: &[Check],
-        given: Option<&RegisteredChecks>,
-    ) {
+        bytes: u64,
+        RegisteredHealth { health, put }: RegisteredHealth,
+    ) -> Result<Health, Refusal> {
         let before = slot.map(|slot| self.instance(slot).rare.checks().to_vec()).unwrap_or_default();
-        if !before.is_empty() || !after.is_empty() {
-            let put = given.map_or(&[][..], |given| &given.checks);
-            self.update_check_rows(tenant, &Subject::Instance(InstanceId::from_checked(id)), [&before, after], put);
+        if before.is_empty() && health.checks.is_empty() {
+            return self.check_quota(tenant, slot, bytes).map(|()| health);
         }
+        let (subject, checks) = (Subject::Instance(InstanceId::from_checked(id)), [&before[..], &health.checks]);
+        let secrets = self.secrets_growth(tenant, &subject, checks, &put);
+        self.check_quota(tenant, slot, (bytes + health.quota_bytes()).saturating_add_signed(secrets))?;
+        self.update_check_rows(tenant, &subject, checks, &put);
+        Ok(health)
     }
 
     /// Replaces an instance within its incarnation, and renews nothing. An equal one takes no revision.
     pub(super) fn change_within(&mut self, slot: Slot, instance: Instance) {
+        let instance = self.marked(slot, instance);
         let before = self.instance(slot);
         if **before != instance {
             let kind = change_kind(before, &instance);
-            let (deadline, revision) = (self.entry(slot).deadline, self.next_revision());
+            // The time without checks does not count towards `reap_after_ms`.
+            let is_checked_again = self.is_parked(before) && !self.is_parked(&instance);
+            let deadline = if is_checked_again { self.now } else { self.entry(slot).deadline };
+            let revision = self.next_revision();
             self.change(slot, Instance { revision, ..instance }, deadline, kind);
         }
     }

@@ -4,6 +4,7 @@
 use super::State;
 use crate::digest::{self, RowSum};
 use crate::index::numbers::Numbers;
+use crate::instance::Presence;
 use crate::quota::instance_bytes;
 
 impl State {
@@ -13,7 +14,7 @@ impl State {
         let mut sum = RowSum::default();
         let mut leases = 0;
         let mut taken = 0;
-        let mut suspects = 0;
+        let (mut suspects, mut scheduled) = (0, 0);
         for (slot, entry) in self.entries.iter().enumerate() {
             let Some(entry) = entry else {
                 assert!(self.free.contains(&(slot as u32)), "an empty slot is not free");
@@ -40,10 +41,12 @@ impl State {
             assert!(instance.lease.0 <= instance.revision.0, "a lease is ahead of its instance's revision");
             if instance.is_suspect() {
                 suspects += 1;
-                let due_slot = (entry.deadline, instance.lease, slot);
-                assert!(entry.deadline <= self.now, "a suspect's lease has not run out");
+                let due_slot = (self.suspect_since(entry), instance.lease, slot);
+                assert!(instance.has_lease() || entry.deadline <= self.now, "a suspect's lease has not run out");
                 assert!(self.suspects.contains(&instance.tenant, due_slot), "a suspect is not in its queue");
-            } else {
+            }
+            if instance.presence != Presence::Suspect {
+                scheduled += 1;
                 assert!(entry.scheduled <= self.due(entry), "a slot is scheduled after it falls due");
                 let due_slot = (entry.scheduled, instance.lease, slot);
                 assert!(self.schedule.contains(due_slot), "a slot is not scheduled");
@@ -56,7 +59,7 @@ impl State {
             assert!(self.entries[slot as usize].is_some(), "an empty slot has the start of a status");
         }
         assert_eq!(self.suspects.len(), suspects, "the queues of suspects have extra entries");
-        assert_eq!(self.schedule.len(), taken - suspects, "the schedule has extra entries");
+        assert_eq!(self.schedule.len(), scheduled, "the schedule has extra entries");
         assert_eq!(self.leases.len(), leases, "the lease table has extra entries");
         assert_eq!(self.rows, sum, "the digest does not match the instances");
         self.tables.assert_consistent(self);

@@ -1,6 +1,8 @@
 //! Expiry: leases and checks that run out, offline instances that are removed, and suspects that are released.
 
+use super::check_rows::CheckKey;
 use super::protection::Decisions;
+use super::silence::OWN_CHECK;
 use super::{Entry, State};
 use crate::command::{Outcome, Refusal};
 use crate::history::ChangeKind;
@@ -8,23 +10,33 @@ use crate::ids::{ClusterTime, Term};
 use crate::index::Slot;
 use crate::instance::{Instance, Presence};
 
+/// More than a century. Unlike one fixed time, it keeps the instances in different buckets of the schedule.
+const NEVER_MS: u64 = 1 << 42;
+
 impl State {
     /// When the lease runs out, or ran out.
     pub(super) fn expires_at(&self, entry: &Entry) -> ClusterTime {
         let with_grace = self.with_grace(entry.deadline, entry.ttl_ms);
         // Most leases have no grace, and then their instance need not be read.
-        let has_grace = with_grace > entry.deadline && entry.instance.presence == Presence::Present;
+        let has_grace = with_grace > entry.deadline && entry.instance.has_lease();
         if has_grace { with_grace } else { entry.deadline }
     }
 
     /// When the next step is due if no heartbeat arrives: first the end of the lease, then the removal of the offline
     /// instance.
     pub(super) fn due(&self, entry: &Entry) -> ClusterTime {
-        if entry.instance.is_lapsed() {
+        if self.is_parked(&entry.instance) {
+            entry.deadline.plus_ms(NEVER_MS)
+        } else if entry.instance.is_lapsed() {
             entry.deadline.plus_ms(entry.instance.registration.reap_after_ms().into())
         } else {
             self.expires_at(entry)
         }
+    }
+
+    /// Whether an instance stays offline until its check runs again.
+    pub(super) fn is_parked(&self, instance: &Instance) -> bool {
+        instance.is_lapsed() && self.has_check_rules() && instance.awaits_verdict()
     }
 
     /// When the next expiry is due if no heartbeat arrives, or None if that is after `up_to`. Also updates the
@@ -32,11 +44,12 @@ impl State {
     pub fn next_due_by(&mut self, up_to: ClusterTime) -> Option<ClusterTime> {
         let due = self.first_due_by(up_to).map(|(due, _)| due);
         let check = self.first_check_due_by(up_to).map(|(due, _)| due);
-        due.into_iter().chain(check).chain(self.protection_due_by(up_to)).min()
+        let hold = self.first_hold_due_by(up_to).map(|(due, _)| due);
+        due.into_iter().chain(check).chain(hold).chain(self.protection_due_by(up_to)).min()
     }
 
-    /// Expires the leases that are due by `up_to`, ordered by deadline and lease. Then it releases suspects, and
-    /// expires checks. `limit` bounds the changes, but the instances of one machine change together.
+    /// Expires the leases that are due by `up_to`, ordered by deadline and lease. Then it releases suspects, expires
+    /// checks, and decides about silent ones. `limit` bounds the changes, but the instances of a machine change together.
     ///
     /// The entry's own time bounds `up_to`, so a proposer with a wrong clock cannot expire a lease early. An entry of
     /// another term does nothing: a leader that was deposed meanwhile does not know the latest heartbeats.
@@ -69,8 +82,11 @@ impl State {
             let ttl_ms = self.entry(slot).ttl_ms;
             if !self.instance(slot).rare.health().needs_heartbeats(ttl_ms) {
                 self.extend_lease(slot, self.now.plus_ms(ttl_ms.into()));
-            } else if !self.instance(slot).is_lapsed() && self.is_protected(slot, decisions) {
-                self.suspect(slot);
+            } else if !self.instance(slot).is_lapsed()
+                && !self.lapses_by_answer(self.instance(slot))
+                && self.keeps(slot, decisions)
+            {
+                self.suspect(slot, Presence::Suspect);
             } else {
                 self.lapse(slot, self.expires_at(self.entry(slot)));
             }
@@ -90,18 +106,37 @@ impl State {
             self.expire_check(key);
             count = count.saturating_add((self.revision.0 - before.0).max(1) as u32);
         }
+        while let Some((_, slot)) = self.first_hold_due_by(up_to) {
+            if count >= limit {
+                return (count, true);
+            }
+            count += 1;
+            self.decide_hold(slot, decisions);
+        }
         (count, false)
     }
 
     /// Removes an instance. If its registration has a `reap_after_ms`, it is offline for that time first.
     pub(super) fn lapse(&mut self, slot: Slot, deadline: ClusterTime) {
         let instance = self.instance(slot);
-        if instance.is_lapsed() || instance.registration.reap_after_ms() == 0 {
+        let is_unchecked =
+            self.has_check_rules() && self.has_checks_off(&instance.tenant) && instance.renewing_check().is_some();
+        let stays = is_unchecked || self.has_check_rules() && instance.awaits_verdict();
+        let is_over = instance.is_lapsed() || instance.registration.reap_after_ms() == 0;
+        if is_over && !stays || self.is_removal_pending(slot) {
             self.tally.expired += 1;
             self.remove_instance(slot, ChangeKind::Expired);
         } else {
             let rare = self.lapse_checks(slot);
+            let mut rare = self.show_failures(slot, rare);
+            if is_unchecked {
+                // The nodes may not have withdrawn their last verdict yet.
+                self.end_silence(&CheckKey::of(self.instance(slot), OWN_CHECK));
+                rare = rare.with_observed(None);
+            }
+            self.set_stage(slot, None);
             let instance = Instance { presence: Presence::Lapsed, rare, ..Instance::clone(self.instance(slot)) };
+            let instance = self.on_its_machine(instance);
             self.tally.lapsed += 1;
             let revision = self.next_revision();
             self.change(slot, Instance { revision, ..instance }, deadline, ChangeKind::StatusChanged);
@@ -143,26 +178,28 @@ impl State {
 
     /// Schedules an instance for the time when it is due. Suspects go to their own queue.
     pub(super) fn schedule(&mut self, slot: Slot) {
+        self.queue_suspect(slot);
         let entry = self.entry(slot);
-        if entry.instance.is_suspect() {
-            let (tenant, due_slot) = (entry.instance.tenant.clone(), (entry.deadline, entry.instance.lease, slot));
-            self.suspects.insert(&tenant, due_slot);
-        } else {
+        if entry.instance.presence != Presence::Suspect {
             self.schedule_at(slot, self.due(entry));
         }
     }
 
+    /// Gives an instance its place in the queue, if it is a suspect.
+    pub(super) fn queue_suspect(&mut self, slot: Slot) {
+        let entry = self.entry(slot);
+        if entry.instance.is_suspect() {
+            let (tenant, lease) = (entry.instance.tenant.clone(), entry.instance.lease);
+            self.suspects.insert(&tenant, (self.suspect_since(entry), lease, slot));
+        }
+    }
+
     /// Reverts [`Self::schedule`] for the previous instance of a slot.
-    pub(super) fn unschedule(
-        &mut self,
-        slot: Slot,
-        before: &Instance,
-        deadline: ClusterTime,
-        scheduled: ClusterTime,
-    ) {
+    pub(super) fn unschedule(&mut self, slot: Slot, before: &Instance, scheduled: ClusterTime) {
         if before.is_suspect() {
-            self.suspects.remove(&before.tenant, (deadline, before.lease, slot));
-        } else {
+            self.suspects.remove(&before.tenant, slot);
+        }
+        if before.presence != Presence::Suspect {
             self.schedule.remove((scheduled, before.lease, slot));
         }
     }

@@ -1,25 +1,27 @@
 //! Checks and maintenance of whole machines.
 //!
 //! Each instance on a machine has a copy of them. So its status depends on the instance alone, and watchers, indexes
-//! and peer clusters need not know machines.
+//! and peer clusters need not know machines. From feature level 8 on, a copy keeps the output with which its state began.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::State;
 use super::check_rows::{CheckKey, WHOLE_MACHINE};
-use super::checks::{defined_by, repeated_report};
+use super::checks::repeated_report;
+use super::holds::Stage;
+use super::silence::Silence;
 use super::tables::{Row, RowFormat, Table};
+use super::{SignatureMode, SignatureRefusal, State};
 use crate::access::{Actor, WriteScope};
-use crate::checks::{self, CHECKS_MAX, Check, CheckState, HealthChange, Subject};
+use crate::checks::{self, CHECKS_MAX, Check, HealthChange, OUTPUT_BYTES_MAX, Subject};
 use crate::command::Refusal;
 use crate::digest::DigestFields;
 use crate::health::Order;
 use crate::ids::{Revision, TenantId};
 use crate::index::Slot;
 use crate::instance::Instance;
-use crate::quota::QuotaKind;
+use crate::quota::{QuotaKind, TenantBytes};
 use crate::tenant_setting::SETTINGS_MAX;
 
 /// Most instances on a machine that has checks or maintenance. One command changes them all.
@@ -30,6 +32,9 @@ const IDLE_MS: u64 = 3 * 24 * 3_600_000;
 
 /// How much of a check's output the instances get.
 const COPIED_OUTPUT_BYTES_MAX: usize = 512;
+
+/// What a machine takes beside its name and checks: its rows, its indexes, and the reason for maintenance.
+const MACHINE_BYTES: usize = 1_024;
 
 /// A machine that has checks or is in maintenance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +64,18 @@ impl Machine {
 
     fn is_empty(&self) -> bool {
         self.checks.is_empty() && self.maintenance.is_none()
+    }
+
+    /// Each check counts with the longest output, because no result may be refused.
+    fn quota_bytes(&self) -> u64 {
+        let checks: usize = self.checks.iter().map(|check| check.definition.bytes() + OUTPUT_BYTES_MAX).sum();
+        if self.is_empty() { 0 } else { (MACHINE_BYTES + self.name.len() + checks) as u64 }
+    }
+
+    fn differs_at_most_in_outputs(&self, other: &Self) -> bool {
+        (&self.maintenance, &self.authors, self.checks.len())
+            == (&other.maintenance, &other.authors, other.checks.len())
+            && self.checks.iter().zip(&other.checks).all(|(own, other)| own.differs_at_most_in_output(other))
     }
 
     fn counts_for(&self, id: &str, instance: &Instance) -> bool {
@@ -135,6 +152,7 @@ pub struct Machines {
     tenants: BTreeMap<TenantId, BTreeMap<Box<str>, Machine>>,
     /// Also for machines without a row. Slots differ between nodes, so the order is that of creation.
     instances: BTreeMap<MachineKey, BTreeMap<Revision, Slot>>,
+    pub(super) bytes: TenantBytes,
 }
 
 fn machine_key(instance: &Instance) -> Option<MachineKey> {
@@ -146,6 +164,10 @@ impl Machines {
         if let Some(key) = machine_key(instance) {
             self.instances.entry(key).or_default().insert(instance.created_revision, slot);
         }
+    }
+
+    fn slots<'a>(&'a self, key: &MachineKey) -> impl Iterator<Item = Slot> + use<'a> {
+        self.instances.get(key).into_iter().flat_map(BTreeMap::values).copied()
     }
 
     fn count_instances(&self, tenant: &TenantId, name: &str) -> usize {
@@ -161,12 +183,14 @@ impl Table for Machines {
     }
 
     fn insert(&mut self, (tenant, name): MachineKey, row: Machine) {
+        self.bytes.add(&tenant, row.quota_bytes());
         self.tenants.entry(tenant).or_default().insert(name, row);
     }
 
     fn remove(&mut self, (tenant, name): &MachineKey) -> Option<Machine> {
         let own = self.tenants.get_mut(tenant)?;
         let row = own.remove(name);
+        self.bytes.subtract(tenant, row.as_ref().map_or(0, Machine::quota_bytes));
         if own.is_empty() {
             self.tenants.remove(tenant);
         }
@@ -214,12 +238,17 @@ impl State {
         subject: &Subject,
         change: &HealthChange,
         by: Option<&Actor>,
+        mode: SignatureMode,
     ) -> Result<(), Refusal> {
         let (name, id) = (subject.name(), change.check_id().unwrap_or(WHOLE_MACHINE));
         let mut machine = self.machine(tenant, name).cloned().unwrap_or_else(|| Machine::empty(tenant, name));
         if !machine.may_change(id, by) {
             return Err(Refusal::RegisteredByOther);
         }
+        if self.has_check_rules() {
+            self.check_instances_allow(&machine, change, by, mode)?;
+        }
+        let bytes_before = machine.quota_bytes();
         let (is_new, before) = (machine.is_empty(), machine.checks.clone());
         self.change_checks(tenant, subject, &mut machine.checks, change)?;
         match change {
@@ -235,15 +264,53 @@ impl State {
         if is_new && !machine.is_empty() {
             self.check_room_for_machine(tenant, name)?;
         }
+        if self.has_check_rules() {
+            let secrets = self.secrets_growth(tenant, subject, [&before, &machine.checks], change.defined());
+            self.check_growth(tenant, bytes_before, machine.quota_bytes().saturating_add_signed(secrets))?;
+        }
+        let is_answer = matches!(change, HealthChange::Observe { .. });
+        let was_silent = is_answer && self.end_silence(&CheckKey::new(tenant, subject, id));
         match repeated_report(&before, change) {
             Some(check) => self.renew_check(tenant, subject, check),
-            None => self.update_check_rows(tenant, subject, [&before, &machine.checks], defined_by(change)),
+            None => self.update_check_rows(tenant, subject, [&before, &machine.checks], change.defined()),
         }
-        self.store_machine(machine);
-        if !matches!(change, HealthChange::Observe { .. }) {
+        if self.store_machine(machine) || was_silent {
+            self.update_copies(&(tenant.clone(), name.into()));
+        }
+        if !is_answer {
             self.restart_idle_time(tenant, name);
         }
         Ok(())
+    }
+
+    /// A machine's check is a check of each instance for which it counts.
+    fn check_instances_allow(
+        &self,
+        machine: &Machine,
+        change: &HealthChange,
+        by: Option<&Actor>,
+        mode: SignatureMode,
+    ) -> Result<(), Refusal> {
+        let slots = || self.tables.machines.slots(&machine.key());
+        let known = change.check_id().and_then(|id| checks::find(&machine.checks, id));
+        let reports_news =
+            matches!(change, HealthChange::Report { state, .. } if known.is_some_and(|it| it.state != *state));
+        // A check from the time before `auth` counts for all instances.
+        if (change.redefines() || reports_news) && known.is_some_and(|it| !machine.authors.contains_key(it.id())) {
+            slots().try_for_each(|slot| self.check_actor(slot, by))?;
+        }
+        if !change.redefines() {
+            return Ok(());
+        }
+        let is_judged = |slot: &Slot| {
+            known.is_some_and(|known| machine.counts_for(known.id(), self.instance(*slot)))
+                || !change.defined().is_empty() && self.check_actor(*slot, by).is_ok()
+        };
+        match self.check_unsigned_checks(&machine.tenant, slots().filter(is_judged), mode) {
+            // This is how a machine is deregistered, which an unsigned instance can be too.
+            Err(SignatureRefusal::Required) if change.defined().is_empty() => Ok(()),
+            checked => Ok(checked?),
+        }
     }
 
     fn check_room_for_machine(&self, tenant: &TenantId, name: &str) -> Result<(), Refusal> {
@@ -274,17 +341,23 @@ impl State {
         }
     }
 
-    /// Stores a machine, and updates the copies of its instances.
-    fn store_machine(&mut self, machine: Machine) {
+    /// Stores a machine, and returns whether the copies of its instances are outdated.
+    fn store_machine(&mut self, machine: Machine) -> bool {
         let (key, after) = (machine.key(), Some(machine).filter(|machine| !machine.is_empty()));
-        if self.machine(&key.0, &key.1) == after.as_ref() {
-            return;
+        let before = self.machine(&key.0, &key.1);
+        if before == after.as_ref() {
+            return false;
         }
+        let is_output = before.zip(after.as_ref()).is_some_and(|(before, it)| before.differs_at_most_in_outputs(it));
         match after {
             Some(machine) => self.tables.machines.put(machine),
             None => self.tables.machines.take(&key),
         };
-        for slot in self.tables.machines.instances.get(&key).cloned().unwrap_or_default().into_values() {
+        !(is_output && self.has_check_rules())
+    }
+
+    fn update_copies(&mut self, key: &MachineKey) {
+        for slot in self.tables.machines.slots(key).collect::<Vec<_>>() {
             self.change_within(slot, self.on_its_machine(Instance::clone(self.instance(slot))));
         }
     }
@@ -297,7 +370,18 @@ impl State {
             return instance;
         }
         let counts = |id: &str| machine.is_some_and(|machine| machine.counts_for(id, &instance));
+        let is_held = |copy: &Check, check: &Check| {
+            let subject = || Subject::Machine(instance.rare.machine().unwrap_or_default().into());
+            !copy.state.is_failing()
+                && copy.version == check.version
+                && self.stage(&instance).is_some_and(Stage::is_pending)
+                && self.shows_silence(&instance.tenant, &subject(), check)
+        };
         let copy = |check: &Check| {
+            let known = checks::find(instance.rare.machine_checks(), check.id()).filter(|_| self.has_check_rules());
+            if let Some(known) = known.filter(|it| it.differs_at_most_in_output(check) || is_held(it, check)) {
+                return known.clone();
+            }
             let output = check.output[..check.output.floor_char_boundary(COPIED_OUTPUT_BYTES_MAX)].into();
             Check { definition: check.definition.clone(), output, ..*check }
         };
@@ -306,6 +390,14 @@ impl State {
         health.machine_checks = checks.filter(|check| counts(check.id())).map(copy).collect();
         health.orders.machine = machine.and_then(Machine::maintenance).filter(|_| counts(WHOLE_MACHINE)).cloned();
         Instance { rare: instance.rare.with_health(health), ..instance }
+    }
+
+    /// Whether protection keeps a failure of the machine from the instance.
+    pub(super) fn lags_behind_machine(&self, instance: &Instance) -> bool {
+        let machine = instance.rare.machine().and_then(|name| self.machine(&instance.tenant, name));
+        machine.into_iter().flat_map(Machine::checks).any(|check| {
+            checks::find(instance.rare.machine_checks(), check.id()).is_some_and(|copy| copy.state != check.state)
+        })
     }
 
     pub(super) fn leave_machine(&mut self, instance: &Instance) {
@@ -335,13 +427,19 @@ impl State {
         self.restart_idle_time(tenant, name);
     }
 
-    pub(super) fn expire_machine_check(&mut self, tenant: &TenantId, name: &str, id: &str) {
-        let mut machine = self.machine(tenant, name).expect("a check has its machine").clone();
-        let before = machine.checks.clone();
-        for check in machine.checks.iter_mut().filter(|check| check.id() == id) {
-            check.set(CheckState::Expired, "", self.wall);
+    pub(super) fn fail_machine_check(&mut self, silence: Silence, wait_ms: u32) {
+        let CheckKey { tenant, subject, id } = silence.key.clone();
+        let mut machine = self.machine(&tenant, subject.name()).expect("a check has its machine").clone();
+        let key = machine.key();
+        self.show_state(&mut machine.checks, silence);
+        if !self.store_machine(machine) {
+            return;
         }
-        self.update_check_rows(tenant, &Subject::Machine(name.into()), [&before, &machine.checks], &[]);
-        self.store_machine(machine);
+        for slot in self.tables.machines.slots(&key).collect::<Vec<_>>() {
+            if checks::find(self.instance(slot).rare.machine_checks(), &id).is_some_and(|it| !it.state.is_failing()) {
+                self.begin_hold(slot, wait_ms);
+            }
+        }
+        self.update_copies(&key);
     }
 }

@@ -4,7 +4,7 @@
 //! - The revision rises by one with each visible change, and with nothing else.
 //! - A lease id is the revision that granted the lease, so each id is used once.
 //! - Each instance is scheduled no later than it is due, so no due lease is missed. Suspects wait in a separate
-//!   queue.
+//!   queue, and are scheduled only while their lease is valid.
 //! - The sum in the digest equals the sum over all rows.
 
 mod access_tokens;
@@ -22,6 +22,7 @@ mod delta;
 mod expire;
 mod federation;
 mod foreign;
+mod holds;
 mod join_tokens;
 mod key_sets;
 mod lease_table;
@@ -35,6 +36,7 @@ mod outages;
 mod peer_changes;
 mod protection;
 mod quotas;
+mod rules;
 mod schedule;
 mod sessions;
 mod shared_texts;
@@ -126,7 +128,7 @@ pub struct State {
     /// Never iterated, because its order differs between nodes.
     shared_texts: shared_texts::SharedTexts,
     schedule: Schedule,
-    /// Instances that protection keeps after their lease ran out. They are not in `schedule`.
+    /// Instances that protection keeps although they are silent.
     suspects: protection::Suspects,
 
     /// By node id.
@@ -243,7 +245,7 @@ impl State {
                 self.change_setting(tenant, change).map(Outcome::TenantSetting)
             }
             Command::Observe { tenant, id, lease, verdict } => {
-                self.observe(tenant, id, *lease, *verdict).map(|revision| Outcome::Observed { revision })
+                self.observe(tenant, id, *lease, Some(*verdict)).map(|revision| Outcome::Observed { revision })
             }
             Command::Unanswered { tenant, subject, finding } => {
                 self.unanswered(tenant, subject, finding).map(|revision| Outcome::Observed { revision })
@@ -253,13 +255,17 @@ impl State {
             Command::Signatures(command) => self.change_signatures(command),
             Command::Federation(command) => self.apply_federation(command),
             Command::ForgetObserved { tenant, id, lease } => {
-                self.forget_observed(tenant, id, *lease).map(|revision| Outcome::Observed { revision })
+                self.observe(tenant, id, *lease, None).map(|revision| Outcome::Observed { revision })
             }
             Command::SetMaintenance { tenant, id, maintenance, by } => {
                 self.set_maintenance(tenant, id, maintenance.as_ref(), by.as_ref()).map(Outcome::TenantSetting)
             }
+            Command::AdoptCheckRules => Ok(Outcome::TenantSetting(self.adopt_check_rules())),
+            Command::HealthInMode { tenant, subject, change, by, mode } => self
+                .change_health(tenant, subject, change, by.as_ref(), *mode)
+                .map(|revision| Outcome::Observed { revision }),
             Command::Health { tenant, subject, change, by } => self
-                .change_health(tenant, subject, change, by.as_ref())
+                .change_health(tenant, subject, change, by.as_ref(), SignatureMode::default())
                 .map(|revision| Outcome::Observed { revision }),
         };
         self.note_cause(before, command);
@@ -524,7 +530,7 @@ impl State {
             self.leave_machine(&before);
             self.tables.machines.table_mut().add_instance(slot, &instance);
         }
-        self.unschedule(slot, &before, deadline_before, scheduled);
+        self.unschedule(slot, &before, scheduled);
         self.schedule(slot);
 
         self.rows.remove(digest::hash_instance(&before));
@@ -560,7 +566,7 @@ impl State {
         self.leave_machine(&instance);
         self.remove_check_rows(&instance);
         self.tables.foreign.table_mut().note_own(&instance, false);
-        self.unschedule(slot, &instance, entry.deadline, entry.scheduled);
+        self.unschedule(slot, &instance, entry.scheduled);
         self.rows.remove(digest::hash_instance(&instance));
         self.rows.remove(digest::hash_deadline(instance.lease, entry.deadline));
         for lease in instance.rare.superseded().iter().chain([&instance.lease]) {

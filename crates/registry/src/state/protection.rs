@@ -1,14 +1,14 @@
-//! Suspects: which instances the registry keeps although their lease ran out, and when it releases them.
+//! Suspects: which instances the registry keeps although they are silent, and when it releases them.
 //!
 //! No lease ends earlier because of protection. All nodes decide alike, because they decide while they apply an
-//! expiry, from deadlines, cluster time and the tenant's [`ProtectionState`]. Suspects are not in the schedule. They
-//! are released one by one, ordered by deadline and lease, at the times in that state.
+//! expiry, from deadlines, cluster time and the tenant's [`ProtectionState`]. Suspects are released one by one, the
+//! oldest first, at the times in that state. [`super::holds`] brings silent checks here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::State;
+use super::holds::Stage;
 use super::schedule::DueSlot;
-use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, Revision, TenantId};
 use crate::index::Slot;
 use crate::instance::{Instance, Presence};
@@ -27,20 +27,25 @@ const FORECAST_S: usize = 60;
 /// Data beside the tables, derived from the instances.
 #[derive(Debug, Default)]
 pub(super) struct Suspects {
-    /// The suspects of each tenant, ordered by deadline and lease.
+    /// The suspects of each tenant, the oldest first.
     by_tenant: BTreeMap<TenantId, BTreeSet<DueSlot>>,
+    places: BTreeMap<Slot, DueSlot>,
     /// The last forecast for each tenant. Nodes may have different ones.
     forecasts: BTreeMap<TenantId, LapseForecast>,
 }
 
 impl Suspects {
     pub(super) fn insert(&mut self, tenant: &TenantId, due_slot: DueSlot) {
-        self.by_tenant.entry(tenant.clone()).or_default().insert(due_slot);
+        let own = self.by_tenant.entry(tenant.clone()).or_default();
+        if let Some(former) = self.places.insert(due_slot.2, due_slot) {
+            own.remove(&former);
+        }
+        own.insert(due_slot);
     }
 
-    pub(super) fn remove(&mut self, tenant: &TenantId, due_slot: DueSlot) {
+    pub(super) fn remove(&mut self, tenant: &TenantId, slot: Slot) {
         let own = self.by_tenant.get_mut(tenant);
-        let removed = own.is_some_and(|own| own.remove(&due_slot));
+        let removed = own.zip(self.places.remove(&slot)).is_some_and(|(own, place)| own.remove(&place));
         assert!(removed, "a suspect of tenant {tenant} was not in its queue");
         if self.by_tenant.get(tenant).is_some_and(BTreeSet::is_empty) {
             self.by_tenant.remove(tenant);
@@ -59,6 +64,17 @@ impl Suspects {
         self.by_tenant.keys()
     }
 
+    /// One instance may count as silent earlier, or no longer count at all, and no revision says so.
+    pub(super) fn note_unseen_change(&mut self, tenant: &TenantId) {
+        if let Some(forecast) = self.forecasts.get_mut(tenant) {
+            forecast.unseen_changes += 1;
+        }
+    }
+
+    pub(super) fn forget_forecast(&mut self, tenant: &TenantId) {
+        self.forecasts.remove(tenant);
+    }
+
     fn count_of(&self, tenant: &TenantId) -> usize {
         self.by_tenant.get(tenant).map_or(0, BTreeSet::len)
     }
@@ -69,11 +85,12 @@ impl Suspects {
 /// at least two heartbeats per TTL.
 ///
 /// A forecast also bounds later counts: a renewal or an outage only delays when a lease becomes silent, and every other
-/// change of a lease takes a revision.
+/// change takes a revision, or counts in `unseen_changes`.
 #[derive(Debug)]
 struct LapseForecast {
     at: ClusterTime,
     revision: Revision,
+    unseen_changes: u64,
     /// How many leases are silent after each number of seconds, if no heartbeat arrives. The last element counts all
     /// leases.
     silent_after: [u64; FORECAST_S],
@@ -83,7 +100,7 @@ impl LapseForecast {
     /// The maximum number of silent leases, and the minimum number of leases. Both are exact at the time of the
     /// forecast.
     fn bounds(&self, now: ClusterTime, revision: Revision) -> (u64, u64) {
-        let changes = revision.0 - self.revision.0;
+        let changes = revision.0 - self.revision.0 + self.unseen_changes;
         let silent = self.silent_after[forecast_index(self.at.ms_until(now))] + changes;
         (silent, self.silent_after[FORECAST_S - 1].saturating_sub(changes))
     }
@@ -121,6 +138,10 @@ impl State {
     /// Counts the tenants whose protection is active.
     pub fn tenants_protected(&self) -> usize {
         self.tables.settings.protection_states().filter(|(_, current)| current.since.is_some()).count()
+    }
+
+    pub(super) fn is_protection_in_force(&self, tenant: &TenantId) -> bool {
+        self.tables.settings.protection_state(tenant).is_some_and(|current| current.since.is_some())
     }
 
     /// The next review or release, if it is due by `up_to`.
@@ -211,24 +232,19 @@ impl State {
     fn forecast_lapses(&self, tenant: &TenantId, protection: Protection) -> LapseForecast {
         let mut silent_after = [0; FORECAST_S];
         for slot in self.ids(tenant).into_iter().flat_map(BTreeMap::values) {
-            let entry = self.entry(*slot);
-            let left_ms = self.now.ms_until(self.expires_at(entry));
-            // An offline instance has no time left. So the instance is read only in that case.
-            if left_ms == 0 && entry.instance.is_lapsed() {
-                continue;
+            if let Some(ms) = self.silent_in_ms(self.entry(*slot), protection.window_ms()) {
+                silent_after[forecast_index(ms)] += 1;
             }
-            let silent_left_ms = protection.window_ms().min(entry.ttl_ms / 2);
-            silent_after[forecast_index(left_ms.saturating_sub(silent_left_ms.into()))] += 1;
         }
         let mut sum = 0;
         for count in &mut silent_after {
             sum += *count;
             *count = sum;
         }
-        LapseForecast { at: self.now, revision: self.revision, silent_after }
+        LapseForecast { at: self.now, revision: self.revision, unseen_changes: 0, silent_after }
     }
 
-    pub(super) fn suspect(&mut self, slot: Slot) {
+    pub(super) fn suspect(&mut self, slot: Slot, presence: Presence) {
         let tenant = self.instance(slot).tenant.clone();
         if self.suspects.count_of(&tenant) == 0
             && let Some((protection, current)) =
@@ -239,10 +255,8 @@ impl State {
             let current = ProtectionState { next_release, ..current.clone() };
             self.put_protection_state(&tenant, current);
         }
-        self.tally.suspected += 1;
-        let instance = Instance { presence: Presence::Suspect, ..Instance::clone(self.instance(slot)) };
-        let (deadline, revision) = (self.entry(slot).deadline, self.next_revision());
-        self.change(slot, Instance { revision, ..instance }, deadline, ChangeKind::StatusChanged);
+        self.tally.suspected += u64::from(!self.instance(slot).is_suspect());
+        self.change_within(slot, Instance { presence, ..Instance::clone(self.instance(slot)) });
     }
 
     /// The next suspect to release, if one is due by `up_to`.
@@ -255,10 +269,15 @@ impl State {
     }
 
     /// Removes a suspect, or turns it offline. An offline instance is removed after its full `reap_after_ms` from
-    /// now, because clients saw it as present until now.
+    /// now, because clients saw it as present until now. A suspect with a valid lease shows its failed checks.
     pub(super) fn release_suspect(&mut self, slot: Slot, up_to: ClusterTime) {
         let tenant = self.instance(slot).tenant.clone();
-        self.lapse(slot, self.now);
+        if self.instance(slot).has_lease() {
+            self.set_stage(slot, Some(Stage::Released));
+            self.let_out(slot);
+        } else {
+            self.lapse(slot, self.now);
+        }
         let current =
             self.tables.settings.protection_state(&tenant).expect("suspects have a protection state").clone();
         match self.tables.settings.protection(&tenant) {
@@ -288,9 +307,10 @@ impl State {
 
     pub(super) fn set_protection(&mut self, tenant: &TenantId, protection: Option<Protection>) -> SettingOutcome {
         // The forecast depends on the window.
-        self.suspects.forecasts.remove(tenant);
+        self.suspects.forget_forecast(tenant);
         let current = self.tables.settings.protection_state(tenant).cloned();
         let Some(protection) = protection else {
+            self.end_waiting(tenant);
             let outcome = self.unset(tenant, &SettingKey::Protection);
             if let Some(current) = current.filter(|_| outcome.changed) {
                 let next_release = current.next_release.min(self.now);
@@ -321,6 +341,7 @@ impl State {
         if current.freed && current.since.is_none() {
             return unchanged;
         }
+        self.end_waiting(tenant);
         let window_ms = self.tables.settings.protection(tenant).map_or(0, Protection::window_ms);
         let (quiet_until, next_release) = (self.now.plus_ms(window_ms.into()), current.next_release.min(self.now));
         self.put_protection_state(

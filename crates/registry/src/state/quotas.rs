@@ -4,6 +4,7 @@
 use std::ops::Bound;
 
 use super::State;
+use crate::checks::{Check, NewCheck, Subject};
 use crate::command::Refusal;
 use crate::ids::TenantId;
 use crate::index::Slot;
@@ -17,8 +18,12 @@ impl State {
     }
 
     pub fn usage(&self, tenant: &TenantId) -> Usage {
-        let tenant = self.tenants.get(tenant);
-        tenant.map_or_else(Usage::default, |own| Usage { registrations: own.ids.len() as u64, bytes: own.bytes })
+        let (registrations, mut bytes) =
+            self.tenants.get(tenant).map_or((0, 0), |own| (own.ids.len() as u64, own.bytes));
+        if self.has_check_rules() {
+            bytes += self.tables.checks.secret_bytes.of(tenant) + self.tables.machines.bytes.of(tenant);
+        }
+        Usage { registrations, bytes }
     }
 
     /// The tenants with instances after a name, in order, and how many each has.
@@ -65,13 +70,35 @@ impl State {
         {
             return exceeded(QuotaKind::Registrations, limit, used.registrations);
         }
-        let bytes_before = before.map_or(0, |slot| instance_bytes(self.instance(slot)));
-        if let Some(limit) = quota.bytes.filter(|_| bytes > bytes_before)
-            && used.bytes - bytes_before + bytes > limit
-        {
-            return exceeded(QuotaKind::Bytes, limit, used.bytes);
+        self.check_growth(tenant, before.map_or(0, |slot| instance_bytes(self.instance(slot))), bytes)
+    }
+
+    /// Whether something that takes `before` bytes may take `after`.
+    pub(super) fn check_growth(&self, tenant: &TenantId, before: u64, after: u64) -> Result<(), Refusal> {
+        let used = self.usage(tenant).bytes;
+        match self.quota(tenant).and_then(|quota| quota.bytes) {
+            Some(limit) if after > before && used - before + after > limit => {
+                Err(Refusal::QuotaExceeded { kind: QuotaKind::Bytes, limit, used })
+            }
+            _ => Ok(()),
         }
-        Ok(())
+    }
+
+    /// By how many bytes a change of checks lets the subject's secrets grow. A client defines those in `put`.
+    pub(super) fn secrets_growth(
+        &self,
+        tenant: &TenantId,
+        subject: &Subject,
+        [before, after]: [&[Check]; 2],
+        put: &[NewCheck],
+    ) -> i64 {
+        let stored = |check: &Check| self.check_secret(tenant, subject, check.id()).map_or(0, |it| it.expose().len());
+        let next = |check: &Check| {
+            let new = put.iter().rfind(|new| *new.definition.id == *check.id());
+            new.map_or_else(|| stored(check), |new| new.secret_text().len())
+        };
+        let [before, after]: [usize; 2] = [before.iter().map(stored).sum(), after.iter().map(next).sum()];
+        if self.has_check_rules() { after as i64 - before as i64 } else { 0 }
     }
 }
 

@@ -368,6 +368,25 @@ impl State {
         }
     }
 
+    /// Whether the signature rules permit a change of the checks that judge these instances. No such request has a
+    /// signature: an owner with a key names its checks in its registration.
+    pub(super) fn check_unsigned_checks(
+        &self,
+        tenant: &TenantId,
+        mut slots: impl Iterator<Item = Slot>,
+        mode: SignatureMode,
+    ) -> Result<(), SignatureRefusal> {
+        let signing = Some(Signing { mode, key: None });
+        if self.tables.signatures.keys.contains_key(tenant) {
+            slots.try_for_each(|slot| self.check_signed_removal(slot, signing))?;
+        }
+        if self.mode(tenant, signing) == SignatureMode::Required { Err(SignatureRefusal::Required) } else { Ok(()) }
+    }
+
+    pub(super) fn is_signed(&self, tenant: &TenantId, signing: Option<Signing>) -> bool {
+        signing.is_some_and(|signing| signing.key.is_some()) && self.mode(tenant, signing) != SignatureMode::Off
+    }
+
     fn mode(&self, tenant: &TenantId, signing: Option<Signing>) -> SignatureMode {
         self.signature_mode(tenant).or(signing.map(|signing| signing.mode)).unwrap_or_default()
     }

@@ -1,31 +1,230 @@
-//! Checks without an answer.
+//! Checks that fail without an answer: a TTL runs out, or the nodes report silence or an obstacle.
+//!
+//! Such a failure is first noted beside the instance. [`super::holds`] decides when the instance shows it. A machine
+//! shows it at once, and the copies of its instances wait instead, so that these leave one by one.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 use super::State;
-use crate::checks::{Basis, CheckState, HealthChange, Subject, Unanswered, UnansweredCheck};
+use super::check_rows::CheckKey;
+use super::tables::{Row, RowFormat};
+use crate::checks::{Basis, Check, CheckState, OUTPUT_BYTES_MAX, Subject, Unanswered, UnansweredCheck};
 use crate::command::Refusal;
+use crate::digest::DigestFields;
+use crate::health::{Observed, Verdict};
 use crate::ids::{Revision, TenantId};
+use crate::index::Slot;
+use crate::instance::{Instance, RareFields};
+
+/// No named check has this id. It stands for the `health_check` of a registration.
+pub(super) const OWN_CHECK: &str = "";
+
+/// The position of a variant is the stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Failure {
+    Verdict(Verdict),
+    State(CheckState, Box<str>),
+}
+
+/// A check with a TTL has a row only while something is pending. Afterwards its state says that it is silent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Silence {
+    pub(super) key: CheckKey,
+    pub(super) basis: Basis,
+    /// What the instance does not show yet.
+    pub(super) failure: Option<Failure>,
+    /// The check's `remove_after_ms` has passed.
+    pub(super) removes: bool,
+}
+
+impl Silence {
+    pub(super) fn is_pending(&self) -> bool {
+        self.failure.is_some() || self.removes
+    }
+}
+
+pub(super) type Silences = BTreeMap<CheckKey, Silence>;
+
+impl Row for Silence {
+    const FORMAT: RowFormat = RowFormat { table: "silences", kind: 96, bytes_max: 8 << 10 };
+
+    type Key = CheckKey;
+
+    fn key(&self) -> CheckKey {
+        self.key.clone()
+    }
+
+    fn key_bytes(key: &CheckKey) -> Vec<u8> {
+        key.bytes()
+    }
+
+    fn digest(&self, fields: &mut DigestFields) {
+        let Self { key, basis, failure, removes } = self;
+        fields.texts(["silence", key.tenant.as_str(), key.subject.name(), &key.id]);
+        fields.numbers([key.is_machine().into(), *basis as u64, (*removes).into()]);
+        match failure {
+            None => {}
+            Some(Failure::Verdict(verdict)) => fields.text(verdict.as_str()),
+            Some(Failure::State(state, output)) => fields.texts([state.as_str(), output]),
+        }
+    }
+
+    fn fault(&self, _: &State) -> Option<&'static str> {
+        let fits = match &self.failure {
+            None => true,
+            Some(Failure::Verdict(verdict)) => matches!(verdict, Verdict::Degraded | Verdict::Error),
+            Some(Failure::State(_, output)) => output.len() <= OUTPUT_BYTES_MAX,
+        };
+        (!fits || self.basis == Basis::Answer).then_some("it is out of bounds")
+    }
+}
 
 impl State {
     /// Why a check fails, or would fail without protection. Without an id, the `health_check` of the registration.
-    pub fn check_basis(&self, _tenant: &TenantId, _subject: &Subject, _check: Option<&str>) -> Basis {
-        Basis::Answer
+    pub fn check_basis(&self, tenant: &TenantId, subject: &Subject, check: Option<&str>) -> Basis {
+        self.silence(tenant, subject, check.unwrap_or(OWN_CHECK)).map_or(Basis::Answer, |silence| silence.basis)
+    }
+
+    pub(super) fn silence(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<&Silence> {
+        let silences = &self.tables.silences;
+        if silences.is_empty() { None } else { silences.get(&CheckKey::new(tenant, subject, id)) }
+    }
+
+    /// Those of the instance's own checks.
+    pub(super) fn silences_of<'a>(&'a self, instance: &Instance) -> impl Iterator<Item = &'a Silence> + use<'a> {
+        let first = (!self.tables.silences.is_empty()).then(|| CheckKey::of(instance, OWN_CHECK));
+        first.into_iter().flat_map(|first| {
+            let later = self.tables.silences.range(&first..).map(|(_, silence)| silence);
+            later.take_while(move |it| it.key.tenant == first.tenant && it.key.subject == first.subject)
+        })
+    }
+
+    /// Whether a check shows a failure for which it has no answer.
+    pub(super) fn shows_silence(&self, tenant: &TenantId, subject: &Subject, check: &Check) -> bool {
+        let is_shown = || self.silence(tenant, subject, check.id()).is_some_and(|it| it.failure.is_none());
+        check.state == CheckState::Expired || check.state == CheckState::Critical && is_shown()
+    }
+
+    pub(super) fn is_hidden_by_silence(&self, instance: &Instance) -> bool {
+        let has_error = instance.rare.observed().is_some_and(|observed| observed.verdict == Verdict::Error);
+        has_error && self.own_silence(instance).is_some_and(|silence| silence.failure.is_none())
+            || instance.checks_by_subject().any(|(of, check)| self.shows_silence(&instance.tenant, &of, check))
+    }
+
+    fn own_silence(&self, instance: &Instance) -> Option<&Silence> {
+        self.tables.silences.get(&CheckKey::of(instance, OWN_CHECK))
+    }
+
+    /// Whether the check that renews the lease fails by the instance's answers. Then the lease is not silent.
+    pub(super) fn lapses_by_answer(&self, instance: &Instance) -> bool {
+        self.has_check_rules()
+            && instance.rare.observed().is_some_and(|it| instance.is_renewed_by(it.verdict) == Some(false))
+            && self.own_silence(instance).is_none()
     }
 
     pub(super) fn unanswered(
         &mut self,
         tenant: &TenantId,
         subject: &Subject,
-        finding: &Unanswered,
+        Unanswered { check, basis, wait_ms }: &Unanswered,
     ) -> Result<Revision, Refusal> {
-        match (finding.check.clone(), subject) {
-            (UnansweredCheck::Registration { lease, verdict }, Subject::Instance(id)) => {
-                self.observe(tenant, id, lease, verdict)
+        let slot = match subject {
+            Subject::Instance(id) => Some(self.slot(tenant, id.as_str()).ok_or(Refusal::NotRegistered)?),
+            Subject::Machine(_) => None,
+        };
+        let (id, failure, is_same) = match check {
+            UnansweredCheck::Registration { lease, verdict } => {
+                let slot = slot.ok_or(Refusal::NotRegistered)?;
+                self.check_lease(slot, Some(*lease))?;
+                let is_same = self.instance(slot).rare.observed().is_some_and(|it| it.verdict == *verdict);
+                (OWN_CHECK, Failure::Verdict(*verdict), is_same)
             }
-            (UnansweredCheck::Registration { .. }, Subject::Machine(_)) => Err(Refusal::NotRegistered),
-            (UnansweredCheck::Named { id, version, output }, _) => {
-                let change = HealthChange::Observe { id, version, state: CheckState::Critical, output };
-                self.change_health(tenant, subject, &change, None)
+            UnansweredCheck::Named { id, version, output } => {
+                let known = self.check(tenant, subject, id).filter(|it| it.takes_result_of(*version));
+                let is_same = known.ok_or(Refusal::LeaseNotFound)?.state == CheckState::Critical;
+                (&**id, Failure::State(CheckState::Critical, output.clone()), is_same)
             }
+        };
+        let key = CheckKey::new(tenant, subject, id);
+        let known = self.tables.silences.get(&key);
+        let is_shown = is_same && known.is_some_and(|known| known.failure.is_none());
+        let runs_again = *basis == Basis::Silence && known.is_some_and(|known| known.basis == Basis::Obstacle);
+        let removes = *basis == Basis::Silence && known.is_some_and(|known| known.removes);
+        let silence = Silence { key, basis: *basis, failure: Some(failure), removes };
+        if !self.has_check_rules() || silence.fault(self).is_some() {
+            return Err(Refusal::SettingOutOfBounds);
         }
+        match slot {
+            Some(slot) if is_shown => {
+                let before = self.instance(slot).clone();
+                // The time until the removal begins only now, perhaps for many at once. So it must pass protection anew.
+                self.set_stage(slot, self.stage(&before).filter(|stage| stage.is_pending() || !runs_again));
+                let rare = self.show_failure(&before.rare, silence);
+                self.change_within(slot, Instance { rare, ..Instance::clone(&before) });
+            }
+            Some(slot) => self.fail_silently(slot, silence, *wait_ms),
+            None => self.fail_machine_check(silence, *wait_ms),
+        }
+        Ok(slot.map_or(self.revision, |slot| self.instance(slot).revision))
+    }
+
+    /// The one way by which a silent check hides or removes its instance.
+    pub(super) fn fail_silently(&mut self, slot: Slot, silence: Silence, wait_ms: u32) {
+        let key = silence.key.clone();
+        self.put_silence(silence);
+        if let Some(check) = self.check(&key.tenant, &key.subject, &key.id).cloned() {
+            self.review_deadlines(key, &check);
+        }
+        if !self.begin_hold(slot, wait_ms) {
+            self.let_out(slot);
+        }
+    }
+
+    /// Updates the rows. The caller must give the instance the fields that this returns.
+    pub(super) fn show_failures(&mut self, slot: Slot, rare: RareFields) -> RareFields {
+        let pending: Vec<_> = self.silences_of(self.instance(slot)).filter(|it| it.is_pending()).cloned().collect();
+        pending.into_iter().fold(rare, |rare, silence| self.show_failure(&rare, silence))
+    }
+
+    fn show_failure(&mut self, rare: &RareFields, silence: Silence) -> RareFields {
+        if let Some(Failure::Verdict(verdict)) = silence.failure {
+            self.put_silence(Silence { failure: None, ..silence });
+            let same = rare.observed().filter(|observed| observed.verdict == verdict);
+            return rare.with_observed(same.or(Some(Observed { verdict, since: self.wall })));
+        }
+        let mut health = rare.health().clone();
+        self.show_state(&mut health.checks, silence);
+        rare.with_health(health)
+    }
+
+    /// Gives a named check its pending state, in a copy of the subject's checks, and updates the rows.
+    pub(super) fn show_state(&mut self, checks: &mut [Check], mut silence: Silence) {
+        let key = silence.key.clone();
+        let check = checks.iter_mut().find(|check| *check.id() == *key.id);
+        let (Some(check), Some(Failure::State(state, output))) = (check, silence.failure.take()) else { return };
+        check.set(state, &output, self.wall);
+        if state == CheckState::Expired {
+            self.end_silence(&key);
+        } else {
+            self.put_silence(silence);
+        }
+        self.review_deadlines(key, check);
+    }
+
+    pub(super) fn put_silence(&mut self, silence: Silence) {
+        self.suspects.note_unseen_change(&silence.key.tenant);
+        self.tables.silences.put(silence);
+    }
+
+    /// Returns whether the check was silent. The caller must then review its deadlines, and its instance's hold.
+    pub(super) fn end_silence(&mut self, key: &CheckKey) -> bool {
+        let Some(ended) = self.tables.silences.take(key) else { return false };
+        self.suspects.note_unseen_change(&key.tenant);
+        if ended.removes {
+            self.set_removal(ended.key, Some(self.now));
+        }
+        true
     }
 }

@@ -18,11 +18,14 @@ use super::definition_authors::{AuthorKey, DefinitionAuthor};
 use super::definitions::Definitions;
 use super::federation::Federation;
 use super::foreign::ForeignEntries;
+use super::holds::Holds;
 use super::join_tokens::{JoinToken, JoinTokenId};
 use super::key_sets::{FetchedKeys, KeyOrigin};
 use super::machines::Machines;
 use super::outages::Outages;
+use super::rules::Rules;
 use super::signatures::Signatures;
+use super::silence::Silences;
 use super::tenant_settings::SettingsTable;
 use super::{State, StateLoadError, StateLoader};
 use crate::binding::{Binding, BindingKey};
@@ -333,4 +336,7 @@ tables! {
     definition_authors: BTreeMap<AuthorKey, DefinitionAuthor>,
     outages: Outages,
     key_sets: BTreeMap<KeyOrigin, Arc<FetchedKeys>>,
+    rules: Rules,
+    silences: Silences,
+    holds: Holds,
 }

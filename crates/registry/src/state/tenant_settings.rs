@@ -449,13 +449,24 @@ impl State {
                 Ok(self.set(tenant, SettingContent::Quota(*quota)))
             }
             SettingChange::Quota(None) => Ok(self.unset(tenant, &SettingKey::Quota)),
-            SettingChange::Checks(Some(checks)) => Ok(self.set(tenant, SettingContent::Checks(*checks))),
-            SettingChange::Checks(None) => Ok(self.unset(tenant, &SettingKey::Checks)),
+            SettingChange::Checks(checks) => Ok(self.set_checks(tenant, *checks)),
             SettingChange::Protection(protection) => Ok(self.set_protection(tenant, *protection)),
             SettingChange::EndProtection => Ok(self.end_protection(tenant)),
             SettingChange::Target { name, target } => self.set_target(tenant, name, target.as_ref()),
             SettingChange::AlertProgress { name, told } => Ok(self.record_alert_progress(tenant, name, *told)),
         }
+    }
+
+    fn set_checks(&mut self, tenant: &TenantId, checks: Option<TenantChecks>) -> SettingOutcome {
+        let were_off = self.has_checks_off(tenant);
+        let outcome = match checks {
+            Some(checks) => self.set(tenant, SettingContent::Checks(checks)),
+            None => self.unset(tenant, &SettingKey::Checks),
+        };
+        if self.has_check_rules() && were_off != self.has_checks_off(tenant) {
+            self.review_removals(tenant);
+        }
+        SettingOutcome { revision: self.revision, ..outcome }
     }
 
     pub(super) fn set(&mut self, tenant: &TenantId, content: SettingContent) -> SettingOutcome {

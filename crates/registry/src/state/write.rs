@@ -3,6 +3,9 @@
 use std::hint::black_box;
 use std::sync::Arc;
 
+use super::check_rows::CheckKey;
+use super::checks::Registrant;
+use super::silence::OWN_CHECK;
 use super::tenant_settings::change_kind;
 use super::{Signing, State};
 use crate::access::Actor;
@@ -72,9 +75,9 @@ impl State {
         self.check_condition(slot, condition)?;
         let registered_by = by.map(|actor| actor.principal.clone());
         let Some(slot) = slot else {
-            let health = self.registered_health(tenant, None, &view, checks)?;
-            self.check_quota(tenant, None, registration_bytes(registration, None) + health.quota_bytes())?;
-            self.prepare_checks((tenant, view.id), None, &health.checks, checks);
+            let health = self.registered_health(tenant, None, &view, checks, Registrant { by, signs_anew: false })?;
+            let health =
+                self.admit_health((tenant, view.id), None, registration_bytes(registration, None), health)?;
             let registered =
                 self.register_new(tenant, registration, registered_by, initial_status(status, None), health);
             self.pin_owner_key(tenant, view.owner, signing);
@@ -85,10 +88,11 @@ impl State {
         let is_same = before.registration == *registration && !by.is_some_and(|actor| actor.takes_over(before));
         let reported = before.reported_status;
         let is_renewal = is_same && condition != Condition::NewIncarnation;
-        let health = self.registered_health(tenant, Some(slot), &view, checks)?;
+        let signs_anew = self.is_signed(tenant, signing) && before.registration != *registration;
+        let health = self.registered_health(tenant, Some(slot), &view, checks, Registrant { by, signs_anew })?;
         let metadata = before.rare.reported_metadata().filter(|_| is_renewal);
-        self.check_quota(tenant, Some(slot), registration_bytes(registration, metadata) + health.quota_bytes())?;
-        self.prepare_checks((tenant, view.id), Some(slot), &health.checks, checks);
+        let health =
+            self.admit_health((tenant, view.id), Some(slot), registration_bytes(registration, metadata), health)?;
         if is_renewal {
             let status = if let Some(RegisteredStatus::Now(status)) = status { status } else { reported };
             let before = self.instance(slot);
@@ -158,6 +162,7 @@ impl State {
         health: Health,
     ) {
         self.tally.replaced += 1;
+        self.end_silence(&CheckKey::of(self.instance(slot), OWN_CHECK));
         let revision = self.next_revision();
         let tenant = self.instance(slot).tenant.clone();
         let shared = self.share_text(&tenant, registration.clone(), slot);
@@ -174,7 +179,8 @@ impl State {
             registered_at: before.registered_at,
         };
         let deadline = self.now.plus_ms(registration.ttl_ms().into());
-        self.change(slot, self.on_its_machine(instance), deadline, ChangeKind::Updated);
+        let instance = self.marked(slot, self.on_its_machine(instance));
+        self.change(slot, instance, deadline, ChangeKind::Updated);
     }
 
     pub(super) fn renew(&mut self, tenant: &TenantId, leases: &LeaseSet, by: Option<&Actor>) -> Outcome {
@@ -245,54 +251,45 @@ impl State {
             true => self.renew_slot(slot),
             false => self.report(slot, reported_status, rare),
         }
+        self.review_hold(slot);
     }
 
     /// Changes what the instance reports, and renews its lease, as one visible change.
     fn report(&mut self, slot: Slot, reported_status: Status, rare: RareFields) {
         let before = self.instance(slot);
         let instance = Instance { reported_status, rare, presence: Presence::Present, ..Instance::clone(before) };
-        let kind = change_kind(before, &instance);
+        let instance = self.marked(slot, instance);
+        let kind = change_kind(self.instance(slot), &instance);
         let deadline = self.renewed_deadline(slot);
         let revision = self.next_revision();
         self.change(slot, Instance { revision, ..instance }, deadline, kind);
     }
 
-    /// Records the result of a health check. A repeated result changes nothing and takes no revision.
+    /// Records or forgets the result of a health check. A repeated result changes nothing and takes no revision.
     pub(super) fn observe(
         &mut self,
         tenant: &TenantId,
         id: &InstanceId,
         lease: LeaseId,
-        verdict: Verdict,
+        verdict: Option<Verdict>,
     ) -> Result<Revision, Refusal> {
         let slot = self.slot(tenant, id.as_str()).ok_or(Refusal::NotRegistered)?;
         self.check_lease(slot, Some(lease))?;
-        let before = self.instance(slot);
-        if before.rare.observed().is_some_and(|observed| observed.verdict == verdict) {
-            return Ok(before.revision);
+        let before = self.instance(slot).clone();
+        self.end_silence(&CheckKey::of(&before, OWN_CHECK));
+        let same = before.rare.observed().filter(|observed| Some(observed.verdict) == verdict);
+        let rare = before.rare.with_observed(same.or(verdict.map(|verdict| Observed { verdict, since: self.wall })));
+        if self.is_parked(&before) && verdict.and_then(|verdict| before.is_renewed_by(verdict)) == Some(true) {
+            // Otherwise an expiry could remove the instance before the renewal of the same check arrives.
+            self.report(slot, before.reported_status, rare);
+        } else {
+            self.change_within(slot, Instance { rare, ..Instance::clone(&before) });
         }
-        let observed = Some(Observed { verdict, since: self.wall });
-        Ok(self.change_observed(slot, observed))
-    }
-
-    pub(super) fn forget_observed(
-        &mut self,
-        tenant: &TenantId,
-        id: &InstanceId,
-        lease: LeaseId,
-    ) -> Result<Revision, Refusal> {
-        let slot = self.slot(tenant, id.as_str()).ok_or(Refusal::NotRegistered)?;
-        self.check_lease(slot, Some(lease))?;
-        match self.instance(slot).rare.observed() {
-            None => Ok(self.instance(slot).revision),
-            Some(_) => Ok(self.change_observed(slot, None)),
+        if before.presence == Presence::Suspect && self.lapses_by_answer(self.instance(slot)) {
+            self.lapse(slot, self.now);
+            return Ok(self.revision);
         }
-    }
-
-    fn change_observed(&mut self, slot: Slot, observed: Option<Observed>) -> Revision {
-        let before = self.instance(slot);
-        self.change_within(slot, Instance { rare: before.rare.with_observed(observed), ..Instance::clone(before) });
-        self.revision
+        Ok(self.instance(slot).revision)
     }
 
     pub(super) fn deregister(
@@ -367,8 +364,9 @@ impl State {
     /// visible change.
     pub(super) fn extend_lease(&mut self, slot: Slot, deadline: ClusterTime) {
         let entry = self.entry(slot);
-        if entry.instance.presence != Presence::Present {
+        if !entry.instance.has_lease() {
             let instance = Instance { presence: Presence::Present, ..(*entry.instance).clone() };
+            let instance = self.marked(slot, instance);
             let revision = self.next_revision();
             self.change(slot, Instance { revision, ..instance }, deadline, ChangeKind::StatusChanged);
             return;
@@ -422,7 +420,7 @@ impl State {
 
     /// The lease ids of an instance only rise. So a lower id is superseded, even if the instance no longer remembers
     /// it.
-    fn check_lease(&self, slot: Slot, lease: Option<LeaseId>) -> Result<(), Refusal> {
+    pub(super) fn check_lease(&self, slot: Slot, lease: Option<LeaseId>) -> Result<(), Refusal> {
         let instance = self.instance(slot);
         match lease {
             Some(lease) if lease < instance.lease => Err(Refusal::Superseded { by: instance.lease }),

@@ -4,14 +4,14 @@ use super::*;
 use crate::binding::{Binding, BindingKey, BindingRule, IdentitySource, Issuer};
 use crate::state::KeyOrigin;
 use crate::{
-    AccessTokenId, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, DefinitionKey, DefinitionName,
-    JoinTokenId, Lifetime, MetadataValue, NewCheck, OwnerKey, PrincipalId, Reach, Revision, ServiceName,
-    SignatureMode, WriteScope,
+    AccessTokenId, Basis, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, DefinitionKey,
+    DefinitionName, JoinTokenId, Lifetime, MetadataValue, NewCheck, OwnerKey, PrincipalId, Reach, Revision,
+    ServiceName, SignatureMode, UnansweredCheck, WriteScope,
 };
 
 /// A command in each stored form.
 pub fn commands() -> Vec<Command> {
-    [writes(), others(), health(), bindings(), scopes(), outages()].concat()
+    [writes(), others(), health(), bindings(), scopes(), outages(), check_rules()].concat()
 }
 
 /// All forms of writes: plain, signed and with a status, each with and without an actor.
@@ -126,6 +126,28 @@ pub(super) fn bindings() -> Vec<Command> {
         Command::Binding(BindingCommand::Put(Binding::Issuer(name("i"), issuer.into()))),
         Command::Binding(BindingCommand::Put(Binding::Rule(name("r"), rule.into()))),
         Command::Binding(BindingCommand::Remove(BindingKey::Rule(name("r")))),
+    ]
+}
+
+pub(super) fn check_rules() -> Vec<Command> {
+    let tenant = || TenantId::parse("t").expect("a name");
+    let subject = || Subject::Instance(InstanceId::parse("i").expect("a name"));
+    let unanswered = |check, basis| {
+        let finding = Box::new(Unanswered { check, basis, wait_ms: 9 });
+        Command::Unanswered { tenant: tenant(), subject: subject(), finding }
+    };
+    let source = CheckSource::Nodes { spec: r#"{"url":"/"}"#.into() };
+    let definition =
+        CheckDefinition { id: "c".into(), name: "".into(), notes: "".into(), source, remove_after_ms: None };
+    let relative = NewCheck { definition, secret: None, first: CheckState::Unchecked, output: "".into() };
+    let (put, remove) = (HealthChange::PutCheck(relative.into()), HealthChange::RemoveCheck { id: "c".into() });
+    let mode = SignatureMode::Required;
+    vec![
+        unanswered(UnansweredCheck::Registration { lease: LeaseId(4), verdict: Verdict::Error }, Basis::Silence),
+        unanswered(UnansweredCheck::Named { id: "c".into(), version: 4, output: "o".into() }, Basis::Obstacle),
+        Command::AdoptCheckRules,
+        Command::HealthInMode { tenant: tenant(), subject: subject(), change: remove, by: None, mode },
+        Command::Health { tenant: tenant(), subject: subject(), change: put, by: None },
     ]
 }
 

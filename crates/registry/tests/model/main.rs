@@ -11,6 +11,7 @@ mod model;
 mod protection;
 mod random;
 mod signatures;
+mod silence;
 mod tenant_settings;
 
 use std::cell::RefCell;

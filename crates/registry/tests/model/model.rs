@@ -117,7 +117,11 @@ impl Model {
 
     fn command(&mut self, term: Term, command: &Command) -> Result<Outcome, Refusal> {
         match command {
-            Command::Register { checks: Some(_), .. } | Command::Health { .. } | Command::Unanswered { .. } => {
+            Command::Register { checks: Some(_), .. }
+            | Command::Health { .. }
+            | Command::HealthInMode { .. }
+            | Command::AdoptCheckRules
+            | Command::Unanswered { .. } => {
                 unreachable!("`health` has their model")
             }
             Command::Register { tenant, registration, condition, by, signing, status, checks: None } => {

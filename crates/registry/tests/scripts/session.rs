@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use arguments::Arguments;
 use changes::{change_line, shown};
-use rollcall_registry::registration::{Capability, Extras};
+use rollcall_registry::registration::{Capability, Extras, JsonText};
 use rollcall_registry::state::{
     ListedRow, MemoryCheckpoint, ROW_FORMATS, Row, TableDelta, TableVisitor, TablesDelta, visit_table,
 };
@@ -31,12 +31,12 @@ use rollcall_registry::{
 /// the entry a batch that is applied only once. `start` numbers the process of the node.
 ///
 /// - `register ID [service= type= protocol= visibility= weight= ttl_ms= reap_after_ms= url= version= owner= tags=
-///   capabilities= consumes= produces= region= zone= at= meta.KEY= if=] [tenant=]`. With `status=`, the instance now
+///   capabilities= consumes= produces= region= zone= at= meta.KEY= if= renews=] [tenant=]`. With `status=`, the instance now
 ///   has this status. With `status_if_new=`, only a new one gets it.
 /// - `heartbeat lease=1,2 [tenant=]` renews leases. `beat ID [lease= status= meta.KEY=]` renews one and reports
 ///   changes.
 /// - `deregister ID [lease= if=]`
-/// - `outage` says that an outage has just ended.
+/// - `outage` says that an outage has just ended. `adopt` switches to the rules for checks of feature level 8.
 /// - `maintain ID [reason= | end=yes]` is the maintenance that a client orders for its own instance.
 /// - `create-token ID secret= ttl_ms= [uses= role=learner]`, `spend-token ID secret= address= [role=learner]` and
 ///   `revoke-token ID` are for join tokens.
@@ -249,6 +249,7 @@ impl Session {
                 metadata: Some(arguments.metadata()).filter(|metadata| !metadata.pairs().is_empty()),
                 by: None,
             },
+            "adopt" => Command::AdoptCheckRules,
             "outage" => Command::EndOutage,
             "expire" => Command::Expire {
                 term: Term(arguments.number("term")?.unwrap_or(self.term.0)),
@@ -523,7 +524,8 @@ fn registration(arguments: &mut Arguments) -> Result<Registration, String> {
     let (version, owner, url) = (text("version"), text("owner"), text("url"));
     let (region, zone, name) = (text("region"), text("zone"), text("service"));
     let coordinates = tenant_settings::coordinates(arguments, "at")?;
-    let extras = Extras { region, zone, coordinates, ..Extras::default() };
+    let health_check = arguments.flag("renews").then(|| JsonText(r#"{"renews":true}"#.into()));
+    let extras = Extras { region, zone, coordinates, health_check, ..Extras::default() };
     let name = name.unwrap_or_else(|| "web".into());
     let capability = |name: String| Capability { name: name.into(), detail: None };
     Ok(Registration {

@@ -10,12 +10,13 @@ use futures_util::future::FusedFuture;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::AppendEntriesRequest;
-use rollcall_registry::{BatchId, Proposal};
+use rollcall_registry::{BatchId, Command, Proposal, State};
 use rollcall_storage::{LogId, NodeId, NodeLog, Payload, StoreFailure, Stores, Vote};
 use tokio::time::Instant;
 use tracing::Instrument;
 
 use crate::core::{Core, LeaderTime, wall_time};
+use crate::membership::upgrade::cluster_feature_level;
 use crate::observe::trace;
 use crate::peer::message::{ProposeRequest, ProposeResponse};
 use crate::peer::{PeerRoute, SentFlag};
@@ -136,7 +137,13 @@ async fn propose(core: &Core, time: LeaderTime, commands: Commands, started: Bat
     let (meters, proposed_at) = (&core.meters, Instant::now());
     let size = count_commands(&commands);
     core.network.set_busy(size >= GROUP_COMMIT_MIN);
-    let (commands, once) = commands;
+    let (mut commands, once) = commands;
+    // It goes first in the same entry, so no write at its feature level meets the former rules.
+    let adopts = !core.registry.read(State::has_check_rules)
+        && cluster_feature_level(core) >= Command::AdoptCheckRules.feature_level();
+    if adopts {
+        commands.insert(0, Command::AdoptCheckRules);
+    }
     let payload = Payload::new(Proposal { stamp: time.now, wall: wall_time(), commands, once });
     let (responder, answer) = ProgressResponder::complete_only();
     // The entry has a timestamp of this leader's clock, so it must not enter the log under another leader.
@@ -152,7 +159,7 @@ async fn propose(core: &Core, time: LeaderTime, commands: Commands, started: Bat
             meters.entry_commands.observe(size as u64);
             meters.commit.observe_duration(timings.committed_at - proposed_at);
             AttemptResult::Done(Answer {
-                outcomes: applied.response().outcomes.clone(),
+                outcomes: applied.response().outcomes[usize::from(adopts)..].to_vec(),
                 revision: applied.response().revision,
                 log_id,
                 timings,

@@ -193,7 +193,10 @@ impl Rendering<'_> {
         };
         self.clock.write(heartbeat, out);
         // An earlier state of an instance has the present deadline, which may be in the future again.
-        if view.instance.is_lapsed() && (ClusterTime(1)..=self.moment.cluster_time).contains(&view.deadline) {
+        if view.instance.is_lapsed()
+            && !view.instance.awaits_verdict()
+            && (ClusterTime(1)..=self.moment.cluster_time).contains(&view.deadline)
+        {
             JsonWriter(out).raw(r#"","removed_at":""#);
             let removed_at = view.deadline.plus_ms(view.instance.registration().reap_after_ms.into());
             self.clock.write(self.moment.wall_clock.at(removed_at), out);

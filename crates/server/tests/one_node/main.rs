@@ -9,6 +9,7 @@ mod ard;
 mod auth;
 mod backup;
 mod bindings;
+mod check_rules;
 mod checks;
 mod cluster;
 mod compression;

@@ -1,17 +1,19 @@
 //! Named checks, machines and orders with an author in scripts.
 //!
-//! The subject is the id of an instance, or `@MACHINE`. A check is `ID:SOURCE`, with a TTL in milliseconds, `nodes` or
-//! `fixed` as its source.
+//! The subject is the id of an instance, or `@MACHINE`. A check is `ID:SOURCE`, with a TTL in milliseconds, `nodes`, a URL,
+//! a path or `fixed` as its source.
 //!
 //! - `register ID … lifetime= [checks=CHECK,… machine= replace=yes]` and `put-check SUBJECT checks=CHECK`, both with
 //!   `[first= remove_after_ms= secret= notes_bytes=]`
 //! - `remove-check SUBJECT id=`, `report SUBJECT id= state= [output=]`, `find SUBJECT id= version= state=`
 //! - `own-order SUBJECT [reason= label= reported=]` ends the maintenance without a reason. `operator-order ID`.
+//! - `silent SUBJECT id= [version=]` and `silent ID lease= verdict=`, both with `[wait_ms= obstacle=yes]`
 //! - `health SUBJECT` shows the checks.
 
 use rollcall_registry::{
-    Check, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, Command, HealthChange, InstanceId,
-    NewCheck, RegisteredChecks, SettingChange, State, Subject, TenantId,
+    Basis, Check, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, Command, HealthChange,
+    InstanceId, LeaseId, NewCheck, RegisteredChecks, SettingChange, State, Subject, TenantId, Unanswered,
+    UnansweredCheck,
 };
 
 use super::arguments::Arguments;
@@ -38,6 +40,7 @@ fn new_checks(arguments: &mut Arguments) -> Result<Vec<NewCheck>, String> {
         let source = match source {
             "nodes" => CheckSource::Nodes { spec: "{}".into() },
             "fixed" => CheckSource::Fixed,
+            url if url.contains('/') => CheckSource::Nodes { spec: format!(r#"{{"url":"{url}"}}"#).into() },
             ms => CheckSource::Reports { ttl_ms: ms.parse().map_err(|error| format!("{check}: {error}"))? },
         };
         let definition =
@@ -64,6 +67,20 @@ pub(super) fn command(verb: &str, tenant: TenantId, arguments: &mut Arguments) -
             let version = arguments.number("version")?.ok_or("a version is missing")?;
             HealthChange::Observe { id, version, state: state?, output }
         }
+        "silent" => {
+            let check = match arguments.number("lease")?.zip(arguments.word("verdict")?) {
+                Some((lease, verdict)) => UnansweredCheck::Registration { lease: LeaseId(lease), verdict },
+                None => UnansweredCheck::Named {
+                    id,
+                    version: arguments.number("version")?.unwrap_or(0),
+                    output: "unanswered".into(),
+                },
+            };
+            let basis = if arguments.flag("obstacle") { Basis::Obstacle } else { Basis::Silence };
+            let finding = Box::new(Unanswered { check, basis, wait_ms: arguments.number("wait_ms")?.unwrap_or(0) });
+            return Ok(Command::Unanswered { tenant, subject: subject(arguments)?, finding });
+        }
+        "set-machine" => HealthChange::SetMachine(id),
         "own-order" => HealthChange::Order(ClientOrder {
             maintenance: text(arguments, "reason").map(Some),
             label: text(arguments, "label"),

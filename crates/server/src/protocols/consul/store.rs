@@ -141,7 +141,9 @@ impl Consul {
             let mut holders = own.map(|known| (Subject::Instance(known.key().1), known.rare.checks())).chain(machine);
             let (subject, known) =
                 holders.find_map(|(subject, checks)| Some((subject, checks.iter().find(|it| it.id() == &*id)?)))?;
-            (new.first, new.output) = (known.state, known.output.clone());
+            if !known.definition.is_elsewhere_than(&new.definition) {
+                (new.first, new.output) = (known.state, known.output.clone());
+            }
             Some((subject, id))
         };
         self.node.read(by, |view| checks.iter_mut().filter_map(|new| holder(view, new)).collect())
