@@ -36,6 +36,7 @@ const CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
         &[
             "rollcall-agents",
             "rollcall-api",
+            "rollcall-check",
             "rollcall-limiter",
             "rollcall-mdns",
             "rollcall-names",

@@ -1,11 +1,13 @@
 //! Health checks: their settings and results.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::openapi::{RefOr, Schema};
+use utoipa::{PartialSchema, ToSchema};
 
 use crate::operator::Verdict;
 use crate::service::{UnknownWord, words};
@@ -56,13 +58,21 @@ pub struct HealthCheck {
     pub renews: Option<bool>,
 }
 
-/// `PUT /api/services/{id}/checks/{check}`.
+/// One of the `checks` of a registration, or the body of `PUT /api/services/{id}/checks/{check}`. It needs either `path` or
+/// `url`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NamedCheckRequest {
+    /// Unique within the instance. Default in a registration: `health`, then `health-2` and so on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// The path to request, appended to the instance's `http` or `https` URL. It begins with `/`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
     /// What to check. The scheme is `http`, `https`, `grpc`, `grpcs`, `tcp` or `tls`. For HTTP, a user name and password
     /// become the header `Authorization`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub url: String,
     /// For HTTP: `GET` (default) or `HEAD`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -71,7 +81,8 @@ pub struct NamedCheckRequest {
     /// response shows them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<BTreeMap<String, String>>,
-    /// For HTTP: whether to follow redirects on the same server. Default: true.
+    /// For HTTP: whether to follow redirects on the same server. A check in a registration or with `path` also follows
+    /// them to another port of the same address, without `headers`, and never from https to http. Default: true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follows_redirects: Option<bool>,
     /// For gRPC: the service to check. Default: the whole server.
@@ -95,6 +106,16 @@ pub struct NamedCheckRequest {
     /// Other results in a row until it no longer is, 1 to 10. Default: 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failures_needed: Option<u32>,
+}
+
+/// A check of a URL, or else of a path.
+impl From<&str> for NamedCheckRequest {
+    fn from(target: &str) -> Self {
+        match target.contains(':') && !target.starts_with('/') {
+            true => Self { url: target.to_owned(), ..Self::default() },
+            false => Self { path: Some(target.to_owned()), ..Self::default() },
+        }
+    }
 }
 
 /// The URL and the headers may have secrets.
@@ -188,7 +209,7 @@ pub struct ChecksRequest {
 /// Which of a tenant's instances are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChecksResponse {
-    /// `asked` checks instances that ask for it by `health_check` or `metadata.health_check_endpoint`. `all` also
+    /// `asked` checks instances that ask for it by `checks`, `health_check` or `metadata.health_check_endpoint`. `all` also
     /// checks every other instance whose URL can be checked. `none` checks none.
     pub scope: CheckScope,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -197,4 +218,34 @@ pub struct ChecksResponse {
     pub default: bool,
     /// Whether the node that responds runs checks at all (its setting `checks`).
     pub enabled: bool,
+}
+
+/// A [`ChecksResponse`] with the effect of the setting.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ChecksReport {
+    #[serde(flatten)]
+    pub setting: ChecksResponse,
+    /// With the scope `none`: how many instances get no traffic, because their named checks do not run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub taken_out: Option<u64>,
+}
+
+impl ChecksReport {
+    pub fn new(setting: ChecksResponse, taken_out: Option<u64>) -> Self {
+        Self { setting, taken_out }
+    }
+}
+
+impl PartialSchema for ChecksReport {
+    fn schema() -> RefOr<Schema> {
+        ChecksResponse::schema()
+    }
+}
+
+/// Generated clients know the response by its released name.
+impl ToSchema for ChecksReport {
+    fn name() -> Cow<'static, str> {
+        ChecksResponse::name()
+    }
 }

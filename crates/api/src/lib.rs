@@ -35,6 +35,7 @@ pub mod problem;
 pub mod protection;
 pub mod quota;
 pub mod ranking;
+mod registration;
 pub mod search;
 pub mod segment;
 pub mod selection;
@@ -54,8 +55,8 @@ pub use alert::{
 pub use binding::{BindingChange, BindingRule, BindingRuleList, Issuer, IssuerList};
 pub use change::{ChangeMinute, ChangeMinutesResponse, ChangesResponse, InstanceChange};
 pub use check::{
-    CheckInfo, CheckObstacle, CheckPart, CheckResult, CheckResultsResponse, CheckScope, CheckType, ChecksRequest,
-    ChecksResponse, HealthCheck, NamedCheckRequest,
+    CheckInfo, CheckObstacle, CheckPart, CheckResult, CheckResultsResponse, CheckScope, CheckType, ChecksReport,
+    ChecksRequest, ChecksResponse, HealthCheck, NamedCheckRequest,
 };
 pub use cluster::{
     AddMemberRequest, AutopilotFinding, AutopilotInfo, ClusterChangeResponse, ClusterStatusResponse, DigestResponse,
@@ -88,6 +89,7 @@ pub use ranking::{
     PickResponse, PickStrategy, RankInfo, RankWeights, RankingRequest, RankingResponse, Strategy, TrustInfo,
     TrustRequest, TrustsResponse,
 };
+pub use registration::Registration;
 pub use search::{Match, PickedMatch, Relevance, SearchMethod, SearchResponse};
 pub use service::{
     Auth, AuthType, Capability, CapabilityDetail, DeregisterRequest, DeregisterResponse, Endpoint, Kind, Locality,

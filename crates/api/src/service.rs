@@ -252,7 +252,7 @@ pub struct RegisterRequest {
     /// Default: 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reap_after_ms: Option<u32>,
-    /// Makes nodes check the instance.
+    /// A single check, which can renew the lease. Otherwise prefer `checks`, where each failure is an `error`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,
     /// The status that the instance reports. Default: a new or changed registration is `active`, and an unchanged one

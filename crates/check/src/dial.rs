@@ -31,6 +31,7 @@ use tokio_util::either::Either;
 
 use crate::addresses::{self, BlockedAddress, Network};
 use crate::finding::{Failure, Fault, Obstacle};
+use crate::headers::ProbeHeaders;
 use crate::plan::{Options, Target};
 
 /// How many addresses of a name to try.
@@ -61,8 +62,7 @@ impl Default for DialLimits {
 
 pub struct Dialer {
     allowed: Box<[Network]>,
-    ca: Option<Authorities>,
-    roots: OnceCell<Arc<RootCertStore>>,
+    trust: Arc<Trust>,
     lookups: Limiter<TenantId>,
     further_attempts: Limiter<TenantId>,
 }
@@ -70,7 +70,12 @@ pub struct Dialer {
 impl Dialer {
     pub fn new(allowed: &[Network], ca: Option<Authorities>, limits: DialLimits) -> Self {
         let (lookups, further_attempts) = (Limiter::new(limits.lookups), Limiter::new(limits.further_attempts));
-        Self { allowed: allowed.into(), ca, roots: OnceCell::new(), lookups, further_attempts }
+        Self {
+            allowed: allowed.into(),
+            trust: Arc::new(Trust { ca, roots: OnceCell::new() }),
+            lookups,
+            further_attempts,
+        }
     }
 
     /// Does everything that a check needs before it can connect. `timeout_ms` limits the look-up of the name.
@@ -87,10 +92,10 @@ impl Dialer {
         if addresses.is_empty() {
             return Err(Obstacle::NotNamed);
         }
-        let roots = if target.tls && !options.tls_skip_verify { Some(self.roots().await?) } else { None };
+        let (roots, trust) = (self.trust.roots_for(target, options).await?, self.trust.clone());
         let (target, options) = (Cow::Borrowed(target), Cow::Borrowed(options));
         let further_attempts = (self.further_attempts.clone(), tenant.clone());
-        Ok(ResolvedTarget { target, options, addresses, roots, client_auth: Arc::default(), further_attempts })
+        Ok(ResolvedTarget { target, options, addresses, roots, trust, client_auth: Arc::default(), further_attempts })
     }
 
     /// The allowed addresses of a host. Never empty.
@@ -127,9 +132,19 @@ impl Dialer {
             None => Err(Obstacle::Unresolved),
         }
     }
+}
 
-    /// The trusted authorities. Read once, when a check first needs them.
-    async fn roots(&self) -> Result<Arc<RootCertStore>, Obstacle> {
+/// The trusted authorities. Read once, when a check first needs them.
+struct Trust {
+    ca: Option<Authorities>,
+    roots: OnceCell<Arc<RootCertStore>>,
+}
+
+impl Trust {
+    async fn roots_for(&self, target: &Target, options: &Options) -> Result<Option<Arc<RootCertStore>>, Obstacle> {
+        if !target.tls || options.tls_skip_verify {
+            return Ok(None);
+        }
         let roots = self.roots.get_or_try_init(|| async {
             let ca = self.ca.clone();
             let reading = tokio::task::spawn_blocking(move || {
@@ -139,26 +154,43 @@ impl Dialer {
             });
             reading.await.ok().flatten().ok_or(Obstacle::UnreadableCa)
         });
-        roots.await.cloned()
+        roots.await.cloned().map(Some)
     }
 }
 
 /// Where to connect for a check, and whom to trust.
+#[derive(Clone)]
 pub struct ResolvedTarget<'p> {
-    target: Cow<'p, Target>,
-    options: Cow<'p, Options>,
+    pub(crate) target: Cow<'p, Target>,
+    pub(crate) options: Cow<'p, Options>,
     addresses: Addresses,
     /// None if no certificate must be verified.
     roots: Option<Arc<RootCertStore>>,
+    trust: Arc<Trust>,
     client_auth: Arc<NoClientCertificate>,
     further_attempts: (Limiter<TenantId>, TenantId),
 }
 
 impl ResolvedTarget<'_> {
     pub(crate) fn into_owned(self) -> ResolvedTarget<'static> {
-        let Self { target, options, addresses, roots, client_auth, further_attempts } = self;
+        let Self { target, options, addresses, roots, trust, client_auth, further_attempts } = self;
         let (target, options) = (Cow::Owned(target.into_owned()), Cow::Owned(options.into_owned()));
-        ResolvedTarget { target, options, addresses, roots, client_auth, further_attempts }
+        ResolvedTarget { target, options, addresses, roots, trust, client_auth, further_attempts }
+    }
+
+    /// Another server at the addresses that were judged, which gets none of the client's headers. None if `target` is
+    /// elsewhere. `has_same_host` says that both URLs spell the host alike.
+    pub(crate) async fn neighbor(&self, target: Target, has_same_host: bool) -> Result<Option<Self>, Obstacle> {
+        let (mut neighbor, ip) = (self.clone(), target.host.parse::<IpAddr>());
+        neighbor.addresses.retain(|address| has_same_host || ip == Ok(address.ip()));
+        if neighbor.addresses.is_empty() {
+            return Ok(None);
+        }
+        neighbor.addresses.iter_mut().for_each(|address| address.set_port(target.port));
+        neighbor.options.to_mut().headers = ProbeHeaders::default();
+        neighbor.roots = self.trust.roots_for(&target, &self.options).await?;
+        neighbor.target = Cow::Owned(target);
+        Ok(Some(neighbor))
     }
 
     /// Opens a new connection, with TLS if the target needs it.

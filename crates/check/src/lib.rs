@@ -4,7 +4,7 @@
 //! - A name is resolved once for each check, and only an allowed address gets a connection ([`addresses`]).
 //! - Of a server's answer, results show at most a number ([`finding`]).
 //!
-//! Read in this order: [`plan`], `probe`, [`attempt`], [`dial`], [`finding`], `http`, `tcp`, `grpc`, [`verdict`], `local`.
+//! Read in this order: [`plan`], `probe`, `named`, [`attempt`], [`dial`], [`finding`], `http`, `tcp`, `grpc`, [`verdict`], `local`.
 //! Then [`cluster`], for what several nodes do together.
 
 pub mod addresses;
@@ -17,6 +17,7 @@ mod grpc;
 mod headers;
 mod http;
 mod local;
+mod named;
 pub mod plan;
 mod probe;
 mod tcp;
@@ -25,6 +26,7 @@ pub mod verdict;
 pub use connector::{Connector, FetchError, RequestError};
 pub use headers::{HeaderError, ProbeHeaders};
 pub use local::{LocalProbe, LocalProber, LocalVerdict};
+pub use named::NamedCheck;
 pub use plan::{
     CheckConfig, INTERVAL_MS_MAX, INTERVAL_MS_MIN, THRESHOLD_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN, TargetError,
     check_plain_url, check_target, default_type, interval_ms,

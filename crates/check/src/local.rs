@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
+use rollcall_api::{CheckType, HealthCheck};
 use rollcall_registry::{TenantId, Verdict};
 
 use crate::attempt;
 use crate::connector::{Connector, FetchError, RequestError};
 use crate::dial::{DialLimits, Dialer};
+use crate::finding::Obstacle;
 use crate::headers::ProbeHeaders;
-use crate::plan::{Plan, TargetError, plain_target};
-use crate::probe::Probe;
+use crate::plan::{Plan, Rigor, TargetError, checked_url, parse, plain_target};
+use crate::probe::{INTERVAL_MS_DEFAULT, Probe, take_credentials};
 use crate::verdict::{Streak, Thresholds};
 
 /// One check, ready to run.
@@ -24,6 +26,34 @@ impl LocalProbe {
         let mut plan = probe.plan(headers)?;
         plan.options.own_request = Some(Box::new((method, body)));
         Ok(Self(Box::new(plan)))
+    }
+
+    /// Unlike at a node, each failure is an error, and HTTP without a path only connects. A file may also have a
+    /// password, a check's `url` of any scheme, and a path without its first slash.
+    pub fn for_health_check(mut check: HealthCheck, url: &str, endpoint: Option<&str>) -> Result<Self, TargetError> {
+        check.path = check.path.as_deref().or(endpoint).map(|path| format!("/{}", path.trim_start_matches('/')));
+        let mut checked = parse(checked_url(&check, url).0)?;
+        let asks_for_tls = check.url.is_some() && checked.scheme() == "tls";
+        let mut plan =
+            Plan { rigor: Rigor::Strict, ..Plan::for_health_check(check, url, None, INTERVAL_MS_DEFAULT)? };
+        match (plan.check_type, &plan.endpoint) {
+            (CheckType::Http, Some(_)) => take_credentials(&mut checked, &mut plan.options.headers)?,
+            (CheckType::Http | CheckType::Tcp, _) => {
+                (plan.check_type, plan.target.tls) = (CheckType::Tcp, asks_for_tls)
+            }
+            (CheckType::Grpc, _) => {}
+        }
+        Ok(plan.into())
+    }
+
+    pub fn plan(&self) -> &Plan {
+        &self.0
+    }
+}
+
+impl From<Plan> for LocalProbe {
+    fn from(plan: Plan) -> Self {
+        Self(Box::new(plan))
     }
 }
 
@@ -50,14 +80,17 @@ impl LocalProber {
         Ok(self.0.connector(&tenant(), &plain_target(url)?, attempt::ms(timeout)).await.map_err(RequestError)?)
     }
 
-    /// Returns the result, and its cause unless it is healthy. A check that cannot run has failed.
-    pub async fn run(&self, LocalProbe(plan): &LocalProbe, timeout: Duration) -> (Verdict, String) {
+    /// Returns the result, and its cause unless it is healthy. A check that cannot run has failed, unless the cause is in
+    /// this process: then there is no result.
+    pub async fn run(&self, LocalProbe(plan): &LocalProbe, timeout: Duration) -> Option<(Verdict, String)> {
         let plan = Plan { timeout_ms: attempt::ms(timeout), ..Plan::clone(plan) };
         match attempt::run(&self.0, &tenant(), &plan).await {
-            Ok(finding) => {
-                (finding.result, finding.faults().next().map(|(_, fault)| fault.to_string()).unwrap_or_default())
-            }
-            Err(obstacle) => (Verdict::Error, format!("cannot connect: {}", obstacle.reason())),
+            Ok(finding) => Some((
+                finding.result,
+                finding.faults().next().map(|(_, fault)| fault.to_string()).unwrap_or_default(),
+            )),
+            Err(Obstacle::Exhausted) => None,
+            Err(obstacle) => Some((Verdict::Error, format!("cannot connect: {}", obstacle.reason()))),
         }
     }
 }

@@ -83,6 +83,9 @@ pub struct Options {
     pub(crate) own_request: Option<Box<(http::Method, bytes::Bytes)>>,
     pub headers: ProbeHeaders,
     pub ignores_redirects: bool,
+    pub follows_to_other_ports: bool,
+    /// Whether the target is the instance's machine, which the check's URL calls loopback.
+    pub replaces_loopback: bool,
     pub tls_skip_verify: bool,
     /// The name in the certificate, if it is not the host of the target.
     pub tls_server_name: Option<Box<str>>,
@@ -126,6 +129,8 @@ pub enum TargetError {
     OtherScheme,
     #[error("is longer than {URL_BYTES_MAX} bytes")]
     TooLong,
+    #[error("must begin with /, because it is appended to the instance's url, and have no control character")]
+    NotPath,
     #[error("must be a host name or an IP address")]
     NotServerName,
     /// A password becomes a header.
@@ -165,7 +170,7 @@ pub(crate) fn path_of(url: &Url) -> String {
 }
 
 /// Appends a path to the URL's path. The result cannot lead to another host.
-fn append_path(url: &Url, endpoint: &str) -> String {
+pub(crate) fn append_path(url: &Url, endpoint: &str) -> String {
     let (path, query) = endpoint.split_once('?').map_or((endpoint, None), |(path, query)| (path, Some(query)));
     let mut url = url.clone();
     url.set_path(&format!("{}{path}", url.path().trim_end_matches('/')));
@@ -206,9 +211,9 @@ pub fn plain_target(url: &str) -> Result<Target, TargetError> {
 }
 
 /// The URL to check, and the type of the check. `url` is that of the instance.
-fn checked_url<'a>(health_check: &'a HealthCheck, url: &'a str) -> (&'a str, CheckType) {
+pub(crate) fn checked_url<'a>(health_check: &'a HealthCheck, url: &'a str) -> (&'a str, CheckType) {
     match health_check.url.as_deref() {
-        Some(own_url) => (own_url, CheckType::Http),
+        Some(own_url) => (own_url, default_type(own_url)),
         None => (url, health_check.check_type.unwrap_or_else(|| default_type(url))),
     }
 }
@@ -288,15 +293,27 @@ impl Plan {
             None => None,
         };
         let health_check = health_check?;
-        let (url, check_type) = checked_url(&health_check, registration.url);
-        let url = parse(url).ok()?;
-        let target = Target::parse(&url, check_type).ok()?;
+        let (tenant_ms, renews) = (tenant.and_then(|tenant| tenant.interval_ms), health_check.renews == Some(true));
+        let default_ms = interval_ms(None, tenant_ms, registration.ttl_ms, renews);
+        Self::for_health_check(health_check, registration.url, endpoint, default_ms).ok()
+    }
+
+    /// `url` is that of the instance, and `endpoint` is from its metadata.
+    pub(crate) fn for_health_check(
+        health_check: HealthCheck,
+        url: &str,
+        endpoint: Option<&str>,
+        default_interval_ms: u32,
+    ) -> Result<Self, TargetError> {
+        let (url, check_type) = checked_url(&health_check, url);
+        let url = parse(url)?;
+        let target = Target::parse(&url, check_type)?;
         let HealthCheck {
             check_type: _,
             url: own_url,
             path,
             service,
-            interval_ms: registration_ms,
+            interval_ms,
             timeout_ms,
             passes_needed,
             failures_needed,
@@ -310,15 +327,14 @@ impl Plan {
             path.map(|path| append_path(&url, path).into())
         };
         let renews = renews.unwrap_or(false);
-        let tenant_ms = tenant.and_then(|tenant| tenant.interval_ms);
-        Some(Self {
+        Ok(Self {
             check_type,
             target,
             endpoint,
             rigor: if is_plain { Rigor::Plain } else { Rigor::Lenient },
             options: Options::default(),
             service: service.unwrap_or_default().into(),
-            interval_ms: interval_ms(registration_ms, tenant_ms, registration.ttl_ms, renews),
+            interval_ms: interval_ms.unwrap_or(default_interval_ms),
             timeout_ms: timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT),
             needed: Thresholds {
                 passes: passes_needed.unwrap_or(if is_plain { 1 } else { PASSES_NEEDED }),
@@ -328,6 +344,20 @@ impl Plan {
                 finds_errors: is_plain,
             },
             renews,
+        })
+    }
+
+    /// What a user must know if the check gets no connection, although its URL works on the instance's machine.
+    pub fn failure_hint(&self) -> Option<String> {
+        let Target { host, port, .. } = &self.target;
+        let is_localhost =
+            host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip| LOCALHOST.contains(&ip));
+        (self.options.replaces_loopback && !is_localhost).then(|| {
+            let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+            format!(
+                "the nodes tried {address}; if the service listens only on loopback, check it by `rollcall sync files` \
+                 on its machine"
+            )
         })
     }
 

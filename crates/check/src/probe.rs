@@ -9,15 +9,16 @@ use http::header::AUTHORIZATION;
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use rollcall_api::CheckType;
+use rollcall_registry::CheckDefinition;
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::headers::ProbeHeaders;
-use crate::plan::{Options, Plan, Rigor, TIMEOUT_MS_DEFAULT, Target, TargetError, default_type, parse};
+use crate::plan::{Options, Plan, Rigor, TIMEOUT_MS_DEFAULT, Target, TargetError, append_path, default_type, parse};
 use crate::verdict::Thresholds;
 
-const INTERVAL_MS_DEFAULT: u32 = 10_000;
+pub(crate) const INTERVAL_MS_DEFAULT: u32 = 10_000;
 
 /// As for the URL of an instance.
 pub(crate) const URL_BYTES_MAX: usize = 2_048;
@@ -46,7 +47,8 @@ impl FromStr for ProbeMethod {
 /// A check without its secrets, which are [`ProbeHeaders`]. The registry stores its JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
-    /// Its scheme is `http`, `https`, `grpc`, `grpcs`, `tcp` or `tls`.
+    /// Its scheme is `http`, `https`, `grpc`, `grpcs`, `tcp` or `tls`. A relative check has only a path here. It must stay
+    /// the first member, because the state machine reads it.
     pub url: String,
     /// The host to connect to, instead of that of the URL.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -56,6 +58,9 @@ pub struct Probe {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub service: String,
     pub follows_redirects: bool,
+    /// Whether a redirect may also lead to another port of the same address, or from `http` to `https`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_to_other_ports: bool,
     pub tls_skip_verify: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls_server_name: Option<String>,
@@ -79,19 +84,57 @@ impl Probe {
         }
         target(&url)?;
         take_credentials(&mut url, headers)?;
-        Ok(Self {
-            url: url.into(),
+        Ok(Self::with_defaults(url.into()))
+    }
+
+    /// A check of a path below the URL that its instance has at the time.
+    pub(crate) fn relative(path: String) -> Result<Self, TargetError> {
+        if path.len() > URL_BYTES_MAX {
+            return Err(TargetError::TooLong);
+        }
+        if !path.starts_with('/') || path.contains(char::is_control) {
+            return Err(TargetError::NotPath);
+        }
+        Ok(Self { follows_to_other_ports: true, ..Self::with_defaults(path) })
+    }
+
+    fn with_defaults(url: String) -> Self {
+        Self {
+            url,
             machine: None,
             method: ProbeMethod::Get,
             service: String::new(),
             follows_redirects: true,
+            follows_to_other_ports: false,
             tls_skip_verify: false,
             tls_server_name: None,
             interval_ms: INTERVAL_MS_DEFAULT,
             timeout_ms: TIMEOUT_MS_DEFAULT,
             passes_needed: 1,
             failures_needed: 1,
-        })
+        }
+    }
+
+    /// None if the nodes do not run this check.
+    pub fn of(definition: &CheckDefinition) -> Option<Self> {
+        let mut probe = Self::from_json(definition.spec()?)?;
+        // Only Consul's clients give a check a name beside its id. So this also holds for checks that 0.3 stored.
+        probe.follows_to_other_ports |= definition.name != definition.id;
+        Some(probe)
+    }
+
+    pub fn is_relative(&self) -> bool {
+        self.url.starts_with('/')
+    }
+
+    /// Appends a relative check to the URL of its instance, without that URL's credentials. Only then it has a plan.
+    pub fn at(self, instance_url: &str) -> Result<Self, TargetError> {
+        if !self.is_relative() {
+            return Ok(self);
+        }
+        let base = parse(instance_url)?;
+        let Target { authority, .. } = Target::parse(&base, CheckType::Http)?;
+        Ok(Self { url: format!("{}://{authority}{}", base.scheme(), append_path(&base, &self.url)), ..self })
     }
 
     /// Lets a loopback host in the URL mean the machine `host`. The server still sees the host of the URL.
@@ -106,7 +149,7 @@ impl Probe {
     }
 
     pub fn check_type(&self) -> CheckType {
-        default_type(&self.url)
+        if self.is_relative() { CheckType::Http } else { default_type(&self.url) }
     }
 
     pub fn to_json(&self) -> String {
@@ -135,6 +178,8 @@ impl Probe {
                 own_request: None,
                 headers: if is_http { headers } else { ProbeHeaders::default() },
                 ignores_redirects: !self.follows_redirects,
+                follows_to_other_ports: self.follows_to_other_ports,
+                replaces_loopback: self.machine.is_some(),
                 tls_skip_verify: self.tls_skip_verify,
                 tls_server_name: self.tls_server_name.as_deref().map(Box::from).or(url_host),
             },
@@ -162,7 +207,7 @@ fn target(url: &Url) -> Result<Target, TargetError> {
     Ok(target)
 }
 
-fn take_credentials(url: &mut Url, headers: &mut ProbeHeaders) -> Result<(), TargetError> {
+pub(crate) fn take_credentials(url: &mut Url, headers: &mut ProbeHeaders) -> Result<(), TargetError> {
     if url.username().is_empty() && url.password().is_none() {
         return Ok(());
     }
@@ -209,6 +254,27 @@ mod tests {
             let plan = probe.plan(ProbeHeaders::default()).unwrap();
             assert_eq!((&*plan.target.host, plan.options.tls_server_name.as_deref()), (host, server_name), "{url}");
         }
+    }
+
+    #[test]
+    fn failure_of_a_loopback_check_names_the_machine() {
+        let hint = |url, machine| {
+            let mut probe = probe(url).unwrap();
+            probe.on_machine(machine);
+            probe.plan(ProbeHeaders::default()).unwrap().failure_hint()
+        };
+        let text = hint("http://127.0.0.1:4646/h", "fd00::2").unwrap();
+        assert!(text.contains("[fd00::2]:4646") && text.contains("sync files"), "{text}");
+        assert_eq!([hint("tcp://db:1", "fd00::2"), hint("tcp://localhost:1", "127.0.0.1")], [None, None]);
+    }
+
+    #[test]
+    fn relative_check_stays_at_the_server_of_its_instance() {
+        let at = |path: &str, url| Probe::relative(path.to_owned())?.at(url).map(|probe| probe.url);
+        assert_eq!(at("/h?x=1", "https://me:pass@[::1]:1/base/?y#z").unwrap(), "https://[::1]:1/base/h?x=1");
+        assert_eq!(at("//b/h", "http://a").unwrap(), "http://a//b/h");
+        assert_eq!(at("/h", "grpc://a:1"), Err(TargetError::NotHttp));
+        assert!(Probe::relative("/h".to_owned()).unwrap().to_json().starts_with(r#"{"url":"/h""#));
     }
 
     #[test]

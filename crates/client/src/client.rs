@@ -275,8 +275,8 @@ impl Client {
     }
 
     /// Registers an instance, or replaces the registration with the same id.
-    /// `registration` is a [`RegisterRequest`](crate::RegisterRequest), or any value that serializes to such JSON.
-    /// The node checks it and reports every fault.
+    /// `registration` is a [`RegisterRequest`](crate::RegisterRequest), a [`Registration`](crate::Registration) with
+    /// checks, or any value that serializes to such JSON. The node checks it and reports every fault.
     ///
     /// Without an id, the client chooses one, as a node would. Registering the same content again is a renewal, so
     /// the client repeats the request if its outcome is unknown. With a `status`, the instance has this status

@@ -22,7 +22,7 @@
 //!
 //! ```no_run
 //! use rollcall_client::api::{Capability, Kind};
-//! use rollcall_client::{Client, DiscoverQuery, Filters, RegisterRequest};
+//! use rollcall_client::{Client, DiscoverQuery, Filters, RegisterRequest, Registration};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let client = Client::builder()
@@ -39,7 +39,7 @@
 //!     ttl_ms: Some(10_000),
 //!     ..RegisterRequest::default()
 //! };
-//! let presence = client.keep_alive(&translator).await?;
+//! let presence = client.keep_alive(&Registration::from(translator).with_check("/health")).await?;
 //! let presence = presence.on_state(|state, _| tracing::info!("the translator is {state}"));
 //! presence.reporter().set_metadata("load", 0.2);
 //! let present = tokio::spawn(presence.run(async {
@@ -159,7 +159,7 @@ pub use query::{Consistency, DiscoverQuery, Federated, Filters, PickQuery, RankB
 pub use reporter::Reporter;
 pub use rollcall_api as api;
 pub use rollcall_api::{
-    HeartbeatRequest, Problem, RegisterRequest, ResumePoint, ServiceObject, ServiceUpdate, UpdateType,
+    HeartbeatRequest, Problem, RegisterRequest, Registration, ResumePoint, ServiceObject, ServiceUpdate, UpdateType,
 };
 pub use signature::stamp_registration;
 pub use tls::TlsTrouble;

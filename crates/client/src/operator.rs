@@ -3,10 +3,10 @@
 
 use reqwest::Method;
 use rollcall_api::{
-    AccessMode, AlertTargetRequest, AlertTargetsResponse, ChecksRequest, ChecksResponse, FinishUpgradeResponse,
-    OrderRequest, OrderResponse, OrdersResponse, ProtectionRequest, ProtectionResponse, QuotaLimits, QuotaResponse,
-    RankWeights, RankingRequest, RankingResponse, RemoveAlertTargetResponse, SetAlertTargetResponse, TenantAccess,
-    TestAlertResponse, TrustInfo, TrustRequest, TrustsResponse,
+    AccessMode, AlertTargetRequest, AlertTargetsResponse, ChecksReport, ChecksRequest, ChecksResponse,
+    FinishUpgradeResponse, OrderRequest, OrderResponse, OrdersResponse, ProtectionRequest, ProtectionResponse,
+    QuotaLimits, QuotaResponse, RankWeights, RankingRequest, RankingResponse, RemoveAlertTargetResponse,
+    SetAlertTargetResponse, TenantAccess, TestAlertResponse, TrustInfo, TrustRequest, TrustsResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -161,6 +161,22 @@ impl Client {
     /// # Errors
     /// 400 for an interval outside the limits.
     pub async fn set_checks(&self, checks: Option<ChecksRequest>) -> Result<ChecksResponse, Error> {
+        self.set(&CHECKS, checks).await
+    }
+
+    /// As [`checks`](Self::checks), and says how many instances the setting takes out.
+    ///
+    /// # Errors
+    /// 503 while no leader is known.
+    pub async fn checks_report(&self) -> Result<ChecksReport, Error> {
+        self.send(&Request::new(Method::GET, &CHECKS, Repeat::Safe)).await
+    }
+
+    /// As [`set_checks`](Self::set_checks), and says how many instances the setting takes out.
+    ///
+    /// # Errors
+    /// 400 for an interval outside the limits.
+    pub async fn set_checks_with_report(&self, checks: Option<ChecksRequest>) -> Result<ChecksReport, Error> {
         self.set(&CHECKS, checks).await
     }
 

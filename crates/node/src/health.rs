@@ -1,9 +1,10 @@
 //! Named checks, and the orders that clients give for their own instances and machines.
 
 use rollcall_registry::checks::{SOURCE_CHECK, cut_output};
+use rollcall_registry::query::LIMIT_MAX;
 use rollcall_registry::{
-    CheckState, ClientOrder, Command, FeatureLevel, HealthChange, InstanceId, NewCheck, OrderKind, Outcome, Refusal,
-    Revision, SettingChange, SignatureMode, Subject,
+    Check, CheckState, ClientOrder, Command, FeatureLevel, Filter, HealthChange, InstanceId, NewCheck, OrderKind,
+    Outcome, Refusal, Revision, SettingChange, SignatureMode, Subject,
 };
 use rollcall_replica::SubmitError;
 
@@ -16,7 +17,16 @@ use crate::write::into_refusal;
 /// From this level on, all nodes know named checks, machines and the authors of orders.
 const NAMED_CHECKS_LEVEL: FeatureLevel = FeatureLevel(7);
 
+/// From this level on, all nodes can run a check that is relative to the URL of its instance.
+const RELATIVE_CHECKS_LEVEL: FeatureLevel = FeatureLevel(8);
+
 impl Node {
+    /// Fails until an upgrade from 0.3 is finished.
+    pub fn require_relative_checks(&self, by: &Caller) -> Result<(), Error> {
+        let (needed, cluster) = (RELATIVE_CHECKS_LEVEL, self.running(by).replica.feature_level());
+        if cluster < needed { Err(Error::WriteFailed(SubmitError::FeatureLevel { needed, cluster })) } else { Ok(()) }
+    }
+
     /// False until an upgrade from 0.2 is finished.
     pub fn has_named_checks(&self, by: &Caller) -> bool {
         self.running(by).replica.feature_level() >= NAMED_CHECKS_LEVEL
@@ -35,6 +45,26 @@ impl Node {
         match command.defined_checks().iter().any(is_other) && self.is_at_check_rules(by) {
             true => Err(forbidden(format!("the id `{SOURCE_CHECK}` is reserved: give the check another one"))),
             false => Ok(()),
+        }
+    }
+
+    /// How many of the instances that the caller sees get no traffic while the nodes run no checks.
+    pub fn count_in_need_of_checks(&self, by: &Caller) -> u64 {
+        let needs_nodes = |check: &Check| check.definition.spec().is_some() && check.id() != SOURCE_CHECK;
+        let (mut count, mut after) = (0, None);
+        // In pages, so that writes need not wait.
+        loop {
+            let search = by.search(Filter::default()).page(after, LIMIT_MAX);
+            let page = self
+                .read(by, |view| view.page(&search, None))
+                .expect("only an earlier revision can be forgotten")
+                .page;
+            count +=
+                page.found.iter().filter(|it| it.instance.rare.health().all_checks().any(needs_nodes)).count() as u64;
+            after = page.next;
+            if after.is_none() {
+                return count;
+            }
         }
     }
 

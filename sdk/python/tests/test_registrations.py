@@ -71,6 +71,23 @@ def test_change_replaces_only_the_given_fields(cluster: Cluster) -> None:
         assert me.wait(timeout=0.01) == "held"
 
 
+def test_checks_come_back_with_the_registration(real: Cluster) -> None:
+    client, node = real.client(), real.endpoints[0]
+    with client.register("web", node, checks=[{"path": "/livez"}, {"id": "bad", "path": "/missing"}], ttl=3) as me:
+
+        def is_checked() -> bool:
+            checks = [check for found in client.find(status="error") for check in found.raw["checks"]]
+            return {check["id"]: check["state"] for check in checks} == {"health": "passing", "bad": "critical"}
+
+        until("the checks have results", is_checked)
+        lease = client.get(me.id).lease_id
+        real.client().deregister(me.id)
+        until("it registers again", lambda: any(found.lease_id != lease for found in client.find(status="error")))
+        until("the checks have results again", is_checked)
+        me.change(checks=None)
+        assert client.get(me.id).status == "active"
+
+
 def test_refused_change_leaves_the_registration_as_it_was(cluster: Cluster) -> None:
     client = cluster.client()
     with client.register("web", URL, tags=["a"]) as me:

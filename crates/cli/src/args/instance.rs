@@ -10,7 +10,8 @@ use super::SignKey;
 
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("address").conflicts_with_all([
-    "url", "kind", "capabilities", "health_check", "status", "if_absent", "if_revision", "keep_alive", "command",
+    "url", "kind", "capabilities", "checks", "health_check", "status", "if_absent", "if_revision", "keep_alive",
+    "command",
 ])))]
 pub(crate) struct Register {
     /// Registration as JSON; `-` reads standard input. Flags override the file
@@ -79,7 +80,12 @@ pub(crate) struct RegistrationFields {
     /// How long an expired instance stays registered as `offline`, in milliseconds
     #[arg(long, value_name = "MS")]
     pub(crate) reap_after_ms: Option<u64>,
-    /// Ask the nodes to check the instance, for example by `{"path": "/health"}`; `{}` uses the defaults
+    /// Offer the instance only while this check by the nodes passes, for example `--check /health`. CHECK is a path below
+    /// the instance's URL, a URL such as tcp://HOST:PORT, or JSON such as `{"path": "/health", "interval_ms": 2000}`.
+    /// Repeat it for several checks
+    #[arg(long = "check", value_name = "CHECK", value_parser = parse_check)]
+    pub(crate) checks: Vec<serde_json::Value>,
+    /// A check that can replace heartbeats, by `{"renews": true}`. Otherwise use --check
     #[arg(long, value_name = "JSON", value_parser = parse_object)]
     pub(crate) health_check: Option<serde_json::Map<String, serde_json::Value>>,
     /// Status that the instance reports: active, degraded, maintenance, error or offline [default: active; without other
@@ -118,6 +124,16 @@ pub(super) fn parse_item(text: &str) -> Result<String, &'static str> {
     let item = text.trim();
     // Clap has split the text at every comma. Filters accept `\,`, but here it would register two wrong values.
     if item.ends_with('\\') { Err("a value with a comma must come from FILE") } else { Ok(item.to_owned()) }
+}
+
+fn parse_check(text: &str) -> Result<serde_json::Value, String> {
+    if text.trim_start().starts_with(['{', '[']) {
+        return parse_object(text).map(Into::into);
+    }
+    if !text.starts_with('/') && !text.contains("://") {
+        return Err("expected a path such as /health, a URL such as tcp://HOST:PORT, or a JSON object".to_owned());
+    }
+    Ok(serde_json::json!(rollcall_api::NamedCheckRequest::from(text)))
 }
 
 fn parse_pair(text: &str) -> Result<(String, serde_json::Value), String> {

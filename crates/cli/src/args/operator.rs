@@ -127,7 +127,7 @@ pub(crate) enum Checks {
     Show,
     /// Set which of the tenant's instances the nodes check
     Set {
-        /// none, asked (instances whose registration asks for it) or all (instances whose URL can be checked)
+        /// none (instances with named checks become `error`), asked (instances whose registration asks for it) or all (instances whose URL can be checked)
         scope: CheckScope,
         /// Interval of the checks, in milliseconds, for instances that do not set their own
         #[arg(long, value_name = "MS")]

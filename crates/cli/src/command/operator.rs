@@ -188,20 +188,21 @@ async fn quota(global: &Global, args: Quota) -> Result<(), Failure> {
 pub(super) async fn checks(global: &Global, args: Checks) -> Result<(), Failure> {
     let client = client(global)?;
     let checks = match args {
-        Checks::Show => attempt("show which instances are checked", client.checks().await)?,
+        Checks::Show => attempt("show which instances are checked", client.checks_report().await)?,
         Checks::Set { scope, interval_ms } => {
             let wanted = ChecksRequest { scope, interval_ms };
-            attempt("set which instances are checked", client.set_checks(Some(wanted)).await)?
+            attempt("set which instances are checked", client.set_checks_with_report(Some(wanted)).await)?
         }
-        Checks::Reset => attempt("reset which instances are checked", client.set_checks(None).await)?,
+        Checks::Reset => attempt("reset which instances are checked", client.set_checks_with_report(None).await)?,
     };
-    output::show(global.output, &checks, |ChecksResponse { scope, interval_ms, default, enabled }| {
+    output::show(global.output, &checks, |report| {
+        let ChecksResponse { scope, interval_ms, default, enabled } = &report.setting;
         let checked = match scope {
             CheckScope::Nobody => "no instance",
             CheckScope::Asked => "instances whose registration asks for it",
             CheckScope::All => "all instances whose URL can be checked",
         };
-        let pairs = [
+        let mut pairs = vec![
             ("checked", checked.to_owned()),
             (
                 "every",
@@ -212,6 +213,13 @@ pub(super) async fn checks(global: &Global, args: Checks) -> Result<(), Failure>
             ("chosen by", if *default { "nobody: the default" } else { "an operator" }.to_owned()),
             ("this node", if *enabled { "checks its share" } else { "checks nothing: checks = off" }.to_owned()),
         ];
+        pairs.extend(report.taken_out.map(|count| {
+            let instances = if count == 1 { "instance" } else { "instances" };
+            (
+                "taken out",
+                format!("{count} {instances} with named checks: `error` until checks run again, but not removed"),
+            )
+        }));
         output::fields(&pairs)
     })
 }

@@ -196,6 +196,9 @@ fn document(file: Option<&Path>, fields: RegistrationFields) -> Result<Value, Fa
     for (key, value) in texts.chain(numbers).chain(lists) {
         document.insert(key.to_owned(), value);
     }
+    if !fields.checks.is_empty() {
+        document.insert("checks".to_owned(), fields.checks.into());
+    }
     if let Some(health_check) = fields.health_check {
         document.insert("health_check".to_owned(), Value::Object(health_check));
     }

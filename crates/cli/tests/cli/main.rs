@@ -4,6 +4,7 @@ mod about;
 mod audit;
 mod backups;
 mod bindings;
+mod checks;
 mod client_config;
 mod cluster;
 mod cluster_init;

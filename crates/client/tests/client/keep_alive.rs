@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use rollcall_client::api::Status;
-use rollcall_client::{Client, KeepAliveError};
+use rollcall_client::{Client, KeepAliveError, RegisterRequest, Registration};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
@@ -329,4 +329,16 @@ async fn overdue_heartbeat_carries_the_report() {
     let seen = stub.until(|seen| seen.len() > 1).await;
     assert_eq!(seen[1].body["metadata"], json!({"load": 0.7}));
     running.abort();
+}
+
+#[tokio::test]
+async fn registration_after_a_lost_lease_has_the_checks() {
+    let stub = node(|_| Reaction::Answer(404, problem(404, "lease_not_found", None))).await;
+    let request = RegisterRequest { name: "web".into(), url: "http://a".into(), ..RegisterRequest::default() };
+    let registration = Registration::from(request).with_check("/health").with_check("tcp://a:1");
+    let presence = client(&stub).keep_alive(&registration).await.expect("registered");
+    presence.run(async { drop(stub.until(|seen| count(seen, REGISTER) >= 2).await) }).await.expect("deregistered");
+    for request in stub.seen().iter().filter(|request| request.line == REGISTER) {
+        assert_eq!(request.body["checks"], json!([{"path": "/health"}, {"url": "tcp://a:1"}]));
+    }
 }

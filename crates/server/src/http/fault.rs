@@ -24,6 +24,14 @@ pub(crate) fn object<T>(body: Value, take: impl FnOnce(&mut Fields<'_>) -> Optio
     taken.filter(|_| faults.is_empty()).ok_or(faults)
 }
 
+impl FromIterator<Fault> for Faults {
+    fn from_iter<I: IntoIterator<Item = Fault>>(all: I) -> Self {
+        let mut faults = Self::default();
+        all.into_iter().for_each(|fault| faults.push(fault.field, fault.message));
+        faults
+    }
+}
+
 impl Faults {
     pub(crate) fn push(&mut self, field: impl Into<String>, message: impl Into<String>) {
         if self.named.len() == FAULTS_MAX {

@@ -31,7 +31,14 @@ pub(crate) fn describe_later_members(components: &mut Components) {
         .description(Some(
             "The actions that the token allows. Default: all of its role; for an operator, not `backup`.",
         ));
+    let checks = ArrayBuilder::new().items(Ref::from_schema_name("NamedCheckRequest")).description(Some(
+        "At most 32 checks by the nodes. The instance is `error` until each has passed, and while one fails. They replace \
+         its named checks; without this member, those stay. With a signature, they can have no headers and no password.",
+    ));
+    let taken_out = text("With `none`: how many instances get no traffic, because their named checks do not run.");
     let members = [
+        ("RegisterRequest", "checks", Schema::Array(checks.build())),
+        ("ChecksResponse", "taken_out", Schema::Object(taken_out.schema_type(Type::Integer).build())),
         ("MemberInfo", "name", Schema::Object(text("Its `node_name`, or a name from its address.").build())),
         ("MemberInfo", "last_error", Schema::AllOf(last_error.build())),
         ("CreateTokenRequest", "verbs", Schema::Array(verbs.build())),

@@ -22,6 +22,7 @@ mod url;
 use std::collections::{BTreeMap, BTreeSet};
 
 use rollcall_api::{Auth, Capability, CapabilityDetail, Endpoint, RegisterRequest, Visibility};
+use rollcall_check::NamedCheck;
 use rollcall_registry::ids::{NAME_BYTES_MAX, NameError, check_name};
 use rollcall_registry::visibility::ALLOWED_REQUESTERS;
 use rollcall_registry::{InstanceId, ServiceName};
@@ -107,6 +108,18 @@ pub(crate) fn parse(mut body: Value, limits: RegistrationLimits) -> Result<Regis
         fields.sort();
         request
     })
+}
+
+/// As [`parse`], with the member `checks`. It is no part of the stored document, because it can have secrets.
+pub(crate) fn parse_with_checks(
+    mut body: Value,
+    limits: RegistrationLimits,
+) -> Result<(RegisterRequest, Option<Vec<NamedCheck>>), Faults> {
+    let checks = body.as_object_mut().and_then(|body| body.shift_remove("checks")).filter(|checks| !checks.is_null());
+    match (parse(body, limits), checks.map(NamedCheck::parse_all).transpose()) {
+        (request, Ok(checks)) => Ok((request?, checks)),
+        (request, Err(more)) => Err(request.err().unwrap_or_default().into_vec().into_iter().chain(more).collect()),
+    }
 }
 
 /// Many clients send members in a different order each time. Sorted, equal content gives equal text. The order of the

@@ -22,7 +22,9 @@ impl Renderer {
     ) -> Vec<u8> {
         let (view, moment) = node.read(by, |view| (view.get_by_lease(registered.lease), view.moment()));
         let is_same = |view: &InstanceView| {
-            view.instance.lease == registered.lease && view.instance.revision == registered.revision
+            // A first result can arrive at once. Without its checks, the instance would look healthy (P16).
+            let is_checked = view.instance.revision > registered.revision && !view.instance.rare.checks().is_empty();
+            view.instance.lease == registered.lease && (view.instance.revision == registered.revision || is_checked)
         };
         let view = view.filter(is_same);
         let view = view.unwrap_or_else(|| registered_view(by.tenant().clone(), registration, registered, status));

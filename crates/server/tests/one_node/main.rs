@@ -62,6 +62,7 @@ mod proxy;
 mod quotas;
 mod ranking;
 mod refusals;
+mod registered_checks;
 mod relevance;
 mod reserved_name;
 mod rights;

@@ -8,7 +8,7 @@ use crate::checks::{get_service, node, tls_acceptor};
 use crate::node::{Node, answer, reserve_address};
 
 /// A test that waits for the second check at this interval fails.
-const HOUR_MS: u32 = 3_600_000;
+pub(crate) const HOUR_MS: u32 = 3_600_000;
 
 async fn node_with_instance() -> Node {
     let node = node().await;
@@ -23,7 +23,7 @@ async fn add(node: &Node, id: &str, interval_ms: u32, mut check: Value) {
 }
 
 /// Returns the status of the instance.
-async fn until_state(node: &Node, id: &str, state: &str, output: &str) -> Value {
+pub(crate) async fn until_state(node: &Node, id: &str, state: &str, output: &str) -> Value {
     node.until(&format!("the check {id} is {state}: {output}"), async || {
         get_service(node, "a").await["checks"].as_array().into_iter().flatten().any(|check| {
             check["id"] == id && check["state"] == state && check["output"].as_str().unwrap_or("").contains(output)

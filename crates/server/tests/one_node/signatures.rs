@@ -13,7 +13,7 @@ fn vector() -> Value {
     serde_json::from_str(include_str!("../../../signature/tests/vector.json")).expect("the vector is JSON")
 }
 
-fn signed(mut body: Value, key: &SigningKey) -> Value {
+pub(crate) fn signed(mut body: Value, key: &SigningKey) -> Value {
     statement::sign_registration(body.as_object_mut().expect("an object"), key).expect("a canonical text");
     body
 }

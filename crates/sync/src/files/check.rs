@@ -4,7 +4,7 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
-use rollcall_check::{LocalProbe, LocalProber};
+use rollcall_check::{INTERVAL_MS_MIN, LocalProbe, LocalProber, TIMEOUT_MS_MIN};
 use rollcall_client::api::Status;
 use rollcall_registry::Verdict;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -55,18 +55,31 @@ pub(super) enum Test {
     Script(Vec<String>),
 }
 
+impl From<LocalProbe> for Routine {
+    fn from(probe: LocalProbe) -> Self {
+        let plan = probe.plan();
+        Self {
+            interval: Duration::from_millis(plan.interval_ms.max(INTERVAL_MS_MIN).into()),
+            timeout: Duration::from_millis(plan.timeout_ms.max(TIMEOUT_MS_MIN).into()),
+            passes: plan.needed.passes,
+            failures: plan.needed.failures,
+            test: Test::Probe(probe),
+        }
+    }
+}
+
 impl Routine {
-    /// Returns the result and its cause.
-    pub(super) async fn run(&self, prober: &LocalProber) -> (Verdict, String) {
+    /// Returns the result and its cause. None if this run says nothing about the service.
+    pub(super) async fn run(&self, prober: &LocalProber) -> Option<(Verdict, String)> {
         let result = match &self.test {
-            Test::Probe(probe) => Ok(prober.run(probe, self.timeout).await),
+            Test::Probe(probe) => Ok(prober.run(probe, self.timeout).await?),
             Test::Udp(address) => send_datagram(address, self.timeout).await.map_err(|error| error.to_string()),
             Test::Script(args) => match timeout(self.timeout, run_script(args)).await {
                 Ok(result) => result.map_err(|error| format!("cannot run {}: {error}", args[0])),
                 Err(_) => Err(format!("the script did not end within {:?}", self.timeout)),
             },
         };
-        result.unwrap_or_else(|reason| (Verdict::Error, reason))
+        Some(result.unwrap_or_else(|reason| (Verdict::Error, reason)))
     }
 }
 

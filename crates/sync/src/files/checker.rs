@@ -58,8 +58,9 @@ impl Checker {
 async fn repeat(routine: Routine, prober: Arc<LocalProber>, outcome: watch::Sender<Outcome>, news: Arc<Notify>) {
     let mut verdict = LocalVerdict::new(routine.passes, routine.failures);
     loop {
-        let (result, cause) = routine.run(&prober).await;
-        if let Some(new) = verdict.add(result) {
+        if let Some((result, cause)) = routine.run(&prober).await
+            && let Some(new) = verdict.add(result)
+        {
             let status = match new {
                 Verdict::Healthy => Status::Active,
                 Verdict::Degraded => Status::Degraded,

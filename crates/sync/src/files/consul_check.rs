@@ -96,6 +96,7 @@ fn probe(object: Object<'_>, key: &str) -> Result<LocalProbe, Fault> {
     let mut probe = Probe {
         service: service.to_owned(),
         follows_redirects: !object.flag("disable_redirects")?,
+        follows_to_other_ports: true,
         tls_skip_verify: object.flag("tls_skip_verify")?,
         tls_server_name: object.parse("tls_server_name", |name| check_server_name(name).map(|()| name.to_owned()))?,
         ..Probe::new(&url, &mut headers).map_err(|error| object.fault(key, error))?

@@ -70,6 +70,13 @@ fn broken_file_is_named_with_line_and_cause() {
         ("a.json", "{\"service\": {\"name\": \"a\",\n\n\"port\": 70000}}", 3, "`port` is `70000`"),
         ("a.json", "[{\"name\": \"a\", \"url\": \"http://a\",\n\"weight\": \"x\"}]", 2, "`weight`"),
         ("a.json", "{\"name\": \"a\"}", 1, "`url`"),
+        (
+            "a.json",
+            "{\"name\": \"a\", \"url\": \"http://a\",\n\"checks\": [{\"path\": \"h\"}]}",
+            2,
+            "`checks[0].path` must",
+        ),
+        ("a.hcl", "name = \"a\"\nurl = \"redis://a:1\"\nchecks = [{ path = \"/h\" }]", 3, "give the check a url"),
         ("a.json", &"[".repeat(5_000), 1, "recursion"),
         ("a.hcl", &deep, 1, "too deeply"),
         ("a.hcl", "\nservice {\nname = \"a\"\n", 2, "no `}`"),
@@ -127,4 +134,26 @@ fn p16_check_that_cannot_run_keeps_its_services_from_traffic() {
     let expected = [(Status::Active, false), (Status::Error, true), (Status::Active, true), failed, failed, failed];
     assert_eq!(statuses(&[&file]), expected);
     assert_eq!(statuses(&[&file, &machine]), [failed; 6]);
+}
+
+#[test]
+fn native_checks_have_their_documented_targets() {
+    for (member, check, expected) in [
+        ("checks", json!([{"path": "/h"}]), "http 443 tls=true /base/h 1/1"),
+        ("checks", json!({"db": {"url": "tcp://a:1", "failures_needed": 2}}), "tcp 1 tls=false  1/2"),
+        ("health_check", json!({}), "tcp 443 tls=false  2/3"),
+        ("health_check", json!({"path": "h"}), "http 443 tls=true /base/h 2/3"),
+        ("health_check", json!({"type": "grpc"}), "grpc 443 tls=true  2/3"),
+        ("health_check", json!({"url": "http://b/h"}), "http 80 tls=false /h 1/1"),
+    ] {
+        let file = parse("a.json", &json!({"name": "a", "url": "https://a/base", member: check}).to_string());
+        let [routine] = Health::new(&[&file], false).routines()[..] else { panic!("one check in {check}") };
+        let check::Routine { test: check::Test::Probe(probe), passes, failures, .. } = routine else {
+            panic!("{check}")
+        };
+        let rollcall_check::plan::Plan { check_type, target, endpoint, rigor, .. } = probe.plan();
+        let path = endpoint.as_deref().unwrap_or_default();
+        assert_eq!(format!("{check_type} {} tls={} {path} {passes}/{failures}", target.port, target.tls), expected);
+        assert_eq!((routine.interval.as_secs(), rigor.failure()), (10, rollcall_registry::Verdict::Error));
+    }
 }

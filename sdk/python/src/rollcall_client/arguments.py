@@ -36,6 +36,8 @@ class Fields(TypedDict, total=False):
     """How long the lease lasts after a heartbeat, in seconds."""
     reap_after: float | None
     """How long the instance stays as `offline` after its lease has expired, in seconds."""
+    checks: Sequence[Mapping[str, Any]] | None
+    """Checks by the nodes, such as `[{"path": "/health"}]`. The instance is `error` unless all of them pass."""
     health_check: Mapping[str, Any] | None
     status: Status | None
     signature: str | None

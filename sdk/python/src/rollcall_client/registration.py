@@ -58,6 +58,9 @@ class _Base:
         self._check_open()
         if "id" in fields:
             raise TypeError("change() cannot change the id: register another instance")
+        if "checks" in fields and fields["checks"] is None:
+            # Without the member, the nodes would keep the checks.
+            fields["checks"] = []
         return arguments.copy(arguments.registration("change", fields))
 
     def _check_open(self) -> None:

@@ -27,7 +27,7 @@ class Node:
         self._command = [
             os.environ["ROLLCALL_BIN"],
             *("serve", "--listen", f"127.0.0.1:{self.port}", "--peer-listen", f"127.0.0.1:{self.peer_port}"),
-            *("--data-dir", str(directory / "data"), *flags),
+            *("--data-dir", str(directory / "data"), "--check-allow", "127.0.0.1", *flags),
         ]
         self._process: subprocess.Popen[bytes] | None = None
 

@@ -1,28 +1,24 @@
-//! Adds and removes the named checks of an instance. They are no part of its registration, which every reader sees,
-//! because they can have secrets.
+//! Adds and removes the named checks of an instance. They are no part of its stored registration, which every reader
+//! sees, because they can have secrets.
 
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use rollcall_api::{CheckType, NamedCheckRequest, Problem, segment};
-use rollcall_node::checks::{
-    INTERVAL_MS_MAX, INTERVAL_MS_MIN, Probe, ProbeHeaders, THRESHOLD_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN,
-    check_server_name,
-};
-use rollcall_node::{Error, Node};
+use rollcall_api::{Fault, NamedCheckRequest, Problem, segment};
+use rollcall_check::NamedCheck;
+use rollcall_node::{Error, NewRegistration, Node};
 use rollcall_registry::checks::CHECK_ID_BYTES_MAX;
 use rollcall_registry::ids::check_name;
 use rollcall_registry::{
-    CheckDefinition, CheckSecret, CheckSource, CheckState, HealthChange, InstanceId, NewCheck, Refusal, Revision,
-    Subject,
+    CheckDefinition, CheckSecret, CheckSource, CheckState, HealthChange, InstanceId, NewCheck, Refusal, Registered,
+    RegisteredChecks, Revision, Subject,
 };
-use serde_json::Value;
 
-use super::params;
-use crate::http::{
-    Failure, Faults, Fields, Path, PathParam, RequestCaller, WriteRefusals, object, parse_body, set_revision_header,
-};
-use crate::registration::name_rule;
+use super::{params, services};
+use crate::http::{Failure, Faults, Path, PathParam, RequestCaller, WriteRefusals, parse_body, set_revision_header};
+
+const SECRET_IN_SIGNED: &str =
+    "cannot have headers or a password in a signed registration, because every reader can get the signed document";
 
 /// Add or replace a named check of an instance
 ///
@@ -48,21 +44,63 @@ pub(super) async fn put(
 ) -> Result<Response, Failure> {
     params::none(request.uri())?;
     let check = check_id(&check)?;
+    let parse = |body| NamedCheck::parse(check, body).map_err(Faults::from_iter);
     let parsed = parse_body(request, by.deadline(), parse).await?;
-    let (probe, headers) = parsed.ok_or_else(|| Failure::fault("url", "is required"))?;
-    if let Some(obstacle) = node.probe_obstacle(&probe, &headers) {
-        return Err(Failure::fault("url", format!("cannot be checked: {obstacle}")));
+    let check = parsed.ok_or_else(|| Failure::fault("url", "is required, or path"))?;
+    let mut url = String::new();
+    if check.probe.is_relative() {
+        // The client may just have registered at another node.
+        node.wait_for_latest(&by).await?;
+        node.require_relative_checks(&by)?;
+        let found = node.read(&by, |view| view.get(&id)).ok_or_else(|| services::not_found(&id))?;
+        url.push_str(found.instance.registration().url);
     }
+    may_run(&node, &check, &url).map_err(|fault| Failure::from_faults(Faults::from_iter([fault])))?;
+    let change = HealthChange::PutCheck(Box::new(to_registry(&check)));
+    Ok(done(node.change_health(&by, Subject::Instance(id), change).await?))
+}
+
+/// Registers an instance. If it comes with `checks`, they replace its earlier ones.
+pub(super) async fn register(
+    node: &Node,
+    by: &RequestCaller,
+    new: NewRegistration,
+    checks: Option<Vec<NamedCheck>>,
+) -> Result<Registered, Failure> {
+    let Some(checks) = checks else { return Ok(node.register(by, new).await?) };
+    node.require_relative_checks(by)?;
+    let (url, is_signed) = (new.registration.view().url, new.key.is_some());
+    let fault = |check: &NamedCheck| {
+        if is_signed && !check.headers.is_empty() {
+            return Some(check.fault(SECRET_IN_SIGNED));
+        }
+        // An SDK gives up if it cannot register again. So while checks are off, the instance waits for them as `error`.
+        if node.checks_enabled() { may_run(node, check, url).err() } else { check.probe_at(url).err() }
+    };
+    let faults: Faults = checks.iter().filter_map(fault).collect();
+    if !faults.is_empty() {
+        return Err(Failure::from_faults(faults));
+    }
+    let checks = checks.iter().map(to_registry).collect();
+    let checks = RegisteredChecks { checks, replace: true, ..RegisteredChecks::default() };
+    Ok(node.register_with_checks(by, new, checks).await?)
+}
+
+fn may_run(node: &Node, check: &NamedCheck, instance_url: &str) -> Result<(), Fault> {
+    let obstacle = node.probe_obstacle(&check.probe_at(instance_url)?, &check.headers);
+    obstacle.map_or(Ok(()), |obstacle| Err(check.fault(format!("cannot be checked: {obstacle}"))))
+}
+
+fn to_registry(NamedCheck { id, probe, headers, .. }: &NamedCheck) -> NewCheck {
     let definition = CheckDefinition {
-        id: check.into(),
-        name: check.into(),
+        id: id.as_str().into(),
+        name: id.as_str().into(),
         notes: "".into(),
         source: CheckSource::Nodes { spec: probe.to_json().into() },
         remove_after_ms: None,
     };
     let secret = headers.to_text().map(CheckSecret::new);
-    let new = NewCheck { definition, secret, first: CheckState::Unchecked, output: "".into() };
-    Ok(done(node.change_health(&by, Subject::Instance(id), HealthChange::PutCheck(Box::new(new))).await?))
+    NewCheck { definition, secret, first: CheckState::Unchecked, output: "".into() }
 }
 
 /// Remove a named check of an instance
@@ -105,59 +143,4 @@ fn done(revision: Revision) -> Response {
     let mut response = StatusCode::NO_CONTENT.into_response();
     set_revision_header(&mut response, revision);
     response
-}
-
-fn parse(body: Value) -> Result<(Probe, ProbeHeaders), Faults> {
-    object(body, |fields| {
-        let mut headers = headers(fields);
-        let mut probe = None;
-        fields.required("url", |url| Probe::new(url, &mut headers).map(|made| probe = Some(made)));
-        let (method, follows_redirects) = (fields.word("method"), fields.boolean("follows_redirects"));
-        let service = fields.checked("service", name_rule);
-        let tls_skip_verify = fields.boolean("tls_skip_verify");
-        let tls_server_name = fields.checked("tls_server_name", check_server_name);
-        let interval_ms = fields.number("interval_ms", INTERVAL_MS_MIN, INTERVAL_MS_MAX);
-        let timeout_ms = fields.number("timeout_ms", TIMEOUT_MS_MIN, TIMEOUT_MS_MAX);
-        let passes_needed = fields.number("passes_needed", 1, THRESHOLD_MAX);
-        let failures_needed = fields.number("failures_needed", 1, THRESHOLD_MAX);
-        let probe = probe?;
-        for (member, is_given, needed) in [
-            ("method", method.is_some(), CheckType::Http),
-            ("headers", !headers.is_empty(), CheckType::Http),
-            ("follows_redirects", follows_redirects.is_some(), CheckType::Http),
-            ("service", service.is_some(), CheckType::Grpc),
-        ] {
-            if is_given && probe.check_type() != needed {
-                fields.fault(
-                    member,
-                    format!("is only for {needed} checks, and this check uses {}", probe.check_type()),
-                );
-            }
-        }
-        let probe = Probe {
-            method: method.unwrap_or(probe.method),
-            service: service.unwrap_or_default(),
-            follows_redirects: follows_redirects.unwrap_or(probe.follows_redirects),
-            tls_skip_verify: tls_skip_verify.unwrap_or(probe.tls_skip_verify),
-            tls_server_name,
-            interval_ms: interval_ms.unwrap_or(probe.interval_ms),
-            timeout_ms: timeout_ms.unwrap_or(probe.timeout_ms),
-            passes_needed: passes_needed.unwrap_or(probe.passes_needed),
-            failures_needed: failures_needed.unwrap_or(probe.failures_needed),
-            ..probe
-        };
-        Some((probe, headers))
-    })
-}
-
-fn headers(fields: &mut Fields<'_>) -> ProbeHeaders {
-    let mut headers = ProbeHeaders::default();
-    let added = fields.object("headers").unwrap_or_default().iter().try_for_each(|(name, value)| {
-        let value = value.as_str().ok_or_else(|| "must have a string for each name".to_owned())?;
-        headers.add(name, value).map_err(|error| error.to_string())
-    });
-    if let Err(message) = added {
-        fields.fault("headers", message);
-    }
-    headers
 }

@@ -13,7 +13,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::signing::{self, SignedContent};
-use super::{Native, params, parse, refresh_peers, translate};
+use super::{Native, named_checks, params, parse, refresh_peers, translate};
 use crate::http::{
     Failure, PathParam, ReadRefusals, RequestCaller, WriteRefusals, body_missing, condition, json, json_text,
     parse_body, parse_body_up_to, set_entity_tag, set_revision_header, with_read_headers,
@@ -55,11 +55,11 @@ pub(super) async fn register(
     let are_checked = node.signature_mode(&by) != SignatureMode::Off;
     let parse = |body: Value| {
         let signed = if are_checked { SignedContent::read(&body) } else { None };
-        registration::parse(body, native.limits).map(|request| (request, signed))
+        registration::parse_with_checks(body, native.limits).map(|request| (request, signed))
     };
     let parsed = parse_body_up_to(request, native.limits.bytes_max, by.deadline(), parse).await;
     let parsed = parsed.map_err(|failure| failure.with_context("Registration validation failed"))?;
-    let (mut request, signed) = parsed.ok_or_else(body_missing)?;
+    let ((mut request, checks), signed) = parsed.ok_or_else(body_missing)?;
     let signed = signed.map(|content| content.verify(&mut request)).transpose()?;
     if by.is_authenticated() {
         // The default is that the whole tenant finds the instance, as it does if clients have no identity.
@@ -78,7 +78,7 @@ pub(super) async fn register(
         key,
         status: status.map(RegisteredStatus::Now),
     };
-    let registered = node.register(&by, new).await?;
+    let registered = named_checks::register(node, &by, new, checks).await?;
 
     let text = native.renderer.registered(node, &by, registration, registered, status);
     Ok(registered_response(text, registered))

@@ -4,12 +4,13 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use reqwest::Url;
 use rollcall_api::{Problem, RegisterRequest, RegisterResponse, Visibility};
+use rollcall_check::NamedCheck;
 use rollcall_node::NewRegistration;
 use rollcall_registry::RegisteredStatus;
 use serde_json::{Map, Value};
 
 use super::services::new_id;
-use super::{Native, params, translate};
+use super::{Native, named_checks, params, translate};
 use crate::http::{Failure, Faults, RequestCaller, WriteRefusals, body_missing, object, parse_body_up_to};
 use crate::registration::agent::pack_card;
 use crate::registration::described::Description;
@@ -38,7 +39,7 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 
 enum Body {
     Address(Box<ByAddress>),
-    Described(Box<RegisterRequest>, Description),
+    Described(Box<RegisterRequest>, Option<Vec<NamedCheck>>, Description),
 }
 
 /// Register an MCP server or an A2A agent by its address
@@ -79,10 +80,10 @@ pub(super) async fn register(
     let request =
         match parse_body_up_to(request, BODY_BYTES_MAX, by.deadline(), parse).await?.ok_or_else(body_missing)? {
             Body::Address(request) => request,
-            Body::Described(mut request, description) => {
+            Body::Described(mut request, checks, description) => {
                 // As for a registration without tools, which this one often replaces.
                 request.visibility = request.visibility.or(by.is_authenticated().then_some(visibility));
-                return register_described(&native, &by, *request, &description).await;
+                return register_described(&native, &by, *request, checks, &description).await;
             }
         };
     if let Some(obstacle) = node.check_obstacle(&source::health_check(), request.url.as_str()) {
@@ -96,6 +97,7 @@ async fn register_described(
     Native { node, limits, renderer, .. }: &Native,
     by: &RequestCaller,
     request: RegisterRequest,
+    checks: Option<Vec<NamedCheck>>,
     description: &Description,
 ) -> Result<Response, Failure> {
     if request.signature.is_some() || request.public_key.is_some() {
@@ -106,7 +108,7 @@ async fn register_described(
     description.add_to(&mut registration, *limits)?;
     let registration = pack_card(&registration)?;
     let new = NewRegistration { status: status.map(RegisteredStatus::Now), ..registration.clone().into() };
-    let registered = node.register(by, new).await?;
+    let registered = named_checks::register(node, by, new, checks).await?;
     Ok(registered_response(renderer.registered(node, by, registration, registered, status), registered))
 }
 
@@ -118,7 +120,8 @@ fn parse_described(body: Value, limits: RegistrationLimits) -> Result<Body, Faul
         }
         Some((request, Description::take(fields)?))
     })?;
-    Ok(Body::Described(Box::new(registration::parse(request, limits)?), description))
+    let (request, checks) = registration::parse_with_checks(request, limits)?;
+    Ok(Body::Described(Box::new(request), checks, description))
 }
 
 fn parse(body: Value, visibility: Visibility, limits: RegistrationLimits) -> Result<ByAddress, Faults> {

@@ -69,7 +69,7 @@ class Instance:
         }
         return {
             **defaults,
-            **self.document,
+            **{name: value for name, value in self.document.items() if name != "checks"},
             "tags": list(dict.fromkeys(self.document.get("tags", []))),
             "metadata": {**self.document.get("metadata", {}), **self.reported},
             "tenant": self.tenant,

@@ -1,6 +1,6 @@
 //! The tenant setting that says which instances the nodes check.
 
-use rollcall_api::{CheckScope, ChecksRequest, ChecksResponse};
+use rollcall_api::{CheckScope, ChecksReport, ChecksRequest, ChecksResponse};
 use rollcall_node::Node;
 use rollcall_node::checks::{INTERVAL_MS_MAX, INTERVAL_MS_MIN};
 use rollcall_registry::{SettingChange, TenantChecks};
@@ -10,14 +10,15 @@ use super::setting::Setting;
 use crate::http::{Faults, RequestCaller, object};
 use crate::protocols::native::translate;
 
-pub(crate) static CHECKS: Setting<ChecksRequest, ChecksResponse> = Setting {
+pub(crate) static CHECKS: Setting<ChecksRequest, ChecksReport> = Setting {
     path: "/api/checks",
     get: ("getChecks", "Show which of the tenant's instances are checked"),
     put: (
         "setChecks",
         "Set which of the tenant's instances are checked\n\n\
          `asked` (default): instances that ask for checks. `all`: all instances with a URL that can be checked. `none`: \
-         no instances. The cluster forgets the results of instances that are no longer checked.",
+         no instances. The cluster forgets the results of instances that are no longer checked. Those with named checks \
+         become `error` and stay registered; `taken_out` counts them.",
     ),
     delete: ("resetChecks", "Check only the tenant's instances that ask for it"),
     shows: "The setting",
@@ -41,14 +42,15 @@ fn parse(body: Value) -> Result<ChecksRequest, Faults> {
     })
 }
 
-fn answer(node: &Node, by: &RequestCaller) -> ChecksResponse {
+fn answer(node: &Node, by: &RequestCaller) -> ChecksReport {
     let own = node.read(by, |view| view.checks());
-    ChecksResponse {
+    let setting = ChecksResponse {
         scope: own.map_or(CheckScope::Asked, |own| translate::check_scope_out(own.scope)),
         interval_ms: own.and_then(|own| own.interval_ms),
         default: own.is_none(),
         enabled: node.checks_enabled(),
-    }
+    };
+    ChecksReport::new(setting, (setting.scope == CheckScope::Nobody).then(|| node.count_in_need_of_checks(by)))
 }
 
 #[cfg(test)]

@@ -1,0 +1,34 @@
+//! `rollcall register --check` and `rollcall checks`, with a node that checks itself.
+
+use std::process::Stdio;
+
+use crate::support::{Running, reserve_address, rollcall, run, wait_until};
+
+#[test]
+fn registered_checks_run_until_an_operator_takes_their_instances_out() {
+    let (directory, (address, _reserved)) = (tempfile::tempdir().expect("a directory"), reserve_address());
+    let mut serve = rollcall(&["serve", "--bootstrap", "--listen", &address, "--peer-listen", "127.0.0.1:0"]);
+    serve.args(["--check-allow", "127.0.0.1", "--data-dir"]).arg(directory.path().join("data"));
+    let _node = Running(serve.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the program starts"));
+    let ask = |line: &str| run(rollcall(&["--endpoint", &address]).args(line.split(' ')));
+    wait_until("the node answers", || ask("checks show").0 == Some(0));
+
+    let register = format!("register --name web --url http://{address} --ttl-ms 600000");
+    for checks in [
+        format!("--id good --check /livez --check tcp://{address}"),
+        r#"--id bad --check {"path":"/missing"} --check /livez"#.to_owned(),
+    ] {
+        let (code, _, err) = ask(&format!("{register} {checks}"));
+        assert_eq!(code, Some(0), "{err}");
+    }
+    wait_until("one passes", || ask("discover --status active").1.contains("good"));
+    wait_until("the other fails", || ask("get bad").1.contains("HTTP code 404"));
+    let (code, _, err) = ask(&format!("{register} --check health"));
+    assert!(code == Some(2) && err.contains("such as /health"), "{err}");
+
+    for line in ["checks set none", "checks show"] {
+        let (_, out, err) = ask(line);
+        assert!(out.contains("taken out") && out.contains("2 instances"), "{out}{err}");
+    }
+    assert!(!ask("checks reset").1.contains("taken out"));
+}
