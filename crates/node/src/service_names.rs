@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rollcall_registry::{Change, Epoch, Filter, HostKind, Instance, Revision, Status, TenantId, Viewer};
 use rollcall_replica::Consistency;
-use tokio::sync::{Mutex as AsyncMutex, watch};
+use tokio::sync::{Mutex as AsyncMutex, MutexGuard, watch};
 use tokio::time::Instant;
 
 use crate::cache::{BoundedCache, Weight};
@@ -19,7 +19,7 @@ use crate::caller::Caller;
 use crate::error::Error;
 use crate::history::{HistoryCursor, Progress, READ_CHANGES_MAX};
 use crate::node::Node;
-use crate::readers::{assert_measured, pause};
+use crate::readers::{assert_measured, behind_others, pause};
 use crate::view::View;
 
 /// The shortest time between two updates for waiting callers. A tenant may have thousands of changes in a second.
@@ -194,7 +194,7 @@ impl Node {
     /// and updates it by what has changed since the last call.
     pub async fn service_names(&self, by: &Caller) -> Arc<ServiceNames> {
         let shared = self.service_lists().get(&by.tenant, &by.viewer);
-        self.update_list(by, &shared).await
+        self.update_list(by, &shared, behind_others(shared.list.lock()).await).await
     }
 
     /// Waits until an instance is registered or removed after `after`, at most until `until`. Returns whether one was.
@@ -204,7 +204,7 @@ impl Node {
         let connection = self.open_watch_connection(by)?;
         self.wait_for_unless_draining(&by.clone().with_deadline(until), Consistency::default()).await?;
         let shared = self.service_lists().get(&by.tenant, &by.viewer);
-        self.update_list(by, &shared).await;
+        self.update_list(by, &shared, behind_others(shared.list.lock()).await).await;
         let mut newest = shared.newest.subscribe();
         let begun_in = newest.borrow().0;
         let changed = async {
@@ -228,7 +228,8 @@ impl Node {
         // Subscribes before the first update, so that it misses no entry.
         let mut applied = self.running(by).replica.registry().subscribe();
         loop {
-            self.update_list(by, shared).await;
+            // The caller waits anyway, so this is no reason to refuse it.
+            self.update_list(by, shared, shared.list.lock().await).await;
             tokio::time::sleep(UPDATE_INTERVAL).await;
             // This fails only without a sender, and the replica has it.
             let _ = applied.changed().await;
@@ -236,10 +237,14 @@ impl Node {
     }
 
     /// Returns the names after all changes that this node had applied at the call. Safe to cancel.
-    async fn update_list(&self, by: &Caller, shared: &SharedList) -> Arc<ServiceNames> {
+    async fn update_list(
+        &self,
+        by: &Caller,
+        shared: &SharedList,
+        mut cached: MutexGuard<'_, Option<List>>,
+    ) -> Arc<ServiceNames> {
         assert_measured();
         let needed = self.read(by, |view| view.revision());
-        let mut cached = shared.list.lock().await;
         loop {
             match cached.as_mut().map(|list| (self.read(by, |view| list.read_changes(view)), list.cursor)) {
                 Some((Progress::More, cursor)) if cursor.revision < needed => pause().await,

@@ -36,7 +36,7 @@ use rollcall_registry::{Change, Filter, Instance, InstanceView, Revision, Sort, 
 use crate::caller::Caller;
 use crate::history::{HistoryCursor, Progress, READ_CHANGES_MAX};
 use crate::node::Node;
-use crate::readers::pause;
+use crate::readers::{behind_others, pause};
 use crate::service_names::ServiceNames;
 use crate::view::Search;
 pub(crate) use cache::AnswerCache;
@@ -189,7 +189,7 @@ impl Node {
         present: Unchanged,
         make: impl FnOnce(HistoryCursor) -> F,
     ) -> (Encoded, Revision) {
-        let turn = match shared.next(unchanged, present).await {
+        let turn = match behind_others(shared.next(unchanged, present)).await {
             Next::Ready(encoded, revision) => {
                 self.counters().answers.shared.inc();
                 return (encoded, revision);

@@ -12,7 +12,7 @@ use crate::cache::Weight;
 use crate::caller::Caller;
 use crate::history::{HistoryCursor, Progress, READ_CHANGES_MAX};
 use crate::node::Node;
-use crate::readers::{assert_measured, pause};
+use crate::readers::{assert_measured, behind_others, pause};
 use crate::view::Search;
 
 /// How many instances all tallies have together. Each takes some 60 bytes.
@@ -107,7 +107,7 @@ impl Node {
         assert_measured();
         let (search, registry) = (by.search(filter), self.running(by).replica.registry());
         let (shared, needed) = (self.answers().tally(&Question::of(&search), key), registry.read(State::revision));
-        let mut cached = shared.tally.lock().await;
+        let mut cached = behind_others(shared.tally.lock()).await;
         while let Some(tally) = cached.as_mut() {
             let progress = registry.read(|state| tally.read_changes(state, &search, classify));
             shared.weight.set(tally.counts.classes.len());

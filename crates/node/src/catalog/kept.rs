@@ -12,7 +12,7 @@ use crate::cache::BoundedCache;
 use crate::caller::Caller;
 use crate::history::{HistoryCursor, Progress};
 use crate::node::Node;
-use crate::readers::{Share, WorkKind, pause};
+use crate::readers::{Share, WorkKind, behind_others, pause};
 
 /// Each index looks at every change. Their memory needs no limit, because each has only the instances of its tenant.
 const INDEXES_MAX: usize = 256;
@@ -42,7 +42,7 @@ impl Node {
         source: &CatalogSource,
     ) -> (OwnedMutexGuard<Option<Index>>, Revision) {
         let shared = self.catalogs().0.get_or_insert((by.tenant.clone(), source.name), |_| AsyncMutex::default());
-        let mut index = shared.lock_owned().await;
+        let mut index = behind_others(shared.lock_owned()).await;
         if let Some(index) = &mut *index {
             index.used_at = Instant::now();
         }

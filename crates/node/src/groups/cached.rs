@@ -13,7 +13,7 @@ use super::minutes::{ChangeMinutes, count_minutes};
 use crate::cache::{BoundedCache, Weight};
 use crate::history::{HistoryCursor, Progress, READ_CHANGES_MAX};
 use crate::read::{FIRST_PAGE_MAX, Reader};
-use crate::readers::{assert_measured, pause};
+use crate::readers::{assert_measured, behind_others, pause};
 use crate::view::Search;
 
 /// How many instances to read under one lock. That takes less than a millisecond. In tests it is less than they have,
@@ -118,7 +118,7 @@ impl CachedServices {
     /// The counts at the present revision.
     pub(super) async fn current(&self, reader: &impl Reader) -> CountedServices {
         let needed = reader.read(State::revision);
-        let mut cached = self.cached.lock().await;
+        let mut cached = behind_others(self.cached.lock()).await;
         let current = self.update(&mut cached, reader, needed).await.current.clone();
         self.limit(&mut cached);
         current
@@ -127,7 +127,7 @@ impl CachedServices {
     /// The changes of the last hour, and the revision up to which they are counted.
     pub(super) async fn minutes(&self, reader: &impl Reader) -> (ChangeMinutes, Revision) {
         let needed = reader.read(State::revision);
-        let mut cached = self.cached.lock().await;
+        let mut cached = behind_others(self.cached.lock()).await;
         let counted = self.update(&mut cached, reader, needed).await;
         let revision = counted.current.revision;
         let minutes = match &counted.minutes {
@@ -174,7 +174,7 @@ impl CachedServices {
 
     /// The counts at an earlier revision, if the node still has them.
     pub(super) async fn at(&self, epoch: Epoch, revision: Revision) -> Option<CountedServices> {
-        let cached = self.cached.lock().await;
+        let cached = behind_others(self.cached.lock()).await;
         let cached = cached.as_ref().filter(|cached| cached.epoch == epoch)?;
         let mut all = cached.earlier.iter().chain([&cached.current]);
         all.find(|counted| counted.revision == revision).cloned()
@@ -204,7 +204,7 @@ impl CachedServices {
 
     /// Keeps counts for the next page of a caller. They share all parts that do not change.
     pub(super) async fn keep(&self, epoch: Epoch, counted: CountedServices) {
-        let mut cached = self.cached.lock().await;
+        let mut cached = behind_others(self.cached.lock()).await;
         let Some(cached) = cached.as_mut().filter(|cached| cached.epoch == epoch) else { return };
         if cached.earlier.iter().any(|earlier| earlier.revision == counted.revision) {
             return;

@@ -9,8 +9,8 @@
 //!   for each client. While many tasks wait, as when one change wakes thousands of queries, less counts as expensive.
 //!
 //! The readers' threads are at most half of the cores. Tenants share their time equally, and so do the kinds of work
-//! within a tenant. A read that waits too long or costs too much is refused. Work ends with its step when its client
-//! has left.
+//! within a tenant. A read that costs too much is refused. So is one that waits too long, for a thread or
+//! [`behind_others`]. Work ends with its step when its client has left.
 //!
 //! Read in this order: `step`, `fair`, `pool`.
 
@@ -34,10 +34,10 @@ use crate::caller::{Caller, TENANT_DEFAULT};
 use crate::error::Error;
 use crate::node::Node;
 pub(crate) use pool::Pool;
-use pool::{Length, Ticket, Visit};
+use pool::{Length, PATIENCE_MIN, Ticket, Visit};
 pub use step::pause;
 use step::{CHEAP_STEP, Place, Work, thread_time};
-pub(crate) use step::{assert_measured, step_aside};
+pub(crate) use step::{assert_measured, behind_others, step_aside};
 
 /// After an expensive step in place, its kind stays away so many times as long.
 const ABSENCE_FACTOR: u32 = 50;
@@ -90,6 +90,13 @@ impl Urgency {
     pub fn read_within(timeout: Duration) -> Self {
         Self::Read { patience: timeout / 2 }
     }
+
+    fn after(self, waited: Duration) -> Self {
+        match self {
+            Self::Read { patience } => Self::Read { patience: patience.saturating_sub(waited) },
+            Self::Stream | Self::Urgent => self,
+        }
+    }
 }
 
 /// The share of the readers' threads from which work is paid: that of a tenant, or that of all callers who lack a
@@ -134,6 +141,20 @@ impl Node {
     }
 }
 
+/// Runs long work that cannot pause on the readers' threads, at the cost of a tenant.
+pub(crate) async fn compute<T: Send + 'static>(
+    pool: &Arc<Pool>,
+    kind: &WorkKind,
+    tenant: &TenantId,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let work = Box::pin(async move {
+        step_aside().await;
+        work()
+    });
+    run(pool, kind, Urgency::Stream, || Share(Some(tenant.clone())), work).await.expect("only reads are refused")
+}
+
 async fn run<T: Send + 'static>(
     pool: &Arc<Pool>,
     kind: &WorkKind,
@@ -143,9 +164,12 @@ async fn run<T: Send + 'static>(
 ) -> Result<T, Error> {
     let (mut work, mut ticket) = (Work::new(work), Ticket::default());
     let is_reader = urgency != Urgency::Urgent;
+    // Since then, only other readers have held the work up. So the wait of a long poll uses up no patience.
+    let mut ready_at = Instant::now();
     loop {
         let polled = if work.has_paused || is_reader && kind.is_expensive() {
             let length = if work.has_paused { Length::Long } else { Length::Unknown };
+            let urgency = if work.behind_since.is_some() { urgency.after(ready_at.elapsed()) } else { urgency };
             let visit = Visit { length, share: share(), kind: std::ptr::from_ref(kind).addr(), urgency };
             // Boxed, because most work never gets here, and idle streams should be small.
             let (returned, polled) = Box::pin(pool.visit(visit, &mut ticket, work)).await?;
@@ -164,7 +188,15 @@ async fn run<T: Send + 'static>(
             Poll::Pending if work.has_paused => {}
             Poll::Pending => {
                 ticket.has_waited = true;
-                work.woken().await;
+                if let (Urgency::Read { patience }, Some(since)) = (urgency, work.behind_since) {
+                    let until = (ready_at + patience).max(since + PATIENCE_MIN);
+                    // Boxed for the same reason.
+                    let woken = Box::pin(tokio::time::timeout_at(until.into(), work.woken())).await;
+                    woken.map_err(|_| pool.refuse("reads that wait for the same list"))?;
+                } else {
+                    work.woken().await;
+                    ready_at = Instant::now();
+                }
             }
         }
     }

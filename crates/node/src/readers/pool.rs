@@ -20,7 +20,7 @@ use crate::metrics::ReaderMetrics;
 const SHARE_WAITING_MAX: usize = 3_072;
 
 /// Even an idle thread needs a moment to wake up.
-const PATIENCE_MIN: Duration = Duration::from_millis(500);
+pub(super) const PATIENCE_MIN: Duration = Duration::from_millis(500);
 
 /// The CPU time of one read. The longest list takes a fraction of it, and most clients wait no longer.
 const READ_TIME_MAX: Duration = Duration::from_secs(10);
@@ -262,7 +262,7 @@ impl Pool {
         matches!(urgency, Urgency::Read { .. }) && used > self.read_time_max
     }
 
-    fn refuse(&self, what: &'static str) -> Error {
+    pub(super) fn refuse(&self, what: &'static str) -> Error {
         self.metrics.refused.inc();
         Error::Overloaded(what)
     }

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
@@ -29,6 +30,7 @@ struct Step {
     place: Place,
     ends_at: Instant,
     has_paused: bool,
+    behind_since: Option<Instant>,
 }
 
 thread_local! {
@@ -69,6 +71,33 @@ async fn end_step_if(is_due: fn(&Step) -> bool) {
     .await;
 }
 
+/// Waits for what another reader holds or makes. That counts as a wait for a turn: a read is refused if it takes too
+/// long, and other work goes on waiting.
+pub(crate) async fn behind_others<T>(wait: impl Future<Output = T>) -> T {
+    let (mut wait, mut behind) = (pin!(wait), None);
+    poll_fn(|context| {
+        let polled = wait.as_mut().poll(context);
+        if polled.is_pending() {
+            set_behind_since(Some(behind.get_or_insert_with(|| Behind(Instant::now())).0));
+        }
+        polled
+    })
+    .await
+}
+
+/// Work may give up a wait, and begin a long poll in the same step.
+struct Behind(Instant);
+
+impl Drop for Behind {
+    fn drop(&mut self) {
+        set_behind_since(None);
+    }
+}
+
+fn set_behind_since(behind_since: Option<Instant>) {
+    STEP.set(STEP.get().map(|step| Step { behind_since, ..step }));
+}
+
 /// Scans call this. So the first test of a protocol fails if it scans from a task of its own.
 pub(crate) fn assert_measured() {
     debug_assert!(cfg!(test) || STEP.get().is_some(), "a scan must run within `Node::run`");
@@ -98,19 +127,22 @@ pub(super) struct Work<T> {
     signal: Arc<Signal>,
     /// The last step ended because it was long.
     pub(super) has_paused: bool,
+    /// Set if the last step ended in [`behind_others`].
+    pub(super) behind_since: Option<Instant>,
 }
 
 impl<T> Work<T> {
     pub(super) fn new(future: BoxFuture<'static, T>) -> Self {
-        Self { future, signal: Arc::default(), has_paused: false }
+        Self { future, signal: Arc::default(), has_paused: false, behind_since: None }
     }
 
     pub(super) fn step(&mut self, place: Place) -> Poll<T> {
         let ends_at = Instant::now() + if place == Place::Clients { CHEAP_STEP } else { TURN };
-        let _outer = OuterStep(STEP.replace(Some(Step { place, ends_at, has_paused: false })));
+        let _outer = OuterStep(STEP.replace(Some(Step { place, ends_at, has_paused: false, behind_since: None })));
         self.signal.is_woken.store(false, Ordering::SeqCst);
         let polled = self.future.as_mut().poll(&mut Context::from_waker(&Waker::from(self.signal.clone())));
         self.has_paused = STEP.get().is_some_and(|step| step.has_paused);
+        self.behind_since = STEP.get().and_then(|step| step.behind_since);
         polled
     }
 

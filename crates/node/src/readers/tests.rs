@@ -112,6 +112,27 @@ async fn work_that_waits_or_panics_takes_no_thread() {
     assert_eq!(waiting.await.unwrap(), Ok(7));
 }
 
+#[tokio::test(start_paused = true)]
+async fn p15_only_a_read_behind_another_is_refused() {
+    let ((pool, metrics), lock) = (pool(), Arc::new(tokio::sync::Mutex::new(())));
+    let _held = lock.lock().await;
+    let wait = || behind_others(lock.clone().lock_owned()).map(drop).boxed();
+    let end = async |urgency, work| {
+        let kind = WorkKind::new();
+        tokio::time::timeout(Duration::from_secs(700), run(&pool, &kind, urgency, tenant("a"), work)).await.ok()
+    };
+    assert!(matches!(end(READ, wait()).await, Some(Err(Error::Overloaded(_)))));
+    let given_up = wait();
+    let long_poll = async move {
+        assert!(given_up.now_or_never().is_none());
+        std::future::pending().await
+    };
+    for (urgency, work) in [(Urgency::Stream, wait()), (Urgency::Urgent, wait()), (READ, long_poll.boxed())] {
+        assert!(end(urgency, work).await.is_none(), "{urgency:?}");
+    }
+    assert_eq!(metrics.refused.get(), 1);
+}
+
 /// The cost of each step in milliseconds, for a queue that never ends.
 impl Queue for u64 {
     fn waiting(&self) -> usize {
