@@ -4,7 +4,7 @@ use http::{Method, StatusCode};
 use serde_json::Value;
 use url::Url;
 
-use crate::{Http, ReadError, collect, request};
+use crate::{Http, ReadError, collect, parse, request};
 
 /// The second one is that of A2A before 0.3.
 const CARD_PATHS: [&str; 2] = ["/.well-known/agent-card.json", "/.well-known/agent.json"];
@@ -53,7 +53,7 @@ pub async fn read_card(http: &dyn Http, url: &Url, bytes_max: usize) -> Result<F
         }
         tried.push(place.clone());
         let error = match get(http, &place, bytes_max).await {
-            Ok(text) => match endpoints(&text) {
+            Ok((urls, text)) => match urls {
                 // The host's card may be that of another agent.
                 Some(urls) if n >= own_count && !urls.iter().any(|url| has_path(url, own_path)) => continue,
                 Some(_) => return Ok(FoundCard { url: place, text }),
@@ -71,11 +71,14 @@ pub async fn read_card(http: &dyn Http, url: &Url, bytes_max: usize) -> Result<F
     Err(NoCard { cause, tried })
 }
 
-async fn get(http: &dyn Http, url: &Url, bytes_max: usize) -> Result<Vec<u8>, ReadError> {
+/// The [`endpoints`] of a document, and its text.
+async fn get(http: &dyn Http, url: &Url, bytes_max: usize) -> Result<(Option<Vec<String>>, Vec<u8>), ReadError> {
     let request = request(Method::GET, url, "application/json")?;
     let response = http.send(request).await.map_err(ReadError::Connection)?;
     match response.status() {
-        StatusCode::OK => collect(response.into_body(), bytes_max).await,
+        StatusCode::OK => {
+            parse(http, collect(response.into_body(), bytes_max).await?, |text| (endpoints(&text), text)).await
+        }
         status => Err(ReadError::Status(status.as_u16())),
     }
 }

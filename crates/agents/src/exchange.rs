@@ -13,7 +13,7 @@ use futures_util::stream::BoxStream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, Method, Request, Response};
 use parking_lot::Mutex;
-use rmcp::model::{ClientJsonRpcMessage, JsonRpcMessage, ServerJsonRpcMessage};
+use rmcp::model::{ClientJsonRpcMessage, ClientRequest, JsonRpcMessage};
 use rmcp::transport::streamable_http_client::{
     SseError, StreamableHttpClient, StreamableHttpError, StreamableHttpPostResponse,
 };
@@ -21,7 +21,8 @@ use sse_stream::{Sse, SseStream};
 use tokio_util::sync::CancellationToken;
 use url::Url;
 
-use crate::{Body, Http, ReadError, Transport, collect, request};
+use crate::message::{Parsed, parse_response};
+use crate::{Body, Http, ReadError, Transport, collect, parse, request};
 
 /// All answers of one session. A hundred tools with schemas and icons take a tenth of this.
 const BYTES_MAX: usize = 2 << 20;
@@ -42,6 +43,8 @@ pub(crate) struct Exchange {
     /// With [`Transport::Sse`], all responses come here.
     events: Option<Arc<tokio::sync::Mutex<Events>>>,
     bytes: Arc<AtomicUsize>,
+    /// Those of the last response. The client gets it without them.
+    tools: Arc<Mutex<Vec<String>>>,
     first_error: Arc<Mutex<Option<ReadError>>>,
     /// Ends the requests that rmcp's task still makes after the caller has given up.
     ended: CancellationToken,
@@ -54,8 +57,8 @@ impl Exchange {
         transport: Transport,
         ended: CancellationToken,
     ) -> Result<Self, ReadError> {
-        let (bytes, first_error) = Default::default();
-        let exchange = Self { http, url: url.clone(), events: None, bytes, first_error, ended };
+        let (bytes, tools, first_error) = Default::default();
+        let exchange = Self { http, url: url.clone(), events: None, bytes, tools, first_error, ended };
         if transport == Transport::StreamableHttp {
             return Ok(exchange);
         }
@@ -71,6 +74,10 @@ impl Exchange {
             true => ReadError::TooLarge,
             false => self.first_error.lock().take().unwrap_or(ReadError::Unusable),
         }
+    }
+
+    pub(crate) fn take_tools(&self) -> Vec<String> {
+        std::mem::take(&mut self.tools.lock())
     }
 
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Body>, ReadError> {
@@ -106,19 +113,33 @@ impl Exchange {
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         *request.body_mut() = serde_json::to_vec(&message).expect("a message has no failing serializer").into();
         let response = self.send(request).await?;
-        if !matches!(message, JsonRpcMessage::Request(_)) {
-            return Ok(StreamableHttpPostResponse::Accepted);
-        }
+        let JsonRpcMessage::Request(asked) = message else { return Ok(StreamableHttpPostResponse::Accepted) };
+        let has_tools = matches!(asked.request, ClientRequest::ListToolsRequest(_));
         let [session, media_type] =
             [SESSION, "content-type"].map(|name| Some(response.headers().get(name)?.to_str().ok()?.to_owned()));
         let answer = if let Some(events) = &self.events {
-            next_response(&mut *events.lock().await).await?
+            self.next_response(&mut *events.lock().await, has_tools).await?
         } else if media_type.is_some_and(|text| text.to_ascii_lowercase().starts_with(EVENT_STREAM)) {
-            next_response(&mut events_of(response)).await?
+            self.next_response(&mut events_of(response), has_tools).await?
         } else {
-            parse_response(&collect(response.into_body(), BYTES_MAX).await?).ok_or(ReadError::NoAnswer)?
+            self.parse(collect(response.into_body(), BYTES_MAX).await?, has_tools)
+                .await?
+                .ok_or(ReadError::NoAnswer)?
         };
-        Ok(StreamableHttpPostResponse::Json(answer, session))
+        *self.tools.lock() = answer.tools;
+        Ok(StreamableHttpPostResponse::Json(answer.message, session))
+    }
+
+    async fn next_response(&self, events: &mut Events, has_tools: bool) -> Result<Parsed, ReadError> {
+        loop {
+            if let Some(response) = self.parse(next_data(events, "message").await?.into(), has_tools).await? {
+                return Ok(response);
+            }
+        }
+    }
+
+    async fn parse(&self, text: Vec<u8>, has_tools: bool) -> Result<Option<Parsed>, ReadError> {
+        parse(&*self.http, text, move |text| parse_response(&text, has_tools)).await?
     }
 }
 
@@ -135,19 +156,6 @@ async fn next_data(events: &mut Events, kind: &str) -> Result<String, ReadError>
         }
     }
     Err(ReadError::NoAnswer)
-}
-
-async fn next_response(events: &mut Events) -> Result<ServerJsonRpcMessage, ReadError> {
-    loop {
-        if let Some(response) = parse_response(next_data(events, "message").await?.as_bytes()) {
-            return Ok(response);
-        }
-    }
-}
-
-fn parse_response(text: &[u8]) -> Option<ServerJsonRpcMessage> {
-    let message: ServerJsonRpcMessage = serde_json::from_slice(text).ok()?;
-    matches!(message, JsonRpcMessage::Response(_) | JsonRpcMessage::Error(_)).then_some(message)
 }
 
 impl StreamableHttpClient for Exchange {

@@ -6,11 +6,12 @@
 //! - It calls no tool, and answers no request of the server.
 //! - Errors contain no text from the server.
 //!
-//! Read in this order: `card`, `mcp`, `exchange`.
+//! Read in this order: `card`, `mcp`, `exchange`, `message`.
 
 mod card;
 mod exchange;
 mod mcp;
+mod message;
 
 use std::io;
 
@@ -23,6 +24,7 @@ use url::{Position, Url};
 
 pub use card::{FoundCard, NoCard, agent_address, card_content, read_card};
 pub use mcp::{McpServer, Transport, read_server};
+pub use message::is_huge_tool;
 
 pub type Body = BoxStream<'static, io::Result<Bytes>>;
 
@@ -31,11 +33,17 @@ pub type ConnectionError = Box<dyn std::error::Error + Send + Sync>;
 /// Sends requests to one server. Their URIs have only a path and a query.
 pub trait Http: Send + Sync {
     fn send(&self, request: Request<Bytes>) -> BoxFuture<'_, Result<Response<Body>, ConnectionError>>;
+
+    /// Runs work that parses a text of so many bytes. A caller with urgent tasks moves it to another thread.
+    fn parse(&self, _bytes: usize, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'_, Result<(), ConnectionError>> {
+        work();
+        Box::pin(async { Ok(()) })
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// As [`Http::send`] returned it.
+    /// As [`Http`] returned it.
     #[error(transparent)]
     Connection(ConnectionError),
     #[error("HTTP code {0}")]
@@ -53,6 +61,16 @@ fn request(method: Method, url: &Url, accept: &'static str) -> Result<Request<By
     let request = Request::builder().method(method).uri(&url[Position::BeforePath..Position::AfterQuery]);
     let request = request.header(http::header::ACCEPT, accept).body(Bytes::new());
     request.map_err(|error| ReadError::Connection(error.into()))
+}
+
+async fn parse<T: Send + 'static>(
+    http: &dyn Http,
+    text: Vec<u8>,
+    work: impl FnOnce(Vec<u8>) -> T + Send + 'static,
+) -> Result<T, ReadError> {
+    let (result, parsed) = tokio::sync::oneshot::channel();
+    http.parse(text.len(), Box::new(move || drop(result.send(work(text))))).await.map_err(ReadError::Connection)?;
+    parsed.await.map_err(|error| ReadError::Connection(error.into()))
 }
 
 async fn collect(mut body: Body, bytes_max: usize) -> Result<Vec<u8>, ReadError> {

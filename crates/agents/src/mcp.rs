@@ -124,7 +124,7 @@ async fn list_tools(server: &Peer<RoleClient>, exchange: &Exchange) -> Result<Ve
     for _ in 0..PAGES_MAX {
         let page = server.list_tools(Some(PaginatedRequestParams::default().with_cursor(cursor))).await;
         let page = page.map_err(|_| exchange.cause())?;
-        tools.extend(page.tools.iter().map(|tool| serde_json::to_string(tool).expect("a tool came as JSON")));
+        tools.extend(exchange.take_tools());
         cursor = page.next_cursor.filter(|cursor| !cursor.is_empty());
         if cursor.is_none() {
             return Ok(tools);

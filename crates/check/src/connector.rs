@@ -15,10 +15,13 @@ use rollcall_registry::TenantId;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::dial::{Dialer, ResolvedTarget};
-use crate::finding::{Failure, Fault};
+use crate::finding::{Failure, Fault, Obstacle};
 use crate::plan::{Options, Target, TargetError};
 
 const AGENT: &str = concat!("rollcall/", env!("CARGO_PKG_VERSION"));
+
+/// Limits the headers, and what a connection reads ahead while its caller waits for room.
+const BUFFER_BYTES_MAX: usize = 32 << 10;
 
 /// Why a server was not read. Its text contains nothing from that server, and no address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,6 +45,8 @@ impl RequestError {
     pub const NO_ANSWER: Self = Self(Failure::Fault(Fault::NoAnswer));
     pub const TOO_LARGE: Self = Self(Failure::Fault(Fault::TooLarge));
     pub const UNUSABLE: Self = Self(Failure::Fault(Fault::Unusable));
+    /// It says nothing about the server.
+    pub const BUSY: Self = Self(Failure::Obstacle(Obstacle::Exhausted));
 
     pub fn http_code(code: u16) -> Self {
         Self(Fault::HttpCode(code).into())
@@ -54,6 +59,7 @@ impl fmt::Display for RequestError {
             Failure::Fault(fault @ Fault::HttpCode(300..=399)) => write!(f, "{fault}, and nodes follow no redirect"),
             Failure::Fault(fault @ Fault::HttpCode(401)) => write!(f, "{fault}, and nodes send no credentials"),
             Failure::Fault(fault) => write!(f, "{fault}"),
+            Failure::Obstacle(Obstacle::Exhausted) => f.write_str("too many reads of agents are in progress"),
             Failure::Obstacle(obstacle) => write!(f, "{}", Fault::Blocked(obstacle.verdict())),
         }
     }
@@ -74,7 +80,7 @@ impl Connector {
         mut request: Request<Bytes>,
     ) -> Result<Response<BoxStream<'static, io::Result<Bytes>>>, RequestError> {
         let stream = self.resolved.connect(b"http/1.1").await.map_err(RequestError)?;
-        let handshake = http1::handshake(TokioIo::new(stream)).await;
+        let handshake = http1::Builder::new().max_buf_size(BUFFER_BYTES_MAX).handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = handshake.map_err(|_| RequestError::NO_ANSWER)?;
         let connection = AbortOnDropHandle::new(tokio::spawn(connection));
         request.headers_mut().insert(HOST, self.authority.clone());

@@ -37,7 +37,6 @@ use rollcall_net::log_limit::LogLimiter;
 use rollcall_net::tls;
 use rollcall_registry::{CheckScope, ClusterTime, Command, Outcome, TenantChecks};
 use rollcall_replica::{Replica, SubmitError};
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -45,6 +44,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::metrics::CheckMetrics;
 use crate::node::Node;
 use crate::time::wall;
+pub use fetch::Reading;
 use guard::LeaseWatch;
 use hosts::Hosts;
 use share::Probers;
@@ -90,7 +90,7 @@ struct Shared {
     /// No code reads the registry while it has this lock.
     prober: Mutex<Prober>,
     /// For documents that clients ask the node to fetch.
-    fetches: Semaphore,
+    fetches: fetch::Fetches,
     fetch_log: LogLimiter,
     follower: OnceLock<Follower>,
     metrics: CheckMetrics,
@@ -119,7 +119,7 @@ impl Checker {
             dialer: Dialer::new(&allowed, ca, limits),
             hosts: Hosts::new(),
             probers: RwLock::new(Arc::new([])),
-            fetches: Semaphore::new(files.fetches),
+            fetches: fetch::Fetches::new(files.fetches),
             fetch_log: LogLimiter::default(),
             follower: OnceLock::new(),
             metrics,

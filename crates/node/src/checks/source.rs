@@ -8,6 +8,7 @@
 //! - It writes with the rights of the client that registered the instance.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rollcall_api::CheckType;
@@ -20,19 +21,24 @@ use rollcall_registry::{
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::fetch::Reading;
 use super::{Probe, ProbeHeaders, SUBMIT_TIMEOUT, Shared};
 use crate::audit::{self, AuditRecord};
 use crate::caller::Caller;
 use crate::error::Error;
 use crate::node::Node;
+use crate::readers::Pool;
 use crate::scopes::{AliasReader, NameRule};
+use rollcall_check::RequestError;
 use rollcall_check::attempt::{ms, with_timeout};
 use rollcall_check::cluster::CheckId;
 use rollcall_check::finding::{Failure, Fault, Finding, Obstacle, PartKind};
 use rollcall_check::plan::{self, INTERVAL_MS_MIN, Plan, TIMEOUT_MS_MAX, Target};
-use rollcall_check::{Connector, RequestError};
 
 const INTERVAL_MS_MAX: u32 = 10_000;
+
+/// With all its waits for this node. A read keeps its place in the line for room for half of this.
+const READ_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// One lost answer hides no agent.
 const FAILURES_NEEDED: u32 = 2;
@@ -60,7 +66,7 @@ pub trait SourceReader: Send + Sync {
     /// The registration that the instance should have now, with the same id.
     fn read<'a>(
         &'a self,
-        connector: Connector,
+        reading: Reading,
         source: &'a Source,
         instance: &'a Instance,
     ) -> BoxFuture<'a, Result<PackedRegistration, RequestError>>;
@@ -69,6 +75,7 @@ pub trait SourceReader: Send + Sync {
 /// What a node needs to follow sources.
 pub(super) struct Follower {
     reader: Box<dyn SourceReader>,
+    threads: Arc<Pool>,
     signatures: SignatureMode,
     aliases: AliasReader,
 }
@@ -116,7 +123,12 @@ impl Node {
     /// Must be called once, right after [`Self::start`].
     pub fn follow_sources(&self, reader: Box<dyn SourceReader>) {
         let checker = &self.try_running().expect("the node has started").checker.0;
-        let follower = Follower { reader, signatures: self.config().signatures, aliases: self.config().aliases };
+        let follower = Follower {
+            reader,
+            threads: self.readers().clone(),
+            signatures: self.config().signatures,
+            aliases: self.config().aliases,
+        };
         assert!(checker.follower.set(follower).is_ok(), "a node has one reader of sources");
     }
 
@@ -167,20 +179,25 @@ impl Shared {
         let follower = self.follower.get().ok_or(Obstacle::Exhausted)?;
         // The plan of the job may be that of an earlier registration.
         let plan = spec.probe.plan(ProbeHeaders::default()).map_err(|_| Obstacle::Unresolved)?;
-        let started_at = Instant::now();
-        let read = with_timeout(&plan, async {
-            let connector = self.dialer.connector(&instance.tenant, &plan.target, plan.timeout_ms).await?;
-            follower.reader.read(connector, &spec.source, instance).await.map_err(|error| error.0)
-        });
+        let (tenant, deadline) = (&instance.tenant, Instant::now() + READ_TIME_MAX);
+        let connector = self.dialer.connector(tenant, &plan.target, plan.timeout_ms).await;
+        // It keeps the room for the new registration until that is written.
+        let reading = connector.map(|connector| self.fetches.begin(&follower.threads, tenant, connector, deadline));
+        let read = async {
+            let (reading, timeout) = (reading.clone()?, Duration::from_millis(plan.timeout_ms.into()));
+            let read = follower.reader.read(reading.clone(), &spec.source, instance);
+            reading.costs.limit(timeout, read).await?.map_err(|error| error.0)
+        };
         let read = read.await;
-        let response_ms = read.is_ok().then(|| ms(started_at.elapsed()));
+        let response_ms = reading.as_ref().ok().filter(|_| read.is_ok()).map(|it| ms(it.costs.server_time()));
         let speaks_for_instance = spec.source.was_read && is_same_server(&plan.target, instance.registration().url);
         let failed = |result, fault| (if speaks_for_instance { result } else { Verdict::Healthy }, Err(fault));
         let (result, outcome) = match read {
             Ok(new) if new == instance.registration && spec.source.was_read => (Verdict::Healthy, Ok(())),
             Ok(new) => match self.replace(instance, new, spec, &plan, follower).await {
                 Ok(()) => (Verdict::Healthy, Ok(())),
-                Err(fault) => (Verdict::Degraded, Err(fault)),
+                Err(Failure::Fault(fault)) => (Verdict::Degraded, Err(fault)),
+                Err(Failure::Obstacle(obstacle)) => return Err(obstacle),
             },
             Err(Failure::Obstacle(Obstacle::Exhausted)) => return Err(Obstacle::Exhausted),
             Err(Failure::Obstacle(obstacle)) => failed(Verdict::Error, Fault::Blocked(obstacle.verdict())),
@@ -203,14 +220,19 @@ impl Shared {
         mut spec: Spec,
         plan: &Plan,
         follower: &Follower,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), Failure> {
         let (tenant, url) = (&instance.tenant, new.view().url);
         if !is_same_server(&plan.target, url) {
             // A registration renews the lease, and a card at another server does not show that its agent runs (P16).
             let target = tcp_target(url).ok_or(Fault::NewUrlUnreachable)?;
-            let connect =
-                async { self.dialer.connector(tenant, &target, plan.timeout_ms).await?.resolved.connect(b"").await };
-            with_timeout(plan, connect).await.map_err(|_| Fault::NewUrlUnreachable)?;
+            let connect = async {
+                let connector = self.dialer.connector(tenant, &target, plan.timeout_ms).await?;
+                with_timeout(plan, connector.resolved.connect(b"")).await
+            };
+            connect.await.map_err(|failure| match failure {
+                Failure::Obstacle(Obstacle::Exhausted) => failure,
+                _ => Fault::NewUrlUnreachable.into(),
+            })?;
         }
         let mode = follower.signatures;
         let signing = (mode != SignatureMode::Accepted).then_some(Signing { mode, key: None });

@@ -12,7 +12,7 @@ use reqwest::Url;
 use rollcall_agents::{self as agents, Body, ConnectionError, Http, McpServer, NoCard, ReadError, Transport};
 use rollcall_api::{CheckType, HealthCheck};
 use rollcall_net::log_limit::LogLimiter;
-use rollcall_node::checks::{self, Connector, FetchError, RequestError, Source, SourceReader};
+use rollcall_node::checks::{self, FetchError, Reading, RequestError, Source, SourceReader};
 use rollcall_node::{Caller, Error, Node};
 use rollcall_registry::{
     Instance, KeySource, Metadata, PackedRegistration, Refusal, Registered, Registration, ServiceName,
@@ -37,6 +37,9 @@ const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A recipe shares the 8 KiB of a check with its URL and the registrant's scopes.
 const RECIPE_BYTES_MAX: usize = 2_048;
+
+/// What a node has too many of if a fetch gets no room.
+const FETCHES: &str = "reads of agents in progress";
 
 /// For log lines that clients cause.
 static LOG_LIMITER: LazyLock<LogLimiter> = LazyLock::new(LogLimiter::default);
@@ -130,14 +133,21 @@ impl ByAddress {
             let (registration, url) = self.fetch_card(node, by, limits).await?;
             (registration, url, None)
         } else {
-            let server = fetch_server(node, by, &self.url, None, TIMEOUT).await.map_err(|error| {
+            let (server, reading) = fetch_server(node, by, &self.url, None, TIMEOUT).await.map_err(|error| {
+                if error == FetchError::from(RequestError::BUSY) {
+                    return Failure::overloaded(FETCHES);
+                }
                 let is_elsewhere = [301, 302, 307, 308, 404]
                     .into_iter()
                     .any(|code| error == FetchError::from(RequestError::http_code(code)));
                 let hint = if is_elsewhere { "; give its exact URL, which usually ends with /mcp" } else { "" };
                 Failure::coded_fault("tools_not_read", self.member, format!("leads to no MCP server: {error}{hint}"))
             })?;
-            (tools::registration(&server, &self.url, &self.terms, limits), self.url.clone(), Some(server.tools))
+            (
+                tools::registration(&server, &self.url, &self.terms, limits),
+                self.url.clone(),
+                Some((server.tools, reading)),
+            )
         };
         let mut registration = self.recipe.complete(registration, limits);
         if self.terms.id.is_none() {
@@ -145,8 +155,9 @@ impl ByAddress {
             let known = node.replaceable_with_key(by, &ADDRESS.key(&self.recipe.address_key(&url)));
             registration.id = known.unwrap_or_else(|| id_from(registration.name.as_str(), &registration.url));
         }
-        if let Some(tools) = tools {
-            tools::set_tools(&mut registration, &tools, limits);
+        if let Some((tools, reading)) = tools {
+            let whole = with_tools(&reading, registration, tools, limits).await;
+            registration = whole.map_err(|_| Failure::overloaded(FETCHES))?;
         }
         let (registration, source) = (pack_card(&registration)?, self.recipe.source(url.as_str(), true));
         Ok((registration.clone(), node.register_with_source(by, registration, source).await?))
@@ -173,17 +184,25 @@ impl ByAddress {
         limits: RegistrationLimits,
     ) -> Result<(Registration, Url), Failure> {
         let fault = |what: String| Failure::coded_fault("card_not_fetched", self.member, format!("leads to {what}"));
-        let read =
-            |connector| async move { agents::read_card(&Outbound(connector), &self.url, CARD_BYTES_MAX).await };
-        let found = node.fetch(by, self.url.as_str(), TIMEOUT, read).await;
-        let found =
-            found.map_err(|error| fault(format!("no card: {error}")))?.map_err(|NoCard { cause, tried }| {
-                let tried: Vec<_> = tried.iter().map(Url::as_str).collect();
-                fault(format!("no card: {cause} (tried {})", tried.join(", ")))
-            })?;
-        let card = Card::parse(&found.text, limits);
-        let card = card.map_err(|_| fault("no card: the document is no valid A2A card".to_owned()))?;
-        let registration = card.registration(&self.terms, limits);
+        let read = |reading: Reading| async move {
+            let found = agents::read_card(&Outbound(reading.clone()), &self.url, CARD_BYTES_MAX).await;
+            found.map(|found| (found, reading))
+        };
+        let found = node.fetch(by, self.url.as_str(), TIMEOUT, read).await.map_err(|error| match error {
+            FetchError::Faulty(RequestError::BUSY) => Failure::overloaded(FETCHES),
+            error => fault(format!("no card: {error}")),
+        })?;
+        let (found, reading) = found.map_err(|NoCard { cause, tried }| {
+            let tried: Vec<_> = tried.iter().map(Url::as_str).collect();
+            fault(format!("no card: {cause} (tried {})", tried.join(", ")))
+        })?;
+        let (terms, invalid) = (self.terms.clone(), fault("no card: the document is no valid A2A card".to_owned()));
+        let parsing = reading.parse(found.text.len(), move || {
+            let registration = Card::parse(&found.text, limits).map_err(|_| invalid)?.registration(&terms, limits);
+            // Each skill repeats the card's modes, so this can be far larger than the card.
+            pack_card(&registration).map(|_| registration)
+        });
+        let registration = parsing.await.map_err(|_| Failure::overloaded(FETCHES))??;
         if let Some(reason) = node.check_obstacle(&health_check(), &registration.url) {
             if let Some(untold) = LOG_LIMITER.admit(Instant::now()) {
                 let tenant = by.tenant();
@@ -207,16 +226,16 @@ pub(crate) async fn publish(
 ) -> Result<Option<String>, Failure> {
     let url = Url::parse(&registration.url).map_err(|error| Failure::fault("remotes[0].url", error.to_string()))?;
     let source = |was_read| Recipe::new(Content::Tools).source(url.as_str(), was_read);
-    let cause = match fetch_server(node, by, &url, transport(&registration), PUBLISH_TIMEOUT).await {
-        Ok(server) => {
-            let mut whole = registration.clone();
-            tools::set_tools(&mut whole, &server.tools, limits);
-            match node.register_with_source(by, whole.pack(), source(true)).await {
-                Ok(_) => return Ok(None),
-                Err(Error::Refused(refusal @ Refusal::QuotaExceeded { .. })) => refusal.to_string(),
-                Err(error) => return Err(error.into()),
-            }
-        }
+    let whole = async {
+        let (server, reading) = fetch_server(node, by, &url, transport(&registration), PUBLISH_TIMEOUT).await?;
+        Ok::<_, FetchError>(with_tools(&reading, registration.clone(), server.tools, limits).await?)
+    };
+    let cause = match whole.await {
+        Ok(whole) => match node.register_with_source(by, whole.pack(), source(true)).await {
+            Ok(_) => return Ok(None),
+            Err(Error::Refused(refusal @ Refusal::QuotaExceeded { .. })) => refusal.to_string(),
+            Err(error) => return Err(error.into()),
+        },
         Err(error) => error.to_string(),
     };
     let known = node.read(by, |view| view.get(&registration.id)).map(|view| view.instance);
@@ -236,9 +255,25 @@ async fn fetch_server(
     url: &Url,
     transport: Option<Transport>,
     timeout: Duration,
-) -> Result<McpServer, FetchError> {
-    let read = |connector| agents::read_server(Arc::new(Outbound(connector)), url, transport);
+) -> Result<(McpServer, Reading), FetchError> {
+    let read = |reading: Reading| async move {
+        let server = agents::read_server(Arc::new(Outbound(reading.clone())), url, transport).await;
+        server.map(|server| (server, reading))
+    };
     Ok(node.fetch(by, url.as_str(), timeout, read).await?.map_err(request_error)?)
+}
+
+async fn with_tools(
+    reading: &Reading,
+    mut registration: Registration,
+    tools: Vec<String>,
+    limits: RegistrationLimits,
+) -> Result<Registration, RequestError> {
+    let parsing = reading.parse(tools.iter().map(String::len).sum(), move || {
+        tools::set_tools(&mut registration, &tools, limits);
+        registration
+    });
+    parsing.await
 }
 
 fn transport(registration: &Registration) -> Option<Transport> {
@@ -251,43 +286,54 @@ pub(crate) struct Reader(pub(crate) RegistrationLimits);
 impl SourceReader for Reader {
     fn read<'a>(
         &'a self,
-        connector: Connector,
+        reading: Reading,
         source: &'a Source,
         instance: &'a Instance,
     ) -> BoxFuture<'a, Result<PackedRegistration, RequestError>> {
         Box::pin(async move {
             let (recipe, url) = Recipe::of(source).ok_or(RequestError::UNUSABLE)?;
-            let mut registration = instance.registration().to_registration();
-            let (http, terms, limits) = (Outbound(connector), Terms::of(&registration), self.0);
+            let (http, limits) = (Outbound(reading.clone()), self.0);
+            // A read that hangs must hold no copy of a large registration.
+            let known = || instance.registration().to_registration();
+            let pack = |registration: Registration| pack_card(&registration).map_err(|_| RequestError::TOO_LARGE);
             if recipe.content == Content::Card {
                 let found = agents::read_card(&http, &url, CARD_BYTES_MAX).await;
                 let text = found.map_err(|missing| request_error(missing.cause))?.text;
-                if !a2a_card(instance).is_some_and(|known| is_same_card(known.as_bytes(), &text)) {
+                let (before, unchanged) = (a2a_card(instance).unwrap_or_default(), instance.registration.clone());
+                if before.as_bytes() == text {
+                    return Ok(unchanged);
+                }
+                let (before, terms) = (before.to_owned(), Terms::of(&known()));
+                let parsing = reading.parse(before.len() + text.len(), move || {
+                    if agents::card_content(before.as_bytes()) == agents::card_content(&text) {
+                        return Ok(unchanged);
+                    }
                     let card = Card::parse(&text, limits).map_err(|_| RequestError::UNUSABLE)?;
-                    registration = recipe.complete(card.registration(&terms, limits), limits);
-                }
-            } else {
-                let server = agents::read_server(Arc::new(http), &url, transport(&registration)).await;
-                let server = server.map_err(request_error)?;
-                if recipe.content == Content::Server {
-                    registration = recipe.complete(tools::registration(&server, &url, &terms, limits), limits);
-                }
-                tools::set_tools(&mut registration, &server.tools, limits);
+                    pack(recipe.complete(card.registration(&terms, limits), limits))
+                });
+                return parsing.await?;
             }
-            pack_card(&registration).map_err(|_| RequestError::TOO_LARGE)
+            let transport = transport(&known());
+            let server = agents::read_server(Arc::new(http), &url, transport).await.map_err(request_error)?;
+            let mut registration = known();
+            if recipe.content == Content::Server {
+                let terms = Terms::of(&registration);
+                registration = recipe.complete(tools::registration(&server, &url, &terms, limits), limits);
+            }
+            pack(with_tools(&reading, registration, server.tools, limits).await?)
         })
     }
 }
 
-fn is_same_card(known: &[u8], new: &[u8]) -> bool {
-    known == new || agents::card_content(known) == agents::card_content(new)
-}
-
-struct Outbound(Connector);
+struct Outbound(Reading);
 
 impl Http for Outbound {
     fn send(&self, request: Request<Bytes>) -> BoxFuture<'_, Result<Response<Body>, ConnectionError>> {
         Box::pin(async move { Ok(self.0.send(request).await?) })
+    }
+
+    fn parse(&self, bytes: usize, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'_, Result<(), ConnectionError>> {
+        Box::pin(async move { Ok(self.0.parse(bytes, work).await?) })
     }
 }
 

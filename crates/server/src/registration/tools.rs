@@ -1,10 +1,11 @@
 //! Translates an MCP server and its tools into a registration.
 
 use reqwest::Url;
-use rollcall_agents::McpServer;
+use rollcall_agents::{McpServer, is_huge_tool};
 use rollcall_api::CapabilityDetail;
 use rollcall_registry::registration::Capability;
 use rollcall_registry::{Kind, Metadata, MetadataValue, Registration, ServiceName};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::agent::key;
@@ -71,15 +72,39 @@ fn listable_name(text: &str, limits: RegistrationLimits) -> Option<ServiceName> 
     ServiceName::parse(&name).ok()
 }
 
+/// What [`capability`] reads of a tool, but for its schemas.
+#[derive(Serialize, Deserialize)]
+struct Summary {
+    name: String,
+    title: Option<String>,
+    description: Option<String>,
+    annotations: Option<Annotations>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Annotations {
+    title: Option<String>,
+}
+
+/// Also returns whether the capability has the tool's schemas.
+fn parse_tool(tool: &str) -> Option<(CapabilityDetail, bool)> {
+    let is_huge = is_huge_tool(tool);
+    let tool = match is_huge {
+        true => serde_json::from_str::<Summary>(tool).and_then(serde_json::to_value).ok(),
+        // In a registration, a capability is two levels deep.
+        false => parse_json(tool.as_bytes(), LEVELS_MAX - 2).ok(),
+    };
+    Some((capability(tool?)?, !is_huge))
+}
+
 /// Replaces the capabilities by as many tools as fit, and then adds as many schemas as fit. Labels count the rest.
 pub(super) fn set_tools(registration: &mut Registration, tools: &[String], limits: RegistrationLimits) {
     let own = registration.metadata.pairs().filter(|(name, _)| !key::MCP_LEFT_OUT.contains(name));
     (registration.metadata, registration.capabilities) = (Metadata::new(own), Box::default());
-    // In a registration, a capability is two levels deep.
-    let details = tools.iter().filter_map(|tool| capability(parse_json(tool.as_bytes(), LEVELS_MAX - 2).ok()?));
+    let details = tools.iter().filter_map(|tool| parse_tool(tool));
     let mut forms: Vec<_> = details
-        .map(|mut detail| {
-            let whole = json_text(&detail);
+        .map(|(mut detail, is_whole)| {
+            let whole = is_whole.then(|| json_text(&detail));
             (detail.input_schema, detail.output_schema) = (None, None);
             let short = json_text(&detail);
             (detail.capability_name, short, whole)
@@ -94,9 +119,9 @@ pub(super) fn set_tools(registration: &mut Registration, tools: &[String], limit
     forms.retain(|(name, short, _)| fits(name.len() + short.0.len() + LENGTHS_BYTES));
     let (tools_left_out, mut schemas_left_out) = (tools.len() - forms.len(), 0);
     let capabilities = forms.into_iter().map(|(name, short, whole)| {
-        let has_room = fits(whole.0.len() - short.0.len());
-        schemas_left_out += usize::from(!has_room);
-        Capability { name: name.into(), detail: Some(if has_room { whole } else { short }) }
+        let whole = whole.filter(|whole| fits(whole.0.len() - short.0.len()));
+        schemas_left_out += usize::from(whole.is_none());
+        Capability { name: name.into(), detail: Some(whole.unwrap_or(short)) }
     });
     registration.capabilities = capabilities.collect();
     let counts = [tools_left_out, schemas_left_out].map(|count| count.to_string());

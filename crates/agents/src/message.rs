@@ -1,0 +1,88 @@
+//! Parses the messages of an MCP server. A tree of small JSON values takes 30 to 150 times the memory of its text. So
+//! tools stay text, only one of them is a tree at a time, and no tree is large.
+
+use rmcp::model::{JsonRpcMessage, ServerJsonRpcMessage, Tool};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
+
+use crate::ReadError;
+
+/// Usual schemas with so many are twice as long as a registration can be. The tree takes 10 to 30 MB.
+const TOOL_VALUES_MAX: usize = 100_000;
+
+/// Of a response without its tools, which a session may keep as a tree. Servers introduce themselves with about 50.
+const OTHER_VALUES_MAX: usize = 1_024;
+
+pub(crate) struct Parsed {
+    /// Its list of tools is empty.
+    pub(crate) message: ServerJsonRpcMessage,
+    pub(crate) tools: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Envelope<T> {
+    method: Option<IgnoredAny>,
+    result: Option<T>,
+}
+
+#[derive(Deserialize)]
+struct Page<'t> {
+    #[serde(borrow)]
+    tools: Vec<&'t RawValue>,
+}
+
+/// None if the text is no response.
+pub(crate) fn parse_response(text: &[u8], has_tools: bool) -> Result<Option<Parsed>, ReadError> {
+    let Ok(text) = str::from_utf8(text) else { return Ok(None) };
+    let page = has_tools.then(|| serde_json::from_str::<Envelope<Page<'_>>>(text).ok()?.result).flatten();
+    let tools = page.map(|page| page.tools).unwrap_or_default();
+    let start = |tool: &RawValue| tool.get().as_ptr().addr() - text.as_ptr().addr();
+    let (from, to) = tools.last().map_or((0, 0), |last| (start(tools[0]), start(last) + last.get().len()));
+    let rest = [&text[..from], &text[to..]].concat();
+    if has_more_values(&rest, OTHER_VALUES_MAX) {
+        let is_response = serde_json::from_str::<Envelope<IgnoredAny>>(&rest).is_ok_and(|it| it.method.is_none());
+        return if is_response { Err(ReadError::TooLarge) } else { Ok(None) };
+    }
+    let Ok(message @ (JsonRpcMessage::Response(_) | JsonRpcMessage::Error(_))) = serde_json::from_str(&rest) else {
+        return Ok(None);
+    };
+    let tools = tools.iter().map(|tool| normalized(tool.get())).collect::<Result<_, _>>()?;
+    Ok(Some(Parsed { message, tools }))
+}
+
+/// Without blanks and unknown members.
+fn normalized(tool: &str) -> Result<String, ReadError> {
+    if is_huge_tool(tool) {
+        return Ok(tool.to_owned());
+    }
+    let tool: Tool = serde_json::from_str(tool).map_err(|_| ReadError::Unusable)?;
+    let mut text = serde_json::to_string(&tool).expect("a tool came as JSON");
+    text.shrink_to_fit();
+    Ok(text)
+}
+
+/// Whether the JSON of a tool would take too much memory as a tree.
+pub fn is_huge_tool(tool: &str) -> bool {
+    has_more_values(tool, TOOL_VALUES_MAX)
+}
+
+/// The names of members count too. Each name and each value follows one of four signs.
+fn has_more_values(json: &str, max: usize) -> bool {
+    let (mut rest, mut is_in_text, mut count) = (json.as_bytes(), false, 0);
+    while count <= max {
+        match rest {
+            [] => return false,
+            [b'\\', _, after @ ..] => rest = after,
+            [byte, after @ ..] => {
+                match byte {
+                    b'"' => is_in_text = !is_in_text,
+                    b'{' | b'[' | b',' | b':' if !is_in_text => count += 1,
+                    _ => {}
+                }
+                rest = after;
+            }
+        }
+    }
+    true
+}
