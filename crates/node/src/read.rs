@@ -259,7 +259,7 @@ impl Node {
         let body = message::test_body(target.form, &by.tenant, epoch.0, wall());
         // The caller must get an answer although the target hangs.
         let timeout = by.deadline.saturating_duration_since(Instant::now()) / 2;
-        Ok(tokio::time::timeout(timeout, self.webhook_client().post(&target, body)).await.ok())
+        Ok(tokio::time::timeout(timeout, self.webhook_client().post(&by.tenant, &target, body)).await.ok())
     }
 }
 

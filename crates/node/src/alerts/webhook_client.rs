@@ -8,15 +8,20 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Url};
 use rollcall_check::addresses::{BlockedAddress, Network, check_address};
+use rollcall_limiter::Limiter;
 use rollcall_names::Resolver;
 use rollcall_net::tls::machine_authorities;
-use rollcall_registry::AlertTarget;
-use tokio::sync::{OnceCell, Semaphore};
+use rollcall_registry::{AlertTarget, TenantId};
+use tokio::sync::OnceCell;
+use tokio::time::Instant;
 
 use super::message;
 
 /// From the first packet to the status line.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Outlasts the requests that hang before this one.
+const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -36,6 +41,8 @@ pub enum WebhookError {
     Send(#[source] reqwest::Error),
     #[error("answered {0}")]
     Status(u16),
+    #[error("not sent: this node has too many requests to alert targets in progress")]
+    Busy,
 }
 
 impl WebhookError {
@@ -43,7 +50,7 @@ impl WebhookError {
     pub fn status(&self) -> Option<u16> {
         match self {
             Self::Status(status) => Some(*status),
-            Self::Address(_) | Self::Client(_) | Self::Send(_) => None,
+            Self::Address(_) | Self::Client(_) | Self::Send(_) | Self::Busy => None,
         }
     }
 }
@@ -73,7 +80,7 @@ pub(crate) struct WebhookClient {
     client: Arc<OnceCell<Client>>,
     allowed: Arc<[Network]>,
     names: Resolver,
-    requests: Arc<Semaphore>,
+    requests: Limiter<TenantId>,
 }
 
 /// Resolves names to allowed addresses only.
@@ -104,7 +111,7 @@ impl Resolve for AllowedResolver {
 
 impl WebhookClient {
     pub(crate) fn new(allowed: &[Network], requests_max: usize) -> Self {
-        let requests = Arc::new(Semaphore::new(requests_max));
+        let requests = Limiter::new(requests_max);
         Self { client: Arc::default(), allowed: allowed.into(), names: Resolver::default(), requests }
     }
 
@@ -145,9 +152,15 @@ impl WebhookClient {
     }
 
     /// Sends alerts to a target. Any status other than 2xx is an error.
-    pub(crate) async fn post(&self, target: &AlertTarget, body: Vec<u8>) -> Result<u16, WebhookError> {
+    pub(crate) async fn post(
+        &self,
+        tenant: &TenantId,
+        target: &AlertTarget,
+        body: Vec<u8>,
+    ) -> Result<u16, WebhookError> {
         let url = self.check(&target.url)?;
-        let _permit = self.requests.acquire().await.expect("the semaphore is never closed");
+        let _permit =
+            self.requests.acquire(tenant, 1, Instant::now() + TURN_TIMEOUT).await.map_err(|_| WebhookError::Busy)?;
         let timestamp = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let signature = message::sign(target.secret.expose(), timestamp, &body);
         let request = self.client().await?.post(url).header("content-type", "application/json");
@@ -200,7 +213,8 @@ mod tests {
             secret: rollcall_registry::AlertSecret::parse("a secret of some length").unwrap(),
             interval_ms: 0,
         };
-        let error = webhook_client.post(&target, Vec::new()).await.unwrap_err().to_string();
+        let error =
+            webhook_client.post(&TenantId::parse("a").unwrap(), &target, Vec::new()).await.unwrap_err().to_string();
         assert!(error.contains("leads to a loopback address"), "{error}");
         assert_eq!(listener.accept().unwrap_err().kind(), ErrorKind::WouldBlock, "the client did not connect");
     }

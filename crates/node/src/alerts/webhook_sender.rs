@@ -173,7 +173,7 @@ async fn send_all(shared: Arc<SendState>, target: NamedTarget, webhook_client: W
             shared.added.notified().await;
             continue;
         }
-        match webhook_client.post(&target, body).await {
+        match webhook_client.post(&tenant, &target, body).await {
             Ok(_) => {
                 let mut queue = shared.queue.lock();
                 // The queue is empty if this node has just stopped leading.

@@ -98,7 +98,7 @@ async fn compare(
     if mode == Compatibility::None || exists {
         return Ok(compared);
     }
-    let incompatibilities = match validators.compare(&previous.schema, &new.schema, mode).await {
+    let incompatibilities = match validators.compare(by.tenant(), &previous.schema, &new.schema, mode).await {
         Ok(incompatibilities) => incompatibilities,
         Err(SchemaError::Busy) => return Err(Failure::overloaded("running validations")),
         Err(_) => {
@@ -282,18 +282,19 @@ pub(super) async fn validate(
     let Validation { payload, version } = read_body(&by, request, wire::validation).await?;
     let (definition, shown) = find(&soorma.node, &by, &name, version.as_deref()).await?;
     let schema = schema_of(&definition).expect("only schemas are searched");
-    let violations = soorma.validators.validate(&schema.schema, payload).await.map_err(|error| match error {
-        SchemaError::Busy => Failure::overloaded("running validations"),
-        SchemaError::PayloadTooDeep { .. } | SchemaError::TooMuchWork => {
-            let mut faults = Faults::default();
-            faults.push("too_complex", &["body".into(), "payload".into()], &error.to_string(), &Value::Null);
-            faults.into_failure()
-        }
-        SchemaError::Unusable { .. } => {
-            let detail = format!("Schema '{}@{}' {error}", schema.name, schema.version);
-            Failure::new(StatusCode::CONFLICT, "schema_unusable", detail)
-        }
-    })?;
+    let violations =
+        soorma.validators.validate(by.tenant(), &schema.schema, payload).await.map_err(|error| match error {
+            SchemaError::Busy => Failure::overloaded("running validations"),
+            SchemaError::PayloadTooDeep { .. } | SchemaError::TooMuchWork => {
+                let mut faults = Faults::default();
+                faults.push("too_complex", &["body".into(), "payload".into()], &error.to_string(), &Value::Null);
+                faults.into_failure()
+            }
+            SchemaError::Unusable { .. } => {
+                let detail = format!("Schema '{}@{}' {error}", schema.name, schema.version);
+                Failure::new(StatusCode::CONFLICT, "schema_unusable", detail)
+            }
+        })?;
     let body = json!({
         "schemaName": schema.name.as_str(),
         "version": schema.version.as_str(),

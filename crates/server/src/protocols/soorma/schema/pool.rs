@@ -7,24 +7,28 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rollcall_registry::Compatibility;
+use rollcall_limiter::Limiter;
+use rollcall_registry::{Compatibility, TenantId};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
-use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::compare::Incompatibility;
 use super::validate::{SchemaError, Violation, check_depth};
 use super::worker::{ARGUMENT, Findings, Job, Reply, VARIABLE};
 
 /// Jobs that run at once. The client decides how long one takes, and other requests need the processors too.
-const WORKERS_MAX: usize = 2;
+/// One tenant gets two, and two busy tenants leave one free.
+const WORKERS_MAX: usize = 4;
 
-/// Jobs that wait for their turn, and how long.
-const WAITING_MAX: usize = 256;
-const TURN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The texts of jobs that wait or run. A short one counts as the minimum, so one tenant can have 256.
+const WAITING_BYTES_MAX: usize = 64 << 20;
+const JOB_BYTES_MIN: usize = 128 << 10;
+
+/// Outlasts a job that uses all its CPU time. A tenant without a running job is next.
+const TURN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A worker limits its CPU time itself. This ends one that gets none.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,13 +36,13 @@ const WORKER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Starts its workers when they are first needed.
 pub(in crate::protocols::soorma) struct Validators {
     idle: Mutex<Vec<Worker>>,
-    running: Semaphore,
-    waiting: Semaphore,
+    running: Limiter<TenantId>,
+    waiting: Limiter<TenantId>,
 }
 
 impl Default for Validators {
     fn default() -> Self {
-        Self { idle: Mutex::default(), running: Semaphore::new(WORKERS_MAX), waiting: Semaphore::new(WAITING_MAX) }
+        Self { idle: Mutex::default(), running: Limiter::new(WORKERS_MAX), waiting: Limiter::new(WAITING_BYTES_MAX) }
     }
 }
 
@@ -46,11 +50,12 @@ impl Validators {
     /// Returns the violations, and none if the payload is valid.
     pub(in crate::protocols::soorma) async fn validate(
         &self,
+        tenant: &TenantId,
         schema: &str,
         payload: Value,
     ) -> Result<Vec<Violation>, SchemaError> {
         check_depth(&payload)?;
-        match self.run(Job::Validate { schema: schema.to_owned(), payload }).await? {
+        match self.run(tenant, Job::Validate { schema: schema.to_owned(), payload }).await? {
             Findings::Violations(violations) => Ok(violations),
             Findings::Incompatibilities(_) => unreachable!("a worker replies to its job"),
         }
@@ -59,22 +64,25 @@ impl Validators {
     /// Returns every reason why `new` cannot follow `old`.
     pub(in crate::protocols::soorma) async fn compare(
         &self,
+        tenant: &TenantId,
         old: &str,
         new: &str,
         mode: Compatibility,
     ) -> Result<Vec<Incompatibility>, SchemaError> {
-        match self.run(Job::Compare { old: old.to_owned(), new: new.to_owned(), mode }).await? {
+        match self.run(tenant, Job::Compare { old: old.to_owned(), new: new.to_owned(), mode }).await? {
             Findings::Incompatibilities(incompatibilities) => Ok(incompatibilities),
             Findings::Violations(_) => unreachable!("a worker replies to its job"),
         }
     }
 
-    async fn run(&self, job: Job) -> Result<Findings, SchemaError> {
-        let _waiting = self.waiting.try_acquire().map_err(|_| SchemaError::Busy)?;
+    async fn run(&self, tenant: &TenantId, job: Job) -> Result<Findings, SchemaError> {
         let line = serde_json::to_string(&job).expect("a job has no failing serializer") + "\n";
         // A parsed payload takes many times the memory of its text.
         drop(job);
-        let _running = timeout(TURN_TIMEOUT, self.running.acquire()).await.map_err(|_| SchemaError::Busy)?;
+        let _waiting =
+            self.waiting.try_acquire(tenant, line.len().max(JOB_BYTES_MIN)).map_err(|_| SchemaError::Busy)?;
+        let _running =
+            self.running.acquire(tenant, 1, Instant::now() + TURN_TIMEOUT).await.map_err(|_| SchemaError::Busy)?;
         let asking = async {
             let mut worker = self.worker()?;
             let reply = timeout(WORKER_TIMEOUT, worker.ask(&line)).await??;

@@ -167,13 +167,18 @@ fn objects(value: &Value) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use rollcall_registry::TenantId;
     use serde_json::json;
 
     use super::super::{Validators, run_schema_worker_if_asked};
     use super::*;
 
+    fn tenant() -> TenantId {
+        TenantId::parse("a").unwrap()
+    }
+
     async fn validate(schema: &Value, payload: Value) -> Result<Vec<Violation>, SchemaError> {
-        Validators::default().validate(&schema.to_string(), payload).await
+        Validators::default().validate(&tenant(), &schema.to_string(), payload).await
     }
 
     fn reason(error: SchemaError) -> String {
@@ -255,8 +260,15 @@ mod tests {
         definitions.insert("a40".to_owned(), json!({ "type": "string" }));
         let schema = json!({ "$ref": "#/$defs/a0", "$defs": definitions });
         let validators = Validators::default();
-        assert_eq!(validators.validate(&schema.to_string(), json!(1)).await, Err(SchemaError::TooMuchWork));
-        assert_eq!(validators.validate("true", json!(1)).await, Ok(Vec::new()), "another worker takes over");
+        assert_eq!(
+            validators.validate(&tenant(), &schema.to_string(), json!(1)).await,
+            Err(SchemaError::TooMuchWork)
+        );
+        assert_eq!(
+            validators.validate(&tenant(), "true", json!(1)).await,
+            Ok(Vec::new()),
+            "another worker takes over"
+        );
     }
 
     #[tokio::test]
