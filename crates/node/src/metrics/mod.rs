@@ -26,6 +26,13 @@ pub(crate) struct Counters {
     pub(crate) alerts: AlertMetrics,
     pub(crate) backups: BackupMetrics,
     pub(crate) embeddings: EmbeddingMetrics,
+    pub(crate) search: SearchMetrics,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SearchMetrics {
+    pub(crate) bytes: Gauge,
+    pub(crate) dropped: Counter,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -100,7 +107,8 @@ impl Node {
     /// Registers all metrics of the node. `with_tenants` adds those that name tenants, for readers that may know all
     /// tenants.
     pub fn register_metrics(&self, registry: &mut Registry, with_tenants: bool) {
-        let Counters { watch, answers, readers, checks, alerts, backups, embeddings } = self.counters().clone();
+        let Counters { watch, answers, readers, checks, alerts, backups, embeddings, search } =
+            self.counters().clone();
         let WatchMetrics { watchers, feeds, events, refused, resyncs } = watch;
         registry.register(
             "watchers",
@@ -180,6 +188,9 @@ impl Node {
         registry.register("embeddings_failing", "1 while searches do not ask the embeddings endpoint", failing);
         registry.register("embeddings_failures", "Failed attempts to get vectors from the endpoint", failures);
         registry.register("embeddings_fallbacks", "Searches by words because the task got no vector", fallbacks);
+        let SearchMetrics { bytes, dropped } = search;
+        registry.register_with_unit("search_index", "Memory of all tenants' search indexes", Unit::Bytes, bytes);
+        registry.register("search_indexes_dropped", "Search indexes dropped because all were too large", dropped);
         if with_tenants {
             registry.register_collector(Box::new(tenants::Collected(self.clone())));
         }

@@ -116,6 +116,8 @@ impl<'i> Fits<'i> {
 
     async fn visible_postings(&self, term: Term<'_>) -> Vec<(usize, f32)> {
         let mut found = Vec::new();
+        // A term without postings still costs a look into each long text.
+        pause().await;
         for (n, (text, count)) in self.index.postings(&term).enumerate() {
             if self.visible[self.index.texts.rows[text].audience] {
                 found.push((text, count));

@@ -14,6 +14,9 @@ use crate::readers::{pause, step_aside};
 /// A larger instance can take more than a cheap step.
 const CHEAP_BYTES_MAX: usize = 4_096;
 
+/// An index grows by so much, and by one instance, before the node makes room for it.
+const GROWTH_BYTES_MAX: usize = 256 << 10;
+
 /// What is still to be scanned, and after which id.
 enum Scan {
     Own(Option<String>),
@@ -23,7 +26,7 @@ enum Scan {
 
 pub(super) struct Follower {
     pub(super) index: Index,
-    tenant: TenantId,
+    pub(super) tenant: TenantId,
     scan: Scan,
     cursor: HistoryCursor,
     /// The last change of other clusters' instances that was read.
@@ -38,11 +41,16 @@ impl Follower {
         Self { index, tenant, scan: Scan::Own(None), cursor, foreign_sequence, pending: VecDeque::new() }
     }
 
-    /// Moves to a revision, or past all that the node had applied at the call. Returns the revision. If this is
-    /// cancelled, the next call goes on where it ended.
-    pub(super) async fn seek(&mut self, registry: &impl Reader, at: Option<Revision>) -> Result<Revision, Compacted> {
+    /// Moves to a revision, or past all that the node had applied at the call. Returns the revision, or None if the
+    /// index needs more room. Then, or if this is cancelled, the next call goes on where it ended.
+    pub(super) async fn seek(
+        &mut self,
+        registry: &impl Reader,
+        at: Option<Revision>,
+    ) -> Result<Option<Revision>, Compacted> {
         let present = |state: &State| (HistoryCursor::at_end(state), state.foreign_sequence());
         let (mut needed, mut needed_sequence) = registry.read(present);
+        let bytes_max = self.index.bytes() + GROWTH_BYTES_MAX;
         loop {
             while let Some((_, next, _)) = self.pending.front() {
                 if next.as_ref().is_some_and(|next| next.bytes() > CHEAP_BYTES_MAX) {
@@ -50,6 +58,9 @@ impl Follower {
                 }
                 let (key, instance, is_foreign) = self.pending.pop_front().expect("it has a front");
                 self.index.set(key, instance, is_foreign);
+                if self.index.bytes() > bytes_max {
+                    return Ok(None);
+                }
                 pause().await;
             }
             let HistoryCursor { epoch, revision } = self.cursor;
@@ -62,7 +73,7 @@ impl Follower {
                 _ => Ok(!is_done && self.read_next(state, at).is_none()),
             })?;
             if is_done {
-                return Ok(revision);
+                return Ok(Some(revision));
             }
             if is_lost {
                 step_aside().await;

@@ -15,9 +15,25 @@ use crate::embeddings::{Embeddings, TextVector};
 /// The distinct terms of one text. Ten pages of prose have fewer.
 const TERMS_MAX: usize = 4_096;
 
-/// About 300 MB. Beyond it, new texts have only [`TERMS_MAX_WHEN_FULL`].
-const POSTINGS_MAX: usize = 6_000_000;
-const TERMS_MAX_WHEN_FULL: usize = 16;
+/// A text with more terms gets no postings, which would take three times the memory of its terms. There can be only few
+/// such texts, so a search looks into each.
+const POSTED_TERMS_MAX: usize = 512;
+
+/// A term of a text is one number: its hash, and in these bits how often the text has it. The other 52 bits leave a word
+/// of a task one chance in 100 million to be mistaken for any other of a full index.
+const COUNT_MASK: u64 = 0xfff;
+
+/// Estimates for trees, whose nodes are half to two thirds full.
+const POSTING_BYTES: usize = 22;
+const TEXT_BYTES: usize = 160;
+const SKILL_BYTES: usize = 24;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(C, packed(4))]
+struct Posting {
+    term: u64,
+    text: u32,
+}
 
 #[derive(Hash)]
 pub(super) enum Term<'a> {
@@ -59,12 +75,30 @@ pub(super) struct Audience {
 
 pub(super) struct IndexedText {
     hash: u64,
+    /// Sorted.
     terms: Box<[u64]>,
     pub(super) length: usize,
     pub(super) audience: usize,
     pub(super) skill: Option<Box<str>>,
     pub(super) vector: Option<TextVector>,
     pub(super) profiles: BTreeSet<usize>,
+}
+
+impl IndexedText {
+    fn is_long(&self) -> bool {
+        self.terms.len() > POSTED_TERMS_MAX
+    }
+
+    fn postings(&self, number: usize) -> impl ExactSizeIterator<Item = Posting> {
+        let text = u32::try_from(number).expect("no node has room for so many texts");
+        let posted: &[u64] = if self.is_long() { &[] } else { &self.terms };
+        posted.iter().map(move |&term| Posting { term, text })
+    }
+
+    fn bytes(&self) -> usize {
+        let skill = self.skill.as_deref().map_or(0, str::len);
+        TEXT_BYTES + skill + size_of_val(&*self.terms) + self.postings(0).len() * POSTING_BYTES
+    }
 }
 
 /// Instances with the same texts and audience.
@@ -91,7 +125,10 @@ pub(super) struct Index {
     documents: DocumentReader,
     embeddings: Option<Embeddings>,
     /// How often each term is in each text. A tree grows and shrinks without long steps.
-    postings: BTreeMap<(u64, usize), f32>,
+    postings: BTreeSet<Posting>,
+    long_texts: BTreeSet<usize>,
+    /// What texts and profiles take outside their tables.
+    bytes: usize,
     pub(super) audiences: Table<Audience>,
     pub(super) texts: Table<IndexedText>,
     pub(super) profiles: Table<Profile>,
@@ -105,7 +142,9 @@ impl Index {
             hasher: RandomState::new(),
             documents,
             embeddings,
-            postings: BTreeMap::new(),
+            postings: BTreeSet::new(),
+            long_texts: BTreeSet::new(),
+            bytes: 0,
             audiences: Table::new(),
             texts: Table::new(),
             profiles: Table::new(),
@@ -121,14 +160,27 @@ impl Index {
         self.places.is_empty()
     }
 
+    /// The memory of the texts. The rest is a fraction of what the registry needs for the same instances.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes + self.texts.rows.capacity() * size_of::<IndexedText>()
+    }
+
     pub(super) fn key(&self, peer: Option<&PeerName>, id: &str) -> u64 {
         self.hasher.hash_one((peer, id))
     }
 
     /// The texts that have a term, and how often.
     pub(super) fn postings(&self, term: &Term<'_>) -> impl Iterator<Item = (usize, f32)> + use<'_> {
-        let term = self.hasher.hash_one(term);
-        self.postings.range((term, 0)..=(term, usize::MAX)).map(|((_, text), count)| (*text, *count))
+        let first = self.hasher.hash_one(term) & !COUNT_MASK;
+        let last = first | COUNT_MASK;
+        let posted = self.postings.range(Posting { term: first, text: 0 }..=Posting { term: last, text: u32::MAX });
+        let long = self.long_texts.iter().filter_map(move |&text| {
+            let terms = &self.texts.rows[text].terms;
+            let term = *terms.get(terms.partition_point(|term| *term < first))?;
+            (term <= last).then_some((text, term))
+        });
+        let all = posted.map(|posting| (posting.text as usize, posting.term)).chain(long);
+        all.map(|(text, term)| (text, (term & COUNT_MASK) as f32))
     }
 
     /// Adds, replaces or removes the instance with this key.
@@ -187,6 +239,7 @@ impl Index {
         let texts: Vec<_> = texts_of(instance, document).iter().map(|text| self.add_text(text, audience)).collect();
         let (own_text, skills, members) = (texts[0], texts[1..].into(), Vec::with_capacity(1));
         let profile = self.profiles.number(hash, |_| Profile { hash, agent, is_foreign, own_text, skills, members });
+        self.bytes += (texts.len() - 1) * SKILL_BYTES;
         for text in texts {
             self.texts.rows[text].profiles.insert(profile);
         }
@@ -194,29 +247,33 @@ impl Index {
     }
 
     fn add_text(&mut self, text: &Text, audience: usize) -> usize {
-        let Self { hasher, embeddings, postings, audiences, texts, .. } = self;
+        let Self { hasher, embeddings, postings, long_texts, bytes, audiences, texts, .. } = self;
         let hash = hasher.hash_one((audience, text));
         texts.number(hash, |number| {
-            let terms_max = if postings.len() < POSTINGS_MAX { TERMS_MAX } else { TERMS_MAX_WHEN_FULL };
-            let (mut counts, mut length) = (BTreeMap::<u64, f32>::new(), 0);
+            let hash_of = |term: Term<'_>| hasher.hash_one(term) & !COUNT_MASK;
+            let (mut counts, mut length) = (BTreeMap::<u64, u64>::new(), 0);
             for (term, weight) in text.terms() {
-                *counts.entry(hasher.hash_one(Term::Word(&term))).or_default() += weight;
+                *counts.entry(hash_of(Term::Word(&term))).or_default() += weight;
                 length += 1;
-                if counts.len() == terms_max {
+                if counts.len() == TERMS_MAX {
                     break;
                 }
             }
             for name in text.names.iter().map(|name| name.trim()).filter(|name| !name.is_empty()) {
                 let plain = plain_name(name);
-                counts.extend([Term::Name(name), Term::PlainName(&plain)].map(|term| (hasher.hash_one(term), 1.0)));
+                counts.extend([Term::Name(name), Term::PlainName(&plain)].map(|term| (hash_of(term), 1)));
             }
-            postings.extend(counts.iter().map(|(term, count)| ((*term, number), *count)));
             let totals = &mut audiences.rows[audience];
             totals.texts += 1;
             totals.length += length;
             let vector = embeddings.as_ref().map(|model| model.hold(&totals.example.tenant, &text.for_model()));
-            let (terms, skill) = (counts.into_keys().collect(), text.skill.clone());
-            IndexedText { hash, terms, length, audience, skill, vector, profiles: BTreeSet::new() }
+            let terms = counts.into_iter().map(|(hash, count)| hash | count.min(COUNT_MASK)).collect();
+            let skill = text.skill.clone();
+            let text = IndexedText { hash, terms, length, audience, skill, vector, profiles: BTreeSet::new() };
+            postings.extend(text.postings(number));
+            long_texts.extend(text.is_long().then_some(number));
+            *bytes += text.bytes();
+            text
         })
     }
 
@@ -232,6 +289,7 @@ impl Index {
         if members.is_empty() {
             let hash = *hash;
             let Profile { own_text, skills, .. } = self.profiles.remove(hash);
+            self.bytes -= skills.len() * SKILL_BYTES;
             for text in skills.into_iter().chain([own_text]).collect::<BTreeSet<_>>() {
                 self.release_text(text, number);
             }
@@ -245,9 +303,11 @@ impl Index {
             return;
         }
         let text = self.texts.remove(self.texts.rows[number].hash);
-        for term in text.terms {
-            self.postings.remove(&(term, number));
+        for posting in text.postings(number) {
+            self.postings.remove(&posting);
         }
+        self.long_texts.remove(&number);
+        self.bytes -= text.bytes();
         let totals = &mut self.audiences.rows[text.audience];
         totals.texts -= 1;
         totals.length -= text.length;
@@ -301,7 +361,7 @@ mod tests {
             assert_eq!(index.texts.rows.len() as u64, names + 1);
         }
         (0..100).for_each(|key| index.set(key, None, false));
-        assert!(index.is_empty() && index.postings.is_empty());
+        assert!(index.is_empty() && index.postings.is_empty() && index.bytes == 0);
         assert_eq!([index.texts.rows.len(), index.profiles.rows.len(), index.audiences.rows.len()], [0; 3]);
     }
 }

@@ -4,13 +4,14 @@
 //! brings it up to date, so it sees what a list would. A score depends only on texts that the caller may see (P10), and
 //! not on the filter or on the number of replicas.
 //!
-//! Read in this order: `words`, `texts`, `index`, `fit`, `results`, `follow`, `kept`.
+//! Read in this order: `words`, `texts`, `index`, `fit`, `results`, `follow`, `room`, `kept`.
 
 mod fit;
 mod follow;
 mod index;
 mod kept;
 mod results;
+mod room;
 mod texts;
 mod words;
 
@@ -131,7 +132,7 @@ impl Node {
         };
         let (failure, vector) = (vector.as_ref().err().copied(), vector.ok().flatten());
         let mut follower = self.lock_index(by).await?;
-        let revision = follower.seek(&self.running(by).replica, task.at).await?;
+        let revision = self.seek_index(&mut follower, &self.running(by).replica, task.at).await?;
         let fits = Fits::new(&follower.index, search, task.text, vector.as_ref()).await;
         let task = Task { limit: task.limit.min(INSTANCES_MAX), ..task };
         let mut results = Results::new(&follower.index, search, task, purpose);

@@ -17,7 +17,7 @@ pub(super) const SPEAKS: [&str; 2] = ["a2a.binding", "mcp.transport"];
 pub(super) const METADATA: [&str; 5] = [DESCRIPTION, TITLE, QUERIES, SPEAKS[0], SPEAKS[1]];
 
 /// A word of a name or a tag counts as so many words of a description.
-const NAME_WEIGHT: f32 = 2.0;
+const NAME_WEIGHT: u64 = 2;
 
 /// The texts that only the document of an instance has, such as its card.
 #[derive(Debug, Default, Hash)]
@@ -98,9 +98,9 @@ impl Text {
     }
 
     /// Each term with its weight, the most telling ones first.
-    pub(super) fn terms(&self) -> impl Iterator<Item = (String, f32)> {
+    pub(super) fn terms(&self) -> impl Iterator<Item = (String, u64)> {
         let strong = self.distinct_names().chain(&self.tags).map(|text| (text, NAME_WEIGHT));
-        let weak = [&self.description].into_iter().chain(&self.examples).map(|text| (text, 1.0));
+        let weak = [&self.description].into_iter().chain(&self.examples).map(|text| (text, 1));
         let all = strong.chain(weak);
         all.flat_map(|(text, weight)| terms(text, Side::Index).into_iter().map(move |term| (term, weight)))
     }
