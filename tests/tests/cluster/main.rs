@@ -22,6 +22,7 @@ mod join;
 mod latency;
 mod leaderless;
 mod leases;
+mod limits;
 mod mcp;
 mod mdns;
 mod membership;
