@@ -136,7 +136,7 @@ fn may_expire(prober: &mut Prober, now: Ms, Overdue { instance, setting, .. }: &
         return false;
     }
     // Protection decides when it leaves.
-    if instance.is_suspect() {
+    if !instance.has_lease() {
         return true;
     }
     let (check, is_awake) = (CheckId::of(instance, Origin::Registration(instance.lease)), prober.is_awake(now));

@@ -99,7 +99,7 @@ impl Cluster {
             prober.set_members(&members);
             Node { prober, attempts: Vec::new(), replies: Vec::new() }
         };
-        Self {
+        let mut cluster = Self {
             now: 1_000_000 + seed * TICK_MS,
             random: StdRng::seed_from_u64(seed),
             state: State::new(Options::default()),
@@ -111,7 +111,9 @@ impl Cluster {
             loss: 0.0,
             divided: (Vec::new(), 0),
             late_ms_max: BTreeMap::new(),
-        }
+        };
+        cluster.apply(vec![Command::AdoptCheckRules]);
+        cluster
     }
 
     fn apply(&mut self, commands: Vec<Command>) {

@@ -88,8 +88,9 @@ impl Writer<'_> {
         let check = self.state.check(&key.0, &key.1, id).filter(|check| check.version == version)?;
         let finding = found.ok()?;
         let (shown, state) = (to_verdict(check.state), to_state(finding.result));
-        // Causes that alternate must not take a revision in each interval.
-        let keeps_output = check.state == state && !(*repeats_fault && state != CheckState::Passing);
+        // Causes that alternate must not take a revision in each interval. Without any, no removal begins.
+        let has_news = state != CheckState::Passing && (*repeats_fault || check.output.is_empty());
+        let keeps_output = check.state == state && !has_news;
         let output = if keeps_output { check.output.clone() } else { output(plan, &finding).into() };
         let has_other_cause = check.state == state && check.output != output;
         (has_other_cause || self.verdict(shown).is_some()).then(|| match self.basis {
@@ -121,6 +122,9 @@ fn to_state(result: Verdict) -> CheckState {
 fn output(plan: &Plan, finding: &Finding) -> String {
     match finding.fault().filter(|_| finding.result != Verdict::Healthy) {
         None => format!("{} check by the nodes passed", plan.check_type),
-        Some(fault) => format!("{} check by the nodes failed: {fault}", plan.check_type),
+        Some(fault) => {
+            let hint = plan.failure_hint().filter(|_| finding.response_ms.is_none()).map(|hint| format!("; {hint}"));
+            format!("{} check by the nodes failed: {fault}{}", plan.check_type, hint.unwrap_or_default())
+        }
     }
 }

@@ -6,16 +6,18 @@ use rollcall_check::cluster::{Wanted, observe};
 use rollcall_check::plan::Plan;
 use rollcall_check::{Probe, ProbeHeaders};
 use rollcall_registry::checks::SOURCE_CHECK;
-use rollcall_registry::{Check, CheckSource, CheckState, Instance, Subject, TenantId};
+use rollcall_registry::{Basis, Check, CheckSource, CheckState, Instance, Subject, TenantId};
 
 use super::follow::Progress;
 use super::{READ_BATCH, Shared};
 
 const NOT_RUN: &str = "the nodes do not run this check: checks are off for the nodes or the tenant";
+const NO_TARGET: &str = "the nodes cannot run this check: a path needs an instance with an http or https url";
 
 /// None if the nodes do not run this check. That of a machine has no instance.
-pub(super) fn plan(check: &Check, _instance: Option<&Instance>, headers: ProbeHeaders) -> Option<Plan> {
-    Probe::from_json(check.definition.spec()?)?.plan(headers).ok()
+pub(super) fn plan(check: &Check, instance: Option<&Instance>, headers: ProbeHeaders) -> Option<Plan> {
+    let url = instance.map_or("", |instance| instance.registration().url);
+    Probe::of(&check.definition)?.at(url).ok()?.plan(headers).ok()
 }
 
 impl Shared {
@@ -46,16 +48,23 @@ impl Shared {
         for check in checks.iter().filter(|check| matches!(check.definition.source, CheckSource::Nodes { .. })) {
             // `checks` may be from the history.
             let Some((check, plan)) = self.named_check(key, check.id()) else { continue };
-            if progress.may_check(&key.0) {
-                wanted.extend(plan.map(|plan| Wanted::named(&check, plan)));
-            } else if check.id() == SOURCE_CHECK {
-                // The lease decides, as for an agent that registers while checks are off.
-                if check.state != CheckState::Passing {
-                    self.queue_removal(progress, observe(key, &check, CheckState::Passing, NOT_RUN));
+            let reason = match plan {
+                _ if !progress.may_check(&key.0) => NOT_RUN,
+                None => NO_TARGET,
+                Some(plan) => {
+                    wanted.push(Wanted::named(&check, plan));
+                    continue;
                 }
-            } else if check.state != CheckState::Unchecked || &*check.output != NOT_RUN {
+            };
+            if check.id() == SOURCE_CHECK {
+                // The lease decides, as for an agent that registers while checks are off.
+                let basis = self.replica.registry().read(|state| state.check_basis(&key.0, &key.1, Some(check.id())));
+                if check.state != CheckState::Passing || basis != Basis::Answer {
+                    self.queue_removal(progress, observe(key, &check, CheckState::Passing, reason));
+                }
+            } else if check.state != CheckState::Unchecked || &*check.output != reason {
                 // Otherwise the last result would vouch for the instance for ever (P16).
-                self.queue_removal(progress, observe(key, &check, CheckState::Unchecked, NOT_RUN));
+                self.queue_removal(progress, observe(key, &check, CheckState::Unchecked, reason));
             }
         }
         wanted

@@ -12,6 +12,11 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rollcall_api::CheckType;
+use rollcall_check::RequestError;
+use rollcall_check::attempt::{ms, with_timeout};
+use rollcall_check::cluster::CheckId;
+use rollcall_check::finding::{Failure, Fault, Finding, Obstacle, PartKind};
+use rollcall_check::plan::{self, INTERVAL_MS_MIN, Plan, TIMEOUT_MS_MAX, Target};
 use rollcall_registry::checks::SOURCE_CHECK;
 use rollcall_registry::{
     AccessRole, AccessTokenId, Actor, CheckDefinition, CheckScope, CheckSource, CheckState, Command, Condition,
@@ -29,11 +34,6 @@ use crate::error::Error;
 use crate::node::Node;
 use crate::readers::Pool;
 use crate::scopes::{AliasReader, NameRule};
-use rollcall_check::RequestError;
-use rollcall_check::attempt::{ms, with_timeout};
-use rollcall_check::cluster::CheckId;
-use rollcall_check::finding::{Failure, Fault, Finding, Obstacle, PartKind};
-use rollcall_check::plan::{self, INTERVAL_MS_MIN, Plan, TIMEOUT_MS_MAX, Target};
 
 const INTERVAL_MS_MAX: u32 = 10_000;
 

@@ -157,3 +157,21 @@ fn p10_p18_thousands_of_hanging_instances_starve_no_others() {
         assert!(cluster.late_ms_max[&tenant("b")] <= TICK_MS, "{:?}", cluster.late_ms_max);
     }
 }
+
+#[test]
+fn p18_time_in_which_no_node_can_check_counts_towards_no_removal() {
+    let mut cluster = Cluster::new(1, &[true; 3]);
+    let [named, renewed, dead] = [("a", false), ("b", true), ("c", false)]
+        .map(|(it, renews)| cluster.register_all(it, 3, renews, 2_000, QUICK));
+    let all = [&named[..], &renewed, &dead].concat();
+    cluster.run(5_000, |_| ());
+    cluster.set(&all, Meets::Obstacle(Obstacle::Unresolved));
+    cluster.run(120_000, |_| ());
+    assert_eq!((cluster.listed(&all), cluster.active(&all)), (9, 0));
+    cluster.set(&all, QUICK);
+    cluster.set(&dead, Meets::ClosedPort);
+    cluster.run(59_000, |_| ());
+    assert_eq!((cluster.listed(&all), cluster.active(&all)), (9, 6));
+    cluster.run(4_000, |_| ());
+    assert_eq!(cluster.listed(&dead), 0);
+}
