@@ -9,7 +9,7 @@ use http::header::AUTHORIZATION;
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use rollcall_api::CheckType;
-use rollcall_registry::CheckDefinition;
+use rollcall_registry::{CheckDefinition, Instance};
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -115,12 +115,19 @@ impl Probe {
         }
     }
 
-    /// None if the nodes do not run this check.
-    pub fn of(definition: &CheckDefinition) -> Option<Self> {
+    /// What a stored check does for its instance, or for a machine. None if the nodes do not run it.
+    pub fn of(definition: &CheckDefinition, instance: Option<&Instance>) -> Option<Self> {
         let mut probe = Self::from_json(definition.spec()?)?;
-        // Only Consul's clients give a check a name beside its id. So this also holds for checks that 0.3 stored.
-        probe.follows_to_other_ports |= definition.name != definition.id;
-        Some(probe)
+        // Only Consul's clients name machines, or give a check a name beside its id.
+        probe.follows_to_other_ports |=
+            definition.name != definition.id || instance.is_none_or(|it| it.rare.machine().is_some());
+        probe.at(instance.map_or("", |instance| instance.registration().url)).ok()
+    }
+
+    /// Whether a stored check came with a native registration, or has a path. Only those store this member. It parses
+    /// nothing, because indexes ask at each change.
+    pub fn is_of_registration(definition: &CheckDefinition) -> bool {
+        definition.spec().is_some_and(|spec| spec.contains(r#""follows_to_other_ports":true"#))
     }
 
     pub fn is_relative(&self) -> bool {

@@ -16,8 +16,7 @@ const NO_TARGET: &str = "the nodes cannot run this check: a path needs an instan
 
 /// None if the nodes do not run this check. That of a machine has no instance.
 pub(super) fn plan(check: &Check, instance: Option<&Instance>, headers: ProbeHeaders) -> Option<Plan> {
-    let url = instance.map_or("", |instance| instance.registration().url);
-    Probe::of(&check.definition)?.at(url).ok()?.plan(headers).ok()
+    Probe::of(&check.definition, instance)?.plan(headers).ok()
 }
 
 impl Shared {

@@ -292,3 +292,28 @@ async fn later_check_removes_no_service_that_reports_to_its_registered_ttl() {
     node.until("the silent service is removed", async || node.get("/api/services/silent").await.status == 404).await;
     assert_eq!(machine.put("/agent/check/pass/service:reports").await.status, 200);
 }
+
+#[tokio::test]
+async fn checks_of_native_replicas_take_no_id_from_a_consul_client() {
+    let (node, agent) = (checks::node().await, Agent::start(Behavior::Code(200)).await);
+    let put = async |path: &str, body| {
+        crate::node::answer(node.request(reqwest::Method::PUT, path).json(&body)).await.status
+    };
+    for n in 0..12 {
+        node.register(json!({"id": format!("n{n}"), "name": "web", "url": agent.url(), "checks": [{"path": "/h"}]}))
+            .await;
+        assert_eq!(put(&format!("/api/services/n{n}/checks/same"), json!({"url": agent.url()})).await, 204);
+    }
+    assert_eq!(
+        put("/v1/agent/service/register", json!({"Name": "db", "Check": {"CheckID": "health", "TTL": "30s"}})).await,
+        200
+    );
+    assert_eq!(node.request(reqwest::Method::PUT, "/v1/agent/check/pass/health").send().await.unwrap().status(), 200);
+    let listed = node.get("/v1/agent/checks").await.body;
+    assert_eq!(
+        (&listed["health"]["Status"], &listed["service:n3:health"]["Name"]),
+        (&json!("passing"), &json!("health"))
+    );
+    let lengths: Vec<_> = listed.as_object().unwrap().keys().map(String::len).collect();
+    assert_eq!((lengths.len(), lengths.into_iter().max()), (25, Some("same@127.0.0.1@127.0.0.1".len())));
+}

@@ -134,9 +134,6 @@ impl GivenCheck {
         let (source, secret, lease_ms) = match &self.source {
             Source::Reports { ttl_ms } => (CheckSource::Reports { ttl_ms: *ttl_ms }, None, *ttl_ms),
             Source::Nodes(probe, headers) => {
-                // A name of its own says this too (`Probe::of`). Such a check stays equal to the one that 0.3 stored.
-                let follows_to_other_ports = self.name == self.id && CheckKind::of(probe) == CheckKind::Http;
-                let probe = &Probe { follows_to_other_ports, ..Probe::clone(probe) };
                 let source = CheckSource::Nodes { spec: probe.to_json().into() };
                 (source, headers.to_text().map(CheckSecret::new), checked_lease_ms(probe))
             }

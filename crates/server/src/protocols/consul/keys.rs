@@ -7,7 +7,7 @@ use rollcall_registry::{KeySource, Lookup, RegistrationView};
 
 use super::agent::SERVICE_CHECK;
 use super::document::{CheckStatus, Names};
-use super::status::{MACHINE_MAINTENANCE_CHECK, MAINTENANCE_CHECK, for_each_check_status};
+use super::status::{self, MACHINE_MAINTENANCE_CHECK, MAINTENANCE_CHECK, for_each_check_status};
 use super::view::host_text;
 
 /// The instance's host, in lower case. Without [`NODE`], it is the name of the Consul node.
@@ -76,9 +76,10 @@ pub(crate) static CHECK_ID: KeySource = KeySource {
             .filter(|names| names.checks.is_empty())
             .map(|names| format!("{SERVICE_CHECK}{}", names.id));
         let unnamed = names.iter().flat_map(|names| &names.checks).map(|check| &*check.id).chain(implied.as_deref());
-        let named = rare.checks().iter().chain(rare.machine_checks()).map(|check| check.id());
-        let ids = named.chain(unnamed).chain(rare.orders().machine.as_ref().map(|_| MACHINE_MAINTENANCE_CHECK));
-        ids.filter(|id| id.strip_prefix(SERVICE_CHECK) != Some(registration.id)).for_each(each);
+        let named = rare.health().all_checks().map(|check| status::check_id(check, registration.id));
+        let others = unnamed.chain(rare.orders().machine.as_ref().map(|_| MACHINE_MAINTENANCE_CHECK));
+        let ids = named.chain(others.map(Into::into));
+        ids.filter(|id| id.strip_prefix(SERVICE_CHECK) != Some(registration.id)).for_each(|id| each(&id));
     },
 };
 

@@ -1,6 +1,6 @@
 //! Writes instances in the forms that Consul's clients read.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use super::status::Check;
 use super::view::ServiceView;
@@ -116,21 +116,25 @@ fn boolean(value: bool) -> &'static str {
 }
 
 /// The keys of an object, which are IDs. An ID is unique only within one Consul agent, so a repeated one gets the
-/// address too.
+/// address too, and then a number. Each has the count of its uses.
 #[derive(Default)]
-pub(super) struct ObjectKeys(BTreeSet<String>);
+pub(super) struct ObjectKeys(BTreeMap<String, usize>);
 
 impl ObjectKeys {
     /// For a list without keys: whether no earlier entry had these names.
     pub(super) fn is_first(&mut self, names: &[&str]) -> bool {
-        self.0.insert(names.join("\n"))
+        self.count(&names.join("\n")) == 1
+    }
+
+    fn count(&mut self, key: &str) -> usize {
+        *self.0.entry(key.to_owned()).and_modify(|count| *count += 1).or_insert(1)
     }
 
     /// Begins an entry. The caller must write its value.
     pub(super) fn write(&mut self, json: &mut JsonWriter<'_>, id: &str, address: &str) {
         let mut key = id.to_owned();
-        while !self.0.insert(key.clone()) {
-            key = format!("{key}@{address}");
+        while let count @ 2.. = self.count(&key) {
+            key = if key == id || count == 2 { format!("{key}@{address}") } else { format!("{key}@{count}") };
         }
         json.text(&key).raw(":");
     }

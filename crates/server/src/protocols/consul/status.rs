@@ -1,5 +1,7 @@
 //! Shows the health of an instance as Consul's checks. The registry decides it: the worst check has the instance's status.
 
+use std::borrow::Cow;
+
 use rollcall_node::checks::Probe;
 use rollcall_registry::{CheckSource, CheckState, Instance, Order, RegistrationView, Status, Verdict};
 
@@ -59,6 +61,14 @@ impl Check {
     }
 }
 
+/// Consul's IDs are unique on a machine, but replicas give the checks of their registrations the same ones.
+pub(super) fn check_id<'c>(check: &'c rollcall_registry::Check, instance: &str) -> Cow<'c, str> {
+    match Probe::is_of_registration(&check.definition) {
+        true => format!("{SERVICE_CHECK}{instance}:{}", check.id()).into(),
+        false => check.id().into(),
+    }
+}
+
 /// The name of a service's check that has none of its own.
 pub(super) fn check_name(service: &str) -> String {
     format!("Service '{service}' check")
@@ -101,7 +111,13 @@ pub(super) fn checks(
 ) -> Vec<Check> {
     let id = document.map_or(registration.id, |document| &document.id);
     let mut checks = document.map(|document| unnamed_checks::shown(instance, &document.checks)).unwrap_or_default();
-    checks.extend(instance.rare.checks().iter().map(Check::named));
+    checks.extend(
+        instance
+            .rare
+            .checks()
+            .iter()
+            .map(|it| Check { id: check_id(it, registration.id).into_owned(), ..Check::named(it) }),
+    );
     // The lease and the native API have no checks of their own here, so the first one shows what the others do not.
     let (status, output) = worse(observed(instance), reported(instance));
     if checks.is_empty() {
