@@ -137,6 +137,6 @@ impl Peers {
 
     /// A cluster with a leader has a quorum. If this node does not hear it, the silent members are not down.
     pub(super) fn hears_quorum(&self, now: Ms) -> bool {
-        2 * self.by_id.values().filter(|peer| peer.is_voter && peer.is_silent(now)).count() < self.voters
+        2 * self.by_id.values().filter(|peer| peer.is_voter && peer.is_silent(now)).count() < self.voters.max(1)
     }
 }

@@ -44,6 +44,10 @@ pub enum Origin {
 }
 
 impl Origin {
+    pub(super) fn name(&self) -> Option<&str> {
+        if let Self::Named { id, .. } = self { Some(id) } else { None }
+    }
+
     pub fn of(check: &Check) -> Self {
         Self::Named { id: check.id().into(), version: check.version }
     }
@@ -62,7 +66,7 @@ impl CheckId {
     }
 
     pub fn name(&self) -> Option<&str> {
-        if let Origin::Named { id, .. } = &self.origin { Some(id) } else { None }
+        self.origin.name()
     }
 
     pub(super) fn hash(&self) -> u64 {

@@ -58,13 +58,16 @@ impl Targets {
     }
 
     /// Sets all checks of an instance or machine. One whose origin and plan are still the same keeps its results.
-    pub fn set(&mut self, key: (TenantId, Subject), wanted: Vec<Wanted>, now: Ms) -> Insertion {
+    pub fn set(&mut self, key: (TenantId, Subject), mut wanted: Vec<Wanted>, now: Ms) -> Insertion {
         let (mut ids, key, refused) = (self.take(&key), Key::new(key), self.refused);
         let is_same =
             |target: &Target, wanted: &Wanted| target.check.origin == wanted.origin && *target.plan == wanted.plan;
         ids.retain(|id| {
             let is_kept = wanted.iter().any(|wanted| is_same(&self.by_id[id].0, wanted));
             if !is_kept {
+                // A changed check has the state of the former one until its first result.
+                let name = self.by_id[id].0.check.name();
+                wanted.iter_mut().for_each(|it| it.is_urgent |= name.is_some() && it.origin.name() == name);
                 self.drop_target(*id);
             }
             is_kept
@@ -227,6 +230,7 @@ mod tests {
         set(&mut targets, "a", &[("kept", 1), ("changed", 1), ("removed", 1)], 0);
         set(&mut targets, "a", &[("kept", 1), ("changed", 2)], 0);
         assert_eq!(ids(&targets), [1, 4]);
+        assert_eq!([targets.next_alarm(0), targets.next_alarm(0)], [Some(4), None]);
         targets.begin_scan();
         targets.end_scan();
         assert_eq!((targets.count(), targets.tenants.len(), targets.alarms.len()), (0, 0, 0));

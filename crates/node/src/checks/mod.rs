@@ -67,12 +67,20 @@ impl Node {
     /// that of the instance. The text names the setting that forbids the check. It repeats the URL as sent, but not
     /// the address behind it. None if the node may make the check, or if only a DNS query could tell.
     pub fn check_obstacle(&self, health_check: &HealthCheck, url: &str) -> Option<String> {
-        plan::obstacle(&self.config().checks, health_check, url)
+        plan::obstacle(&self.cluster_checks(), health_check, url)
+    }
+
+    /// A node whose checks are off leaves them to the others.
+    fn cluster_checks(&self) -> CheckConfig {
+        let own = self.config().checks.clone();
+        let by_others =
+            || self.try_running().is_ok_and(|it| it.checker.0.with_prober(|prober, now| prober.has_checks_on(now)));
+        CheckConfig { enabled: own.enabled || by_others(), ..own }
     }
 
     /// As [`Self::check_obstacle`], for a named check. The text repeats only the host.
     pub fn probe_obstacle(&self, probe: &Probe, headers: &ProbeHeaders) -> Option<String> {
-        plan::probe_obstacle(&self.config().checks, probe, headers)
+        plan::probe_obstacle(&self.cluster_checks(), probe, headers)
     }
 }
 

@@ -264,7 +264,9 @@ impl State {
         if is_new && !machine.is_empty() {
             self.check_room_for_machine(tenant, name)?;
         }
-        if self.has_check_rules() {
+        // No quota may keep instances in service.
+        let is_maintenance = change.check_id().is_none() && self.tables.machines.count_instances(tenant, name) > 0;
+        if self.has_check_rules() && !is_maintenance {
             let secrets = self.secrets_growth(tenant, subject, [&before, &machine.checks], change.defined());
             self.check_growth(tenant, bytes_before, machine.quota_bytes().saturating_add_signed(secrets))?;
         }
