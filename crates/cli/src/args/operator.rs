@@ -149,7 +149,7 @@ pub(crate) enum Protection {
         /// Window in milliseconds [default: 60000]
         #[arg(long)]
         window_ms: Option<u32>,
-        /// How many suspects, which are instances with an expired lease, the registry removes in a minute [default: 60]
+        /// How many suspects, which are silent instances, the registry removes in a minute [default: 60]
         #[arg(long)]
         release_per_minute: Option<u32>,
         /// There is no protection with fewer leases than this [default: 10]

@@ -129,7 +129,7 @@ pub(super) fn describe(service: &ServiceObject) -> String {
         ("type", service.kind.to_string()),
         ("status", service.status.to_string()),
         ("origin", origin(service)),
-        ("suspect", if service.suspect { "its lease expired together with many others" } else { "" }.to_owned()),
+        ("suspect", if service.suspect { "it fell silent together with many others" } else { "" }.to_owned()),
         ("reports", service.reported_status.map_or_else(String::new, |status| status.to_string())),
         ("maintenance", order(operator.maintenance)),
         ("drain", order(operator.drain)),

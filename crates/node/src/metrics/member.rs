@@ -158,7 +158,7 @@ fn registry(writer: &mut Writer<'_>, observed: &Observation) -> fmt::Result {
         None,
         observed.instances as f64,
     )?;
-    let help = "Instances whose lease has expired and that protection keeps in the registry.";
+    let help = "Silent instances that protection keeps in the registry.";
     writer.gauge("suspects", help, None, observed.suspects as f64)?;
     let help = "Tenants whose protection from a mass expiry is in force.";
     writer.gauge("tenants_protected", help, None, observed.tenants_protected as f64)?;
@@ -181,11 +181,7 @@ fn registry(writer: &mut Writer<'_>, observed: &Observation) -> fmt::Result {
         ("deregistrations", "Applied deregistrations.", deregistered),
         ("renewals", "Applied renewals of leases.", renewed.iter().sum()),
         ("lapses", "Applied: instances that became offline because they sent no heartbeats.", lapsed),
-        (
-            "suspicions",
-            "Applied: leases that expired while protection kept their instance in the registry.",
-            suspected,
-        ),
+        ("suspicions", "Applied: instances that fell silent while protection kept them in the registry.", suspected),
         ("expiries", "Applied: instances that the registry removed because they sent no heartbeats.", expired),
     ] {
         writer.counter(name, help, None, count as f64)?;

@@ -273,7 +273,7 @@ impl IntoParams for Filters {
                 Type::String,
                 "The beginning of the service's name, in upper or lower case, or of the instance's id",
             ),
-            ("suspect", Type::Boolean, "Whether protection keeps the instance although its lease has run out"),
+            ("suspect", Type::Boolean, "Whether protection keeps the instance although it is silent"),
         ];
         let single = single.map(|(name, schema_type, description)| {
             parameter(name, ObjectBuilder::new().schema_type(schema_type).build(), description).build()

@@ -34,7 +34,7 @@ class Service:
     owner: str | None
     weight: int
     suspect: bool
-    """Whether the lease has expired while protection keeps the instance registered."""
+    """Whether the instance is silent while protection keeps it registered."""
     origin: str | None
     """The other cluster that has the instance. None for an instance of this cluster."""
     revision: int

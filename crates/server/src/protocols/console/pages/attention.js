@@ -58,7 +58,7 @@ function ofTenant({ protection, alerts, quota }) {
   const items = [];
   if (protection?.in_force) {
     const what = `keeps ${count(protection.suspects, "suspect")} registered`;
-    items.push({ level: "suspect", href: to("alerts"), name: "Protection", what, why: "Too many leases expired at once", since: protection.since });
+    items.push({ level: "suspect", href: to("alerts"), name: "Protection", what, why: "Too many instances fell silent at once", since: protection.since });
   }
   for (const { name, last_error, last_success_at = "" } of alerts?.targets ?? []) {
     if (last_error?.at > last_success_at) items.push({ level: "error", href: to("alerts"), name: `Alert target ${name}`, what: "gets no alerts", why: capital(last_error.detail), since: last_error.at });

@@ -52,7 +52,7 @@ function why(service, checks) {
   const { suspect, health, removed_at, lease, operator: { maintenance, drain } = {} } = service;
   const order = (name, order) => order && [`ordered ${name} since `, moment(order.since), order.reason && `: ${quoted(order.reason)}`];
   const items = [
-    ["Lease", removed_at ? `expired; the registry removes the instance in ${duration(-ago(removed_at))}` : suspect || !lease.expires_in_ms ? "expired" : "valid",
+    ["Lease", removed_at ? `expired; the registry removes the instance in ${duration(-ago(removed_at))}` : !lease.expires_in_ms ? "expired" : "valid",
       suspect && "Protection keeps the instance registered.", !removed_at && !suspect],
     ["Operators", maintenance || drain ? [order("maintenance", maintenance), maintenance && drain && ", and ", order("a drain", drain)] : "no maintenance, no drain", null, !maintenance && !drain],
     ["Instance", reported(service) ? `reports ${reported(service)}` : "reports nothing", null, ["active", null].includes(reported(service))],

@@ -2,14 +2,17 @@
 
 import { ago, duration, part, path } from "./common.js";
 
+/** An instance whose renewing check cannot run is offline, but has no time of removal. */
+export const hasLapsed = ({ removed_at, status, lease }) => Boolean(removed_at) || (status === "offline" && lease?.expires_in_ms === 0);
+
 /** What the instance says about itself. An object has this member only beside other sources. */
-export const reported = (service) => service.reported_status ?? (service.removed_at ? null : service.status);
+export const reported = (service) => service.reported_status ?? (hasLapsed(service) ? null : service.status);
 
 /** Which source decides the status. None does if the instance is active. */
 export function decides(service) {
-  const { removed_at, operator, health } = service;
+  const { operator, health } = service;
   const said = reported(service);
-  if (removed_at) return "Lease";
+  if (hasLapsed(service)) return "Lease";
   if (operator?.maintenance || operator?.drain) return "Operators";
   if (["offline", "maintenance", "error"].includes(said)) return "Instance";
   if (health?.verdict === "error") return "Checks";
@@ -25,13 +28,14 @@ export const order = (verb, kind, reason, by) => `${by ? "a client" : "an operat
 export function reason(service) {
   const source = decides(service);
   const { maintenance, drain } = service.operator ?? {};
+  if (source === "Lease" && !service.removed_at) return "its lease expired, and its check cannot run";
   if (source === "Lease") return `its lease expired; removal in ${duration(-ago(service.removed_at))}`;
   if (source === "Operators") return order("ordered", maintenance ? "maintenance" : "drain", (maintenance ?? drain).reason, maintenance?.by);
   if (source === "Instance") return `the instance reports ${reported(service)}`;
   const bad = service.checks?.filter(({ state }) => state !== "passing") ?? [];
   if (source === "Checks" && bad.length) return bad.map(({ id, state }) => `check ${quoted(id)} is ${state}`).join(", ");
   if (source === "Checks") return `checks report ${issue(service) ?? service.health.verdict}`;
-  return service.suspect ? "its lease expired, but protection keeps it registered" : "";
+  return service.suspect ? "it fell silent, but protection keeps it registered" : "";
 }
 
 // Only the verdict is replicated. The node that checks an instance knows what it found.
