@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use reqwest::Method;
-use rollcall_tests::faults::{Network, Testbed};
+use rollcall_tests::faults::{Link, Network, Testbed};
 use rollcall_tests::{Agents, Api, Missing, rollcall, skip, wait_until};
 use serde_json::{Value, json};
 
@@ -138,5 +138,29 @@ fn protection_keeps_silent_instances_but_not_those_that_refuse() {
         drop(agents);
         until_none_is_active(api).await;
         testbed.cluster.assert_equal_digests().await;
+    });
+}
+
+#[test]
+fn p16_node_that_has_lost_only_its_leader_loses_its_share() {
+    with_instances(async |testbed, agents| {
+        let ends = [testbed.cluster.leader().await, testbed.cluster.follower().await];
+        let network = testbed.network.as_ref().expect("a network");
+        network.set(|from, to| Link { cut: ends.contains(&from) && ends.contains(&to), ..Link::default() });
+        let third = &testbed.cluster.nodes[3 - ends[0] - ends[1]].api;
+        wait_until("the two nodes with a leader have all checks", DEADLINE, || async {
+            let mut count = 0;
+            for node in &testbed.cluster.nodes {
+                if node.api.is_ready().await {
+                    count += node.api.metric("rollcall_check_targets").await?;
+                }
+            }
+            let has_lost = !testbed.cluster.nodes[ends[0]].api.is_ready().await
+                || !testbed.cluster.nodes[ends[1]].api.is_ready().await;
+            (has_lost && count == INSTANCES as u64).then_some(())
+        })
+        .await;
+        ids().for_each(|id| agents.set_status(&id, 500));
+        until_none_is_active(third).await;
     });
 }

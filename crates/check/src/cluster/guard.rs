@@ -131,7 +131,7 @@ impl Decision {
 }
 
 fn may_expire(prober: &mut Prober, now: Ms, Overdue { instance, setting, .. }: &Overdue) -> bool {
-    if setting.is_some_and(|it| it.scope == CheckScope::Nobody) || !prober.has_checks_on(now) {
+    if setting.is_some_and(|it| it.scope == CheckScope::Nobody) || !prober.has_checks_on() {
         prober.targets.remove_guest(instance.lease);
         return false;
     }

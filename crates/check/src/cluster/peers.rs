@@ -63,7 +63,7 @@ pub struct Reply {
 pub(super) struct Peer {
     is_voter: bool,
     is_old: bool,
-    is_off: bool,
+    pub(super) is_off: bool,
     /// The first request since its last reply.
     unanswered_since: Option<Ms>,
     is_request_open: bool,
@@ -77,13 +77,13 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    fn is_silent(&self, now: Ms) -> bool {
+    pub(super) fn is_silent(&self, now: Ms) -> bool {
         !self.is_old && self.unanswered_since.is_some_and(|since| since + SILENCE_MS <= now)
     }
 
-    /// If a request is due, returns its asks, and whether it is the regular one. An idle node sends none.
-    pub(super) fn begin_request(&mut self, now: Ms, is_idle: bool) -> Option<(Vec<RoundId>, bool)> {
-        let is_regular = self.greeted_at + REPEAT_MS <= now && (!is_idle || self.unanswered_since.is_some());
+    /// If a request is due, returns its asks, and whether it is the regular one.
+    pub(super) fn begin_request(&mut self, now: Ms) -> Option<(Vec<RoundId>, bool)> {
+        let is_regular = self.greeted_at + REPEAT_MS <= now;
         if self.is_old || self.is_request_open || (self.asks.is_empty() && !is_regular) {
             return None;
         }
@@ -137,6 +137,6 @@ impl Peers {
 
     /// A cluster with a leader has a quorum. If this node does not hear it, the silent members are not down.
     pub(super) fn hears_quorum(&self, now: Ms) -> bool {
-        2 * self.by_id.values().filter(|peer| peer.is_voter && peer.is_silent(now)).count() < self.voters.max(1)
+        2 * self.by_id.values().filter(|peer| peer.is_voter && peer.is_silent(now)).count() < self.voters
     }
 }

@@ -112,9 +112,14 @@ impl Prober {
         self.peers.set_members(self.id, members);
     }
 
-    /// False only if this node knows that no member runs checks.
-    pub fn has_checks_on(&self, now: Ms) -> bool {
-        self.is_enabled || self.peers.able(now).next().is_some() || !self.peers.hears_quorum(now)
+    /// False only if all members have said that their checks are off.
+    pub fn has_checks_on(&self) -> bool {
+        self.is_enabled || self.peers.by_id.values().any(|peer| !peer.is_off)
+    }
+
+    /// Such a member must have no share. It may answer other requests, but holds no rounds without a leader.
+    pub fn is_silent(&self, now: Ms, member: NodeId) -> bool {
+        self.peers.by_id.get(&member).is_some_and(|peer| peer.is_silent(now))
     }
 
     pub fn survey(&self) -> Survey {
@@ -312,10 +317,10 @@ impl Prober {
 
     /// Each must be sent, and its end given to [`Self::end_request`].
     pub fn requests(&mut self, now: Ms) -> Vec<(NodeId, Request)> {
-        let (is_awake, is_idle) = (self.is_awake(now), self.is_enabled && self.targets.count() == 0);
+        let is_awake = self.is_awake(now);
         let mut requests = Vec::new();
         for (to, peer) in self.peers.by_id.iter_mut().filter(|_| is_awake) {
-            let Some((rounds, is_regular)) = peer.begin_request(now, is_idle) else { continue };
+            let Some((rounds, is_regular)) = peer.begin_request(now) else { continue };
             let mut asks = Vec::new();
             for round in rounds {
                 if let Some(target) = self.targets.get(round.0) {

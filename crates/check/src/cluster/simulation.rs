@@ -18,7 +18,7 @@ use crate::finding::{Fault, Finding, Found, Obstacle, PartKind};
 use crate::plan::Plan;
 use crate::{Probe, ProbeHeaders};
 
-/// Until the others notice that a node is gone, and a node that it has no leader.
+/// Until a node notices that it has no leader.
 const NOTICE_MS: Ms = 3_000;
 
 pub(super) fn definition(id: &str, interval_ms: u32) -> CheckDefinition {
@@ -64,6 +64,8 @@ struct Node {
     /// With their ends.
     attempts: Vec<(Ms, Attempt, Found)>,
     replies: Vec<(u64, Option<Reply>)>,
+    /// Among which nodes the instances were last divided, and how many there were.
+    divided: (Vec<u64>, usize),
 }
 
 /// All checks have a timeout of 5 s.
@@ -80,8 +82,6 @@ struct Cluster {
     fault: Option<(usize, NodeFault, Ms)>,
     /// The share of requests, and of replies, that get lost.
     loss: f64,
-    /// Among which nodes the instances were last divided, and how many there were.
-    divided: (Vec<usize>, usize),
     late_ms_max: BTreeMap<TenantId, Ms>,
 }
 
@@ -97,7 +97,7 @@ impl Cluster {
         let node = |(id, is_enabled): (u64, &bool)| {
             let mut prober = Prober::new(id, *is_enabled, 1_024);
             prober.set_members(&members);
-            Node { prober, attempts: Vec::new(), replies: Vec::new() }
+            Node { prober, attempts: Vec::new(), replies: Vec::new(), divided: (Vec::new(), 0) }
         };
         let mut cluster = Self {
             now: 1_000_000 + seed * TICK_MS,
@@ -109,7 +109,6 @@ impl Cluster {
             instances: BTreeMap::new(),
             fault: None,
             loss: 0.0,
-            divided: (Vec::new(), 0),
             late_ms_max: BTreeMap::new(),
         };
         cluster.apply(vec![Command::AdoptCheckRules]);
@@ -137,7 +136,7 @@ impl Cluster {
         self.apply(vec![if renews { command } else { command.with_checks(checks) }]);
         self.guard.add(&self.state.get(&tenant(id), &key).unwrap().instance);
         self.instances.insert(id.to_owned(), meets);
-        self.divided.0.clear();
+        self.nodes.iter_mut().for_each(|node| node.divided.0.clear());
     }
 
     fn instance(&self, id: &str) -> Option<std::sync::Arc<Instance>> {
@@ -160,34 +159,35 @@ impl Cluster {
     fn run(&mut self, ms: Ms, verify: impl Fn(&Self)) {
         for _ in 0..ms / TICK_MS {
             self.now += TICK_MS;
-            self.divide();
             (0..self.nodes.len()).for_each(|node| self.tick(node));
             self.lead();
             verify(self);
         }
     }
 
-    /// A node that is away keeps its share, and the others take it too.
-    fn divide(&mut self) {
-        let present: Vec<_> = (0..self.nodes.len()).filter(|node| !self.is_away_for(*node, NOTICE_MS)).collect();
-        if self.divided.0 == present && (self.divided.1 == self.state.len() || !self.now.is_multiple_of(5_000)) {
+    /// Each node divides the instances among those that it hears. It notices removals late, which saves time.
+    fn divide(&mut self, index: usize) {
+        let (all, node) = (0..self.nodes.len() as u64, &mut self.nodes[index]);
+        let heard: Vec<_> = all.filter(|it| !node.prober.is_silent(self.now, *it)).collect();
+        if node.divided.0 == heard && (node.divided.1 == self.state.len() || !self.now.is_multiple_of(5_000)) {
             return;
         }
-        present.iter().for_each(|node| self.nodes[*node].prober.targets.begin_scan());
+        node.prober.targets.begin_scan();
         for instance in self.state.instances_after(None) {
-            let Some(owner) = present.iter().max_by_key(|node| hash(**node as u64, &instance.tenant, instance.id()))
-            else {
-                break;
-            };
-            let key = CheckId::of(instance, Origin::Registration(instance.lease)).key;
-            self.nodes[*owner].prober.targets.set((*key).clone(), vec![wanted(instance)], self.now);
+            if heard.iter().max_by_key(|it| hash(**it, &instance.tenant, instance.id())) == Some(&(index as u64)) {
+                let key = CheckId::of(instance, Origin::Registration(instance.lease)).key;
+                node.prober.targets.set((*key).clone(), vec![wanted(instance)], self.now);
+            }
         }
-        present.iter().for_each(|node| self.nodes[*node].prober.targets.end_scan());
-        self.divided = (present, self.state.len());
+        node.prober.targets.end_scan();
+        node.divided = (heard, self.state.len());
     }
 
     fn tick(&mut self, index: usize) {
         let (now, fault, is_current) = (self.now, self.fault_of(index), !self.is_away_for(index, NOTICE_MS));
+        if is_current {
+            self.divide(index);
+        }
         let node = &mut self.nodes[index];
         if matches!(fault, Some(NodeFault::Frozen | NodeFault::CutOff)) {
             // Their answers get lost, or their timers fire first.

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rollcall_check::attempt;
-use rollcall_check::cluster::{self, Attempt, CheckId, Conclusion, Member, Ms, Origin, Reply, Request};
+use rollcall_check::cluster::{self, Attempt, CheckId, Conclusion, Member, Ms, Origin, Prober, Reply, Request};
 use rollcall_check::finding::{Found, Obstacle};
 use rollcall_check::plan::Plan;
 use rollcall_registry::{FeatureLevel, Verdict};
 use rollcall_replica::{MemberStatus, NodeId};
 use tokio::task::JoinSet;
 
-use super::share::ProberTracker;
+use super::share::{ProberTracker, Probers};
 use super::{Checker, REFRESH_INTERVAL, Shared, TICK, allows_checks, ticks};
 use crate::members;
 use crate::metrics::CheckLabels;
@@ -67,7 +67,10 @@ impl Shared {
             ticks.tick().await;
             let status = self.replica.status().await;
             self.prober.lock().set_members(&status.members.iter().map(member).collect::<Vec<_>>());
-            let probers = tracker.update(&status);
+            let alive = tracker.update(&status);
+            let probers: Probers = self.with_prober(|prober, now| {
+                alive.iter().filter(|it| !prober.is_silent(now, it.node_id)).cloned().collect()
+            });
             if *self.probers.read() != probers {
                 tracing::debug!(?probers, "the nodes that share the checks have changed");
                 *self.probers.write() = probers;
@@ -76,6 +79,15 @@ impl Shared {
     }
 
     pub(super) async fn drive(self: Arc<Self>) {
+        if let Err(bug) = AssertUnwindSafe(self.clone().drive_prober()).catch_unwind().await {
+            // The prober would wait for the tasks that have ended too. With the members, the registry is read anew.
+            *self.prober.lock() = Prober::new(self.replica.node_id(), self.enabled, self.connections_max);
+            *self.probers.write() = Arc::new([]);
+            std::panic::resume_unwind(bug);
+        }
+    }
+
+    async fn drive_prober(self: Arc<Self>) {
         let (mut tasks, mut ticks) = (JoinSet::new(), ticks(TICK));
         loop {
             tokio::select! {

@@ -111,7 +111,7 @@ impl Shared {
             let tenants: Vec<_> = self.replica.registry().read(|state| {
                 state.tenant_settings().all_checks().map(|(tenant, checks)| (tenant.clone(), checks)).collect()
             });
-            let has_checks_on = self.with_prober(|prober, now| prober.has_checks_on(now));
+            let has_checks_on = self.prober.lock().has_checks_on();
             if tenants != progress.tenants || has_checks_on != progress.has_checks_on {
                 (progress.tenants, progress.has_checks_on, progress.position) = (tenants, has_checks_on, None);
             }

@@ -73,8 +73,7 @@ impl Node {
     /// A node whose checks are off leaves them to the others.
     fn cluster_checks(&self) -> CheckConfig {
         let own = self.config().checks.clone();
-        let by_others =
-            || self.try_running().is_ok_and(|it| it.checker.0.with_prober(|prober, now| prober.has_checks_on(now)));
+        let by_others = || self.try_running().is_ok_and(|it| it.checker.0.prober.lock().has_checks_on());
         CheckConfig { enabled: own.enabled || by_others(), ..own }
     }
 
@@ -97,6 +96,7 @@ struct Shared {
     probers: RwLock<Probers>,
     /// No code reads the registry while it has this lock.
     prober: Mutex<Prober>,
+    connections_max: usize,
     /// For documents that clients ask the node to fetch.
     fetches: fetch::Fetches,
     fetch_log: LogLimiter,
@@ -122,6 +122,7 @@ impl Checker {
         let limits = DialLimits { lookups: files.lookups, further_attempts: files.further_attempts };
         Self(Arc::new(Shared {
             prober: Mutex::new(Prober::new(replica.node_id(), enabled, files.checks)),
+            connections_max: files.checks,
             replica,
             enabled,
             dialer: Dialer::new(&allowed, ca, limits),

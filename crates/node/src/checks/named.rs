@@ -55,8 +55,8 @@ impl Shared {
                     continue;
                 }
             };
-            if check.id() == SOURCE_CHECK {
-                // The lease decides, as for an agent that registers while checks are off.
+            if check.id() == SOURCE_CHECK && !check.state.is_failing() {
+                // The agent stays, like every instance whose lease checks renew.
                 let basis = self.replica.registry().read(|state| state.check_basis(&key.0, &key.1, Some(check.id())));
                 if check.state != CheckState::Passing || basis != Basis::Answer {
                     self.queue_removal(progress, observe(key, &check, CheckState::Passing, reason));

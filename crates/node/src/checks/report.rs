@@ -56,7 +56,7 @@ impl Checker {
             let history = prober.history(&check);
             let latest = history.and_then(|history| history.results.front().copied());
             prober
-                .has_checks_on(now)
+                .has_checks_on()
                 .then(|| (prober.taken_by(now, owner, &check), latest, history.and_then(|it| it.obstacle)))
         })?;
         let observed = instance.rare.observed().filter(|observed| observed.verdict.is_obstacle());

@@ -118,7 +118,8 @@ fn p18_only_able_node_decides_alone_but_not_across_a_pause() {
         cluster.run(10_000, |_| ());
         for fault in [Some((0, fault, cluster.now)), None, None] {
             cluster.fault = fault;
-            cluster.run(4_000, |it| assert_eq!(it.active(&ids), 20, "{enabled:?}"));
+            cluster.run(6_000, |it| assert_eq!(it.active(&ids), 20, "{enabled:?}"));
+            assert!(cluster.nodes.iter().all(|node| node.prober.has_checks_on()));
         }
         cluster.set(&ids, Meets::Silence);
         cluster.run(12_000, |_| ());
@@ -150,6 +151,7 @@ fn p10_p18_thousands_of_hanging_instances_starve_no_others() {
         let verify = |it: &Cluster| assert_eq!(it.active(&live), live.len(), "{nodes} nodes");
         cluster.run(50_000, verify);
         let new = cluster.register_all("a-new", 1, false, 1_000, QUICK);
+        // Three nodes may still be busy with the first checks of the hanging instances, which are new too.
         cluster.run(if nodes == 1 { 500 } else { 20_000 }, verify);
         assert_eq!(cluster.active(&new), 1, "{nodes} nodes");
         cluster.run(50_000, verify);
