@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rollcall_api::CheckType;
+use rollcall_limiter::Priority;
 use rollcall_registry::{TenantId, Verdict};
 use tokio::time::Instant;
 
@@ -14,8 +15,8 @@ use crate::{grpc, http, tcp};
 /// A timer may be so late on a machine that is only busy.
 const TIMER_DELAY: Duration = Duration::from_millis(250);
 
-pub async fn run(dialer: &Dialer, tenant: &TenantId, plan: &Plan) -> Result<Finding, Obstacle> {
-    let resolved = dialer.prepare(tenant, &plan.target, &plan.options, plan.timeout_ms).await?;
+pub async fn run(dialer: &Dialer, tenant: &TenantId, priority: Priority, plan: &Plan) -> Result<Finding, Obstacle> {
+    let resolved = dialer.prepare(tenant, priority, &plan.target, &plan.options, plan.timeout_ms).await?;
     let mut finding = match plan.check_type {
         CheckType::Http => http::check(plan, &resolved).await,
         CheckType::Tcp => tcp::check(plan, &resolved).await,

@@ -11,6 +11,7 @@ use hyper::client::conn::http1;
 use hyper::header::{HOST, HeaderValue, USER_AGENT};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use rollcall_limiter::Priority;
 use rollcall_registry::TenantId;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -95,9 +96,15 @@ impl Connector {
 }
 
 impl Dialer {
-    pub async fn connector(&self, tenant: &TenantId, to: &Target, timeout_ms: u32) -> Result<Connector, Failure> {
+    pub async fn connector(
+        &self,
+        tenant: &TenantId,
+        priority: Priority,
+        to: &Target,
+        timeout_ms: u32,
+    ) -> Result<Connector, Failure> {
         let options = Options::default();
-        let resolved = self.prepare(tenant, to, &options, timeout_ms).await?.into_owned();
+        let resolved = self.prepare(tenant, priority, to, &options, timeout_ms).await?.into_owned();
         Ok(Connector { resolved, authority: to.authority.parse().map_err(|_| Fault::Unreachable)? })
     }
 }

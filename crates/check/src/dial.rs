@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rollcall_limiter::Limiter;
+use rollcall_limiter::{Limiter, Priority};
 use rollcall_names::{ATTEMPT_DELAY, connect_any};
 use rollcall_registry::TenantId;
 use rustix::io::Errno;
@@ -82,11 +82,12 @@ impl Dialer {
     pub(crate) async fn prepare<'p>(
         &self,
         tenant: &TenantId,
+        priority: Priority,
         target: &'p Target,
         options: &'p Options,
         timeout_ms: u32,
     ) -> Result<ResolvedTarget<'p>, Obstacle> {
-        let allowed = self.resolve(tenant, &target.host, timeout_ms).await?.into_iter();
+        let allowed = self.resolve(tenant, priority, &target.host, timeout_ms).await?.into_iter();
         let allowed = allowed.filter(|address| options.may_go_to(*address, &self.allowed)).take(ADDRESSES_MAX);
         let addresses: Addresses = allowed.map(|address| SocketAddr::new(address, target.port)).collect();
         if addresses.is_empty() {
@@ -99,15 +100,24 @@ impl Dialer {
     }
 
     /// The allowed addresses of a host. Never empty.
-    pub async fn resolve(&self, tenant: &TenantId, host: &str, timeout_ms: u32) -> Result<Vec<IpAddr>, Obstacle> {
+    pub async fn resolve(
+        &self,
+        tenant: &TenantId,
+        priority: Priority,
+        host: &str,
+        timeout_ms: u32,
+    ) -> Result<Vec<IpAddr>, Obstacle> {
         let judge = |address: IpAddr| addresses::check_address(address, &self.allowed);
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(vec![judge(address).map_err(Obstacle::Refused)?]);
         }
         let timeout = Duration::from_millis(timeout_ms.into());
         // The wait for a permit must not count as the target's delay.
-        let permit =
-            self.lookups.acquire(tenant, 1, Instant::now() + timeout).await.map_err(|_| Obstacle::Exhausted)?;
+        let permit = self
+            .lookups
+            .acquire_as(tenant, priority, 1, Instant::now() + timeout)
+            .await
+            .map_err(|_| Obstacle::Exhausted)?;
         let name = (host.to_owned(), 0);
         // The look-up continues after a timeout, so it must keep its permit.
         let lookup = tokio::spawn(async move {
@@ -365,7 +375,7 @@ mod tests {
         let target = Target { host: public.into(), port: 80, tls: false, authority: "a".into(), path: "/".into() };
         let obstacle = async |allowed: &str, options: &Options| {
             Dialer::new(&[allowed.parse().unwrap()], None, DialLimits::default())
-                .prepare(&tenant, &target, options, 100)
+                .prepare(&tenant, Priority::Highest, &target, options, 100)
                 .await
                 .err()
         };

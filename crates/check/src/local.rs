@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Method;
 use rollcall_api::{CheckType, HealthCheck};
+use rollcall_limiter::Priority;
 use rollcall_registry::{TenantId, Verdict};
 
 use crate::attempt;
@@ -77,14 +78,18 @@ fn tenant() -> TenantId {
 impl LocalProber {
     /// For requests to the server of an `http` or `https` URL.
     pub async fn connector(&self, url: &str, timeout: Duration) -> Result<Connector, FetchError> {
-        Ok(self.0.connector(&tenant(), &plain_target(url)?, attempt::ms(timeout)).await.map_err(RequestError)?)
+        Ok(self
+            .0
+            .connector(&tenant(), Priority::Highest, &plain_target(url)?, attempt::ms(timeout))
+            .await
+            .map_err(RequestError)?)
     }
 
     /// Returns the result, and its cause unless it is healthy. A check that cannot run has failed, unless the cause is in
     /// this process: then there is no result.
     pub async fn run(&self, LocalProbe(plan): &LocalProbe, timeout: Duration) -> Option<(Verdict, String)> {
         let plan = Plan { timeout_ms: attempt::ms(timeout), ..Plan::clone(plan) };
-        match attempt::run(&self.0, &tenant(), &plan).await {
+        match attempt::run(&self.0, &tenant(), Priority::Highest, &plan).await {
             Ok(finding) => Some((
                 finding.result,
                 finding.faults().next().map(|(_, fault)| fault.to_string()).unwrap_or_default(),

@@ -32,18 +32,28 @@ impl<K: Clone + Ord> Limiter<K> {
     }
 
     pub async fn acquire(&self, tenant: &K, amount: usize, deadline: Instant) -> Result<Permit<K>, Busy> {
-        let (permit, started) = self.enqueue(tenant, amount);
+        self.acquire_as(tenant, Priority::Highest, amount, deadline).await
+    }
+
+    pub async fn acquire_as(
+        &self,
+        tenant: &K,
+        priority: Priority,
+        amount: usize,
+        deadline: Instant,
+    ) -> Result<Permit<K>, Busy> {
+        let (permit, started) = self.enqueue(tenant, priority, amount);
         timeout_at(deadline, started).await.map(|_| permit).map_err(|_| Busy)
     }
 
     pub fn try_acquire(&self, tenant: &K, amount: usize) -> Result<Permit<K>, Busy> {
-        let (permit, mut started) = self.enqueue(tenant, amount);
+        let (permit, mut started) = self.enqueue(tenant, Priority::Highest, amount);
         started.try_recv().map(|()| permit).map_err(|_| Busy)
     }
 
-    fn enqueue(&self, tenant: &K, amount: usize) -> (Permit<K>, oneshot::Receiver<()>) {
+    fn enqueue(&self, tenant: &K, priority: Priority, amount: usize) -> (Permit<K>, oneshot::Receiver<()>) {
         let (start, started) = oneshot::channel();
-        let claim = Claim { tenant: tenant.clone(), priority: Priority::Highest, amount, due: 0 };
+        let claim = Claim { tenant: tenant.clone(), priority, amount, due: 0 };
         let mut waiters = self.0.lock();
         let ticket = waiters.push(claim, Some(start));
         wake(&mut waiters);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rollcall_limiter::{Shares, Ticket};
+use rollcall_limiter::{Priority, Shares, Ticket};
 use rollcall_registry::{TenantId, WallTime};
 use smallvec::SmallVec;
 
@@ -43,6 +43,8 @@ pub struct Attempt {
     ticket: Ticket,
     pub check: CheckId,
     pub plan: Arc<Plan>,
+    /// Also for the look-up of its name.
+    pub priority: Priority,
     pub late_ms: Ms,
 }
 
@@ -253,7 +255,13 @@ impl Prober {
                 Purpose::Own(id) => {
                     if let Some(target) = self.targets.get(id).filter(|target| target.attempt == Some(ticket)) {
                         let (check, plan) = (target.check.clone(), target.plan.clone());
-                        let attempt = Attempt { ticket, check, plan, late_ms: now.saturating_sub(target.due) };
+                        let attempt = Attempt {
+                            ticket,
+                            check,
+                            plan,
+                            priority: target.standing.priority(),
+                            late_ms: now.saturating_sub(target.due),
+                        };
                         target.attempted_at = now;
                         if let Some(round) = &mut target.round {
                             round.note_start(self.id, now);
@@ -367,7 +375,8 @@ impl Prober {
     pub fn add_errand(&mut self, now: Ms, from: NodeId, ask: Ask, plan: Plan) {
         let claim = ask.check.claim(ask.standing, now.saturating_sub(ask.late_ms));
         let ticket = self.attempts.push(claim, Purpose::Errand(from, ask.round));
-        let attempt = Attempt { ticket, check: ask.check, plan: Arc::new(plan), late_ms: 0 };
+        let attempt =
+            Attempt { ticket, check: ask.check, plan: Arc::new(plan), priority: ask.standing.priority(), late_ms: 0 };
         self.errands.insert((from, ask.round), Errand { attempt, asked_at: now });
     }
 }

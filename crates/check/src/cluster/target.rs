@@ -74,15 +74,9 @@ impl CheckId {
     }
 
     pub(super) fn claim(&self, standing: Standing, due: Ms) -> Claim<TenantId> {
-        let priority = match standing {
-            Standing::Passing => Priority::Highest,
-            Standing::New => Priority::High,
-            Standing::Failing => Priority::Low,
-            Standing::Hanging => Priority::Lowest,
-        };
         // The read of a source may open a second connection.
         let amount = if self.name() == Some(SOURCE_CHECK) { 2 } else { 1 };
-        Claim { tenant: self.key.0.clone(), priority, amount, due }
+        Claim { tenant: self.key.0.clone(), priority: standing.priority(), amount, due }
     }
 }
 
@@ -94,6 +88,17 @@ pub(super) enum Standing {
     Failing,
     /// Its failure is the verdict already, and it may take its whole timeout.
     Hanging,
+}
+
+impl Standing {
+    pub(super) fn priority(self) -> Priority {
+        match self {
+            Self::Passing => Priority::Highest,
+            Self::New => Priority::High,
+            Self::Failing => Priority::Low,
+            Self::Hanging => Priority::Lowest,
+        }
+    }
 }
 
 /// A check that a node should have.
@@ -233,7 +238,11 @@ impl Target {
             _ if is_known && opinion.took_ms >= timeout_ms / 2 => Standing::Hanging,
             _ => Standing::Failing,
         };
-        (self.last, self.patience_ms) = (Some(found), PATIENCE_MS + 2 * opinion.took_ms.min(timeout_ms));
+        // Until silence is the verdict, its confirmation must not wait for the first timeout.
+        if self.standing == Standing::Hanging || Evidence::of(&found) > Evidence::Silence {
+            self.patience_ms = PATIENCE_MS + 2 * opinion.took_ms.min(timeout_ms);
+        }
+        self.last = Some(found);
         Conclusion {
             check: self.check.clone(),
             target: id,

@@ -140,11 +140,11 @@ impl Shared {
         self.with_prober(|prober, now| prober.end_attempt(now, &attempt, found));
     }
 
-    async fn find(&self, Attempt { check, plan, .. }: &Attempt) -> Found {
+    async fn find(&self, Attempt { check, plan, priority, .. }: &Attempt) -> Found {
         match self.source_of(check) {
             // Boxed, because the tasks of all other checks would reserve space for it too.
-            Some((instance, spec)) => Box::pin(self.follow_source(&instance, spec)).await,
-            None => attempt::run(&self.dialer, &check.key.0, plan).await,
+            Some((instance, spec)) => Box::pin(self.follow_source(&instance, spec, *priority)).await,
+            None => attempt::run(&self.dialer, &check.key.0, *priority, plan).await,
         }
     }
 

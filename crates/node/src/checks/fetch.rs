@@ -20,7 +20,7 @@ use rollcall_check::attempt::ms;
 use rollcall_check::finding::{Failure, Fault, Obstacle};
 use rollcall_check::plan::plain_target;
 use rollcall_check::{Connector, FetchError, RequestError};
-use rollcall_limiter::{Busy, Limiter, Permit};
+use rollcall_limiter::{Busy, Limiter, Permit, Priority};
 use rollcall_registry::TenantId;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -252,7 +252,9 @@ impl Node {
         let fetch = async {
             let place = checker.fetches.requests.acquire(tenant, 1, now + whole / 2).await;
             let _place = place.map_err(|Busy| Obstacle::Exhausted)?;
-            let connector = timeout_at(now + whole, checker.dialer.connector(tenant, &target, ms(timeout))).await;
+            let connector =
+                timeout_at(now + whole, checker.dialer.connector(tenant, Priority::Highest, &target, ms(timeout)))
+                    .await;
             let connector = connector.map_err(|_| Obstacle::Exhausted)??;
             let reading = checker.fetches.begin(self.readers(), tenant, connector, now + whole);
             reading.costs.limit(timeout, read(reading.clone())).await

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quick_cache::sync::Cache;
+use rollcall_limiter::Priority;
 use rollcall_registry::TenantId;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
@@ -55,7 +56,11 @@ impl Node {
         let lookup = checker.hosts.lookup(&by.tenant, host, Instant::now());
         let deadline = Instant::now() + Duration::from_millis(TIMEOUT_MS.into());
         let resolve = || async {
-            let found = tokio::time::timeout_at(deadline, checker.dialer.resolve(&by.tenant, host, TIMEOUT_MS)).await;
+            let found = tokio::time::timeout_at(
+                deadline,
+                checker.dialer.resolve(&by.tenant, Priority::Highest, host, TIMEOUT_MS),
+            )
+            .await;
             let mut addresses = found.ok().and_then(Result::ok).unwrap_or_default();
             addresses.sort_unstable();
             addresses.dedup();

@@ -17,6 +17,7 @@ use rollcall_check::attempt::{ms, with_timeout};
 use rollcall_check::cluster::CheckId;
 use rollcall_check::finding::{Failure, Fault, Finding, Obstacle, PartKind};
 use rollcall_check::plan::{self, INTERVAL_MS_MIN, Plan, TIMEOUT_MS_MAX, Target};
+use rollcall_limiter::Priority;
 use rollcall_registry::checks::SOURCE_CHECK;
 use rollcall_registry::{
     AccessRole, AccessTokenId, Actor, CheckDefinition, CheckScope, CheckSource, CheckState, Command, Condition,
@@ -175,12 +176,17 @@ impl Shared {
     }
 
     /// Reads a source, registers what has changed, and judges the instance by the answer.
-    pub(super) async fn follow_source(&self, instance: &Instance, spec: Spec) -> Result<Finding, Obstacle> {
+    pub(super) async fn follow_source(
+        &self,
+        instance: &Instance,
+        spec: Spec,
+        priority: Priority,
+    ) -> Result<Finding, Obstacle> {
         let follower = self.follower.get().ok_or(Obstacle::Exhausted)?;
         // The plan of the job may be that of an earlier registration.
         let plan = spec.probe.plan(ProbeHeaders::default()).map_err(|_| Obstacle::Unresolved)?;
         let (tenant, deadline) = (&instance.tenant, Instant::now() + READ_TIME_MAX);
-        let connector = self.dialer.connector(tenant, &plan.target, plan.timeout_ms).await;
+        let connector = self.dialer.connector(tenant, priority, &plan.target, plan.timeout_ms).await;
         // It keeps the room for the new registration until that is written.
         let reading = connector.map(|connector| self.fetches.begin(&follower.threads, tenant, connector, deadline));
         let read = async {
@@ -226,7 +232,7 @@ impl Shared {
             // A registration renews the lease, and a card at another server does not show that its agent runs (P16).
             let target = tcp_target(url).ok_or(Fault::NewUrlUnreachable)?;
             let connect = async {
-                let connector = self.dialer.connector(tenant, &target, plan.timeout_ms).await?;
+                let connector = self.dialer.connector(tenant, Priority::High, &target, plan.timeout_ms).await?;
                 with_timeout(plan, connector.resolved.connect(b"")).await
             };
             connect.await.map_err(|failure| match failure {

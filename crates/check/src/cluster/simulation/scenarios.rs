@@ -177,3 +177,19 @@ fn p18_time_in_which_no_node_can_check_counts_towards_no_removal() {
     cluster.run(4_000, |_| ());
     assert_eq!(cluster.listed(&dead), 0);
 }
+
+#[test]
+fn confirmations_overlap_until_silence_is_the_verdict() {
+    let mut cluster = Cluster::new(1, &[true; 3]);
+    let ids = cluster.register_all("a", 6, true, 7_000, QUICK);
+    cluster.run(15_000, |_| ());
+    cluster.set(&ids, Meets::Silence);
+    // Heartbeats keep the leases, so that three failures decide.
+    for _ in 0..4 {
+        let leases =
+            rollcall_registry::LeaseSet::new(ids.iter().map(|id| cluster.instance(id).unwrap().lease).collect());
+        cluster.apply(vec![Command::Renew { tenant: tenant("a"), leases, by: None }]);
+        cluster.run(7_000, |_| ());
+    }
+    assert_eq!((cluster.listed(&ids), cluster.active(&ids)), (6, 0));
+}
