@@ -347,7 +347,7 @@ pub struct ServiceObject {
     pub public_key: Option<String>,
     /// Derived from the status that the instance reports, the orders of operators, and health checks.
     pub status: Status,
-    /// Whether protection keeps the instance although its lease has run out. Discovery returns such instances last.
+    /// Whether protection keeps the instance although it is silent. Discovery returns such instances last.
     #[serde(default, skip_serializing_if = "is_false")]
     pub suspect: bool,
     /// Since when the instance has had its status: RFC 3339, by the leader's clock. Absent for instances of other
