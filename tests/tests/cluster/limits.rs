@@ -146,11 +146,14 @@ async fn p11_machines_without_services_count_towards_the_quota() {
         |n| json!({"CheckID": format!("c{n}"), "Name": "disk", "Status": "passing", "Output": "x".repeat(1_000)});
     let checks: Vec<_> = (0..16).map(check).collect();
     let machine = |n| json!({"Node": format!("m{n}"), "Address": "127.0.0.1", "Checks": checks});
+    // Each check is a write of its own, so requests at the same time can fill the quota before one is complete.
+    put(&api, "/v1/catalog/register", machine(0)).await.ok();
     let answers = many(2_000, |n| put(&api, "/v1/catalog/register", machine(n))).await;
     assert_memory(&cluster);
     let accepted = answers.iter().filter(|answer| answer.status == 200).count();
-    assert!((1..500).contains(&accepted), "the node accepted {accepted} machines");
-    assert!(api.get("/api/quota").await.ok()["used"]["bytes"].as_u64() > Some(0));
+    assert_eq!(accepted, 1, "only the unchanged machine fits");
+    let used = api.get("/api/quota").await.ok()["used"]["bytes"].as_u64().expect("a number");
+    assert!((16_000..=100_000).contains(&used), "{used}");
 }
 
 #[tokio::test]

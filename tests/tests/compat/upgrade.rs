@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use rollcall_tests::{Answer, Api, Cluster, Missing, Node, clean_command, rollcall, skip, wait_for, wait_until};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::answers;
 use crate::backups;
@@ -47,13 +47,29 @@ async fn p1_p2_p3_p4_p9_nodes_of_the_release_are_upgraded_one_after_the_other(re
     }
     if let Ok(old) = &old {
         upgrade(&mut cluster, &data, old).await;
+        let expected = with_machines_and_secrets_counted(data.expected.clone());
         for node in &cluster.nodes {
-            answers::assert_unchanged(&node.api, &data.expected, "trio").await;
+            answers::assert_unchanged(&node.api, &expected, "trio").await;
         }
     }
     cluster.assert_equal_digests().await;
     let leader = cluster.leader().await;
     metrics::assert_all_present(&cluster.nodes[leader].api, release, "said/metrics.txt").await;
+}
+
+/// From level 8, machines and the secrets of checks count towards a tenant's bytes.
+fn with_machines_and_secrets_counted(mut expected: Value) -> Value {
+    let answers = expected["clusters"]["trio"]["answers"].as_array_mut().expect("a list");
+    for answer in answers.iter_mut().filter(|answer| answer["path"] == "/api/quota") {
+        let more = match answer["tenant"].as_str() {
+            Some("a-named" | "b-named") => 63,
+            Some("a-machines" | "b-machines") => 10_519,
+            _ => continue,
+        };
+        let used = &mut answer["body"]["used"]["bytes"];
+        *used = json!(used.as_u64().expect("a number") + more);
+    }
+    expected
 }
 
 /// Upgrades the nodes one after the other, goes back, and upgrades them again. Clients of both versions must not be
