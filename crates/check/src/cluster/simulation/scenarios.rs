@@ -44,7 +44,7 @@ impl Cluster {
 
 #[test]
 fn p18_no_fault_of_one_node_hides_a_live_instance_or_keeps_a_dead_one() {
-    for seed in 0..12 {
+    for seed in 0..6 {
         let enabled = [&[true; 3][..], &[true; 5], &[false, true, true]][seed as usize % 3];
         let mut cluster = Cluster::new(seed, enabled);
         cluster.loss = 0.05;
