@@ -58,10 +58,14 @@ pub async fn with_timeout<T>(plan: &Plan, request: impl Future<Output = Result<T
     let (timeout, started_at) = (Duration::from_millis(timeout_ms.into()), Instant::now());
     match tokio::time::timeout(timeout, request).await {
         Ok(answered) => answered,
-        // This process stood still, so the instance did not have its time.
-        Err(_) if started_at.elapsed() > timeout + TIMER_DELAY.max(timeout / 4) => Err(Obstacle::Exhausted.into()),
+        Err(_) if was_frozen(started_at, timeout) => Err(Obstacle::Exhausted.into()),
         Err(_) => Err(Fault::TimedOut { timeout_ms }.into()),
     }
+}
+
+/// Whether a timeout came so late that this process stood still. Then the instance did not have its time.
+pub fn was_frozen(started_at: Instant, timeout: Duration) -> bool {
+    started_at.elapsed() > timeout + TIMER_DELAY.max(timeout / 4)
 }
 
 pub fn ms(duration: Duration) -> u32 {

@@ -279,7 +279,8 @@ fn classify_io_error(error: &io::Error) -> Failure {
     }
 }
 
-fn is_exhausted(error: &io::Error) -> bool {
+/// Whether this process lacks files or memory.
+pub fn is_exhausted(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM | Errno::NOBUFS))
 }
 

@@ -4,6 +4,8 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
+use rollcall_check::attempt::was_frozen;
+use rollcall_check::dial::is_exhausted;
 use rollcall_check::{INTERVAL_MS_MIN, LocalProbe, LocalProber, TIMEOUT_MS_MIN};
 use rollcall_client::api::Status;
 use rollcall_registry::Verdict;
@@ -12,7 +14,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::lookup_host;
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::machine::connect_udp;
 
@@ -71,16 +73,29 @@ impl From<LocalProbe> for Routine {
 impl Routine {
     /// Returns the result and its cause. None if this run says nothing about the service.
     pub(super) async fn run(&self, prober: &LocalProber) -> Option<(Verdict, String)> {
-        let result = match &self.test {
-            Test::Probe(probe) => Ok(prober.run(probe, self.timeout).await?),
-            Test::Udp(address) => send_datagram(address, self.timeout).await.map_err(|error| error.to_string()),
+        let started_at = Instant::now();
+        let (result, context) = match &self.test {
+            Test::Probe(probe) => return prober.run(probe, self.timeout).await,
+            Test::Udp(address) => (send_datagram(address, self.timeout).await, String::new()),
             Test::Script(args) => match timeout(self.timeout, run_script(args)).await {
-                Ok(result) => result.map_err(|error| format!("cannot run {}: {error}", args[0])),
-                Err(_) => Err(format!("the script did not end within {:?}", self.timeout)),
+                Ok(result) => (result, format!("cannot run {}: ", args[0])),
+                Err(_) => (
+                    Err(io::Error::other(format!("the script did not end within {:?}", self.timeout))),
+                    String::new(),
+                ),
             },
         };
-        Some(result.unwrap_or_else(|reason| (Verdict::Error, reason)))
+        match result {
+            Ok(result) => Some(result),
+            Err(error) if lacks_means(&error) || was_frozen(started_at, self.timeout) => None,
+            Err(error) => Some((Verdict::Error, format!("{context}{error}"))),
+        }
     }
+}
+
+/// A machine without room for another process asks to try again.
+fn lacks_means(error: &io::Error) -> bool {
+    is_exhausted(error) || error.kind() == io::ErrorKind::WouldBlock
 }
 
 /// As in Consul, silence passes: only a closed port shows a failure.
@@ -127,4 +142,18 @@ async fn run_script(args: &[String]) -> io::Result<(Verdict, String)> {
         _ => Verdict::Error,
     };
     Ok((verdict, format!("{status}, output: {:?}", String::from_utf8_lossy(&output).trim())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn p18_script_that_was_frozen_with_the_command_says_nothing() {
+        let (test, second) = (Test::Script(vec!["sleep".into(), "600".into()]), Duration::from_secs(1));
+        let routine = Routine { test, interval: second, timeout: second, passes: 1, failures: 1 };
+        let prober = LocalProber::default();
+        assert_eq!(routine.run(&prober).await.unwrap().0, Verdict::Error);
+        assert_eq!(tokio::join!(routine.run(&prober), tokio::time::advance(3 * second)).0, None);
+    }
 }
