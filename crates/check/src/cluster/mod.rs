@@ -27,7 +27,7 @@ pub use peers::{Ask, Member, Reply, Request};
 pub use prober::{Attempt, Prober, Survey, TICK_MS};
 pub use target::{CheckId, Conclusion, Key, Origin, Wanted, hash};
 pub use targets::{Insertion, TARGETS_MAX, Targets};
-pub use writes::{commands, observe};
+pub use writes::{commands, observe, suspend_removal};
 
 /// A node's own clock, which never goes back. It is near the wall clock, so that all nodes choose the same times.
 pub type Ms = u64;

@@ -34,6 +34,9 @@ const TRIAL_MS: Ms = 3_000;
 /// Longer than the slowest round takes if it need not wait.
 const OVERDUE_MS: Ms = 60_000;
 
+/// Twice the longest timeout. A round that takes longer has waited for room, or for a node with the means.
+const STALLED_MS: Ms = 20_000;
+
 /// For further ones, other nodes name the node whose share they are in.
 const TAKEOVERS_TOLD_MAX: usize = 4_096;
 
@@ -88,6 +91,7 @@ pub struct Prober {
     wall: WallTime,
     surveyed_at: Ms,
     survey: Survey,
+    stalled: Vec<CheckId>,
     takeovers: Takeovers,
 }
 
@@ -106,6 +110,7 @@ impl Prober {
             wall: WallTime(0),
             surveyed_at: 0,
             survey: Survey::default(),
+            stalled: Vec::new(),
             takeovers: Takeovers::new(),
         }
     }
@@ -126,6 +131,12 @@ impl Prober {
 
     pub fn survey(&self) -> Survey {
         self.survey
+    }
+
+    /// Named checks that have failed, and cannot be repeated in time. Each survey finds them anew, for
+    /// [`super::suspend_removal`].
+    pub fn take_stalled(&mut self) -> Vec<CheckId> {
+        std::mem::take(&mut self.stalled)
     }
 
     /// None if the check is not in this node's share.
@@ -181,10 +192,15 @@ impl Prober {
         (self.surveyed_at, self.survey) =
             (now, Survey { contradicted: 0, example: None, without_result: self.targets.refused });
         self.takeovers.clear();
+        self.stalled.clear();
         for (_, target) in self.targets.all().filter(|(_, target)| target.guest_until.is_none()) {
             self.survey.contradicted += usize::from(target.contradicted().is_some());
             self.survey.example = self.survey.example.or(target.contradicted());
             self.survey.without_result += usize::from(target.due + OVERDUE_MS <= now);
+            let has_failed = matches!(target.standing, Standing::Failing | Standing::Hanging);
+            if has_failed && target.check.name().is_some() && target.due + STALLED_MS <= now {
+                self.stalled.push(target.check.clone());
+            }
             let taken_by = target.taken_by.filter(|_| self.takeovers.len() < TAKEOVERS_TOLD_MAX);
             self.takeovers.extend(taken_by.map(|node| (target.check.hash(), node)));
         }

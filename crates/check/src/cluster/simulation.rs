@@ -13,7 +13,10 @@ use rollcall_registry::{
     Term, Verdict, WallTime,
 };
 
-use super::{Attempt, CheckId, Decision, Guard, Member, Ms, Origin, Prober, Reply, TICK_MS, Wanted, commands, hash};
+use super::{
+    Attempt, CheckId, Decision, Guard, Member, Ms, Origin, Prober, Reply, TICK_MS, Wanted, commands, hash,
+    suspend_removal,
+};
 use crate::finding::{Fault, Finding, Found, Obstacle, PartKind};
 use crate::plan::Plan;
 use crate::{Probe, ProbeHeaders};
@@ -221,6 +224,12 @@ impl Cluster {
                 self.apply(commands(&self.state, FeatureLevel(8), &conclusion).into_iter().flatten().collect());
             }
             self.nodes[index].prober.end_write(now, &conclusion);
+        }
+        for check in self.nodes[index].prober.take_stalled() {
+            let command = suspend_removal(&self.state, ClusterTime(now), &check);
+            if let Some(command) = command.filter(|_| !self.is_away_for(index, 0)) {
+                self.apply(vec![command]);
+            }
         }
         for (to, request) in self.nodes[index].prober.requests(now) {
             let is_linked = [index, to as usize]

@@ -1,11 +1,11 @@
 //! Decides what a result changes in the log. Most change nothing.
 
 use rollcall_registry::{
-    Basis, Check, CheckState, Command, FeatureLevel, HealthChange, LeaseId, LeaseSet, State, Subject, TenantId,
-    Unanswered, UnansweredCheck, Verdict,
+    Basis, Check, CheckState, ClusterTime, Command, FeatureLevel, HealthChange, LeaseId, LeaseSet, State, Subject,
+    TenantId, Unanswered, UnansweredCheck, Verdict,
 };
 
-use super::target::{Conclusion, Origin};
+use super::target::{CheckId, Conclusion, Origin};
 use crate::finding::{Evidence, Finding};
 use crate::plan::Plan;
 
@@ -14,6 +14,9 @@ const BASIS_LEVEL: FeatureLevel = FeatureLevel(8);
 
 /// How much longer than its timeout a round takes to confirm silence.
 const CONFIRMATION_MS: u32 = 2_000;
+
+/// Leaves time for a few attempts to stop a removal. Until then, a result may still come.
+const REMOVAL_LEAD_MS: u64 = 5_000;
 
 /// A renewal of the lease, and a new verdict. `level` is that of the cluster.
 pub fn commands(state: &State, level: FeatureLevel, conclusion: &Conclusion) -> [Option<Command>; 2] {
@@ -40,6 +43,19 @@ pub fn observe((tenant, subject): &(TenantId, Subject), check: &Check, state: Ch
     let change =
         HealthChange::Observe { id: check.id().into(), version: check.version, state, output: output.into() };
     Command::Health { tenant: tenant.clone(), subject: subject.clone(), change, by: None }
+}
+
+/// Keeps a check that cannot be repeated from removing its instance, which may have recovered (P18). The next failure
+/// starts that time anew.
+pub fn suspend_removal(state: &State, now: ClusterTime, CheckId { key, origin }: &CheckId) -> Option<Command> {
+    let (Origin::Named { id, version }, (tenant, subject)) = (origin, &**key) else { return None };
+    let is_near = state.removal_time(tenant, subject, id)? <= now.plus_ms(REMOVAL_LEAD_MS);
+    (is_near && state.has_check_rules()).then(|| {
+        let output = "the check has failed, and the nodes could not repeat it in time".into();
+        let check = UnansweredCheck::Named { id: id.clone(), version: *version, output };
+        let finding = Box::new(Unanswered { check, basis: Basis::Obstacle, wait_ms: 0 });
+        Command::Unanswered { tenant: tenant.clone(), subject: subject.clone(), finding }
+    })
 }
 
 struct Writer<'a> {
@@ -84,7 +100,7 @@ impl Writer<'_> {
     }
 
     fn of_named(&self, id: &str, version: u64) -> Option<Command> {
-        let Conclusion { check: super::CheckId { key, .. }, plan, found, repeats_fault, .. } = self.conclusion;
+        let Conclusion { check: CheckId { key, .. }, plan, found, repeats_fault, .. } = self.conclusion;
         let check = self.state.check(&key.0, &key.1, id).filter(|check| check.version == version)?;
         let finding = found.ok()?;
         let (shown, state) = (to_verdict(check.state), to_state(finding.result));

@@ -10,10 +10,11 @@ use rollcall_check::finding::{Found, Obstacle};
 use rollcall_check::plan::Plan;
 use rollcall_registry::{FeatureLevel, Verdict};
 use rollcall_replica::{MemberStatus, NodeId};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
+use tokio::time::Instant;
 
 use super::share::{ProberTracker, Probers};
-use super::{Checker, REFRESH_INTERVAL, Shared, TICK, allows_checks, ticks};
+use super::{Checker, READ_BATCH, REFRESH_INTERVAL, SUBMIT_TIMEOUT, Shared, TICK, allows_checks, ticks};
 use crate::members;
 use crate::metrics::CheckLabels;
 use crate::time::wall;
@@ -74,6 +75,23 @@ impl Shared {
             if *self.probers.read() != probers {
                 tracing::debug!(?probers, "the nodes that share the checks have changed");
                 *self.probers.write() = probers;
+            }
+        }
+    }
+
+    /// If a write fails, the next survey names its check again.
+    pub(super) async fn suspend_removals(self: Arc<Self>) {
+        let mut ticks = ticks(TICK);
+        loop {
+            ticks.tick().await;
+            let stalled = self.prober.lock().take_stalled();
+            for part in stalled.chunks(READ_BATCH) {
+                let now = self.replica.cluster_time();
+                let commands = self.replica.registry().read(|state| {
+                    part.iter().filter_map(|check| cluster::suspend_removal(state, now, check)).collect()
+                });
+                self.replica.submit_all(commands, Instant::now() + SUBMIT_TIMEOUT).await;
+                yield_now().await;
             }
         }
     }

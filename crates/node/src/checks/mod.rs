@@ -148,7 +148,8 @@ impl Checker {
         let members = keep_running(|| self.0.clone().follow_members());
         let (registry, checks) =
             (keep_running(|| self.0.clone().follow_registry()), keep_running(|| self.0.clone().drive()));
-        stop.run_until_cancelled(async { tokio::join!(members, registry, checks) }).await;
+        let removals = keep_running(|| self.0.clone().suspend_removals());
+        stop.run_until_cancelled(async { tokio::join!(members, registry, checks, removals) }).await;
     }
 }
 

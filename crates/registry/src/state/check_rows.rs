@@ -167,7 +167,8 @@ impl State {
         Some(self.with_check_grace(row, row.expires_at?))
     }
 
-    pub(super) fn removal_time(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<ClusterTime> {
+    /// When a check that keeps failing removes its instance.
+    pub fn removal_time(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<ClusterTime> {
         let row = self.tables.checks.rows.get(&CheckKey::new(tenant, subject, id))?;
         Some(self.with_check_grace(row, row.removes_at?))
     }

@@ -44,7 +44,7 @@ impl Cluster {
 
 #[test]
 fn p18_no_fault_of_one_node_hides_a_live_instance_or_keeps_a_dead_one() {
-    for seed in 0..6 {
+    for seed in 0..12 {
         let enabled = [&[true; 3][..], &[true; 5], &[false, true, true]][seed as usize % 3];
         let mut cluster = Cluster::new(seed, enabled);
         cluster.loss = 0.05;
@@ -176,6 +176,22 @@ fn p18_time_in_which_no_node_can_check_counts_towards_no_removal() {
     assert_eq!((cluster.listed(&all), cluster.active(&all)), (9, 6));
     cluster.run(4_000, |_| ());
     assert_eq!(cluster.listed(&dead), 0);
+}
+
+#[test]
+fn p18_failure_that_cannot_be_repeated_removes_nothing() {
+    for failure in [Meets::Error, Meets::Silence] {
+        let mut cluster = Cluster::new(1, &[true; 3]);
+        let [recovered, dead] = ["a", "b"].map(|it| cluster.register_all(it, 3, false, 2_000, failure));
+        let all = [&recovered[..], &dead].concat();
+        cluster.run(15_000, |_| ());
+        cluster.set(&all, Meets::Obstacle(Obstacle::Exhausted));
+        cluster.run(120_000, |it| assert_eq!((it.listed(&all), it.active(&all)), (6, 0), "{failure:?}"));
+        cluster.set(&recovered, QUICK);
+        cluster.set(&dead, failure);
+        cluster.run(80_000, |_| ());
+        assert_eq!((cluster.active(&recovered), cluster.listed(&dead)), (3, 0), "{failure:?}");
+    }
 }
 
 #[test]
