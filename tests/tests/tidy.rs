@@ -85,7 +85,7 @@ const RESTRICTED_LIBRARIES: &[(&str, &[&str])] = &[
     ("mdns-sd", &["rollcall-mdns"]),
     ("rmcp", &["rollcall-agents", "rollcall-server"]),
     ("utoipa", &["rollcall-api", "rollcall-server"]),
-    ("tonic", &["rollcall-check", "rollcall-server", "rollcall-tests"]),
+    ("tonic", &["rollcall-check", "rollcall-client", "rollcall-server", "rollcall-tests"]),
     ("prometheus-client", &["rollcall-net", "rollcall-node", "rollcall-server"]),
     ("opentelemetry", &["rollcall-server", "rollcall-tests"]),
     ("opentelemetry_sdk", &["rollcall-server"]),
