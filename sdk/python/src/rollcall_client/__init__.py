@@ -33,6 +33,7 @@ from .identity import Identity
 from .registration import AsyncRegistration, Registration
 from .service import Change, ChangeKind, SearchResult, Service, Status
 from .signals import exit_on_sigterm
+from .transport import Transport
 from .watch import AsyncWatch, Watch
 
 __all__ = [
@@ -63,6 +64,7 @@ __all__ = [
     "Service",
     "SettingsError",
     "Status",
+    "Transport",
     "UnavailableError",
     "Watch",
     "__version__",

@@ -7,11 +7,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from typing import Any, Literal, TypedDict, cast
 
-from .service import Status
+from .service import Service, Status
 from .settings import is_number
 
 Texts = str | Sequence[str]
 """One text, or several."""
+
+Instances = Service | str | Iterable[Service | str]
+"""One instance or its id, or several."""
 
 
 class Fields(TypedDict, total=False):
@@ -89,7 +92,9 @@ def check_names(function: str, given: Mapping[str, object], known: type[Fields] 
     names = known.__annotations__
     for name in given:
         if name == "task":
-            raise TypeError(f"{function}() has no argument 'task'; only search(), find() and pick() have")
+            raise TypeError(
+                f"{function}() has no argument 'task'; only search(), find(), pick() and directory() have"
+            )
         if name not in names:
             similar = get_close_matches(name, names, n=1, cutoff=0.5)
             hint = f"; did you mean '{similar[0]}'?" if similar else ""
@@ -123,11 +128,14 @@ def document(function: str, name: str, url: str, fields: Fields) -> dict[str, An
     return copy({"name": name, "url": url, **present})
 
 
-def source(mcp: str | None, a2a: str | None, name: str | None, fields: Fields) -> dict[str, Any]:
+def source(
+    mcp: str | None, a2a: str | None, name: str | None, headers: Mapping[str, str] | None, fields: Fields
+) -> dict[str, Any]:
     """Returns a registration by address."""
     if (mcp is None) == (a2a is None):
         raise TypeError("register_by_address() needs either 'mcp' or 'a2a'")
     members = {"mcp": mcp, "a2a": a2a, "name": name, **registration("register_by_address", fields)}
+    members["headers"] = dict(headers) if headers else None
     return copy({member: value for member, value in members.items() if value is not None})
 
 
@@ -156,6 +164,20 @@ def query(function: str, filters: Filters, task: str | None = None) -> Params:
         return params
     check_text(f"{function}() needs a text as 'task'", task)
     return (*params, ("task", task))
+
+
+def excluded(instances: Instances | None) -> list[str]:
+    """Returns the ids that a pick must leave out."""
+    several = [instances] if isinstance(instances, (Service, str)) else instances or ()
+    ids = [each.id if isinstance(each, Service) else each for each in several]
+    for id in ids:
+        check_text("pick() needs instances or their ids as 'exclude'", id)
+    return list(dict.fromkeys(ids))
+
+
+def pick_query(filters: Filters, task: str | None, exclude: Instances | None) -> Params:
+    """Returns the parameters of a pick."""
+    return (*query("pick", filters, task), *(("exclude", id) for id in excluded(exclude)))
 
 
 def milliseconds(function: str, name: str, seconds: object) -> int:

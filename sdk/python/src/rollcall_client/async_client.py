@@ -10,11 +10,12 @@ from ._core.base import BaseClient
 from ._core.closing import AsyncClosing
 from ._core.lease import Lease, LeaseState
 from ._core.mirror import Mirror
-from .arguments import Fields, Filters
+from .arguments import Fields, Filters, Instances
 from .directory import AsyncDirectory
 from .identity import Identity
 from .registration import AsyncRegistration
 from .service import SearchResult, Service
+from .settings import StrPath
 from .watch import AsyncWatch
 
 T = TypeVar("T", bound=AsyncClosing)
@@ -106,17 +107,26 @@ class AsyncClient(BaseClient, AsyncClosing):
         *,
         task: str | None = None,
         strategy: Literal["rank", "weighted", "round_robin", "least_loaded"] | None = None,
+        exclude: Instances | None = None,
         wait: float = 0.0,
         timeout: float | None = None,
         **filters: Unpack[Filters],
     ) -> Service:
         """Does as `Client.pick`: `await client.pick(capabilities="translate", wait=30)`."""
-        query = arguments.query("pick", filters, task)
+        query = arguments.pick_query(filters, task, exclude)
         return await self._core.join(waiting.pick(self._core.nodes, query, strategy, wait, timeout))
 
-    def directory(self, **filters: Unpack[Filters]) -> Opening[AsyncDirectory]:
+    def directory(
+        self,
+        result: Service | None = None,
+        /,
+        *,
+        task: str | None = None,
+        cache_file: StrPath | None = None,
+        **filters: Unpack[Filters],
+    ) -> Opening[AsyncDirectory]:
         """Does as `Client.directory`: `translators = await client.directory(capabilities="translate")`."""
-        return Opening(self._directory(self._mirror(filters)))
+        return Opening(self._directory(self._open_mirror(result, task, cache_file, filters)))
 
     def watch(self, *, after: str | None = None, **filters: Unpack[Filters]) -> AsyncWatch:
         """Does as `Client.watch`: `async for change in client.watch(capabilities="translate")`."""
@@ -135,11 +145,12 @@ class AsyncClient(BaseClient, AsyncClosing):
         mcp: str | None = None,
         a2a: str | None = None,
         name: str | None = None,
+        headers: Mapping[str, str] | None = None,
         timeout: float | None = None,
         **fields: Unpack[Fields],
     ) -> Service:
         """Does as `Client.register_by_address`: `await client.register_by_address(mcp=url)`."""
-        source = arguments.source(mcp, a2a, name, fields)
+        source = arguments.source(mcp, a2a, name, headers, fields)
         return await self._core.join(calls.register_by_address(self._core.nodes, source, timeout))
 
     async def deregister(self, id: str, *, timeout: float | None = None) -> None:
@@ -170,6 +181,5 @@ class AsyncClient(BaseClient, AsyncClosing):
         await self._core.join(self._core.leases.register(lease, wait, timeout))
         return AsyncRegistration(self._core, lease)
 
-    async def _directory(self, mirror: Mirror) -> AsyncDirectory:
-        await self._core.join(mirror.open(self._core.nodes.timeout))
-        return AsyncDirectory(self._core, mirror)
+    async def _directory(self, open_mirror: Callable[[], Coroutine[Any, Any, Mirror]]) -> AsyncDirectory:
+        return AsyncDirectory(self._core, await self._core.join(open_mirror()))

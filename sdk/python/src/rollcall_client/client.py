@@ -8,11 +8,12 @@ from ._core import calls, notify, waiting
 from ._core.base import BaseClient
 from ._core.closing import Closing
 from ._core.lease import LeaseState
-from .arguments import Fields, Filters
+from .arguments import Fields, Filters, Instances
 from .directory import Directory
 from .identity import Identity
 from .registration import Registration
 from .service import SearchResult, Service
+from .settings import StrPath
 from .watch import Watch
 
 
@@ -104,32 +105,43 @@ class Client(BaseClient, Closing):
         *,
         task: str | None = None,
         strategy: Literal["rank", "weighted", "round_robin", "least_loaded"] | None = None,
+        exclude: Instances | None = None,
         wait: float = 0.0,
         timeout: float | None = None,
         **filters: Unpack[Filters],
     ) -> Service:
         """Lets the cluster choose one matching instance. Waits up to `wait` seconds for one.
 
-        With `task`, it chooses among the instances that fit the task best.
+        With `task`, it chooses among the instances that fit the task best. It never chooses one of `exclude`.
 
         Raises `NobodyFitsError` if there is none. Programs that call others often use a `directory`.
 
         >>> client.pick(capabilities="translate", wait=30).url
         'http://10.0.0.7:8080'
         """
-        query = arguments.query("pick", filters, task)
+        query = arguments.pick_query(filters, task, exclude)
         return self._core.wait(waiting.pick(self._core.nodes, query, strategy, wait, timeout))
 
-    def directory(self, **filters: Unpack[Filters]) -> Directory:
+    def directory(
+        self,
+        result: Service | None = None,
+        /,
+        *,
+        task: str | None = None,
+        cache_file: StrPath | None = None,
+        **filters: Unpack[Filters],
+    ) -> Directory:
         """Opens a directory, which keeps the matching instances in memory.
+
+        With a result of a search, it has only that result's replicas. With `task`, it has those of the best match,
+        and raises `NobodyFitsError` if that is weak. With `cache_file`, it also opens while no node answers.
 
         >>> with client.directory(capabilities="translate") as translators:
         ...     len(translators.services)
         1
         """
-        mirror = self._mirror(filters)
-        self._core.wait(mirror.open(self._core.nodes.timeout))
-        return Directory(self._core, mirror)
+        open_mirror = self._open_mirror(result, task, cache_file, filters)
+        return Directory(self._core, self._core.wait(open_mirror()))
 
     def watch(self, *, after: str | None = None, **filters: Unpack[Filters]) -> Watch:
         """Returns all changes of the matching instances, beginning with the present ones, or after a saved point.
@@ -158,15 +170,18 @@ class Client(BaseClient, Closing):
         mcp: str | None = None,
         a2a: str | None = None,
         name: str | None = None,
+        headers: Mapping[str, str] | None = None,
         timeout: float | None = None,
         **fields: Unpack[Fields],
     ) -> Service:
         """Registers an MCP server or an A2A agent. The nodes read its tools or its card, and keep them current.
 
+        They send `headers`, such as `Authorization`, to that address, and never show their values.
+
         >>> client.register_by_address(mcp="http://10.0.0.9:8000/mcp", name="office").type
         'tool'
         """
-        source = arguments.source(mcp, a2a, name, fields)
+        source = arguments.source(mcp, a2a, name, headers, fields)
         return self._core.wait(calls.register_by_address(self._core.nodes, source, timeout))
 
     def deregister(self, id: str, *, timeout: float | None = None) -> None:

@@ -2,16 +2,23 @@
 
 import os
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._core import fork
-from ._core.attempts import Attempts, Errors
+from ._core.attempts import Attempts, Errors, check_options
 from ._core.closing import AsyncClosing, Closing
 from ._core.core import Core
 from ._core.mirror import Mirror
+from ._core.routing import Pin, Router
 from ._core.selection import Strategy
+from .arguments import Instances, excluded
 from .errors import RollcallError
 from .service import Service
+from .transport import Transport
+
+if TYPE_CHECKING:
+    from ._adapter import Adapter
 
 R = TypeVar("R")
 
@@ -48,29 +55,74 @@ class _Base:
         """
         return self._current().get(id)
 
-    def pick(self, strategy: Strategy = "least_recently_failed") -> Service:
-        """Picks one instance: in turn, by weight, by load, or in turn without those that failed in the last 30 s.
+    def pick(self, strategy: Strategy = "least_recently_failed", *, exclude: Instances | None = None) -> Service:
+        """Picks one instance: in turn, by weight or by load. Those that failed in the last 30 s come last.
 
-        Raises `NobodyFitsError` if there is none.
+        Raises `NobodyFitsError` if there is none besides those of `exclude`.
 
         >>> translators.pick().name
         'translator'
         """
-        return self._current().pick(strategy)
+        ids = set(excluded(exclude))
+        return self._current().pick(strategy, fits=(lambda service: service.id not in ids) if ids else None)
+
+    def transport(
+        self,
+        strategy: Strategy = "least_recently_failed",
+        *,
+        attempts: int = 3,
+        host: str | None = None,
+        pin: Pin = False,
+        **options: Any,
+    ) -> Transport:
+        """Returns a transport for `httpx2.Client` or `httpx2.AsyncClient`, which sends each request as `call` does.
+
+        In URLs, `host` stands for the directory: by default, any one name without a dot and a port. An MCP session
+        stays with its instance. With `pin`, all requests do: with the given one, or with the first that is reached.
+        `options` are those of `httpx2.HTTPTransport`, such as `verify`.
+
+        >>> import httpx2
+        >>> http = httpx2.Client(transport=translators.transport(), base_url="http://translator")
+        """
+        return Transport(Router(self._current, strategy, attempts, host, pin), options)
+
+    def adapter(
+        self,
+        strategy: Strategy = "least_recently_failed",
+        *,
+        attempts: int = 3,
+        host: str | None = None,
+        pin: Pin = False,
+        pool_maxsize: int = 10,
+    ) -> "Adapter":
+        """Does as `transport`, for the package requests. It keeps `pool_maxsize` connections to each server.
+
+        >>> import requests
+        >>> session = requests.Session()
+        >>> session.mount("http://translator/", translators.adapter())
+        """
+        from ._adapter import Adapter
+
+        return Adapter(Router(self._current, strategy, attempts, host, pin), pool_maxsize)
 
     def report_failure(self, service: Service) -> None:
         """A call to this instance failed: `pick` skips it for 30 s, while there are others.
 
         >>> translators.report_failure(translators.pick())
         """
-        self._current().report(service, failed=True)
+        self._current().chooser.failed(service)
 
     def report_success(self, service: Service) -> None:
         """A call to this instance succeeded.
 
         >>> translators.report_success(translators.pick())
         """
-        self._current().report(service, failed=False)
+        self._current().chooser.succeeded(service)
+
+    def _attempts(self, strategy: Strategy, count: int, retry_on: Errors) -> Attempts:
+        check_options(strategy, count)
+        mirror = self._current()
+        return Attempts(mirror.chooser, partial(mirror.pick, strategy), count, retry_on)
 
     def _current(self) -> Mirror:
         if self._process != os.getpid():
@@ -90,18 +142,26 @@ class Directory(_Base, Closing):
     'http://10.0.0.7:8080'
     """
 
-    def call(self, fn: Callable[[Service], R], *, attempts: int = 3, retry_on: Errors = ()) -> R:
+    def call(
+        self,
+        fn: Callable[[Service], R],
+        *,
+        attempts: int = 3,
+        retry_on: Errors = (),
+        strategy: Strategy = "least_recently_failed",
+    ) -> R:
         """Calls `fn` with an instance. If the call did not reach it, calls `fn` with another one.
 
         That is certain if the connection was refused or not made in time, or if the host is unknown. `retry_on` adds
-        errors, for calls that may happen twice. `fn` should send one request.
+        errors, for calls that may happen twice. `fn` should send one request. For 30 s, later calls avoid an instance
+        that was not reached, hung, dropped the connection or answered 503.
 
         >>> translators.call(lambda agent: f"{agent.url}/translate")
         'http://10.0.0.7:8080/translate'
         """
-        for attempt in Attempts(self._current(), attempts, retry_on):
+        for attempt in self._attempts(strategy, attempts, retry_on):
             with attempt as service:
-                return fn(service)
+                return attempt.answered(fn(service))
         raise AssertionError("the last attempt returns or raises an error")
 
     def close(self) -> None:
@@ -110,18 +170,27 @@ class Directory(_Base, Closing):
         >>> translators.close()
         """
         self._core.unfollow(self._mirror)
+        self._mirror.save()
 
 
 class AsyncDirectory(_Base, AsyncClosing):
     """Does as `Directory`. Programs await only `call` and `close`."""
 
-    async def call(self, fn: Callable[[Service], Awaitable[R]], *, attempts: int = 3, retry_on: Errors = ()) -> R:
+    async def call(
+        self,
+        fn: Callable[[Service], Awaitable[R]],
+        *,
+        attempts: int = 3,
+        retry_on: Errors = (),
+        strategy: Strategy = "least_recently_failed",
+    ) -> R:
         """Does as `Directory.call`, with a coroutine function."""
-        for attempt in Attempts(self._current(), attempts, retry_on):
+        for attempt in self._attempts(strategy, attempts, retry_on):
             with attempt as service:
-                return await fn(service)
+                return attempt.answered(await fn(service))
         raise AssertionError("the last attempt returns or raises an error")
 
     async def close(self) -> None:
         """Stops the updates. The instances stay readable."""
         self._core.unfollow(self._mirror)
+        await self._mirror.flush()

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal, Self
+from typing import Any, Literal, Self, cast
 
 Status = Literal["active", "degraded", "maintenance", "error", "offline"]
 """The status of an instance."""
@@ -56,6 +56,20 @@ class Service:
         """The capabilities that fit the task, the best first."""
         return tuple(self.raw.get("matched_skills", ()))
 
+    @property
+    def transport(self) -> str | None:
+        """`streamable-http` or `sse` for an MCP server, a binding such as `JSONRPC` for an A2A agent, else None."""
+        named = self.metadata.get("mcp.transport") or self.metadata.get("a2a.binding")
+        return named if isinstance(named, str) else None
+
+    @property
+    def annotations(self) -> Mapping[str, Mapping[str, Any]]:
+        """For each capability, what the tool claims about itself, such as `destructiveHint`. Empty if nothing."""
+        return {
+            capability_name(capability): _member(_member(capability, "performance_metrics"), "annotations")
+            for capability in self.raw["capabilities"]
+        }
+
     @classmethod
     def from_raw(cls, raw: Mapping[str, Any]) -> Self:
         """Reads the service object of an answer, such as one from `Client.request`."""
@@ -101,6 +115,12 @@ class SearchResult:
 
     def __getitem__(self, index: int) -> Service:
         return self.services[index]
+
+
+def _member(parent: object, name: str) -> Mapping[str, Any]:
+    """An object within another. Clients can register anything in its place."""
+    member = cast(Mapping[str, object], parent).get(name) if isinstance(parent, Mapping) else None
+    return cast(Mapping[str, Any], member) if isinstance(member, Mapping) else {}
 
 
 def capability_name(capability: str | Mapping[str, Any]) -> str:

@@ -11,6 +11,10 @@
 | `lease`, `registrar`, `leases` | keep instances registered |
 | `feed` | follows changes over many connections |
 | `follower`, `inbox`, `mirror` | receive these changes for watches and directories |
+| `opening`, `replicas` | open a directory; decide which instances stand for a search result |
+| `cached_mirror`, `cache_file` | keep a directory in a file |
 | `selection` | chooses one of several instances |
+| `attempts`, `failures` | try several instances; tell what an error says about one |
+| `routing`, `urls` | lead the program's own HTTP requests to instances, in the program's threads |
 | `core` | ties them together, and survives a fork |
 """

@@ -1,16 +1,21 @@
 """What both clients share besides their calls: the settings, and the preparation of handles."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any
 
 from .. import arguments
 from ..arguments import Fields, Filters
+from ..service import Service
 from ..settings import Settings, StrPath, Token
 from . import address, calls
+from .cache_file import CacheFile
 from .core import Core
 from .feed import Feed
 from .inbox import Inbox
 from .lease import Lease, LeaseState
 from .mirror import Mirror
+from .opening import open_mirror
+from .replicas import traits
 from .staleness import age
 
 
@@ -56,9 +61,17 @@ class BaseClient:
     def _lease(self, name: str, url: str, notify: Callable[[LeaseState], None], fields: Fields) -> Lease:
         return Lease(arguments.document("register", name, url, fields), notify)
 
-    def _mirror(self, filters: Filters) -> Mirror:
-        feed = Feed(self._core.nodes, arguments.query("directory", filters))
-        return Mirror(feed, any_status=filters.get("status") is not None)
+    def _open_mirror(
+        self, result: object, task: str | None, cache_file: StrPath | None, filters: Filters
+    ) -> Callable[[], Coroutine[Any, Any, Mirror]]:
+        query = arguments.query("directory", filters, task)
+        if result is not None and not isinstance(result, Service):
+            raise TypeError(f"directory() needs one result of a search, or keywords, not a {type(result).__name__}")
+        if result is not None and (task is not None or "name" in dict(query)):
+            raise TypeError("directory() takes neither 'task' nor 'name' with a search result")
+        selection = [sorted(query), result and traits(result)]
+        file = None if cache_file is None else CacheFile(cache_file, selection, self._settings)
+        return lambda: open_mirror(self._core.nodes, query, result, file)
 
     def _inbox(self, after: str | None, filters: Filters) -> Inbox:
         if after is not None:

@@ -100,9 +100,12 @@ class Core:
         """Ends everything that the client began, and deregisters its instances. Runs in the client's own loop."""
         # The end of the last lease must not cancel this call. The caller stops the thread afterwards.
         self._users.add(object())
-        for follower in tuple(self._followers):
+        followers = tuple(self._followers)
+        for follower in followers:
             follower.close()
         await self._leases.close_all()
+        for follower in followers:
+            await follower.flush()
         await self.nodes.close()
 
     def close(self) -> None:

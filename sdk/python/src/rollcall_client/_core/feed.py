@@ -70,8 +70,11 @@ class Feed:
         """The cluster and position of what was delivered. Unlike the point, it outlasts a new snapshot."""
         self._stale_since: float | None = None
         """Of the last connection's node."""
-        self._current_at: float | None = None
+        self.current_at: float | None = None
         """When the delivered instances last were known to be current."""
+        self.token: str | None = None
+        """The token with which they were read."""
+        self._stream_token: str | None = None
         self._is_current = False
         self._delivered_at = -math.inf
         self._silence = 0.0
@@ -79,7 +82,7 @@ class Feed:
     @property
     def staleness(self) -> float | None:
         """The age of the delivered instances in seconds. None while a current node updates them."""
-        return None if self._is_current else age(self._current_at)
+        return None if self._is_current else age(self.current_at)
 
     def forget_point(self) -> None:
         """Lets the next connection begin with a snapshot, and deliver all differences at once."""
@@ -138,6 +141,7 @@ class Feed:
 
     async def _read(self, stream: Answer, receiver: Receiver) -> None:
         self._check_cluster(stream.cluster)
+        self._stream_token = stream.response.request.headers.get("Authorization", "").removeprefix("Bearer ") or None
         if self._point is None and "rollcall-epoch" in stream.response.headers:
             # This saves reading a snapshot that its last event would rule out.
             self._check_not_behind(stream.position)
@@ -174,7 +178,8 @@ class Feed:
         with fork.lock:
             receiver.receive(self._changes(event, snapshot), event.id)
             self._point, self._reached, self._delivered_at = event.id, (self._cluster, position), monotonic()
-            self._current_at, self._is_current = self._stale_since or monotonic(), self._stale_since is None
+            self.current_at, self._is_current = self._stale_since or monotonic(), self._stale_since is None
+            self.token = self._stream_token
 
     async def _open_better(self, stream: Answer) -> Answer:
         while True:

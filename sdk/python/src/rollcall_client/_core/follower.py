@@ -33,6 +33,12 @@ class Follower(ABC):
         if self._task is not None and self._runs_here():
             self._task.cancel()
 
+    def save(self) -> None:  # noqa: B027 - most followers have no file
+        """Writes what must outlast the program. Any thread may call it."""
+
+    async def flush(self) -> None:  # noqa: B027
+        """Does as `save`, without blocking the caller's loop."""
+
     async def wait_for_room(self) -> None:  # noqa: B027 - most followers always have room
         """Delays the feed while the program reads more slowly than the registry changes."""
 

@@ -8,8 +8,11 @@ import logging
 import os
 import sys
 import threading
+from collections.abc import Callable
 from functools import cache
-from typing import Protocol
+from typing import Generic, Protocol, TypeVar
+
+T = TypeVar("T")
 
 lock = threading.RLock()
 """Held while something changes that a forked child continues to use. A fork waits for it.
@@ -23,6 +26,23 @@ class Forkable(Protocol):
 
     def leave_to_parent(self) -> object:
         """Forgets everything that belongs to the parent process, and returns it."""
+
+
+class PerProcess(Generic[T]):
+    """A value that each process creates at its first use. A child keeps that of its parent, and never touches it."""
+
+    def __init__(self, create: Callable[[], T]) -> None:
+        self._create = create
+        self._values: dict[int, T] = {}
+
+    def get(self) -> T:
+        """Returns the same value to all threads."""
+        value = self._values.get(os.getpid())
+        return self._values.setdefault(os.getpid(), self._create()) if value is None else value
+
+    def take(self) -> T | None:
+        """Removes the value, if there is one."""
+        return self._values.pop(os.getpid(), None)
 
 
 running: set[Forkable] = set()

@@ -2,14 +2,19 @@
 
 import asyncio
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
+from ..arguments import Params
 from ..errors import DeadlineError, NobodyFitsError, RollcallError
 from ..service import Change, Service
 from . import fork
 from .feed import Feed
 from .follower import Follower
+from .nodes import Nodes
+from .recent import Recent
+from .replicas import is_replica
 from .selection import Chooser, Strategy, selectable, server_of
+from .urls import Url, base_url
 
 REFUSED_PAUSE = 5.0
 """A refusal may end, such as that of an expired token. So a complete directory tries again."""
@@ -18,24 +23,28 @@ REFUSED_PAUSE = 5.0
 class Mirror(Follower):
     """The client's loop writes it, and any thread reads it."""
 
-    def __init__(self, feed: Feed, any_status: bool) -> None:
-        super().__init__(feed)
+    def __init__(self, nodes: Nodes, filters: Params, result: Service | None) -> None:
+        super().__init__(Feed(nodes, filters))
         self.error: RollcallError | None = None
         """Why no updates arrive now."""
-        self._any_status = any_status
+        self.chooser = Chooser()
+        self.names = {text.lower() for name, text in filters if name == "name"}
+        self.sessions: Recent[tuple[Service, Url | None]] = Recent()
+        """The instance of each MCP session: by its id, or by the URL for its messages, with the real one."""
+        self._addresses: Recent[Url] | None = None
+        self._result = result
+        self._any_status = "status" in dict(filters)
         self._services: dict[str, Service] = {}
         self._views: tuple[tuple[Service, ...], list[Service]] | None = None
         """All instances, sorted by id, and those to choose from. None after a change."""
         self._complete = asyncio.Event()
         self._answered = asyncio.Event()
         """Whether the feed has delivered data or an error in this process."""
-        self._chooser = Chooser()
 
     async def open(self, timeout: float) -> None:
         """Waits for all matching instances."""
         await self._start_until(self._complete, timeout)
         if self.error is not None:
-            self.close()
             raise self.error
 
     async def catch_up(self, timeout: float) -> None:
@@ -55,7 +64,16 @@ class Mirror(Follower):
 
     def get(self, id: str) -> Service | None:
         """Returns the instance with this id."""
-        return self._services.get(id)
+        with fork.lock:
+            return self._services.get(id)
+
+    def addresses(self) -> Recent[Url]:
+        """The URLs that instances have had since the first call, by prefix. Only transports need them."""
+        with fork.lock:
+            if self._addresses is None:
+                self._addresses = Recent()
+                self._replace(self.views()[0])
+            return self._addresses
 
     def views(self) -> tuple[tuple[Service, ...], list[Service]]:
         """Returns all instances, sorted by id, and those to choose from."""
@@ -65,33 +83,31 @@ class Mirror(Follower):
                 self._views = services, selectable(services, self._any_status)
             return self._views
 
-    def pick(self, strategy: Strategy) -> Service:
-        """Chooses one instance."""
+    def pick(
+        self, strategy: Strategy, tried: Sequence[Service] = (), fits: Callable[[Service], bool] | None = None
+    ) -> Service:
+        """Chooses an instance that fits and was not tried, if possible at another server and without a failure."""
         services, candidates = self.views()
-        if not candidates:
-            found = f"none of the {len(services)} matching instances is active" if services else "no instance matches"
-            raise NobodyFitsError(404, "nobody_fits", found)
-        return self._chooser.choose(candidates, strategy)
-
-    def pick_other(self, tried: Sequence[Service]) -> Service | None:
-        """Chooses an instance that is not among these, if possible at another server. None if there is no other."""
+        if candidates and not tried and not self.chooser.avoids_any and (fits is None or all(map(fits, candidates))):
+            return self.chooser.choose(candidates, strategy)
         ids, servers = {service.id for service in tried}, {server_of(service) for service in tried}
-        untried = [service for service in self.views()[0] if service.id not in ids]
-        elsewhere = [service for service in untried if server_of(service) not in servers]
-        others = selectable(elsewhere, self._any_status) or selectable(untried, self._any_status)
-        return self._chooser.choose(others, "least_recently_failed") if others else None
-
-    def report(self, service: Service, failed: bool) -> None:
-        """Learns how a call to an instance ended."""
-        (self._chooser.failed if failed else self._chooser.succeeded)(service)
+        offered = (service for service in services if self._any_status or service.status in ("active", "degraded"))
+        left = [service for service in offered if service.id not in ids and (fits is None or fits(service))]
+        if not left:
+            fault = "is left: they are excluded, or their URLs have another scheme" if candidates else "is active"
+            found = f"none of the {len(services)} matching instances {fault}" if services else "no instance matches"
+            outage = f", and the directory gets no updates: {self.error}" if self.error else ""
+            raise NobodyFitsError(404, "nobody_fits", found + outage)
+        if tried:
+            left = [service for service in left if server_of(service) not in servers] or left
+        return self.chooser.choose(selectable(self.chooser.least_recently_failed(left), self._any_status), strategy)
 
     def receive(self, changes: Sequence[Change], point: str) -> None:
         """Applies changes."""
         for change in changes:
-            if change.is_gone:
-                self._services.pop(change.service.id, None)
-            else:
-                self._services[change.service.id] = change.service
+            self._services.pop(change.service.id, None)
+            if not change.is_gone:
+                self._add(change.service)
         if changes:
             self._views = None
         self.error = None
@@ -102,6 +118,17 @@ class Mirror(Follower):
         """Remembers why no updates arrive."""
         self.error = error
         self._answered.set()
+
+    def _add(self, service: Service) -> None:
+        if self._result is None or is_replica(service, self._result):
+            self._services[service.id] = service
+            if self._addresses is not None and (base := base_url(service.url)):
+                self._addresses.put(base.prefix, base)
+
+    def _replace(self, services: Sequence[Service]) -> None:
+        self._services, self._views = {}, None
+        for service in services:
+            self._add(service)
 
     async def _run(self) -> None:
         while True:

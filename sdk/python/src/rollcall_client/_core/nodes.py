@@ -332,12 +332,13 @@ class Nodes:
 
         token = await self.token.current(deadline - monotonic())
         response = await exchange(token)
+        self.token.is_refused |= response.status_code == 401 and refuses_token(Refusal.read(response).error())
         if response.status_code == 401 and (newer := await self.token.after(token, deadline - monotonic())):
             response = await exchange(newer)
         answer = Answer.read(endpoint, response)
         self._comparison.note(answer)
         if response.is_success:
-            self.token.was_accepted = True
+            self.token.was_accepted, self.token.is_refused = True, False
             if request.cluster is not None:
                 request.cluster.learn(answer.cluster)
             return answer

@@ -1,6 +1,7 @@
 """Chooses one of several instances, in memory."""
 
 import itertools
+import math
 import random
 import re
 from collections.abc import Sequence
@@ -68,21 +69,25 @@ class Chooser:
         """Returns one of the instances. There must be at least one."""
         if strategy == "least_loaded":
             services = least_loaded(services)
-        start = next(self._turns) % len(services)
         if strategy == "weighted" and any(service.weight for service in services):
             return random.choices(services, [service.weight for service in services])[0]
-        if strategy != "least_recently_failed" or not self._failures:
-            return services[start]
+        return services[next(self._turns) % len(services)]
+
+    @property
+    def avoids_any(self) -> bool:
+        """Whether a failure still counts."""
+        return max(self._failures.values(), default=-math.inf) > monotonic() - FORGOTTEN_AFTER
+
+    def least_recently_failed(self, services: Sequence[Service]) -> list[Service]:
+        """Returns the instances without a recent failure, else the one whose failure is the oldest."""
         failures, recent = self._failures, monotonic() - FORGOTTEN_AFTER
         # The workers of a server have one URL, and fail together.
         by_url: dict[str, float] = {}
         for service in services:
             by_url[service.url] = max(by_url.get(service.url, recent), failures.get(_key(service), recent))
-
-        def last_failure(service: Service) -> tuple[float, float]:
-            return by_url[service.url], max(failures.get(_key(service), recent), recent)
-
-        return min((*services[start:], *services[:start]), key=last_failure)
+        times = [(by_url[service.url], max(failures.get(_key(service), recent), recent)) for service in services]
+        oldest = min(times)
+        return [service for service, time in zip(services, times, strict=True) if time == oldest]
 
     def failed(self, service: Service) -> None:
         """A call to the instance failed."""
@@ -91,9 +96,9 @@ class Chooser:
             recent = {key: at for key, at in self._failures.items() if now - at < FORGOTTEN_AFTER}
             self._failures = {**recent, _key(service): now}
 
-    def succeeded(self, service: Service) -> None:
-        """A call to the instance succeeded."""
-        if _key(service) in self._failures:
+    def succeeded(self, service: Service, began: float = math.inf) -> None:
+        """A call to the instance succeeded. That says nothing about a failure after the call began."""
+        if self._failures.get(_key(service), math.inf) < began:
             with fork.lock:
                 self._failures = {key: at for key, at in self._failures.items() if key != _key(service)}
 

@@ -1,10 +1,12 @@
-"""Ends tasks whose results nobody needs any more."""
+"""Ends the tasks that lost a race, and runs what blocks."""
 
 import asyncio
-from collections.abc import Iterable
-from typing import Any
+from collections.abc import Callable, Iterable
+from typing import Any, TypeVar
 
 from .staleness import Answer
+
+T = TypeVar("T")
 
 
 async def discard(tasks: Iterable[asyncio.Task[Any]]) -> None:
@@ -15,3 +17,13 @@ async def discard(tasks: Iterable[asyncio.Task[Any]]) -> None:
     for result in await asyncio.gather(*tasks, return_exceptions=True):
         if isinstance(result, Answer):
             await result.response.aclose()
+
+
+async def in_thread(function: Callable[[], T]) -> T:
+    """Calls a function that may block."""
+    try:
+        result = asyncio.get_running_loop().run_in_executor(None, function)
+    except RuntimeError:
+        # At the interpreter's end, Python starts no more threads.
+        return function()
+    return await result

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from ..errors import SettingsError, UnavailableError
 from ..settings import Token, check_header
+from .tasks import in_thread
 from .transport import AttemptError
 
 FILE_BYTES_MAX = 64 << 10
@@ -36,6 +37,13 @@ class TokenSource:
         self._current = token if isinstance(token, str) else None
         self._lock = threading.Lock()
         self.was_accepted = False
+        self.is_refused = False
+        """Whether a node has answered 401, and none has accepted a request since."""
+
+    @property
+    def last(self) -> str | None:
+        """The token of the latest request."""
+        return self._current
 
     @property
     def may_be_renewed(self) -> bool:
@@ -56,7 +64,7 @@ class TokenSource:
             return None
         try:
             async with asyncio.timeout(timeout):
-                await self._in_thread(refused)
+                await in_thread(lambda: self._replace(refused))
         except TimeoutError as error:
             reason = "the function that returns the token does not return"
             raise AttemptError(reason, reached=False, not_applied=True, timed_out=True) from error
@@ -72,15 +80,6 @@ class TokenSource:
             if file.is_file():
                 self._current = _read(file)
         return self._current
-
-    async def _in_thread(self, refused: str | None) -> None:
-        try:
-            replaced = asyncio.get_running_loop().run_in_executor(None, self._replace, refused)
-        except RuntimeError:
-            # At the interpreter's end, Python starts no more threads.
-            self._replace(refused)
-        else:
-            await replaced
 
     def _replace(self, refused: str | None) -> None:
         # Requests that were refused together call the function once.

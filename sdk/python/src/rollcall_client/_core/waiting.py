@@ -73,7 +73,7 @@ async def pick(nodes: Nodes, filters: Params, strategy: str | None, wait: float,
         if wait <= 0:
             raise
         last: RollcallError = error
-    watched = tuple((name, text) for name, text in filters if name != "task")
+    watched = tuple((name, text) for name, text in filters if name not in ("task", "exclude"))
     with _listen(nodes, watched) as (arrived, following):
         try:
             async with asyncio.timeout_at(until):
@@ -86,7 +86,7 @@ async def pick(nodes: Nodes, filters: Params, strategy: str | None, wait: float,
                         return await calls.pick(nodes, filters, strategy, timeout)
                     except NobodyFitsError as error:
                         last = error
-                        if watched != filters:
+                        if "task" in dict(filters):
                             # An instance may fit a task only once the node has its vectors, which is no change.
                             arrived.set()
                             await asyncio.sleep(RETRY_PAUSE)

@@ -10,19 +10,21 @@ from urllib.parse import parse_qsl, unquote
 
 import httpx2
 
+from .._core.replicas import is_replica
 from .._core.selection import least_loaded, selectable
 from ..service import Service
 from .instance import Instance
 from .matching import Matches, matcher, number
-from .problem import ProblemError
+from .problem import ProblemError, check
 from .registry import Registry
 from .search import METHOD, search
 
 WATCH = frozenset({"consistency", "min_revision", "epoch", "max_staleness_ms"})
 PAGE = WATCH | {"limit", "cursor", "sort", "task"}
-PICK = WATCH | {"strategy", "task"}
+PICK = WATCH | {"strategy", "task", "exclude"}
 
 BOOKMARK_EVERY = 8.0
+EXCLUDED_MAX = 64
 DAY_MS = 86_400_000
 
 Params = Sequence[tuple[str, str]]
@@ -60,6 +62,7 @@ class Node(httpx2.AsyncBaseTransport):
                 return self._register(tenant, body)
             case "POST", "api", "sources":
                 # Nothing leaves the process, so the instance has no skills. It lasts as if it always answered.
+                body.pop("headers", None)
                 kind, url = ("tool", body.pop("mcp")) if "mcp" in body else ("agent", body.pop("a2a", None))
                 return self._register(
                     tenant, {"id": url, "name": kind, "type": kind, "url": url, **body, "ttl_ms": DAY_MS}
@@ -112,7 +115,8 @@ class Node(httpx2.AsyncBaseTransport):
 
     def _pick(self, tenant: str, params: Params) -> dict[str, Any]:
         shown, method = _searched(self._matching(tenant, matcher(params, PICK)), dict(params))
-        found = [Service.from_raw(match) for match in shown if match.get("score") == shown[0].get("score")]
+        left = _without([Service.from_raw(match) for match in shown], params)
+        found = [service for service in left if service.score == left[0].score]
         candidates = selectable(found, any_status="status" in dict(params))
         if not candidates:
             raise ProblemError(404, "nobody_fits", "no instance can be picked")
@@ -191,6 +195,17 @@ def _searched(found: list[Instance], given: dict[str, str]) -> tuple[list[dict[s
         return [instance.shown() for instance in found], {}
     available = (each.shown() for each in found if "status" in given or each.status in ("active", "degraded"))
     return search(given["task"], available), {"search": METHOD}
+
+
+def _without(found: list[Service], params: Params) -> list[Service]:
+    """Applies `exclude`. For a task, only a replica or a better fit takes the place of an instance."""
+    ids = [text for name, text in params if name == "exclude"]
+    check({"exclude": f"must have at most {EXCLUDED_MAX} ids"} if len(ids) > EXCLUDED_MAX else {})
+    left = [service for service in found if service.id not in ids]
+    best = next((service for service in found if service.id in ids), None)
+    if best is None or best.score is None:
+        return left
+    return [service for service in left if is_replica(service, best) or (service.score or 0) > best.score]
 
 
 def _lease(instance: Instance) -> dict[str, Any]:

@@ -12,6 +12,9 @@ METHOD = {"by": "words", "reason": "no_model", "detail": "a FakeCluster has no e
 COMMON = frozenset({"a", "an", "and", "can", "for", "in", "of", "that", "the", "to"})
 WEAK_BELOW = 30
 
+SHORT_TASK_WORDS = 4
+"""As at a node, half of such a task is a weak match."""
+
 
 def search(task: str, services: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
     """Returns the instances that have words of the task, with their relevance, the best first."""
@@ -26,7 +29,9 @@ def _relevance(task: str, service: Mapping[str, Any]) -> dict[str, Any]:
     def score(name: str, *texts: object) -> int:
         if name.casefold() == task.strip().casefold():
             return 100
-        return 99 * len(wanted & _words(name, *texts)) // max(len(wanted), 1)
+        found = len(wanted & _words(name, *texts))
+        share = 99 * found // max(len(wanted), 1)
+        return share // 2 if 2 * found <= len(wanted) <= SHORT_TASK_WORDS else share
 
     skills: dict[str, int] = {}
     for skill in service["capabilities"]:

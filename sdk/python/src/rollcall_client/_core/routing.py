@@ -1,0 +1,224 @@
+"""Decides where the requests of a transport or an adapter go. Sends nothing."""
+
+import re
+from collections.abc import Callable, Generator, Mapping, MutableMapping, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Protocol
+from urllib.parse import quote, unquote
+
+from ..errors import NobodyFitsError
+from ..service import Service
+from . import fork
+from .attempts import Attempts, check_options
+from .mirror import Mirror
+from .selection import Strategy
+from .urls import Url, base_url
+
+SESSION = "Mcp-Session-Id"
+INSTANCE = "Rollcall-Instance"
+
+REDIRECTED = "rollcall-instance="
+"""In the query of a redirect, it leads the next request to the same instance. That instance never sees it."""
+
+FIRST_EVENT_BYTES_MAX = 8192
+"""Enough for the URL with which a stream of MCP's transport `sse` begins."""
+
+Pin = bool | Service | str
+
+
+class Response(Protocol):
+    """What the responses of httpx2 and requests share."""
+
+    @property
+    def status_code(self) -> int: ...
+    @property
+    def headers(self) -> MutableMapping[str, str]: ...
+
+
+class Router:
+    """What the requests of one transport share. `current` also keeps the directory open."""
+
+    def __init__(
+        self, current: Callable[[], Mirror], strategy: Strategy, attempts: int, host: str | None, pin: Pin
+    ) -> None:
+        check_options(strategy, attempts)
+        if host is not None and not re.fullmatch(r"[\w.-]+", host, re.ASCII):
+            raise ValueError(f"host must be a name without scheme, port and path, such as 'orders', not {host!r}")
+        # From now on, the URL of an instance that leaves still leads to the others.
+        current().addresses()
+        self.attempts = attempts
+        self.pinned = None if isinstance(pin, bool) else _instance(current(), pin)
+        self._current = current
+        self._strategy: Strategy = strategy
+        self._host = host
+        self._first_name: str | None = None
+        self._pins_first = pin is True
+        self._candidate: Service | None = None
+        """Gets all requests until one is known to have arrived, so that concurrent ones stay together."""
+
+    def route(self, method: str, text: str, headers: Mapping[str, str]) -> "Route | None":
+        """Returns None for a request to another host. Raises `NobodyFitsError` if no instance can take it."""
+        mirror, url = self._current(), Url.parse(text)
+        if url is None:
+            return None
+        named = _named_instance(mirror, url)
+        if named is None and not self._is_own_name(mirror, url.host):
+            return None
+        return Route(self, mirror, method, url, headers, named)
+
+    def pick(self, tried: Sequence[Service], fits: Callable[[Service], bool]) -> Service:
+        """Chooses the instance for a request that is bound to none."""
+        mirror = self._current()
+        if not self._pins_first:
+            return mirror.pick(self._strategy, tried, fits)
+        with fork.lock:
+            if self._candidate is None or self._candidate in tried or not fits(self._candidate):
+                self._candidate = mirror.pick(self._strategy, tried, fits)
+            return self._candidate
+
+    def reached(self, service: Service) -> None:
+        """A request may have arrived at this instance."""
+        if self._pins_first and self.pinned is None:
+            self.pinned = service
+
+    def _is_own_name(self, mirror: Mirror, host: str) -> bool:
+        if self._host is not None:
+            return host == self._host.lower()
+        if host not in mirror.names and (host == "localhost" or "." in host or ":" in host):
+            return False
+        self._first_name = self._first_name or host
+        if host != self._first_name:
+            # It may be a real host, whose credentials no instance must get, or a typing error.
+            raise ValueError(
+                f"this transport stands for '{self._first_name}', not for '{host}'; "
+                f"give it host='{self._first_name}' to let it call other hosts without a dot"
+            )
+        return True
+
+
+class Route:
+    """The way of one request, and what its response teaches."""
+
+    def __init__(
+        self, router: Router, mirror: Mirror, method: str, url: Url, headers: Mapping[str, str], named: Url | None
+    ) -> None:
+        self._router = router
+        self._mirror = mirror
+        self._method = method
+        self._url = url
+        self._named = named
+        self._session = headers.get(SESSION, "")
+        self._bound, self._exact = self._binding()
+        self._first_event: bytes | None = None
+        """What has arrived of it. None if the response is no event stream, or is past that event."""
+        self.attempts = Attempts(mirror.chooser, self._pick, router.attempts)
+        # An instance whose tool hangs still answers the request that ends the session.
+        self.attempts.can_end_avoidance = self._bound is None
+        # Cancellation is the ordinary end of a stream of notifications.
+        self.attempts.awaits_answer = method != "GET" or "text/event-stream" not in headers.get("Accept", "")
+
+    @property
+    def target(self) -> Url:
+        """The URL of the present attempt."""
+        base = base_url(self.attempts.service.url)
+        assert base is not None, "only instances with an HTTP URL are picked"
+        if self._exact is not None:
+            return self._exact.at(base)
+        return self._url.moved(self._named, base) if self._named else self._url.below(base)
+
+    @contextmanager
+    def sending(self) -> Generator[Attempts]:
+        """Surrounds all attempts."""
+        try:
+            yield self.attempts
+        finally:
+            if self.attempts.may_have_arrived:
+                self._router.reached(self.attempts.service)
+
+    def answered(self, response: Response) -> None:
+        """Learns from the head of the response, and adapts it to the URL that the program knows."""
+        self.attempts.answered(response)
+        service, status, headers = self.attempts.service, response.status_code, response.headers
+        headers[INSTANCE] = quote(service.id, safe="")
+        if status < 300 and self._method == "DELETE":
+            self._mirror.sessions.forget(self._session)
+        elif status < 300 and headers.get(SESSION):
+            self._mirror.sessions.put(headers[SESSION], (service, None))
+        if 300 <= status < 400 and "Location" in headers:
+            headers["Location"] = self._redirect(headers["Location"], headers[INSTANCE])
+        if headers.get("Content-Type", "").startswith("text/event-stream"):
+            self._first_event = b""
+
+    @contextmanager
+    def reading(self) -> Generator[None]:
+        """Surrounds the reading of the body."""
+        try:
+            yield
+        except BaseException as error:
+            self.attempts.interrupted(error)
+            raise
+
+    def received(self, chunk: bytes) -> bytes:
+        """Learns from a piece of the body, and returns it."""
+        if self._first_event is None:
+            return chunk
+        self._first_event += chunk[:FIRST_EVENT_BYTES_MAX]
+        text = self._first_event.decode(errors="replace").replace("\r\n", "\n")
+        events = text.rpartition("\n\n")[0]
+        data = re.search(r"^data: ?(\S.*)", events, re.MULTILINE)
+        if data or len(self._first_event) >= FIRST_EVENT_BYTES_MAX:
+            self._first_event, self.attempts.awaits_answer = None, False
+        if data and re.search(r"^event: ?endpoint$", events, re.MULTILINE):
+            # With the transport `sse`, this URL is all that identifies an MCP session.
+            endpoint = str(Url.parse(data[1], self._url))
+            self._mirror.sessions.put(endpoint, (self.attempts.service, Url.parse(data[1], self.target)))
+        return chunk
+
+    def _redirect(self, text: str, id: str) -> str:
+        """Keeps a redirect within the origin that the client knows. Otherwise it would drop its credentials."""
+        location = Url.parse(text, self.target)
+        if location is None or location.origin != self.target.origin:
+            return text
+        marked = replace(location.at(self._url), query=(*location.query, REDIRECTED + id))
+        returns_here = self._named is None or _named_instance(self._mirror, marked)
+        return str(marked if returns_here else location)
+
+    def _binding(self) -> tuple[Service | None, Url | None]:
+        """The only instance that may get the request, and the path and query if that instance has named them."""
+        url, sessions, pinned = self._url, self._mirror.sessions, self._router.pinned
+        pinned = pinned and (self._mirror.get(pinned.id) or pinned)
+        bound, exact = sessions.get(self._session) or sessions.get(str(url)) or (pinned, None)
+        if url.query and url.query[-1].startswith(REDIRECTED):
+            id = unquote(url.query[-1].removeprefix(REDIRECTED))
+            return bound or _instance(self._mirror, id), replace(url, query=url.query[:-1])
+        return bound, exact
+
+    def _pick(self, tried: Sequence[Service]) -> Service:
+        if self._bound is None:
+            return self._router.pick(tried, self._fits)
+        if tried or not self._fits(self._bound):
+            raise NobodyFitsError(404, "nobody_fits", f"{self._bound.id} cannot be called by {self._url.scheme}")
+        return self._bound
+
+    def _fits(self, service: Service) -> bool:
+        """A request for https never travels in clear text."""
+        base = base_url(service.url)
+        return base is not None and base.scheme in ("https", self._url.scheme)
+
+
+def _instance(mirror: Mirror, wanted: Service | str) -> Service:
+    found = wanted if isinstance(wanted, Service) else mirror.get(wanted)
+    if found is None:
+        raise NobodyFitsError(404, "nobody_fits", f"the directory has no instance {wanted!r}")
+    return found
+
+
+def _named_instance(mirror: Mirror, url: Url) -> Url | None:
+    """The URL of the present or former instance below which a request lies, as those from an A2A card do."""
+    prefix = url.prefix
+    while len(prefix) >= len(url.origin):
+        if base := mirror.addresses().get(prefix):
+            return base
+        prefix = prefix.rpartition("/")[0]
+    return None
