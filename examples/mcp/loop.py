@@ -13,6 +13,7 @@ import urllib.request
 
 import uvicorn
 from mcp import Client
+from mcp.client.sse import sse_client
 from mcp.server import MCPServer
 
 WORDS = {"hello": "kalimera", "thanks": "efcharisto"}
@@ -60,20 +61,21 @@ def play_model(question: str, results: list[dict]) -> tuple[str, dict] | str:
     match results:
         case []:
             return "find_agents", {"task": question}
-        case [{"agents": []}]:
-            return "No agent can do that right now."
-        case [{"agents": [best, *_]}]:
-            return "get_agent", {"id": best["id"]}
-        case [_, {"url": url, "skills": [skill, *_]}]:
+        case [{"agents": agents}]:
+            # No score makes the first result safe to run, so a model reads what each agent does.
+            able = [agent for agent in agents if "into Greek" in agent.get("description", "")]
+            return ("get_agent", {"id": able[0]["id"]}) if able else "No agent can do that right now."
+        case [_, {"url": url, "skills": [skill, *_]} as agent]:
             arguments = {name: word for name in skill["input_schema"]["required"]}
-            return "use_agent", {"url": url, "skill": skill["name"], "arguments": arguments}
+            return "use_agent", {"url": url, "transport": agent.get("transport"), "skill": skill["name"],
+                                 "arguments": arguments}
         case _:
             return f"{word} is {results[-1]['result']}"
 
 
-async def use_agent(url: str, skill: str, arguments: dict) -> dict:
+async def use_agent(url: str, transport: str | None, skill: str, arguments: dict) -> dict:
     """The only tool of this program itself: calls an agent that speaks MCP."""
-    async with Client(url) as agent:
+    async with Client(sse_client(url) if transport == "sse" else url) as agent:
         return (await agent.call_tool(skill, arguments)).structured_content
 
 

@@ -29,6 +29,7 @@ want_python_sdk_tools() {
   want_python_tools python-sdk "for the Python SDK" "its tests, examples and release files will be skipped" \
     httpx2==2.18.1 cryptography==51.0.1 rfc8785==0.1.4 pytest==9.2.0 ruff==0.17.8 mypy==2.5.0 basedpyright==1.40.2 \
     hatchling==1.33.0 fastapi==0.168.3 uvicorn==0.58.0 gunicorn==27.0.1 langchain-core==1.9.5 \
+    requests==2.34.2 mcp==2.4.0 'a2a-sdk[http-server]==1.4.1' \
     'backports.zstd==1.9.0; python_version < "3.14"'
 }
 

@@ -6,7 +6,8 @@ use std::process::Stdio;
 use rollcall_tests::{Missing, binary_path, python_command, python_tool, skip, workspace};
 
 /// The tests that start further interpreters. They take about as long as all others together.
-const WITH_PROGRAMS: [&str; 4] = ["test_examples.py", "test_package.py", "test_processes.py", "test_servers.py"];
+const WITH_PROGRAMS: [&str; 5] =
+    ["test_examples.py", "test_killed_replicas.py", "test_package.py", "test_processes.py", "test_servers.py"];
 
 /// Runs the tests that start programs, or all others. Many tests wait until a lease expires or a request times out. So
 /// two interpreters share them, each with its own nodes.

@@ -5,11 +5,14 @@ import socket
 import urllib.error
 import urllib.request
 from collections import Counter
+from contextlib import suppress
+from typing import Any
 
 import httpx2
 import pytest
+import requests
 from conftest import Cluster
-from support.stub import closed_endpoint
+from support.stub import Start, closed_endpoint
 from support.until import until
 
 from rollcall_client import DeadlineError, InvalidRequestError, NobodyFitsError, Service, UnavailableError
@@ -225,3 +228,63 @@ def test_async_directory(cluster: Cluster) -> None:
 
 def test_opening_a_directory_has_a_deadline(faked: Cluster) -> None:
     assert issubclass(DeadlineError, TimeoutError)
+
+
+class ClientOSError(OSError):
+    """As that of aiohttp."""
+
+
+class ClientConnectorError(ClientOSError):
+    pass
+
+
+class UserError(Exception):
+    """As that of openai-agents."""
+
+
+@pytest.mark.parametrize(
+    ("outcome", "is_repeated", "is_avoided"),
+    [
+        (ExceptionGroup("", [ExceptionGroup("", [httpx2.ConnectError("")])]), True, True),
+        (UserError("Failed to connect to MCP server 'x': Could not reach the server."), True, True),
+        (ExceptionGroup("", [httpx2.ConnectError(""), httpx2.ReadError("")]), False, True),
+        (ExceptionGroup("", [httpx2.ConnectError(""), KeyError()]), False, True),
+        (RuntimeError(httpx2.ConnectError(""), httpx2.ReadTimeout("")), False, True),
+        (ClientConnectorError(), True, True),
+        (ClientOSError(), False, True),
+        (TimeoutError(), False, True),
+        (httpx2.Response(503), False, True),
+        (httpx2.HTTPStatusError("", request=httpx2.Request("GET", URL), response=httpx2.Response(503)), False, True),
+        (httpx2.Response(500), False, False),
+        (httpx2.PoolTimeout(""), False, False),
+        (KeyError(), False, False),
+    ],
+)
+def test_call_learns_from_its_outcome(faked: Cluster, outcome: object, is_repeated: bool, is_avoided: bool) -> None:
+    client, asked = faked.client(), list[str]()
+    client.register_once("web", "http://a", id="a")
+    client.register_once("web", "http://b", id="b", status="degraded")
+
+    def call(web: Service) -> object:
+        asked.append(web.id)
+        if web.id == "a" and isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    directory = client.directory()
+    with suppress(Exception):
+        directory.call(call)
+    assert asked == (["a", "b"] if is_repeated else ["a"])
+    directory.report_success(directory.services[1])
+    assert directory.call(lambda web: web.id, strategy="weighted") == ("b" if is_avoided else "a")
+
+
+@pytest.mark.parametrize("post", [requests.post, lambda url: httpx2.post(url, follow_redirects=True)])
+def test_call_is_not_repeated_if_only_its_redirect_is_refused(faked: Cluster, stub: Start, post: Any) -> None:
+    client = faked.client()
+    server = stub(lambda *_: f"HTTP/1.1 303 x\r\nlocation: {closed_endpoint()}\r\n\r\n".encode())
+    for id in "ab":
+        client.register_once("web", server.endpoint, id=id)
+    with pytest.raises((httpx2.ConnectError, requests.ConnectionError)):
+        client.directory().call(lambda web: post(web.url))
+    assert server.lines == ["POST /"]

@@ -61,6 +61,9 @@ ENDLESS = ("README-1", "health-1", "register-1", "several-1", "watch-1")
 
 NEED_NO_NODE = ("settings-1", "settings-2", "testing-1")
 
+RECIPES = ("agents-1", "agents-2", "agents-3", "agents-4")
+"""They need frameworks and their servers: see `test_killed_replicas`."""
+
 
 @pytest.fixture
 def demo(endpoints: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Client]:
@@ -110,7 +113,7 @@ def execute(code: str, is_over: Callable[[str], bool] | None = None) -> str:
     return output.getvalue()
 
 
-@pytest.mark.parametrize("name", [name for name in CODE if name not in NEED_NO_NODE])
+@pytest.mark.parametrize("name", [name for name in CODE if name not in NEED_NO_NODE + RECIPES])
 def test_example_on_a_page_runs_as_it_stands(name: str, demo: Client) -> None:
     if name == "register-2":
         pytest.importorskip("fastapi")

@@ -2,10 +2,12 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import pytest
 from conftest import Cluster
-from support.stub import Start
+from support.stub import Start, service
+from support.until import until
 
 from rollcall_client import Client, InvalidRequestError, NobodyFitsError, RefusedError
 
@@ -62,3 +64,67 @@ def test_address_goes_to_a_node(real: Cluster) -> None:
     assert list(refused.value.faults) == ["a2a"]
     with pytest.raises(TypeError, match="either 'mcp' or 'a2a'"):
         client.register_by_address()
+
+
+def test_headers_of_an_address_go_to_a_node(stub: Start) -> None:
+    node = stub(lambda *_: (201, {"service": service("a")}))
+    with Client(node.endpoint) as client:
+        client.register_by_address(mcp=node.endpoint, headers={"Authorization": "Bearer x"})
+    assert node.seen[0].body == {"mcp": node.endpoint, "headers": {"Authorization": "Bearer x"}}
+
+
+def test_directory_of_a_result_has_only_its_replicas(cluster: Cluster) -> None:
+    client, hints = cluster.client(), {"destructiveHint": True}
+    skill = {
+        "capability_name": "refund_invoice",
+        "description": "Pays",
+        "performance_metrics": {"annotations": hints},
+    }
+
+    def register(id: str, name: str = "office, east", **other: Any) -> None:
+        fields: Any = {"owner": "us", "capabilities": [skill], "metadata": {"mcp.transport": "sse"}, **other}
+        client.register_once(name, "http://a", id=id, ttl=600, **fields)
+
+    register("a")
+    (result,) = client.search(TASK)
+    assert (result.transport, result.annotations) == ("sse", {"refund_invoice": hints})
+    by_task = client.directory(task="refund an invoice")
+    register("name", name="other")
+    register("owner", owner="them")
+    register("no-owner", owner=None)
+    register("version", version="2.0.0")
+    register("transport", metadata={"mcp.transport": "streamable-http"})
+    register("skill", capabilities=[{**skill, "description": "Refuses"}])
+    register("b", capabilities=[skill, "more"])
+    until("the replica is known", lambda: by_task.get("b"))
+    for directory in (by_task, client.directory(result)):
+        assert [each.id for each in directory.services] == ["a", "b"]
+    register("a", owner="them")
+    client.deregister("b")
+    until("none is left", lambda: not by_task.services)
+    with pytest.raises(TypeError, match="not a SearchResult"):
+        client.directory(client.search(TASK))  # type: ignore[arg-type]
+
+
+def test_directory_takes_no_weak_match(cluster: Cluster) -> None:
+    client = cluster.client()
+    client.register_once("office", "http://a", capabilities=["create_invoice", "delete_customer"], ttl=600)
+    for task in ("qzx vbnm", "create a customer"):
+        with pytest.raises(NobodyFitsError, match="no instance fits the task"):
+            client.directory(task=task)
+
+
+def test_pick_excludes_instances(cluster: Cluster) -> None:
+    client = cluster.client()
+    a, b = (
+        client.register_once("office", "http://a", id=id, capabilities="refund_invoice", ttl=600)
+        for id in ("a,1", "b")
+    )
+    client.register_once("archive", "http://a", capabilities="print_invoice", ttl=600)
+    offices = client.directory(a)
+    assert {offices.pick(exclude=a.id).id for _ in range(4)} == {"b"}
+    assert {client.pick(task=TASK, exclude=a).id for _ in range(4)} == {"b"}
+    with pytest.raises(NobodyFitsError, match="excluded"):
+        offices.pick(exclude=[a, b])
+    with pytest.raises(NobodyFitsError):
+        client.pick(task=TASK, exclude=[a, "b"], wait=0.1)
