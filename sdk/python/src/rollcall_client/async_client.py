@@ -119,7 +119,6 @@ class AsyncClient(BaseClient, AsyncClosing):
     def directory(
         self,
         result: Service | None = None,
-        /,
         *,
         task: str | None = None,
         cache_file: StrPath | None = None,

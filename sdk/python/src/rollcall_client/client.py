@@ -125,7 +125,6 @@ class Client(BaseClient, Closing):
     def directory(
         self,
         result: Service | None = None,
-        /,
         *,
         task: str | None = None,
         cache_file: StrPath | None = None,
