@@ -66,6 +66,7 @@ struct Shared {
     resolver: Resolver,
     endpoints: Endpoints,
     token: Option<Token>,
+    tenant: Option<String>,
     watch_silence_max: Duration,
     /// Signs registrations and deregistrations.
     signing_key: Option<SigningKey>,
@@ -227,6 +228,7 @@ impl Builder {
             resolver,
             endpoints,
             token: self.token.map(GivenToken::open).transpose()?,
+            tenant: self.tenant,
             watch_silence_max,
             signing_key,
             own_writes: OwnWrites::default(),
@@ -475,6 +477,10 @@ impl Client {
 
     pub(crate) fn token(&self) -> Option<&Token> {
         self.shared.token.as_ref()
+    }
+
+    pub(crate) fn tenant(&self) -> Option<&str> {
+        self.shared.tenant.as_deref()
     }
 
     pub(crate) fn signing_key(&self) -> Option<&SigningKey> {

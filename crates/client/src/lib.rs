@@ -58,9 +58,8 @@
 //! [`Directory`] keeps the current instances in memory, and picks one for each call:
 //!
 //! ```no_run
-//! use rollcall_client::{Client, Directory, Filters, Strategy};
+//! use rollcall_client::{Client, Directory, Filters};
 //!
-//! # async fn call(url: &str) -> bool { url.is_empty() }
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let client = Client::builder().endpoint("http://127.0.0.1:7900").endpoint("http://127.0.0.1:7910").build()?;
 //! let translators = Filters {
@@ -68,14 +67,8 @@
 //!     statuses: vec!["active".into()],
 //!     ..Filters::default()
 //! };
-//! let directory = Directory::start(&client, translators);
-//! directory.ready().await?;
-//! if let Some(translator) = directory.pick(Strategy::LeastRecentlyFailed) {
-//!     match call(&translator.url).await {
-//!         true => directory.report_success(&translator.id),
-//!         false => directory.report_failure(&translator.id),
-//!     }
-//! }
+//! let (directory, http) = (Directory::start(&client, translators), reqwest::Client::new());
+//! let response = directory.call(|translator| http.post(&translator.url).body("Hallo").send()).await?;
 //! # Ok(())
 //! # }
 //! ```
@@ -147,7 +140,7 @@ pub use backup::Backup;
 pub use client::{Builder, Client, Condition, Readiness};
 pub use cluster::{ChangeTerms, ClusterChange};
 pub use diagnostics::{Health, HealthWarning};
-pub use directory::{Directory, Strategy, Updates};
+pub use directory::{CallError, CallOptions, Change, Directory, DirectoryBuilder, Strategy, Updates, is_unreached};
 pub use error::{BuildError, Error, WatchFault, with_sources};
 pub use keep_alive::{KeepAlive, KeepAliveError};
 pub use lease_state::LeaseState;

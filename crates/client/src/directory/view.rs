@@ -31,6 +31,14 @@ struct Failures {
     own: AtomicU64,
 }
 
+impl Failures {
+    /// Orders instances by their last failures. Those that are forgotten are 0.
+    fn recent(&self, now: Duration) -> [u64; 2] {
+        let forgotten = ms(now.saturating_sub(FAILURE_FORGOTTEN_AFTER));
+        [&self.url, &self.own].map(|time| time.load(Ordering::Relaxed).saturating_sub(forgotten))
+    }
+}
+
 type FailedAt = Arc<Failures>;
 
 #[derive(Clone, Debug)]
@@ -53,13 +61,13 @@ impl Entry {
 pub(super) struct View {
     services: Arc<[Arc<ServiceObject>]>,
     failed_at: Vec<FailedAt>,
-    /// Indexes of the instances that can be picked: those that can take traffic. Instances whose lease has run
-    /// out are included only if there are no others.
+    /// Indexes of the instances that can be picked: the best of those that can take traffic.
     candidates: Vec<usize>,
     /// For each candidate, the sum of the weights up to and including its own.
     weights: Vec<u64>,
     /// Indexes of the candidates with the lowest load.
     least_loaded: Vec<usize>,
+    any_status: bool,
 }
 
 impl View {
@@ -67,11 +75,12 @@ impl View {
     pub(super) fn new(entries: impl IntoIterator<Item = Entry>, any_status: bool) -> Self {
         let (services, failed_at): (Vec<_>, Vec<_>) =
             entries.into_iter().map(|entry| (entry.service, entry.failed_at)).unzip();
-        let takes_traffic = |service: &ServiceObject| {
-            service.operator.is_none() && (any_status || selection::STATUSES.contains(&service.status))
-        };
-        let in_service = (0..services.len()).filter(|at| takes_traffic(&services[*at])).collect::<Vec<_>>();
-        let candidates = selectable([in_service], |at| services[*at].suspect);
+        let groups = selection::STATUSES.into_iter().map(|status| {
+            let has_status =
+                |it: &ServiceObject| takes_traffic(it, any_status) && (any_status || it.status == status);
+            (0..services.len()).filter(|at| has_status(&services[*at])).collect()
+        });
+        let candidates = selectable(groups, |at: &usize| services[*at].suspect || services[*at].stale == Some(true));
         let mut sum = 0;
         let weights = candidates.iter().map(|at| {
             sum += u64::from(services[*at].weight);
@@ -85,7 +94,21 @@ impl View {
         let loads: Vec<_> = loads.collect();
         let lowest = loads.iter().min();
         let least_loaded = (0..loads.len()).filter(|index| Some(&loads[*index]) == lowest).collect();
-        Self { services: services.into(), failed_at, candidates, weights, least_loaded }
+        Self { services: services.into(), failed_at, candidates, weights, least_loaded, any_status }
+    }
+
+    /// The same state without some instances. So worse ones may become candidates.
+    pub(super) fn without(&self, is_excluded: impl Fn(&ServiceObject) -> bool) -> Self {
+        Self::new(self.entries().filter(|entry| !is_excluded(&entry.service)), self.any_status)
+    }
+
+    fn entries(&self) -> impl Iterator<Item = Entry> {
+        let pairs = self.services.iter().cloned().zip(self.failed_at.iter().cloned());
+        pairs.map(|(service, failed_at)| Entry { service, failed_at })
+    }
+
+    pub(super) fn candidates(&self) -> impl Iterator<Item = Arc<ServiceObject>> {
+        (0..self.candidates.len()).map(|index| self.candidate(index))
     }
 
     pub(super) fn services(&self) -> Arc<[Arc<ServiceObject>]> {
@@ -121,7 +144,7 @@ impl View {
                 Some(&sum) if sum > 0 => self.at_weight(rand::random_range(0..sum)),
                 _ => turn % self.candidates.len(),
             },
-            Strategy::LeastRecentlyFailed => self.least_recently_failed(turn, now),
+            Strategy::LeastRecentlyFailed => return self.least_recently_failed(turn, now),
         };
         Some(self.candidate(index))
     }
@@ -141,26 +164,46 @@ impl View {
         self.weights.partition_point(|&sum| sum <= drawn)
     }
 
-    /// Visits all candidates only if all have failed recently.
-    fn least_recently_failed(&self, turn: usize, now: Duration) -> usize {
-        let (count, forgotten) = (self.candidates.len(), ms(now.saturating_sub(FAILURE_FORGOTTEN_AFTER)));
-        let mut least = ([u64::MAX; 2], 0);
-        for index in (0..count).map(|step| (turn % count + step) % count) {
-            let Failures { url, own } = &*self.failed_at[self.candidates[index]];
-            let failed_at = [url, own].map(|time| time.load(Ordering::Relaxed).saturating_sub(forgotten));
-            if failed_at == [0, 0] {
-                return index;
-            }
-            if failed_at < least.0 {
-                least = (failed_at, index);
-            }
+    /// Visits all instances only if all candidates have failed recently.
+    fn least_recently_failed(&self, turn: usize, now: Duration) -> Option<Arc<ServiceObject>> {
+        let count = self.candidates.len();
+        let mut indexes = (0..count).map(|step| (turn % count + step) % count);
+        match indexes.find(|index| self.failed_at[self.candidates[*index]].recent(now) == [0, 0]) {
+            Some(index) => Some(self.candidate(index)),
+            None => self.with_oldest_failures(now).pick(Strategy::RoundRobin, turn, now),
         }
-        least.1
+    }
+
+    /// Lets `pick` choose among the instances without a recent failure, or else among those with the oldest.
+    pub(super) fn pick_unfailed(
+        &self,
+        turn: usize,
+        now: Duration,
+        pick: impl Fn(&Self, usize) -> Option<Arc<ServiceObject>>,
+    ) -> Option<Arc<ServiceObject>> {
+        let picked = pick(self, turn)?;
+        if self.failed_at[self.position(&picked.id)?].recent(now) == [0, 0] {
+            return Some(picked);
+        }
+        // With the same turn, one instance could get all calls of a failed one.
+        pick(&self.with_oldest_failures(now), rand::random_range(0..usize::MAX))
+    }
+
+    fn with_oldest_failures(&self, now: Duration) -> Self {
+        let in_service = self.entries().filter(|entry| takes_traffic(&entry.service, self.any_status));
+        // Read once, because other calls report meanwhile.
+        let all: Vec<_> = in_service.map(|entry| (entry.failed_at.recent(now), entry)).collect();
+        let oldest = all.iter().map(|(at, _)| *at).min();
+        Self::new(all.into_iter().filter(|(at, _)| Some(*at) == oldest).map(|(_, entry)| entry), self.any_status)
     }
 
     fn position(&self, id: &str) -> Option<usize> {
         self.services.binary_search_by(|service| service.id.as_str().cmp(id)).ok()
     }
+}
+
+fn takes_traffic(service: &ServiceObject, any_status: bool) -> bool {
+    service.operator.is_none() && (any_status || selection::STATUSES.contains(&service.status))
 }
 
 fn ms(duration: Duration) -> u64 {
@@ -228,7 +271,11 @@ pub(super) mod tests {
         use rollcall_api::Status::{Active, Degraded, Error, Maintenance, Offline};
         let entries = [("a", Active), ("d", Degraded), ("e", Error), ("m", Maintenance), ("o", Offline)]
             .map(|(id, status)| Entry::new(ServiceObject { status, ..service(id, 1, 1) }, None));
-        assert_eq!(picks(&View::new(entries.clone(), false), Strategy::RoundRobin, 5, NOW).concat(), "adada");
+        let view = View::new(entries.clone(), false);
+        assert_eq!(picks(&view, Strategy::RoundRobin, 3, NOW).concat(), "aaa");
+        assert_eq!(picks(&view.without(|it| it.id == "a"), Strategy::RoundRobin, 3, NOW).concat(), "ddd");
+        view.set_failed("a", Some(NOW));
+        assert_eq!(picks(&view, Strategy::LeastRecentlyFailed, 3, NOW).concat(), "ddd");
         assert_eq!(picks(&View::new(entries, true), Strategy::RoundRobin, 5, NOW).concat(), "ademo");
     }
 
@@ -291,7 +338,7 @@ pub(super) mod tests {
         assert_eq!(pick(4, NOW), ["a", "b", "c", "a"]);
         view.set_failed("a", Some(NOW));
         view.set_failed("nobody", Some(NOW));
-        assert_eq!(pick(4, NOW), ["b", "b", "c", "b"]);
+        assert_eq!(pick(4, NOW), ["b", "c", "b", "c"]);
         view.set_failed("c", Some(NOW - Duration::from_secs(2)));
         view.set_failed("b", Some(NOW - Duration::from_secs(1)));
         assert_eq!(pick(3, NOW), ["c", "c", "c"]);

@@ -1,5 +1,7 @@
 //! Tests of the client against stub nodes with scripted responses.
 
+mod cache_file;
+mod calls;
 mod compression;
 mod directory;
 mod failover;

@@ -1,0 +1,157 @@
+//! The file in which a directory keeps its last state: a line of JSON that describes it, and one with the instances.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
+
+use aws_lc_rs::digest::{self, SHA256};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use rollcall_api::ServiceObject;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use super::follow::State;
+use crate::client::Client;
+
+/// Between two writes.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// The file is written so often even without a change. Otherwise that of a quiet registry would look old.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Serialize, Deserialize)]
+struct Header {
+    filters_sha256: String,
+    tenant: Option<String>,
+    token_sha256: Option<String>,
+    instances_sha256: String,
+    current_at: SystemTime,
+}
+
+pub(super) struct CacheFile {
+    path: PathBuf,
+    client: Client,
+    filters_sha256: String,
+    /// So that a full disk causes one warning.
+    is_failing: AtomicBool,
+}
+
+fn sha256(text: &str) -> String {
+    BASE64_STANDARD.encode(digest::digest(&SHA256, text.as_bytes()))
+}
+
+impl CacheFile {
+    pub(super) fn new(path: PathBuf, client: Client, filters: &Value) -> Self {
+        // The program may change its directory.
+        let path = std::path::absolute(&path).unwrap_or(path);
+        Self { path, client, filters_sha256: sha256(&filters.to_string()), is_failing: AtomicBool::new(false) }
+    }
+
+    fn token_sha256(&self) -> Option<String> {
+        self.client.token().map(|token| sha256(&token.current()))
+    }
+
+    /// The instances, and when they were current. Warns if there is a file that this directory cannot use.
+    pub(super) async fn load(self: Arc<Self>) -> Option<(Vec<ServiceObject>, SystemTime)> {
+        let load = move || match self.read() {
+            Ok((header, services)) => Some((services, header.current_at)),
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            Err(error) => {
+                tracing::warn!(path = %self.path.display(), %error, "a directory ignores its cache file");
+                None
+            }
+        };
+        spawn_blocking(load).await.ok()?
+    }
+
+    fn read(&self) -> io::Result<(Header, Vec<ServiceObject>)> {
+        refuse_special_file(&self.path)?;
+        let (text, damaged) = (fs::read_to_string(&self.path)?, || io::Error::other("it is damaged"));
+        let (header, services) = text.split_once('\n').ok_or_else(damaged)?;
+        let header: Header = serde_json::from_str(header).map_err(|_| damaged())?;
+        let is_whole = header.instances_sha256 == sha256(services);
+        let services = serde_json::from_str(services).ok().filter(|_| is_whole).ok_or_else(damaged)?;
+        let fault = if header.filters_sha256 != self.filters_sha256 {
+            "it is of other filters"
+        } else if header.tenant.as_deref() != self.client.tenant() {
+            "it is of another tenant"
+        } else if header.tenant.is_none() && header.token_sha256 != self.token_sha256() {
+            "it is of another token, and so perhaps of another tenant; if tokens rotate, give the client its tenant"
+        } else {
+            return Ok((header, services));
+        };
+        Err(io::Error::other(fault))
+    }
+
+    /// Saves each state until the directory has ended.
+    pub(super) async fn keep(self: Arc<Self>, mut states: watch::Receiver<State>) {
+        let mut saved = (None, false);
+        while !matches!(timeout(REFRESH_INTERVAL, states.changed()).await, Ok(Err(_))) {
+            let state = states.borrow_and_update().clone();
+            let version = (state.current_at, state.is_denied);
+            if std::mem::replace(&mut saved, version) != version {
+                Arc::clone(&self).save(state).await;
+                sleep(PAUSE).await;
+            }
+        }
+    }
+
+    pub(super) async fn save(self: Arc<Self>, state: State) {
+        let save = move || {
+            let result = match state.current_at {
+                _ if state.is_denied => self.remove_own(),
+                Some(current_at) => self.write(&state.view.services(), current_at),
+                None => return,
+            };
+            if let (false, Err(error)) = (self.is_failing.swap(result.is_err(), Ordering::Relaxed), result) {
+                tracing::warn!(path = %self.path.display(), %error, "a directory cannot update its cache file");
+            }
+        };
+        // This fails only while the program ends.
+        let _ = spawn_blocking(save).await;
+    }
+
+    /// Otherwise a refused token would get the instances at a later start. The file of another token stays.
+    fn remove_own(&self) -> io::Result<()> {
+        let is_own = self.read().is_ok_and(|(header, _)| header.token_sha256 == self.token_sha256());
+        if is_own { fs::remove_file(&self.path) } else { Ok(()) }
+    }
+
+    fn write(&self, services: &[Arc<ServiceObject>], current_at: SystemTime) -> io::Result<()> {
+        let services = serde_json::to_string(&Vec::from_iter(services.iter().map(|it| &**it)))?;
+        let header = serde_json::to_string(&Header {
+            filters_sha256: self.filters_sha256.clone(),
+            tenant: self.client.tenant().map(str::to_owned),
+            token_sha256: self.token_sha256(),
+            instances_sha256: sha256(&services),
+            current_at,
+        })?;
+        replace(&self.path, &format!("{header}\n{services}"))
+    }
+}
+
+fn refuse_special_file(path: &Path) -> io::Result<()> {
+    match fs::metadata(path) {
+        Ok(found) if !found.is_file() => Err(io::Error::other("it is not a regular file")),
+        _ => Ok(()),
+    }
+}
+
+/// Replaces a file in one step, also if several programs share it. Only its owner can read it.
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    refuse_special_file(path)?;
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    let (new, mut options) = (path.with_extension(format!("{:016x}.tmp", rand::random::<u64>())), OpenOptions::new());
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut file = options.write(true).create_new(true).open(&new)?;
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    written.and_then(|()| fs::rename(&new, path)).inspect_err(|_| drop(fs::remove_file(&new)))
+}

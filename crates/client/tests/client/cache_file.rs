@@ -1,0 +1,98 @@
+//! Directories that keep their state in a file.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
+
+use rollcall_client::{Builder, Client, Directory, Filters};
+
+use crate::directory::{ids, until};
+use crate::stub::{Feed, Reaction, Stub, change, closed_endpoint, problem, reached, snapshot};
+use crate::watch::{events, node};
+
+fn with_token(token: &str) -> Builder {
+    Client::builder().token(token)
+}
+
+fn start(client: Builder, endpoint: &str, name: &str, path: &Path) -> Directory {
+    let client = client.endpoint(endpoint).build().expect("a client");
+    Directory::builder(&client, Filters { names: vec![name.into()], ..Filters::default() }).cache_file(path).start()
+}
+
+/// With the instances `a` and `later`, from a node that was stale for a minute.
+async fn written_by(client: Builder) -> (PathBuf, tempfile::TempDir) {
+    let folder = tempfile::tempdir().expect("a directory");
+    let path = folder.path().join("new/web.json");
+    let feed = Feed::new(&[snapshot("a", 1), reached("synced", "0-1")]).showing("0-1", 60_000);
+    let node = node([Reaction::Events(feed.clone())]).await;
+    let directory = start(client, &node.endpoint, "web", &path);
+    directory.ready().await.expect("a state");
+    feed.send(change("registered", "later", "0-2"));
+    until("the change is saved", || fs::read_to_string(&path).is_ok_and(|text| text.contains("later"))).await;
+    (path, folder)
+}
+
+async fn starts_without_node(client: Builder, name: &str, path: &Path) -> bool {
+    let directory = start(client, &closed_endpoint(), name, path);
+    until("no node has answered", || directory.error().is_some()).await;
+    directory.is_ready()
+}
+
+#[tokio::test]
+async fn cache_file_serves_until_a_node_answers_or_refuses() {
+    for answer in [200, 401] {
+        let (path, _folder) = written_by(with_token("hunter2")).await;
+        assert!(!fs::read_to_string(&path).unwrap().contains("hunter2"));
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        let status = Arc::new(AtomicU16::new(503));
+        let shared = status.clone();
+        let node = Stub::start(move |_, _| match shared.load(Ordering::Relaxed) {
+            200 => events(&[snapshot("b", 3), reached("synced", "0-3")]),
+            status => Reaction::Answer(status, problem(status, "no", None)),
+        })
+        .await;
+        let directory = start(with_token("hunter2"), &node.endpoint, "web", &path);
+        directory.ready().await.unwrap();
+        assert_eq!(ids(&directory), ["a", "later"]);
+        assert!(directory.staleness() >= Some(Duration::from_secs(60)), "{:?}", directory.staleness());
+        status.store(answer, Ordering::Relaxed);
+        if answer == 401 {
+            until("the instances are withdrawn", || ids(&directory).is_empty() && !path.exists()).await;
+            assert_eq!(directory.ready().await.unwrap_err().status(), Some(401));
+            status.store(200, Ordering::Relaxed);
+        }
+        until("it is current", || ids(&directory) == ["b"] && directory.staleness().is_none()).await;
+    }
+}
+
+#[tokio::test]
+async fn p10_cache_file_is_only_for_the_same_question() {
+    let (path, _folder) = written_by(with_token("first")).await;
+    assert!(starts_without_node(with_token("first"), "web", &path).await);
+    assert!(!starts_without_node(with_token("first"), "db", &path).await);
+    assert!(!starts_without_node(with_token("second"), "web", &path).await);
+    let text = fs::read_to_string(&path).unwrap();
+    for damaged in ["", &text[..text.len() - 1], &text.replace("later", "other")] {
+        fs::write(&path, damaged).unwrap();
+        assert!(!starts_without_node(with_token("first"), "web", &path).await);
+    }
+
+    let (path, _folder) = written_by(with_token("first").tenant("a")).await;
+    let refusing = Stub::answering(401, problem(401, "token_invalid", None)).await;
+    let refused = start(with_token("wrong").tenant("a"), &refusing.endpoint, "web", &path);
+    assert!(refused.ready().await.is_err() && ids(&refused).is_empty());
+    assert!(starts_without_node(with_token("second").tenant("a"), "web", &path).await);
+    assert!(!starts_without_node(with_token("first").tenant("b"), "web", &path).await);
+}
+
+#[tokio::test]
+async fn cache_file_that_cannot_be_written_stops_no_directory() {
+    let (folder, node) =
+        (tempfile::tempdir().unwrap(), node([events(&[snapshot("a", 1), reached("synced", "0-1")])]).await);
+    let directory = start(Client::builder(), &node.endpoint, "web", folder.path());
+    directory.ready().await.unwrap();
+    assert_eq!(ids(&directory), ["a"]);
+}
