@@ -154,7 +154,8 @@ fn p10_p18_thousands_of_hanging_instances_starve_no_others() {
         // Three nodes may still be busy with the first checks of the hanging instances, which are new too.
         cluster.run(if nodes == 1 { 500 } else { 20_000 }, verify);
         assert_eq!(cluster.active(&new), 1, "{nodes} nodes");
-        cluster.run(50_000, verify);
+        // Named checks that could not be repeated before their removal need a second minute.
+        cluster.run(if renews { 50_000 } else { 110_000 }, verify);
         assert_eq!(cluster.listed(&hanging), 0, "{nodes} nodes");
         assert!(cluster.late_ms_max[&tenant("b")] <= TICK_MS, "{:?}", cluster.late_ms_max);
     }
