@@ -67,6 +67,15 @@ pub fn judge(record: &Record) -> Verdict<'_> {
             judge.staleness_of(caller, look, offer, &mut verdict);
         }
     }
+    for call in &record.calls {
+        let figures = &mut verdict.figures[judge.play_at(call.ended)];
+        figures.calls += 1;
+        figures.failed_calls += usize::from(call.failure.is_some());
+    }
+    // Most instances live throughout, so no fault of the registry may stop the calls.
+    for (play, _) in record.plays.iter().zip(&verdict.figures).filter(|(_, it)| 2 * it.failed_calls >= it.calls) {
+        verdict.failures.push(format!("at most half of the calls succeeded during {}", heading(play)));
+    }
     verdict.findings.sort_by_key(|finding| finding.at);
     verdict
 }

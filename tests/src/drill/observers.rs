@@ -16,7 +16,7 @@ use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
 use super::judge::LAG_MS_MAX;
-use super::record::{Caller, Instance, Look, Ms, Offer, Port, State};
+use super::record::{Call, Caller, Instance, Look, Ms, Offer, Port, State};
 use super::world::{PROXIES, SERVICE, World, api, dns_address, millis, port_of, tree};
 use super::xds;
 use crate::faults::Namespace;
@@ -117,16 +117,12 @@ impl Lookout {
     }
 
     async fn python_directory(self) {
-        let log = self.world.directory.join(format!("caller-{}.log", self.caller));
-        let mut command = tokio::process::Command::from(self.world.python("directory.py", self.first));
-        command.arg(SERVICE).stdout(Stdio::piped()).stderr(fs::File::create(&log).expect("a log file"));
-        let mut child = command.kill_on_drop(true).spawn().expect("Python starts");
-        let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
-        while let Ok(Some(line)) = lines.next_line().await {
+        let log = format!("caller-{}.log", self.caller);
+        follow_python(&self.world, "directory.py", self.first, &log, |line| {
             let line: Value = serde_json::from_str(&line).expect("a line of JSON");
             self.note(SERVICE, self.world.now(), Ok(Offer { says_stale: line["stale"].as_bool(), ..native(&line) }));
-        }
-        panic!("the Python directory has ended: {:?}", fs::read_to_string(log));
+        })
+        .await;
     }
 
     async fn command_line(self) {
@@ -173,6 +169,26 @@ impl Lookout {
             self.note(&service, asked, offer.ok_or_else(|| "each node refuses, or is silent".to_owned()));
         }
     }
+}
+
+/// Records calls until the future is dropped.
+pub(super) async fn call_instances(world: Arc<World>) {
+    follow_python(&world, "calls.py", 0, "calls.log", |line| {
+        let call = Call { ended: world.now(), failure: Some(line).filter(|line| line != "ok") };
+        world.record().calls.push(call);
+    })
+    .await;
+}
+
+async fn follow_python(world: &World, script: &str, first: usize, log: &str, each_line: impl Fn(String)) {
+    let (log, mut command) = (world.directory.join(log), tokio::process::Command::from(world.python(script, first)));
+    command.arg(SERVICE).stdout(Stdio::piped()).stderr(fs::File::create(&log).expect("a log file"));
+    let mut child = command.kill_on_drop(true).spawn().expect("Python starts");
+    let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+    while let Ok(Some(line)) = lines.next_line().await {
+        each_line(line);
+    }
+    panic!("{script} has ended: {:?}", fs::read_to_string(log));
 }
 
 /// The newest service that no node may deny any more.

@@ -19,6 +19,7 @@ pub struct Record {
     pub plays: Vec<Play>,
     pub instances: BTreeMap<Port, Instance>,
     pub callers: Vec<Caller>,
+    pub calls: Vec<Call>,
     /// For each node, the lookups that it answered to the drill itself.
     pub pulses: [Vec<Pulse>; NODES],
     /// When a thread of the drill got no processor time.
@@ -77,6 +78,14 @@ impl Instance {
         }
         spans
     }
+}
+
+/// A request to the instances, through the Python SDK's transport.
+#[derive(Clone, Debug)]
+pub struct Call {
+    pub ended: Ms,
+    /// The kind of its error.
+    pub failure: Option<String>,
 }
 
 /// One running observer.

@@ -19,7 +19,7 @@ use super::faults::{DEADLINE, OPEN_FILES, Stage};
 use super::fleet::{Fleet, Group};
 use super::issuer::{self, Issuer};
 use super::judge::{judge, unproved};
-use super::observers::start_proxies;
+use super::observers::{call_instances, start_proxies};
 use super::record::{Ms, NODES, Play, Record, State};
 use super::reference::{follow_cluster, notice_stalls};
 use super::verdict::{clock, heading};
@@ -122,6 +122,7 @@ impl Drill {
         for observer in OBSERVERS.iter().filter(|observer| observer.keeps_state) {
             tasks.spawn(observer.start(&world, 0));
         }
+        tasks.spawn(call_instances(world.clone()));
         let mut fleet = new_fleet();
         let steady = fleet.start(0, |kind| kind.steady);
         let (mut doomed, mut callers) = (fleet.start(0, |_| 1), JoinSet::new());

@@ -57,11 +57,14 @@ pub struct Finding {
 }
 
 /// The longest times for which a dead instance was offered: since its death, and since the cluster had stopped.
+/// And the calls.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Figures {
     dead_ms: Ms,
     beyond_ms: Ms,
     beyond_by_ours_ms: Ms,
+    pub(super) calls: usize,
+    pub(super) failed_calls: usize,
 }
 
 impl Figures {
@@ -91,9 +94,9 @@ impl Verdict<'_> {
     fn table(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "| fault | runs | live hidden | live removed | live missed by a caller | dead offered, s | beyond the cluster, s: our clients | others |"
+            "| fault | runs | live hidden | live removed | live missed by a caller | dead offered, s | beyond the cluster, s: our clients | others | failed calls |"
         )?;
-        writeln!(f, "|---|--:|--:|--:|--:|--:|--:|--:|")?;
+        writeln!(f, "|---|--:|--:|--:|--:|--:|--:|--:|--:|")?;
         let row = |play: &Play| if play.scene.inner.is_some() { "pairs" } else { play.scene.outer.name };
         for name in FAULTS.iter().map(|fault| fault.name).chain(["pairs"]) {
             let plays: Vec<usize> =
@@ -104,6 +107,8 @@ impl Verdict<'_> {
                 let findings = findings.filter(|it| it.observer.is_some() == by_caller);
                 findings.map(|it| (it.play, it.port)).collect::<BTreeSet<_>>().len()
             });
+            let sum =
+                |figure: fn(&Figures) -> usize| plays.iter().map(|play| figure(&self.figures[*play])).sum::<usize>();
             let longest = |figure: fn(&Figures) -> Ms| {
                 plays.iter().map(|play| (figure(&self.figures[*play]) + 500) / 1_000).max()
             };
@@ -112,8 +117,10 @@ impl Verdict<'_> {
             {
                 writeln!(
                     f,
-                    "| {name} | {} | {hidden} | {removed} | {missed} | {dead} | {ours} | {others} |",
-                    plays.len()
+                    "| {name} | {} | {hidden} | {removed} | {missed} | {dead} | {ours} | {others} | {} of {} |",
+                    plays.len(),
+                    sum(|it| it.failed_calls),
+                    sum(|it| it.calls)
                 )?;
             }
         }
@@ -155,7 +162,10 @@ impl fmt::Display for Verdict<'_> {
         self.table(f)?;
         self.list(f)?;
         writeln!(f)?;
-        let Record { instances, callers, end, .. } = self.record;
+        let Record { instances, callers, calls, end, .. } = self.record;
+        let mut errors = BTreeMap::<_, usize>::new();
+        calls.iter().flat_map(|call| &call.failure).for_each(|error| *errors.entry(error).or_default() += 1);
+        errors.iter().try_for_each(|(error, count)| writeln!(f, "{count} of {} calls: {error}", calls.len()))?;
         self.failures.iter().try_for_each(|failure| writeln!(f, "FAILURE: {failure}"))?;
         let looks: usize = callers.iter().map(|caller| caller.looks.len()).sum();
         let result = if self.passed() { "Passed" } else { "FAILED" };

@@ -20,7 +20,7 @@ mod rules {
     use std::ops::Range;
     use std::time::Duration;
 
-    use rollcall_tests::drill::record::{Caller, Instance, Look, Offer, Play, Port, Pulse, State};
+    use rollcall_tests::drill::record::{Call, Caller, Instance, Look, Offer, Play, Port, Pulse, State};
     use rollcall_tests::drill::{FAULTS, Harm, KINDS, OBSERVERS, Plan, Record, Scene, Standing, judge};
     use rollcall_tests::faults::Fault;
 
@@ -96,6 +96,7 @@ mod rules {
 
         /// Lets every kind and every observer do something before the fault.
         fn complete(mut self) -> Self {
+            self.0.calls.extend(self.0.plays.iter().map(|play| Call { ended: play.span.start, failure: None }));
             for kind in KINDS {
                 self = self.offered(kind.name, 10).dies(11).becomes(State::Removed, 12);
             }
@@ -234,6 +235,15 @@ mod rules {
         let mut all_down = fails(100..130);
         all_down.0.pulses.iter_mut().for_each(|pulses| drop(pulses.drain(100..130)));
         all_down.holds();
+    }
+
+    #[test]
+    fn failed_calls_are_counted_and_too_many_fail_the_run() {
+        let mut record = case("kill", &[0]).complete().0;
+        record.calls.push(Call { ended: 110_000, failure: Some("ReadTimeout".into()) });
+        assert_eq!(judge(&record).failures, ["at most half of the calls succeeded during kill at node 1"]);
+        record.calls.push(Call { ended: 111_000, failure: None });
+        assert!(judge(&record).passed() && judge(&record).to_string().contains("| 1 of 3 |"));
     }
 
     #[test]
