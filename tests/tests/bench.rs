@@ -294,6 +294,11 @@ async fn search_measures_recall_from_files_as_people_save_them() {
         assert_eq!(figures.map(|name| number(&report["extra"][name])), expected, "{report:#}");
         assert!(cluster.nodes[0].api.ids("").await.is_ok_and(|ids| ids.is_empty()));
     }
+    let some =
+        file("c.csv", "task,agent\nweather,Skye\nsend invoices,Ledger\ninvoices,-\npay fines,-\nx,-\ny,Gone\n");
+    let report = bench_without_errors(&cluster, "search", &["--tasks", &some, "--agents", &agents]).await;
+    let figures = ["recall_at_1_percent", "right_and_confident_percent", "false_confidence_percent"];
+    assert_eq!(figures.map(|name| number(&report["extra"][name])), [100.0, 50.0, 25.0], "{report:#}");
     let refused = run(&cluster, "search", &["--tasks", &file("b.csv", "task,agent\r\na,b\r\nc,\r\n")]).await;
     assert!(String::from_utf8_lossy(&refused.stderr).contains("line 3 has no text in `agent`"), "{refused:?}");
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::WordsOnly;
+use super::chance::{self, SAMPLES};
 use super::client::{EmbedError, Embedded};
 use super::texts::Generation;
 use super::vector::Vector;
@@ -27,6 +28,9 @@ struct Model {
     generation: Generation,
     probe: Vector,
     names: Vec<Option<String>>,
+    /// The vectors of the first [`SAMPLES`]. The node asks for no other text before it has all.
+    samples: Vec<Vector>,
+    samples_per_request: usize,
 }
 
 pub(super) struct Endpoint {
@@ -50,22 +54,52 @@ impl Endpoint {
     pub(super) fn usable(&self) -> Result<Generation, WordsOnly> {
         match (&self.fault, &self.model) {
             (Some((reason, _)), _) => Err(*reason),
-            (None, None) => Err(WordsOnly::VectorsMissing),
-            (None, Some(model)) => Ok(model.generation),
+            (None, Some(model)) if self.next_samples().is_none() => Ok(model.generation),
+            (None, _) => Err(WordsOnly::VectorsMissing),
         }
     }
 
-    /// Returns the vectors of an answer, if they fit the known model.
-    pub(super) fn accept(&self, Embedded { model_name, vectors }: Embedded) -> Result<Vec<Vector>, EmbedError> {
-        let model = self.model.as_ref().filter(|model| model.names.contains(&model_name));
+    /// The model that gave an answer, if it is the known one.
+    fn model_of(&mut self, Embedded { model_name, vectors }: &Embedded) -> Result<&mut Model, EmbedError> {
+        let model = self.model.as_mut().filter(|model| model.names.contains(model_name));
         let model = model.ok_or(EmbedError::Invalid("names another model"))?;
         if vectors.iter().any(|vector| vector.dimensions() != model.probe.dimensions()) {
             return Err(EmbedError::Invalid("has a vector with another number of dimensions"));
         }
+        Ok(model)
+    }
+
+    /// Returns the vectors of an answer, if they fit the known model.
+    pub(super) fn accept(&mut self, answer: Embedded) -> Result<Vec<Vector>, EmbedError> {
+        let (model, mut vectors) = (self.model_of(&answer)?, answer.vectors);
         if vectors.iter().any(Vector::is_zero) {
             return Err(EmbedError::Invalid("has a vector of zeros"));
         }
+        for vector in &mut vectors {
+            vector.chance = chance::measure(vector, &model.samples);
+        }
         Ok(vectors)
+    }
+
+    /// The samples for one request, if the known model lacks any.
+    pub(super) fn next_samples(&self) -> Option<&'static [&'static str]> {
+        let model = self.model.as_ref()?;
+        SAMPLES[model.samples.len()..].chunks(model.samples_per_request).next()
+    }
+
+    /// Zeros are no fault here: a model of whole words has nothing else for a senseless text.
+    pub(super) fn accept_samples(&mut self, answer: Embedded) -> Result<(), EmbedError> {
+        self.model_of(&answer)?.samples.extend(answer.vectors);
+        if self.fault.is_some() && self.next_samples().is_none() {
+            self.probe_within(Duration::ZERO);
+        }
+        Ok(())
+    }
+
+    pub(super) fn halve_samples(&mut self) {
+        if let Some(model) = &mut self.model {
+            model.samples_per_request = (model.samples_per_request / 2).max(1);
+        }
     }
 
     /// Whether the known model gave this vector for the probe.
@@ -76,7 +110,8 @@ impl Endpoint {
     }
 
     pub(super) fn set_model(&mut self, generation: Generation, probe: Vector) {
-        self.model = Some(Model { generation, probe, names: Vec::new() });
+        let (names, samples) = (Vec::new(), Vec::new());
+        self.model = Some(Model { generation, probe, names, samples, samples_per_request: SAMPLES.len() });
     }
 
     pub(super) fn probed(&mut self, model_name: Option<String>, now: Instant) {
@@ -115,9 +150,10 @@ impl Endpoint {
         self.probe_at = now;
     }
 
-    /// Returns whether a fault has ended. The success of a request from before a pause does not end it.
+    /// Returns whether a fault has ended. The success of a request from before a pause does not end it, nor does
+    /// that of a probe while samples are missing.
     pub(super) fn succeeded(&mut self, now: Instant) -> bool {
-        if self.paused_until > now {
+        if self.paused_until > now || self.next_samples().is_some() {
             return false;
         }
         self.failures = 0;

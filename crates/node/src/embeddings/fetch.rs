@@ -38,12 +38,34 @@ impl Shared {
                 continue;
             }
             // Under a rate limit, probes could use up all requests.
-            let batch = if was_busy || !is_probe_due { self.texts.lock().next_batch(now) } else { None };
+            let may_fetch = was_busy || !is_probe_due;
+            let samples = self.endpoint.lock().next_samples();
+            if let Some(samples) = samples.filter(|_| may_fetch) {
+                self.fetch_samples(samples).await;
+                continue;
+            }
+            let batch = if may_fetch { self.texts.lock().next_batch(now) } else { None };
             match batch {
                 Some(batch) => self.fetch_batch(&batch, was_busy).await,
                 None if is_probe_due => self.probe().await,
                 None => timeout(IDLE_INTERVAL, self.text_added.notified()).await.unwrap_or_default(),
             }
+        }
+    }
+
+    async fn fetch_samples(&self, samples: &[&str]) {
+        let answer = self.client.embed(samples).await;
+        let Err(error) = answer.and_then(|answer| self.endpoint.lock().accept_samples(answer)) else { return };
+        let is_busy = error.reason() == WordsOnly::Busy;
+        if is_busy || samples.len() == 1 {
+            self.failed(&error);
+        } else {
+            self.metrics.failures.inc();
+            self.probe().await;
+        }
+        let mut endpoint = self.endpoint.lock();
+        if !is_busy || endpoint.failures >= BUSY_ANSWERS_MAX {
+            endpoint.halve_samples();
         }
     }
 

@@ -5,8 +5,9 @@
 //! - A search waits for the endpoint only briefly, and not at all while the endpoint is known to fail.
 //! - A text that the endpoint refuses keeps no other text from its vector.
 //!
-//! Read in this order: `config`, `vector`, `client`, `texts`, `endpoint`, this file, `fetch`.
+//! Read in this order: `config`, `vector`, `chance`, `client`, `texts`, `endpoint`, this file, `fetch`.
 
+mod chance;
 mod client;
 mod config;
 mod endpoint;
@@ -28,6 +29,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
+use self::chance::Similarity;
 use self::client::{Client, EmbedError, beginning};
 use self::endpoint::Endpoint;
 use self::texts::{Generation, Slot, Texts};
@@ -152,11 +154,11 @@ pub(crate) struct TaskVector {
 }
 
 impl TaskVector {
-    /// The cosine, from -1 to 1. None if the text has no vector of the same model.
-    pub(crate) fn similarity(&self, text: &TextVector) -> Option<f32> {
+    /// None if the text has no vector of the same model.
+    pub(crate) fn similarity(&self, text: &TextVector) -> Option<Similarity> {
         let stored = text.0.as_ref()?.slot.vector.read();
         let (_, vector) = stored.as_ref().filter(|(generation, _)| *generation == self.generation)?;
-        self.vector.cosine(vector)
+        Similarity::between(&self.vector, vector)
     }
 }
 

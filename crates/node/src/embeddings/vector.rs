@@ -11,6 +11,8 @@ pub(super) const DIMENSIONS_MAX: usize = 16_384;
 pub(super) struct Vector {
     values: Arc<[i8]>,
     length: f32,
+    /// Its cosine with unrelated texts, once the node has accepted it.
+    pub(super) chance: f32,
 }
 
 impl Vector {
@@ -21,7 +23,7 @@ impl Vector {
         }
         let largest = values.iter().fold(f32::MIN_POSITIVE, |largest, value| largest.max(value.abs()));
         let values: Arc<[i8]> = values.iter().map(|value| (value / largest * 127.0).round() as i8).collect();
-        Some(Self { length: dot(&values, &values).sqrt(), values })
+        Some(Self { length: dot(&values, &values).sqrt(), values, chance: 0.0 })
     }
 
     pub(super) fn dimensions(&self) -> usize {

@@ -5,8 +5,10 @@
 use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
+use super::WEAK_BELOW;
 use super::index::{Index, Profile, Term};
-use super::words::{Side, plain_name, terms};
+use super::texts::NAME_WEIGHT;
+use super::words::{Side, plain_name, spaced, terms};
 use crate::embeddings::TaskVector;
 use crate::readers::pause;
 use crate::view::Search;
@@ -29,15 +31,21 @@ const FILLER_WEIGHT: f32 = 0.3;
 /// What a skill gets for a word that only its agent has, as "GitHub" in "create a GitHub issue".
 const AGENT_WEIGHT: f32 = 0.5;
 
-/// With this, half of a task's words make a weak fit, and all of them a good one.
-const SATURATION: f32 = 0.6;
+/// A task of up to so many words has none to spare: "create a customer" is no task for `delete_customer`.
+const SHORT_WORDS_MAX: u32 = 4;
 
-/// Seven parts to three. Their sum is above 1 because the cosine of a good match is far below it.
-const MEANING_WEIGHT: f32 = 0.9;
-const WORDS_WEIGHT: f32 = 0.38;
+/// These fillers count as words of a short task, because they tell reading from changing.
+const VERBS: [&str; 2] = ["get", "show"];
 
-/// A text without a word of the task needs this cosine. With MiniLM, nine of ten unrelated texts have less.
-const SIMILARITY_MIN: f32 = 0.2;
+/// With this and the next two, about a quarter of the tasks that no agent can do get a fit that is not weak.
+const SATURATION: f32 = 0.5;
+
+/// About seven parts to three. Their sum is above 1 because the similarity of a good match is far below it.
+const MEANING_WEIGHT: f32 = 0.72;
+const WORDS_WEIGHT: f32 = 0.34;
+
+/// A text without a word of the task needs this similarity. With MiniLM, nine of ten unrelated texts have less.
+const SIMILARITY_MIN: f32 = 0.09;
 
 /// A result names so many skills.
 const SKILLS_MAX: usize = 8;
@@ -52,6 +60,7 @@ pub(super) struct Fit(u32);
 impl Fit {
     /// Above all that words and meaning reach.
     const EXACT: u32 = 20_000;
+    const WEAK_MAX: u32 = WEAK_BELOW as u32 * 100 - 1;
 
     pub(super) fn relevance(self) -> u8 {
         if self.0 >= Self::EXACT { 100 } else { (self.0 / 100).clamp(1, 99) as u8 }
@@ -65,6 +74,8 @@ struct Hit {
     bm25: f32,
     /// One bit for each of the task's first terms.
     terms: u64,
+    /// Those of them that weigh as a word of a name does.
+    strong_terms: u64,
     similarity: Option<f32>,
     exact: Option<Fit>,
 }
@@ -80,6 +91,10 @@ pub(super) struct Fits<'i> {
     weights: Vec<f32>,
     /// The BM25 of a text that has what the task is about.
     full: f32,
+    /// The words of a short task as bits of terms: with `GitHub` as one word, and as two.
+    short_task: Option<[u64; 2]>,
+    /// The best fit that half of a short task gives to a text, before it is made weak.
+    best_half: u32,
     /// The caller sees texts, and none of them has a vector.
     pub(super) lacks_vectors: bool,
 }
@@ -95,12 +110,24 @@ impl<'i> Fits<'i> {
             pause().await;
         }
         let (positions, hits) = (vec![0; index.texts.rows.capacity()], vec![Hit::default()]);
-        let mut fits =
-            Self { index, visible, positions, hits, weights: Vec::new(), full: 0.0, lacks_vectors: texts > 0 };
+        let mut fits = Self {
+            index,
+            visible,
+            positions,
+            hits,
+            weights: Vec::new(),
+            full: 0.0,
+            short_task: None,
+            best_half: 0,
+            lacks_vectors: texts > 0,
+        };
         fits.add_words(task, texts, length.max(1) as f32 / texts.max(1) as f32).await;
         fits.add_names(task.trim()).await;
         if let Some(vector) = vector {
             fits.add_meaning(vector).await;
+        }
+        if fits.short_task.is_some() {
+            fits.best_half = fits.find_best_half().await;
         }
         fits
     }
@@ -132,6 +159,7 @@ impl<'i> Fits<'i> {
     async fn add_words(&mut self, task: &str, texts: usize, mean_length: f32) {
         let mut asked = BTreeMap::<String, f32>::new();
         terms(task, Side::Task).into_iter().for_each(|term| *asked.entry(term).or_default() += 1.0);
+        self.short_task = short_task(task, &asked);
         for (term, times) in asked {
             let postings = self.visible_postings(Term::Word(&term)).await;
             let rarity = ((texts + IMAGINED_TEXTS + 1) as f32 / (postings.len() as f32 + 0.5)).ln();
@@ -144,6 +172,7 @@ impl<'i> Fits<'i> {
                     let hit = self.hit(text);
                     hit.bm25 += weight * count * (K1 + 1.0) / (count + K1 * (1.0 - B + B * length));
                     hit.terms |= bit;
+                    hit.strong_terms |= if count >= NAME_WEIGHT as f32 { bit } else { 0 };
                 }
                 pause().await;
             }
@@ -172,15 +201,48 @@ impl<'i> Fits<'i> {
             let vector = text.vector.as_ref().filter(|_| self.visible[text.audience]);
             if let Some(similarity) = vector.and_then(|vector| task.similarity(vector)) {
                 self.lacks_vectors = false;
-                if similarity >= SIMILARITY_MIN || self.positions[number] != 0 {
-                    self.hit(number).similarity = Some(similarity.max(0.0));
+                let similarity = similarity.beyond_chance();
+                if similarity >= Some(SIMILARITY_MIN) || self.positions[number] != 0 {
+                    self.hit(number).similarity = similarity;
                 }
             }
             pause().await;
         }
     }
 
+    /// Whether a text has at most half of a short task. A skill also has the words of its agent's name.
+    fn lacks_half(&self, hit: &Hit, profile: &Profile) -> bool {
+        let terms = hit.terms | self.hits[self.positions[profile.own_text]].strong_terms;
+        let lacks = |words: u64| (words & terms).count_ones() * 2 <= words.count_ones();
+        hit.exact.is_none() && self.short_task.is_some_and(|readings| readings.into_iter().all(lacks))
+    }
+
+    async fn find_best_half(&self) -> u32 {
+        let (mut best, mut steps) = (0, 0);
+        for hit in &self.hits[1..] {
+            for &number in &self.index.texts.rows[hit.text].profiles {
+                let profile = &self.index.profiles.rows[number];
+                if hit.terms != 0 && self.lacks_half(hit, profile) {
+                    best = best.max(self.plain_fit(hit, profile).0);
+                }
+                steps += 1;
+                if steps % PAUSE_EVERY == 0 {
+                    pause().await;
+                }
+            }
+        }
+        best
+    }
+
+    /// Half of a short task is weak whatever a model says, since one shared word makes short texts similar. So is a
+    /// text without any of its words that fits no better. All these keep their order.
     fn fit(&self, hit: &Hit, profile: &Profile) -> Fit {
+        let Fit(plain) = self.plain_fit(hit, profile);
+        let is_lowered = self.best_half > Fit::WEAK_MAX && plain <= self.best_half && self.lacks_half(hit, profile);
+        Fit(if is_lowered { plain * Fit::WEAK_MAX / self.best_half } else { plain })
+    }
+
+    fn plain_fit(&self, hit: &Hit, profile: &Profile) -> Fit {
         if let Some(exact) = hit.exact {
             return exact;
         }
@@ -226,4 +288,16 @@ impl<'i> Fits<'i> {
         let close = found.iter().take_while(|(fit, _)| fit.relevance() >= found[0].0.relevance() / 3);
         close.take(SKILLS_MAX).filter_map(|(_, text)| self.index.texts.rows[*text].skill.clone()).collect()
     }
+}
+
+fn short_task(task: &str, asked: &BTreeMap<String, f32>) -> Option<[u64; 2]> {
+    if asked.len() > u64::BITS as usize {
+        return None;
+    }
+    let readings = [task.to_lowercase(), spaced(task)].map(|reading| {
+        let mut words = terms(&reading, Side::Task);
+        words.retain(|word| !FILLERS.contains(&word.as_str()) || VERBS.contains(&word.as_str()));
+        asked.keys().enumerate().filter(|(_, term)| words.contains(term)).map(|(n, _)| 1_u64 << n).sum::<u64>()
+    });
+    (1..=SHORT_WORDS_MAX).contains(&readings[0].count_ones()).then_some(readings)
 }

@@ -17,7 +17,7 @@ pub(super) const SPEAKS: [&str; 2] = ["a2a.binding", "mcp.transport"];
 pub(super) const METADATA: [&str; 5] = [DESCRIPTION, TITLE, QUERIES, SPEAKS[0], SPEAKS[1]];
 
 /// A word of a name or a tag counts as so many words of a description.
-const NAME_WEIGHT: u64 = 2;
+pub(super) const NAME_WEIGHT: u64 = 2;
 
 /// The texts that only the document of an instance has, such as its card.
 #[derive(Debug, Default, Hash)]

@@ -26,6 +26,8 @@ enum Fault {
     Silence,
     /// Answers with this status to more than 4 texts, to more than 300 bytes, and to the word "poison".
     Limits(u16),
+    /// Answers 400 to this word.
+    Refuses(&'static str),
 }
 
 #[derive(Default)]
@@ -35,6 +37,8 @@ struct Behaviour {
     /// Both make another model.
     rotation: usize,
     more_dimensions: usize,
+    /// Is in every dimension, so that unrelated texts are similar.
+    offset: f64,
     requests: Vec<Vec<String>>,
 }
 
@@ -88,11 +92,12 @@ fn respond(mock: &mut Behaviour, headers: &HeaderMap, request: &Value) -> Option
             return Some((StatusCode::TOO_MANY_REQUESTS, [("retry-after", "600")]).into_response());
         }
         Some(Fault::Silence) => return None,
-        Some(Fault::Limits(_)) | None => {}
+        Some(Fault::Refuses(word)) if texts.iter().any(|text| text.contains(word)) => return status(400),
+        Some(Fault::Limits(_) | Fault::Refuses(_)) | None => {}
     }
     let item = |(index, text): (usize, &String)| {
         let topic = TOPICS.iter().position(|words| words.iter().any(|word| text.contains(word)));
-        let mut vector = vec![0.0; TOPICS.len() + 1 + mock.more_dimensions];
+        let mut vector = vec![mock.offset; TOPICS.len() + 1 + mock.more_dimensions];
         vector[topic.unwrap_or(TOPICS.len())] = 7.5;
         vector.rotate_right(mock.rotation);
         json!({"index": index, "embedding": vector})
@@ -265,6 +270,39 @@ async fn another_model_replaces_all_vectors() {
     until("the same dimensions", async || search(&node, "another bill").await == ["ledger", ""]).await;
     until_found_by_meaning(&node).await;
     assert_eq!(mock.got("invoices"), 3);
+    node.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn scores_begin_at_the_cosine_of_unrelated_texts() {
+    // Unrelated texts have 0 and 0.86.
+    for offset in [0.0, 4.0] {
+        let mock = Mock::default();
+        mock.0.lock().offset = offset;
+        let node = Node::start_with(mock.listen("127.0.0.1:0").await).await;
+        register(&node, "post", "Sorts mail").await;
+        register_both(&node).await;
+        until_found_by_meaning(&node).await;
+        // The model knows nothing of mail, so there the words decide.
+        for (task, weak) in
+            [("qzx+vbnm", &[][..]), ("pay+a+bill", &[false]), ("delete+invoices", &[true]), ("sort+mail", &[false])]
+        {
+            let found = node.get(&format!("/api/services?task={task}")).await.body;
+            let all: Vec<_> = found["services"].as_array().unwrap().iter().map(|one| one["weak"] == true).collect();
+            assert_eq!(all, weak, "{offset}, {task}: {found}");
+        }
+        node.stop().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn search_goes_by_words_until_the_model_is_measured() {
+    let (mock, node) = Mock::with_node(Some(Fault::Refuses("Lighthouse"))).await;
+    register_both(&node).await;
+    until_metric(&node, "failing", 1).await;
+    assert_eq!(search(&node, "invoices").await, ["ledger", "refused"]);
+    mock.0.lock().fault = None;
+    until_found_by_meaning(&node).await;
     node.stop().await.unwrap();
 }
 

@@ -63,6 +63,27 @@ async fn best_skill_and_exact_name_decide() {
 }
 
 #[tokio::test]
+async fn half_of_a_short_task_is_weak() {
+    let node = Node::start().await;
+    let skills = json!([{"id": "create_invoice"}, {"id": "delete_customer"}, {"id": "search_github"}]);
+    add_card(&node, "Acme", "Has customers and invoices", skills).await;
+    for (task, is_weak) in [
+        ("create a customer", true),
+        ("createCustomer", true),
+        ("please delete an invoice", true),
+        ("get a customer", true),
+        ("delete a customer's last order", true),
+        ("please help me create an invoice", false),
+        ("delete the customer Smith", false),
+        ("search Acme", false),
+        ("search in GitHub", false),
+    ] {
+        let found = search(&node, task).await;
+        assert_eq!(found[0].1 < u64::from(WEAK_BELOW), is_weak, "{task}: {found:?}");
+    }
+}
+
+#[tokio::test]
 async fn words_of_all_scripts_are_found() {
     let node = Node::start().await;
     let cases = [

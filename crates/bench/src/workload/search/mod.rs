@@ -2,7 +2,7 @@
 
 mod files;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -31,7 +31,8 @@ const MODEL_POLL: Duration = Duration::from_millis(250);
 
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
-    /// Tasks with their right answers, as JSON, JSON Lines or CSV: `task`, and the name of an `agent` or a `tool`
+    /// Tasks with their right answers, as JSON, JSON Lines or CSV: `task`, and the name of an `agent` or a `tool`.
+    /// If no such name is registered, as with `-`, nobody can do the task
     #[arg(long, value_name = "FILE")]
     tasks: PathBuf,
     /// Agents to register for this run, in the same formats: `name` and `description` [default: search those that are
@@ -86,27 +87,40 @@ impl Args {
             Load { title: "search", kinds: &["search"], span: Span::Count(tasks.len() as u64), rate_per_s: None };
         let (measured, mut sessions) = engine::run(&load, sessions, &run.processes).await;
         let session = sessions.pop().expect("the engine returns its sessions");
-        let (mut judge, answers) =
-            (Judge { connection: session.connection, names: BTreeMap::new() }, session.operation.answers);
+        let (mut connection, answers) = (session.connection, session.operation.answers);
+        let names = registered_names(&mut connection).await.map_err(failed("list the agents"))?;
+        let known: BTreeSet<_> = names.values().flatten().collect();
+        let is_possible = |task: &LabelledTask| task.labels.iter().any(|label| known.contains(label));
+        let possible = tasks.iter().filter(|task| is_possible(task)).count();
 
-        let (mut places, mut misses) = (Vec::new(), Vec::new());
+        // `right` and `impossible` say of each such answer whether it is confident.
+        let (mut places, mut misses, mut right, mut impossible) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for (number, answer) in &answers {
-            let LabelledTask { text, labels } = &tasks[*number];
-            let place = judge.place(answer, labels).await.map_err(failed("read an agent that was found"))?;
-            if place != Some(1) && misses.len() < self.misses {
-                let first = &answer["agents"][0]["name"];
-                misses.push(json!({ "task": text, "expected": labels, "first": first, "place": place }));
+            let (task, first) = (&tasks[*number], &answer["agents"][0]);
+            let is_confident = first["score"].is_u64() && first["weak"] != true;
+            let place = place(answer, &task.labels, &names);
+            let is_miss = if is_possible(task) { place != Some(1) } else { is_confident };
+            if is_miss && misses.len() < self.misses {
+                let LabelledTask { text, labels } = task;
+                misses.push(json!({ "task": text, "expected": labels, "first": first["name"], "place": place }));
             }
             places.extend(place);
+            right.extend((place == Some(1)).then_some(is_confident));
+            impossible.extend((!is_possible(task)).then_some(is_confident));
         }
-        let percent = |gain: fn(f64) -> f64| {
-            rounded(100.0 * places.iter().fold(0.0, |sum, place| sum + gain(*place as f64)) / tasks.len() as f64, 1)
-        };
+        let share = |part: f64, all: usize| (all > 0).then(|| rounded(100.0 * part / all as f64, 1));
+        let percent =
+            |gain: fn(f64) -> f64| share(places.iter().fold(0.0, |sum, place| sum + gain(*place as f64)), possible);
+        let confident =
+            |all: &[bool]| share(all.iter().filter(|is_confident| **is_confident).count() as f64, all.len());
         let own = json!({ "tasks": tasks.len(), "group_by": self.group_by });
         Ok(run.report("search", own, &measured).with_extra(json!({
             "recall_at_1_percent": percent(|place| f64::from(place < 2.0)),
             "recall_at_5_percent": percent(|_| 1.0),
             "ndcg_at_5_percent": percent(|place| 1.0 / (place + 1.0).log2()),
+            "right_and_confident_percent": confident(&right),
+            "tasks_nobody_can_do": tasks.len() - possible,
+            "false_confidence_percent": confident(&impossible),
             "searches_by_meaning": answers.values().filter(|answer| answer["search"]["by"] == "meaning").count(),
             "vectors_missing": vectors_missing,
             "misses": misses,
@@ -163,33 +177,27 @@ impl Operation for Ask {
     }
 }
 
-/// Reads each result once in full, because `find_agents` shortens names and lists of skills.
-struct Judge {
-    connection: Connection,
-    /// By id: all that a label may call the agent.
-    names: BTreeMap<String, Vec<String>>,
+/// By id: all that a label may call the agent.
+type Names = BTreeMap<String, Vec<String>>;
+
+/// Reads the native API, because `find_agents` shortens names and lists of skills.
+async fn registered_names(connection: &mut Connection) -> Result<Names, RequestError> {
+    let (mut all, mut cursor) = (Names::new(), String::new());
+    loop {
+        let page = json_of(connection, Call::get(uri(format!("/api/services?limit=1000{cursor}")))).await?;
+        for agent in page["services"].as_array().into_iter().flatten() {
+            let skills = agent["capabilities"].as_array().into_iter().flatten();
+            let skills = skills.map(|skill| skill.get("capability_name").unwrap_or(skill));
+            let names = skills.chain([&agent["id"], &agent["name"]]).filter_map(Value::as_str);
+            all.insert(agent["id"].as_str().unwrap_or_default().to_owned(), names.map(str::to_owned).collect());
+        }
+        let Some(next) = page["next_cursor"].as_str() else { return Ok(all) };
+        cursor = format!("&cursor={}", utf8_percent_encode(next, NON_ALPHANUMERIC));
+    }
 }
 
-impl Judge {
-    /// The place of the first right result, from 1.
-    async fn place(&mut self, answer: &Value, labels: &[String]) -> Result<Option<usize>, RequestError> {
-        for (place, agent) in (1..).zip(answer["agents"].as_array().into_iter().flatten()) {
-            let id = agent["id"].as_str().unwrap_or_default();
-            if !self.names.contains_key(id) {
-                let path = format!("/api/services/{}", utf8_percent_encode(id, NON_ALPHANUMERIC));
-                let whole = match json_of(&mut self.connection, Call::get(uri(path))).await {
-                    Err(RequestError::Refused { status: 404, .. }) => agent.clone(),
-                    whole => whole?,
-                };
-                let skills = whole["capabilities"].as_array().into_iter().flatten();
-                let skills = skills.map(|skill| skill.get("capability_name").unwrap_or(skill));
-                let names = skills.chain([&whole["id"], &whole["name"]]).filter_map(Value::as_str);
-                self.names.insert(id.to_owned(), names.map(str::to_owned).collect());
-            }
-            if labels.iter().any(|label| self.names[id].contains(label)) {
-                return Ok(Some(place));
-            }
-        }
-        Ok(None)
-    }
+/// The place of the first right result, from 1.
+fn place(answer: &Value, labels: &[String], names: &Names) -> Option<usize> {
+    let mut found = answer["agents"].as_array()?.iter().map(|agent| names.get(agent["id"].as_str()?));
+    Some(found.position(|names| names.is_some_and(|names| labels.iter().any(|label| names.contains(label))))? + 1)
 }
