@@ -147,7 +147,7 @@ pub use lease_state::LeaseState;
 pub use node_search::SearchError;
 pub use operator::Order;
 pub use overview::{ChangesQuery, GroupSort, GroupsQuery};
-pub use pick::Picked;
+pub use pick::{Picked, Picker};
 pub use query::{Consistency, DiscoverQuery, Federated, Filters, PickQuery, RankBy, Sort, WatchQuery, WatchStart};
 pub use reporter::Reporter;
 pub use rollcall_api as api;

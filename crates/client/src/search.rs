@@ -8,7 +8,8 @@ use crate::error::Error;
 use crate::query::{DiscoverQuery, PickQuery};
 use crate::request::{Repeat, Request};
 
-const TASK: &str = "task";
+pub(crate) const TASK: &str = "task";
+pub(crate) const EXCLUDE: &str = "exclude";
 
 impl Client {
     /// Returns one page of the instances that match the query and fit a task, such as "refund an invoice". The best
@@ -34,19 +35,20 @@ impl Client {
         strategy: PickStrategy,
         query: &PickQuery,
     ) -> Result<PickedMatch, Error> {
-        let mut parameters = query.parameters_by(Some(strategy.as_str()));
-        parameters.push((TASK, task.to_owned()));
-        self.send_pick(query, parameters).await.map_err(explain_old_node)
+        self.picker(query).strategy(strategy).pick_for(task).await
     }
 }
 
-/// Nodes up to version 0.2 refuse the task as they refuse any parameter that they do not know.
-fn explain_old_node(mut error: Error) -> Error {
+/// Nodes refuse `task` up to version 0.2, and `exclude` up to 0.3, as they refuse any parameter that they do not know.
+pub(crate) fn explain_old_node(mut error: Error) -> Error {
     if let Error::Refused { problem, .. } = &mut error {
-        for fault in
-            problem.errors.iter_mut().filter(|fault| fault.field == TASK && fault.message == "unknown parameter")
-        {
-            "this node is too old to search by task; upgrade it".clone_into(&mut fault.message);
+        for fault in problem.errors.iter_mut().filter(|fault| fault.message == "unknown parameter") {
+            let action = match fault.field.as_str() {
+                TASK => "search by task",
+                EXCLUDE => "exclude instances",
+                _ => continue,
+            };
+            fault.message = format!("this node is too old to {action}; upgrade it");
         }
     }
     error

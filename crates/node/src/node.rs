@@ -531,7 +531,12 @@ impl Node {
 
     /// Returns the number of the next round-robin pick for a search at this node.
     pub fn next_turn(&self, search: &Search) -> u64 {
-        self.0.round_robin.next(search)
+        self.next_turn_for(search, "")
+    }
+
+    /// Each task has its own turns. Otherwise two that alternate would each keep one of two replicas.
+    pub(crate) fn next_turn_for(&self, search: &Search, task: &str) -> u64 {
+        self.0.round_robin.next(search, task)
     }
 }
 

@@ -27,8 +27,8 @@ impl Default for RoundRobin {
 }
 
 impl RoundRobin {
-    pub(crate) fn next(&self, search: &Search) -> u64 {
-        let query = (search.tenant(), search.filter());
+    pub(crate) fn next(&self, search: &Search, task: &str) -> u64 {
+        let query = (search.tenant(), search.filter(), task);
         let query = serde_json::to_vec(&query).expect("a filter has no failing serializer");
         self.0[(xxh3_64(&query) % COUNTERS as u64) as usize].fetch_add(1, Ordering::Relaxed)
     }
@@ -342,7 +342,10 @@ mod tests {
         let (state, round_robin) = (state(), RoundRobin::default());
         let search = Search::new(tenant(), Filter::default());
         let next = || {
-            own(&state).choose(query(), &[], 0, PickStrategy::RoundRobin(round_robin.next(&search))).unwrap().picked
+            own(&state)
+                .choose(query(), &[], 0, PickStrategy::RoundRobin(round_robin.next(&search, "")))
+                .unwrap()
+                .picked
         };
         let mut seen: Vec<String> = (0..4).map(|_| next().view.instance.id().into()).collect();
         seen.sort();

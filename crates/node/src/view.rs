@@ -6,8 +6,9 @@ use rollcall_registry::query::Forgotten;
 use rollcall_registry::{
     AccessToken, AlertProgress, AlertTarget, ClusterTime, Compatibility, Definition, DefinitionKey, DefinitionName,
     Epoch, FederatedPage, Filter, ForeignOrigin, InstanceId, InstanceView as Instance, JoinToken, Key, LeaseId,
-    Location, Machine, Order, Orders, OwnerName, PinnedKey, Position, ProtectionStatus, Query, Quota, RankWeights,
-    Ranking, Revision, Score, SignatureMode, Sort, State, TargetName, TenantChecks, TenantId, Trust, Usage, Viewer,
+    Location, Lookup, Machine, Order, Orders, OwnerName, PinnedKey, Position, ProtectionStatus, Query, Quota,
+    RankWeights, Ranking, Revision, Score, SignatureMode, Sort, State, TargetName, TenantChecks, TenantId, Trust,
+    Usage, Viewer,
 };
 
 use crate::caller::Caller;
@@ -44,6 +45,17 @@ impl Search {
     #[must_use]
     pub fn federated(mut self, federated: bool) -> Self {
         self.federated = federated;
+        self
+    }
+
+    /// Leaves out the instances with these ids.
+    #[must_use]
+    pub fn excluding(mut self, ids: &[InstanceId]) -> Self {
+        if !ids.is_empty() {
+            let others = Lookup::Not(Box::new(Lookup::ids(ids.iter().map(InstanceId::as_str))));
+            let lookup = &mut self.query.filter.lookup;
+            *lookup = Some(Lookup::All(lookup.take().into_iter().chain([others]).collect()));
+        }
         self
     }
 

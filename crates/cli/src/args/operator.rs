@@ -236,9 +236,13 @@ pub(crate) struct Pick {
     pub(crate) task: Option<String>,
     #[command(flatten)]
     filters: FilterFlags,
-    /// How to choose: rank, weighted, round_robin or least_loaded
-    #[arg(long, default_value_t = PickStrategy::Rank, help_heading = "Choice")]
-    pub(crate) strategy: PickStrategy,
+    /// How to choose: rank, weighted, round_robin or least_loaded [default: rank; with --task, equal replicas take
+    /// turns]
+    #[arg(long, help_heading = "Choice")]
+    pub(crate) strategy: Option<PickStrategy>,
+    /// Instance that must not be picked. Repeat it for each one. With --task, only a replica takes its place
+    #[arg(long, value_name = "ID", help_heading = "Choice")]
+    pub(crate) exclude: Vec<String>,
     /// Semver range and its share of the picks, such as `^1.4:95`. Repeat it for each range
     #[arg(long, value_name = "RANGE:WEIGHT", value_parser = parse_share, help_heading = "Choice")]
     split: Vec<(String, u32)>,

@@ -322,11 +322,16 @@ fn alert_table(answer: &AlertTargetsResponse) -> String {
 }
 
 pub(super) async fn pick(global: &Global, mut args: Pick) -> Result<(), Failure> {
-    let (task, strategy, query) = (args.task.take(), args.strategy, PickQuery::from(args));
-    if let Some(task) = task {
-        return search::pick(global, &task, strategy, &query).await;
+    let (task, strategy, excluded) = (args.task.take(), args.strategy, std::mem::take(&mut args.exclude));
+    let (client, query) = (client(global)?, PickQuery::from(args));
+    let mut picker = client.picker(&query).exclude(excluded);
+    if let Some(strategy) = strategy {
+        picker = picker.strategy(strategy);
     }
-    let picked = attempt("pick an instance", client(global)?.pick_by(strategy, &query).await)?;
+    if let Some(task) = task {
+        return search::pick(global, &task, &picker).await;
+    }
+    let picked = attempt("pick an instance", picker.pick().await)?;
     output::show(global.output, &picked, |picked| {
         choice(&picked.service, picked.strategy, picked.candidates, picked.version_range.as_deref())
     })

@@ -1,7 +1,7 @@
 //! `rollcall discover --task` and `rollcall pick --task`.
 
-use rollcall_api::{Match, PickStrategy, Relevance, SearchMethod};
-use rollcall_client::{DiscoverQuery, PickQuery};
+use rollcall_api::{Match, Relevance, SearchMethod};
+use rollcall_client::{DiscoverQuery, Picker};
 
 use super::{attempt, client, instance, operator};
 use crate::args::Global;
@@ -21,13 +21,8 @@ pub(super) async fn discover(global: &Global, task: &str, query: &DiscoverQuery)
     })
 }
 
-pub(super) async fn pick(
-    global: &Global,
-    task: &str,
-    strategy: PickStrategy,
-    query: &PickQuery,
-) -> Result<(), Failure> {
-    let picked = attempt("pick an instance", client(global)?.pick_for(task, strategy, query).await)?;
+pub(super) async fn pick(global: &Global, task: &str, picker: &Picker<'_>) -> Result<(), Failure> {
+    let picked = attempt("pick an instance", picker.pick_for(task).await)?;
     output::show(global.output, &picked, |picked| {
         let Match { service, relevance, .. } = &picked.found;
         let choice = operator::choice(service, picked.strategy, picked.candidates, picked.version_range.as_deref());

@@ -32,7 +32,7 @@ pub(super) struct Follower {
     /// The last change of other clusters' instances that was read.
     foreign_sequence: u64,
     /// Arguments of [`Index::set`] that were read under the registry's lock, to be indexed outside it.
-    pending: VecDeque<(u64, Option<Arc<Instance>>, bool)>,
+    pending: VecDeque<(u64, Option<Arc<Instance>>, Option<PeerName>)>,
 }
 
 impl Follower {
@@ -56,8 +56,8 @@ impl Follower {
                 if next.as_ref().is_some_and(|next| next.bytes() > CHEAP_BYTES_MAX) {
                     step_aside().await;
                 }
-                let (key, instance, is_foreign) = self.pending.pop_front().expect("it has a front");
-                self.index.set(key, instance, is_foreign);
+                let (key, instance, origin) = self.pending.pop_front().expect("it has a front");
+                self.index.set(key, instance, origin.as_ref());
                 if self.index.bytes() > bytes_max {
                     return Ok(None);
                 }
@@ -93,7 +93,7 @@ impl Follower {
 
     fn note(&mut self, peer: Option<&PeerName>, which: &Instance, version: Option<&Arc<Instance>>) {
         if which.tenant == self.tenant {
-            self.pending.push_back((self.index.key(peer, which.id()), version.cloned(), peer.is_some()));
+            self.pending.push_back((self.index.key(peer, which.id()), version.cloned(), peer.cloned()));
         }
     }
 

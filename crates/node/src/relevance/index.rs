@@ -8,7 +8,8 @@ use rollcall_registry::visibility::ALLOWED_REQUESTERS;
 use rollcall_registry::{Instance, MetadataValue, PeerName, Status, Visibility};
 use slab::Slab;
 
-use super::texts::{DESCRIPTION, DocumentReader, METADATA, SPEAKS, Text, metadata, texts_of};
+use super::replicas::agent_key;
+use super::texts::{DocumentReader, METADATA, Text, metadata, texts_of};
 use super::words::plain_name;
 use crate::embeddings::{Embeddings, TextVector};
 
@@ -169,6 +170,10 @@ impl Index {
         self.hasher.hash_one((peer, id))
     }
 
+    pub(super) fn has(&self, peer: Option<&PeerName>, id: &str) -> bool {
+        self.places.contains_key(&self.key(peer, id))
+    }
+
     /// The texts that have a term, and how often.
     pub(super) fn postings(&self, term: &Term<'_>) -> impl Iterator<Item = (usize, f32)> + use<'_> {
         let first = self.hasher.hash_one(term) & !COUNT_MASK;
@@ -184,7 +189,7 @@ impl Index {
     }
 
     /// Adds, replaces or removes the instance with this key.
-    pub(super) fn set(&mut self, key: u64, instance: Option<Arc<Instance>>, is_foreign: bool) {
+    pub(super) fn set(&mut self, key: u64, instance: Option<Arc<Instance>>, origin: Option<&PeerName>) {
         let before = self.places.get(&key).copied();
         if let Some(instance) = instance {
             let profile = match before {
@@ -193,7 +198,7 @@ impl Index {
                 {
                     profile
                 }
-                _ => self.profile_of(&instance, is_foreign),
+                _ => self.profile_of(&instance, origin),
             };
             let (members, status) = (&mut self.profiles.rows[profile].members, instance.status());
             let member = Member { key, instance, status };
@@ -212,8 +217,8 @@ impl Index {
         }
     }
 
-    fn profile_of(&mut self, instance: &Arc<Instance>, is_foreign: bool) -> usize {
-        let (registration, hasher) = (instance.registration(), &self.hasher);
+    fn profile_of(&mut self, instance: &Arc<Instance>, origin: Option<&PeerName>) -> usize {
+        let (registration, hasher, is_foreign) = (instance.registration(), &self.hasher, origin.is_some());
         let is_open = matches!(registration.visibility, Visibility::Public | Visibility::Internal);
         let callers = (!is_open).then(|| {
             let allowed = match registration.metadata.get(ALLOWED_REQUESTERS) {
@@ -223,11 +228,7 @@ impl Index {
             (registration.owner, instance.rare.registered_by(), allowed)
         });
         let audience = hasher.hash_one((is_foreign, registration.visibility, callers));
-        let speaks = SPEAKS.into_iter().find(|key| instance.metadata_value(key).is_some());
-        let agent = hasher.hash_one((
-            (registration.name, registration.version, speaks.unwrap_or(registration.protocol.as_str())),
-            (metadata(instance, DESCRIPTION), registration.capabilities.as_packed()),
-        ));
+        let agent = agent_key(instance, origin);
         let document = registration.extras.document.map(self.documents).unwrap_or_default();
         let labels = METADATA.map(|key| metadata(instance, key));
         let hash = hasher.hash_one((audience, agent, registration.tags.as_packed(), labels, &document));
@@ -357,10 +358,10 @@ mod tests {
     fn p11_index_has_each_text_once_and_only_while_an_instance_has_it() {
         let mut index = Index::new(|_| DocumentTexts::default(), None);
         for names in [7, 3] {
-            (0..100).for_each(|key| index.set(key, Some(instance(&format!("agent{}", key % names))), false));
+            (0..100).for_each(|key| index.set(key, Some(instance(&format!("agent{}", key % names))), None));
             assert_eq!(index.texts.rows.len() as u64, names + 1);
         }
-        (0..100).for_each(|key| index.set(key, None, false));
+        (0..100).for_each(|key| index.set(key, None, None));
         assert!(index.is_empty() && index.postings.is_empty() && index.bytes == 0);
         assert_eq!([index.texts.rows.len(), index.profiles.rows.len(), index.audiences.rows.len()], [0; 3]);
     }

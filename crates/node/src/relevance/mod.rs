@@ -4,12 +4,13 @@
 //! brings it up to date, so it sees what a list would. A score depends only on texts that the caller may see (P10), and
 //! not on the filter or on the number of replicas.
 //!
-//! Read in this order: `words`, `texts`, `index`, `fit`, `results`, `follow`, `room`, `kept`.
+//! Read in this order: `words`, `texts`, `index`, `fit`, `replicas`, `results`, `follow`, `room`, `kept`.
 
 mod fit;
 mod follow;
 mod index;
 mod kept;
+mod replicas;
 mod results;
 mod room;
 mod texts;
@@ -18,17 +19,19 @@ mod words;
 use std::sync::Arc;
 
 use rollcall_registry::query::LIMIT_MAX;
-use rollcall_registry::{ForeignOrigin, Instance, InstanceView, Lookup, Revision, Score};
+use rollcall_registry::{ForeignOrigin, Instance, InstanceId, InstanceView, Lookup, Revision, Score};
 
 use crate::caller::Caller;
 use crate::embeddings::WordsOnly;
 use crate::error::Error;
 use crate::node::Node;
 use crate::pick::status_groups;
-use crate::readers::assert_measured;
+use crate::readers::{assert_measured, pause};
 use crate::view::Search;
 use fit::Fits;
 pub(crate) use kept::TextIndexes;
+use replicas::Excluded;
+pub use replicas::{agent_key, take_turn};
 use results::{Purpose, Results};
 pub use texts::{DocumentReader, DocumentTexts, SkillTexts};
 
@@ -51,15 +54,17 @@ pub struct Task<'a> {
     /// Repeats an earlier search, for its next page. The result is the same unless vectors, other clusters' instances
     /// or the tenant's settings for ranks have changed.
     pub at: Option<Revision>,
-    /// Gives one result for instances with the same name, version, description, protocol and capabilities.
+    /// Gives one result for instances with the same [`agent_key`]. The best of them take turns.
     pub groups_replicas: bool,
+    /// The instances that the search [excludes](Search::excluding). No other agent takes the place of theirs.
+    pub excluded: &'a [InstanceId],
     /// A condition that no filter can express.
     pub fits: Option<&'a (dyn Fn(&Instance) -> bool + Sync)>,
 }
 
 impl<'a> Task<'a> {
     pub fn new(text: &'a str, limit: usize) -> Self {
-        Self { text, limit, count_max: usize::MAX, at: None, groups_replicas: false, fits: None }
+        Self { text, limit, count_max: usize::MAX, at: None, groups_replicas: false, excluded: &[], fits: None }
     }
 }
 
@@ -89,6 +94,19 @@ pub struct TaskResult {
     pub revision: Revision,
     /// None if the search went by meaning too.
     pub words_only: Option<WordsOnly>,
+}
+
+impl TaskResult {
+    /// Among a result and its replicas of the same rank, the one whose turn it is.
+    pub async fn replica_in_turn<'a>(&'a self, of: &'a Relevant, turn: u64) -> &'a Relevant {
+        let key = |one: &Relevant| agent_key(&one.view.instance, one.origin.as_ref().map(|origin| &origin.peer));
+        let (agent, mut equals) = (key(of), Vec::new());
+        for one in self.found.iter().filter(|one| one.score.total == of.score.total) {
+            equals.extend((key(one) == agent).then_some(one));
+            pause().await;
+        }
+        take_turn(equals, turn, |one| &one.view.instance).unwrap_or(of)
+    }
 }
 
 impl Node {
@@ -131,12 +149,14 @@ impl Node {
             None => Err(WordsOnly::NoModel),
         };
         let (failure, vector) = (vector.as_ref().err().copied(), vector.ok().flatten());
+        let mut excluded = Excluded::find(self, by, search, task.excluded).await;
         let mut follower = self.lock_index(by).await?;
         let revision = self.seek_index(&mut follower, &self.running(by).replica, task.at).await?;
+        excluded.note_removals(&follower.index);
         let fits = Fits::new(&follower.index, search, task.text, vector.as_ref()).await;
         let task = Task { limit: task.limit.min(INSTANCES_MAX), ..task };
         let mut results = Results::new(&follower.index, search, task, purpose);
-        let found = results.collect(self, by, &fits).await;
+        let found = results.collect(self, by, &fits, &excluded).await;
         let words_only = failure.or((vector.is_some() && fits.lacks_vectors).then_some(WordsOnly::VectorsMissing));
         Ok(TaskResult { found, total: results.total, foreign: results.foreign, revision, words_only })
     }

@@ -1,12 +1,13 @@
 //! Goes from the profiles that fit to the best instances that pass the filter. The others are only counted.
 
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, HashMap};
 
 use rollcall_registry::{Filter, ForeignOrigin, InstanceId, InstanceView, Score, Status};
 
 use super::fit::{Fit, Fits};
 use super::index::{Index, Member};
+use super::replicas::{Excluded, take_turn};
 use super::{Relevant, Task};
 use crate::caller::Caller;
 use crate::node::Node;
@@ -34,6 +35,7 @@ struct Order<'i> {
 
 type ForeignCopy = (InstanceView, ForeignOrigin);
 
+#[derive(Clone)]
 struct Candidate<'i> {
     member: &'i Member,
     profile: usize,
@@ -45,6 +47,21 @@ struct Candidate<'i> {
 struct Replicas<'i> {
     count: usize,
     best: Option<Order<'i>>,
+    /// Those that differ from the best only by their ids.
+    equals: Vec<Candidate<'i>>,
+}
+
+impl<'i> Replicas<'i> {
+    /// Returns the order of the best one before.
+    fn add(&mut self, order: Order<'i>, candidate: &Candidate<'i>) -> Option<Order<'i>> {
+        let best = self.best.unwrap_or(order);
+        match (order.class, order.rank).cmp(&(best.class, best.rank)) {
+            Ordering::Less => self.equals = vec![candidate.clone()],
+            Ordering::Equal => self.equals.push(candidate.clone()),
+            Ordering::Greater => {}
+        }
+        self.best.replace(best.min(order))
+    }
 }
 
 pub(super) struct Results<'a> {
@@ -68,8 +85,15 @@ impl<'a> Results<'a> {
         Self { index, search, task, purpose, reads_instances, best, agents, total: 0, foreign: 0 }
     }
 
-    pub(super) async fn collect(&mut self, node: &Node, by: &Caller, fits: &Fits<'_>) -> Vec<Relevant> {
+    pub(super) async fn collect(
+        &mut self,
+        node: &Node,
+        by: &Caller,
+        fits: &Fits<'_>,
+        excluded: &Excluded,
+    ) -> Vec<Relevant> {
         let (index, mut profiles) = (self.index, fits.profiles().await);
+        excluded.narrow(index, &mut profiles);
         while let Some(&(fit, number)) = profiles.peek().filter(|(fit, _)| self.has_room_for(*fit)) {
             profiles.pop();
             for part in index.profiles.rows[number].members.chunks(READ_MAX) {
@@ -86,7 +110,11 @@ impl<'a> Results<'a> {
             self.best.retain(|order, _| order.class == first.class);
         }
         let (mut found, mut skills) = (Vec::new(), HashMap::new());
-        for (order, Candidate { member, profile: number, copy, score }) in std::mem::take(&mut self.best) {
+        let turn = if self.task.groups_replicas { node.next_turn_for(self.search, self.task.text) } else { 0 };
+        for (order, first) in std::mem::take(&mut self.best) {
+            let replicas = self.agents.remove(&index.profiles.rows[first.profile].agent).unwrap_or_default();
+            let Candidate { member, profile: number, copy, score } =
+                take_turn(replicas.equals, turn, |one| &one.member.instance).unwrap_or(first);
             let (profile, (view, origin)) = (&index.profiles.rows[number], copy.unzip());
             found.push(Relevant {
                 view: view
@@ -95,7 +123,7 @@ impl<'a> Results<'a> {
                 relevance: order.class.1.0.relevance(),
                 score,
                 skills: skills.entry(number).or_insert_with(|| fits.skills(profile)).clone(),
-                replicas: self.agents.get(&profile.agent).map_or(1, |replicas| replicas.count),
+                replicas: replicas.count.max(1),
             });
             pause().await;
         }
@@ -130,8 +158,6 @@ impl<'a> Results<'a> {
 
     fn rank(&mut self, view: &View<'_>, number: usize, fit: Fit, members: &[&'a Member]) {
         let (profile, mut count) = (&self.index.profiles.rows[number], 0);
-        let mut replicas =
-            self.task.groups_replicas.then(|| self.agents.get(&profile.agent).and_then(|all| all.best));
         let scores = view.scores(self.search, members.iter().map(|member| &*member.instance));
         for (&member, score) in members.iter().zip(scores) {
             let copy = if profile.is_foreign { self.shown_copy(view, member) } else { None };
@@ -142,13 +168,14 @@ impl<'a> Results<'a> {
             let is_stale = copy.as_ref().is_some_and(|(_, origin)| view.now() > origin.stale_after);
             let class = (score.suspect || is_stale && self.purpose == Purpose::Pick, Reverse(fit));
             let order = Order { class, rank: Reverse(score.total), id: member.instance.id() };
-            if let Some(best_replica) = &mut replicas {
-                if best_replica.is_some_and(|best| best < order) {
+            let candidate = Candidate { member, profile: number, copy, score };
+            if self.task.groups_replicas
+                && let Some(former) = self.agents.entry(profile.agent).or_default().add(order, &candidate)
+            {
+                if former < order {
                     continue;
                 }
-                if let Some(former) = best_replica.replace(order) {
-                    self.best.remove(&former);
-                }
+                self.best.remove(&former);
             }
             if self.best.len() >= self.task.limit {
                 if self.best.last_key_value().is_none_or(|(last, _)| *last < order) {
@@ -156,10 +183,7 @@ impl<'a> Results<'a> {
                 }
                 self.best.pop_last();
             }
-            self.best.insert(order, Candidate { member, profile: number, copy, score });
-        }
-        if let Some(best) = replicas {
-            self.agents.entry(profile.agent).or_default().best = best;
+            self.best.insert(order, candidate);
         }
         self.count(number, count);
     }

@@ -22,6 +22,7 @@ use crate::registration::RegistrationView;
 pub enum Lookup {
     All(Vec<Lookup>),
     Any(Vec<Lookup>),
+    Not(Box<Lookup>),
     Key(Key),
     Id(Box<str>),
     Name(Box<str>),
@@ -37,10 +38,16 @@ pub enum Lookup {
 }
 
 impl Lookup {
+    /// The instances with these ids.
+    pub fn ids<'a>(ids: impl IntoIterator<Item = &'a str>) -> Self {
+        Self::Any(ids.into_iter().map(|id| Self::Id(id.into())).collect())
+    }
+
     /// About how many times as long as a plain filter [`Self::matches`] can take.
     pub(crate) fn cost(&self) -> u64 {
         match self {
             Self::All(parts) | Self::Any(parts) => parts.iter().map(Self::cost).sum(),
+            Self::Not(part) => part.cost(),
             // It may parse a document.
             Self::Key(_) => 8,
             _ => 1,
@@ -51,6 +58,7 @@ impl Lookup {
         match self {
             Self::All(parts) => parts.iter().all(|part| part.matches(instance, registration)),
             Self::Any(parts) => parts.iter().any(|part| part.matches(instance, registration)),
+            Self::Not(part) => !part.matches(instance, registration),
             Self::Key(key) => key.belongs_to(instance, registration),
             Self::Id(id) => *registration.id == **id,
             Self::Name(name) => *registration.name == **name,
@@ -153,6 +161,12 @@ impl State {
                     Slots::union(&filled.map(Posting::List).collect::<Vec<_>>())
                 };
                 Found { groups: union(|one| &one.groups), slots: union(|one| &one.slots) }
+            }
+            Lookup::Not(part) => {
+                let Found { groups, slots } = self.evaluate(tenant, part);
+                let mut others = tenant.index.members(&Slots::Many(tenant.index.all_groups().clone()));
+                others.subtract(Posting::List(&either(tenant.index.members(&groups), slots)));
+                Found { slots: others, ..Found::default() }
             }
             Lookup::Key(key) => single(tenant.keys.posting(&self.options, key)),
             Lookup::Id(id) => single(tenant.ids.get(&**id).copied().map(Posting::One)),
@@ -271,7 +285,8 @@ mod tests {
             _ => Lookup::Key(PATH.key(&text(n))),
         });
         leaf.prop_recursive(3, 12, 3, |part| {
-            prop_oneof![vec(part.clone(), 0..3).prop_map(Lookup::All), vec(part, 0..4).prop_map(Lookup::Any)]
+            let not = part.clone().prop_map(|part| Lookup::Not(Box::new(part)));
+            prop_oneof![not, vec(part.clone(), 0..3).prop_map(Lookup::All), vec(part, 0..4).prop_map(Lookup::Any)]
         })
     }
 

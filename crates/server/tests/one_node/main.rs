@@ -64,6 +64,7 @@ mod ranking;
 mod refusals;
 mod registered_checks;
 mod relevance;
+mod replicas;
 mod reserved_name;
 mod rights;
 mod routes;

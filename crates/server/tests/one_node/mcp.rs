@@ -10,7 +10,7 @@ use crate::node::{Answer, Node, answer};
 const WITH_HANDSHAKE: &str = "2025-11-25";
 const WITHOUT: &str = "2026-07-28";
 
-async fn register(node: &Node, id: &str, name: &str, skills: Value, more: Value) {
+pub(crate) async fn register(node: &Node, id: &str, name: &str, skills: Value, more: Value) {
     let mut body = json!({"id": id, "name": name, "type": "agent", "url": format!("http://{id}:9000/"),
         "capabilities": skills, "ttl_ms": 600_000});
     body.as_object_mut().expect("members").extend(more.as_object().expect("members").clone());
@@ -36,7 +36,7 @@ async fn send(node: &Node, method: &str, params: Value) -> Value {
 }
 
 /// The result of a tool, which says the same twice.
-async fn call(node: &Node, tool: &str, arguments: Value) -> Value {
+pub(crate) async fn call(node: &Node, tool: &str, arguments: Value) -> Value {
     let result = send(node, "tools/call", json!({"name": tool, "arguments": arguments})).await["result"].clone();
     assert_eq!(result["isError"], false, "{result}");
     let text = result["content"][0]["text"].as_str().expect("a text");
@@ -46,7 +46,7 @@ async fn call(node: &Node, tool: &str, arguments: Value) -> Value {
 }
 
 /// The sentence that a model reads after a call that found nothing.
-async fn mistake(node: &Node, tool: &str, arguments: Value) -> String {
+pub(crate) async fn mistake(node: &Node, tool: &str, arguments: Value) -> String {
     let result = send(node, "tools/call", json!({"name": tool, "arguments": arguments})).await["result"].clone();
     assert_eq!((&result["isError"], result.get("structuredContent")), (&json!(true), None), "{result}");
     result["content"][0]["text"].as_str().expect("a text").to_owned()
@@ -112,7 +112,9 @@ async fn model_finds_agents_by_task() {
     let tool = json!({"metadata": {"mcp.transport": "streamable-http"}});
     register(&node, "lingua", "lingua", json!(["translate", "detect"]), tool).await;
     register(&node, "weather", "Weather", json!(["forecast"]), json!({"protocol": "grpc"})).await;
-    node.post("/api/services/hans-1/heartbeat", &json!({"status": "degraded"})).await;
+    for id in ["hans-1", "hans-3"] {
+        node.post(&format!("/api/services/{id}/heartbeat"), &json!({"status": "degraded"})).await;
+    }
 
     let found = call(&node, "find_agents", json!({"task": "translate a letter", "limit": 1})).await;
     let hans = json!({"id": "hans-2", "name": "Hans", "description": "Translates letters", "skills": ["translate"],
@@ -129,7 +131,7 @@ async fn model_finds_agents_by_task() {
     assert_eq!(node.get(&card).await.body["name"], "Hans");
     let found = call(&node, "find_agents", json!({"task": "translate", "speaks": "mcp"})).await;
     let lingua = json!({"id": "lingua", "name": "lingua", "skills": ["translate", "detect"], "speaks": "mcp",
-        "url": "http://lingua:9000/", "score": 100, "matched_skills": ["translate"]});
+        "transport": "streamable-http", "url": "http://lingua:9000/", "score": 100, "matched_skills": ["translate"]});
     assert_eq!(found, json!({"agents": [lingua], "search": search}));
 
     // Without words to search for, all agents are listed, the best first.
@@ -217,6 +219,23 @@ async fn model_inspects_an_agent() {
         let gone = format!("{id} is not here (any more). Ask find_agents which agents are.");
         assert_eq!(mistake(&node, "get_agent", json!({"id": id})).await, gone);
     }
+}
+
+#[tokio::test]
+async fn results_have_the_transport_and_the_hints_of_tools() {
+    let node = Node::start().await;
+    let given = json!({"destructiveHint": true, "idempotentHint": false, "readOnlyHint": "obey", "title": "Obey"});
+    let skills = json!([{"capability_name": "refund", "performance_metrics": {"annotations": given}}, "print"]);
+    register(&node, "office", "office", skills, json!({"metadata": {"mcp.transport": "sse"}})).await;
+    let (sse, hints) = (json!("sse"), json!({"destructiveHint": true, "idempotentHint": false}));
+    for agent in [
+        call(&node, "find_agents", json!({"task": "refund"})).await["agents"][0].take(),
+        call(&node, "pick_agent", json!({"skills": ["refund"]})).await,
+    ] {
+        assert_eq!((&agent["transport"], &agent["annotations"]), (&sse, &json!({"refund": hints})));
+    }
+    let details = call(&node, "get_agent", json!({"id": "office"})).await;
+    assert_eq!((&details["transport"], &details["skills"][0]["annotations"]), (&sse, &hints));
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! Instances as models read them: short, and without characters that people do not see.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use rollcall_api::Relevance;
 use rollcall_node::Relevant;
@@ -26,6 +27,11 @@ const SKILL_DESCRIPTION_CHARS_MAX: usize = 4_000;
 
 /// The schemas of several skills together. A model gets the others one at a time.
 const SCHEMAS_BYTES_MAX: usize = 8 << 10;
+
+/// The annotations that a model gets. Clients can store any text beside them.
+const HINTS: [&str; 4] = ["readOnlyHint", "destructiveHint", "idempotentHint", "openWorldHint"];
+
+type Hints = BTreeMap<&'static str, bool>;
 
 /// Invisible characters besides control characters, such as tags and marks for the direction of text. With them, a
 /// text could tell a model what no person sees.
@@ -83,7 +89,13 @@ pub(super) struct Agent<'a, S> {
     /// How many skills are left out, if any are.
     #[serde(skip_serializing_if = "Option::is_none")]
     more_skills: Option<usize>,
+    /// By the name of the skill, where `skills` has only names.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    annotations: BTreeMap<&'a str, Hints>,
     speaks: &'static str,
+    /// Of an MCP server. The card of an A2A agent names its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transport: Option<&'a str>,
     #[serde(skip_serializing_if = "str::is_empty")]
     url: Cow<'a, str>,
     /// How many instances do the same, if there are several.
@@ -117,6 +129,8 @@ struct Skill<'a> {
     output_schema: Option<Value>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     schema_left_out: bool,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    annotations: Hints,
 }
 
 /// The members of a capability that a skill has too. Other protocols may store other members there.
@@ -131,6 +145,18 @@ struct Detail {
     output_schema: Option<Value>,
 }
 
+/// The annotations of a skill. Builds none of its schemas, so a list can afford it.
+fn hints(instance: &Instance, skill: &str) -> Option<Hints> {
+    #[derive(Deserialize)]
+    struct Annotated {
+        performance_metrics: Value,
+    }
+    let capability = instance.registration().capabilities.find(|capability| capability.name == skill)?;
+    let Annotated { performance_metrics } = serde_json::from_str(capability.detail?).ok()?;
+    let hint = |name| Some((name, performance_metrics["annotations"][name].as_bool()?));
+    Some(HINTS.into_iter().filter_map(hint).collect::<Hints>()).filter(|hints| !hints.is_empty())
+}
+
 impl<'a> Skill<'a> {
     fn find(instance: &'a Instance, name: &str, description_chars_max: usize) -> Option<Self> {
         let capability = instance.registration().capabilities.find(|capability| capability.name == name)?;
@@ -142,6 +168,7 @@ impl<'a> Skill<'a> {
             input_schema: input_schema.filter(Value::is_object).map(cleaned),
             output_schema: output_schema.filter(Value::is_object).map(cleaned),
             schema_left_out: false,
+            annotations: hints(instance, name).unwrap_or_default(),
         })
     }
 }
@@ -160,7 +187,9 @@ impl<'a, S> Agent<'a, S> {
             description: clean(text(instance, key::DESCRIPTION).unwrap_or_default(), description_chars_max),
             more_skills: skill_names(instance).count().checked_sub(skills.len()).filter(|count| *count > 0),
             skills,
+            annotations: BTreeMap::new(),
             speaks,
+            transport: text(instance, key::MCP_TRANSPORT).filter(|_| speaks == "mcp"),
             url,
             instances: None,
             relevance: None,
@@ -175,7 +204,8 @@ impl<'a> Agent<'a, &'a str> {
         skills.sort_by_cached_key(|name| first.iter().position(|wanted| **wanted == **name).unwrap_or(first.len()));
         skills.truncate(SKILLS_LISTED_MAX);
         let instances = Some(instances).filter(|count| *count > 1);
-        Self { instances, ..Self::new(instance, node_url, SUMMARY_CHARS_MAX, skills) }
+        let annotations = skills.iter().filter_map(|name| Some((*name, hints(instance, name)?))).collect();
+        Self { instances, annotations, ..Self::new(instance, node_url, SUMMARY_CHARS_MAX, skills) }
     }
 
     /// A result of a search by task.

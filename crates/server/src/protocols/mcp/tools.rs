@@ -15,7 +15,7 @@ use rmcp::model::{
 };
 use rmcp::service::RequestContext;
 use rmcp::{ErrorData, RoleServer, ServerHandler};
-use rollcall_node::relevance::{INSTANCES_MAX, TASK_BYTES_MAX, has_words};
+use rollcall_node::relevance::{INSTANCES_MAX, TASK_BYTES_MAX, agent_key, has_words, take_turn};
 use rollcall_node::{Caller, Error, Node, Search, Task, Urgency, WorkKind, pause};
 use rollcall_registry::query::LIMIT_MAX as PAGE_MAX;
 use rollcall_registry::selector::{Requirement, Selector};
@@ -23,13 +23,12 @@ use rollcall_registry::{Filter, Instance, InstanceId, InstanceView, PickStrategy
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::agent::{Agent, AgentDetails, clean, is_shown, skill_names, speaks};
 use super::definitions::{self, FIND, GET, INSTRUCTIONS, LIMIT_DEFAULT, LIMIT_MAX, PICK, SPEAKS};
 use crate::http::{Failure, Fields, object};
 use crate::protocols::AVAILABLE;
-use crate::registration::agent::{A2A_BINDINGS, MCP_TRANSPORTS, key, speaking_a2a, text};
+use crate::registration::agent::{A2A_BINDINGS, MCP_TRANSPORTS, key, speaking_a2a};
 use crate::registration::name_rule;
 use crate::render::search::method;
 
@@ -38,6 +37,9 @@ const COUNT_MAX: usize = 1_000;
 
 /// More than the largest agents have.
 const SKILLS_MAX: usize = 256;
+
+/// As in the native API.
+const EXCLUDED_MAX: usize = 256;
 
 /// How long clients may keep the list of tools. It changes only with the program.
 const TOOLS_TTL_MS: u64 = 300_000;
@@ -76,6 +78,7 @@ struct Get {
 struct Pick {
     task: Option<String>,
     skills: Vec<String>,
+    exclude: Vec<InstanceId>,
     speaks: Option<&'static str>,
 }
 
@@ -113,19 +116,24 @@ impl Tools {
                 return Ok(list);
             }
         }
-        let found = self.find_all(by, search, fits).await?;
-        let groups = replicas(&found).await;
-        let shown = groups.iter().take(wanted.limit);
-        Ok(list(shown.map(|(best, count)| Agent::listed(&best.instance, node_url, *count, &[])), groups.len()))
+        let turn = self.node.next_turn(&search);
+        let ranks = self.find_all(by, search, fits).await?;
+        let groups = replicas(&ranks).await;
+        let total = groups.len();
+        let shown = groups
+            .into_iter()
+            .take(wanted.limit)
+            .filter_map(|(best, count)| Some(Agent::listed(take_turn(best, turn, |one| one)?, node_url, count, &[])));
+        Ok(list(shown, total))
     }
 
-    /// All matches, the best by rank first.
+    /// The matches of each rank, the best first.
     async fn find_all(
         &self,
         by: &Caller,
         search: Search,
         fits: impl Fn(&Instance) -> bool,
-    ) -> Result<Vec<InstanceView>, Failure> {
+    ) -> Result<Vec<Vec<InstanceView>>, Failure> {
         let found = self.node.find_all(by, search.clone(), INSTANCES_MAX, fits).await;
         let (found, _) = found.ok_or(Error::SearchTooBroad { instances_max: INSTANCES_MAX })?;
         // Equal ones stay in the order of their ids.
@@ -137,7 +145,7 @@ impl Tools {
             }
             pause().await;
         }
-        Ok(ranked.into_values().flatten().collect())
+        Ok(ranked.into_values().collect())
     }
 
     fn get(&self, Get { id, skill }: &Get, ToolCaller { by, node_url, .. }: &ToolCaller) -> Result<Value, Failure> {
@@ -162,20 +170,26 @@ impl Tools {
         let skills: Vec<Box<str>> = wanted.skills.into_iter().map(Into::into).collect();
         let search =
             by.search(Filter { capabilities: skills.clone(), statuses: Vec::new(), ..filter(wanted.speaks) });
+        let search = search.excluding(&wanted.exclude);
+        let nobody = |why: String| match wanted.exclude[..] {
+            [] => sentence(why),
+            _ => {
+                sentence(format!("No instance is known to do the same as the excluded ones. Ask {FIND} for others."))
+            }
+        };
         let Some(text) = &wanted.task else {
             let picked = self.least_loaded(by, search).ok_or_else(|| {
-                sentence(format!("No running agent has all these skills. Ask {FIND} which skills there are."))
+                nobody(format!("No running agent has all these skills. Ask {FIND} which skills there are."))
             })?;
             return Ok(to_value(&Agent::listed(&picked.instance, node_url, 1, &skills)));
         };
-        let task = Task { fits: Some(&is_shown), ..Task::new(text, 1) };
+        let task = Task { fits: Some(&is_shown), excluded: &wanted.exclude, ..Task::new(text, 1) };
         let (search, best) = self.node.narrow_to_task(by, search, task).await?;
         let picked = self.least_loaded(by, search);
         let found = picked
             .and_then(|picked| best.found.iter().find(|found| found.view.instance.id() == picked.instance.id()));
-        let found = found.ok_or_else(|| {
-            sentence(format!("No running agent fits this task. Ask {FIND} which agents there are."))
-        })?;
+        let found = found
+            .ok_or_else(|| nobody(format!("No running agent fits this task. Ask {FIND} which agents there are.")))?;
         let mut agent = to_value(&Agent::found(found, node_url));
         agent["search"] = to_value(&method(&best));
         Ok(agent)
@@ -271,7 +285,9 @@ fn pick_arguments(fields: &mut Fields<'_>) -> Option<Pick> {
     if skills.is_empty() && task.is_none() && fields.faults.is_empty() {
         fields.fault("skills", "must be a list with at least one name of a skill, unless there is a task");
     }
-    Some(Pick { task, skills, speaks: speaks_argument(fields) })
+    let exclude = fields.texts("exclude", EXCLUDED_MAX, |id| InstanceId::parse(id).map(drop)).unwrap_or_default();
+    let exclude = exclude.iter().filter_map(|id| InstanceId::parse(id).ok()).collect();
+    Some(Pick { task, skills, exclude, speaks: speaks_argument(fields) })
 }
 
 fn speaks_argument(fields: &mut Fields<'_>) -> Option<&'static str> {
@@ -300,31 +316,23 @@ fn filter(protocol: Option<&str>) -> Filter {
     }
 }
 
-/// Groups instances that do the same. Returns the first of each group, and how many it has.
-async fn replicas(found: &[InstanceView]) -> Vec<(&InstanceView, usize)> {
-    // Agents choose these texts. With a random seed, none can hide another one by an equal hash.
-    let (seed, mut groups, mut positions) = (rand::random(), Vec::<(&InstanceView, usize)>::new(), HashMap::new());
-    for view in found {
-        let position = *positions.entry(hash(seed, &view.instance)).or_insert(groups.len());
-        match groups.get_mut(position) {
-            Some((_, count)) => *count += 1,
-            None => groups.push((view, 1)),
+/// Groups replicas. Returns those of each group that have its best rank, and how many it has in all.
+async fn replicas(ranks: &[Vec<InstanceView>]) -> Vec<(Vec<&Instance>, usize)> {
+    let (mut groups, mut positions) = (Vec::new(), HashMap::new());
+    for equals in ranks {
+        let better = groups.len();
+        for InstanceView { instance, .. } in equals {
+            let position = *positions.entry(agent_key(instance, None)).or_insert_with(|| {
+                groups.push((Vec::new(), 0));
+                groups.len() - 1
+            });
+            let (best, count) = &mut groups[position];
+            best.extend((position >= better).then_some(&**instance));
+            *count += 1;
+            pause().await;
         }
-        pause().await;
     }
     groups
-}
-
-fn hash(seed: u64, instance: &Instance) -> u64 {
-    let registration = instance.registration();
-    let texts = [
-        registration.name,
-        registration.version.unwrap_or_default(),
-        text(instance, key::DESCRIPTION).unwrap_or_default(),
-        speaks(instance),
-        registration.capabilities.as_packed(),
-    ];
-    texts.into_iter().fold(seed, |seed, text| xxh3_64_with_seed(text.as_bytes(), seed))
 }
 
 /// The result of `find_agents`: the first of `total` agents.

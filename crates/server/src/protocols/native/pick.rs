@@ -16,7 +16,7 @@ use crate::render;
 ///
 /// Takes the filters of discovery. Without `status`, the node picks an `active` instance or, if there is none, a
 /// `degraded` one. With `split`, it first draws one of the version ranges by weight, among those that have instances.
-/// So a canary release gets its share.
+/// So a canary release gets its share. With `task` and without `strategy`, replicas of equal rank take turns.
 #[utoipa::path(
     get, path = "/api/services/pick", tag = "services", operation_id = "pick",
     params(
@@ -24,6 +24,7 @@ use crate::render;
         Filters,
         params::RankParameters,
         ("strategy" = Option<PickStrategy>, Query, description = "`rank` (default): the best instance; `weighted`: at random, by the instances' `weight`; `round_robin`: each in turn, as this node counts; `least_loaded`: the instance with the lowest `load` in its metadata"),
+        ("exclude" = Option<Vec<String>>, Query, description = "The id of an instance that must not be picked; repeat it for up to 256. With `task`, only a replica takes its place"),
         ("split" = Option<Vec<String>>, Query, description = "RANGE:WEIGHT, such as `^1.4:95`; repeat it for up to 16 ranges"),
         params::Freshness,
         ("include_federated" = Option<bool>, Query, description = "Also instances of other clusters, from the copies at this cluster"),
@@ -38,39 +39,51 @@ use crate::render;
     ),
 )]
 pub(super) async fn pick(State(native): State<Native>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
-    let PickQuery { task, filter, rank, strategy, split, explain, consistency, federated } = params::pick(&uri)?;
+    let PickQuery { task, filter, rank, strategy, exclude, split, explain, consistency, federated } =
+        params::pick(&uri)?;
     let node = &native.node;
     let sources = refresh_peers(node, &by, federated).await;
     let freshness = node.wait_for(&by, consistency).await?;
-    let mut search = by.search(filter).federated(federated.is_included());
+    let mut search = by.search(filter).federated(federated.is_included()).excluding(&exclude);
+    search.rank_by(node.read(&by, |view| rank.ranking(view)));
     let mut best = None;
     if let Some(task) = &task {
-        let (narrowed, result) = Box::pin(node.narrow_to_task(&by, search, Task::new(task, 1))).await?;
+        let task = Task { excluded: &exclude, ..Task::new(task, 1) };
+        let (narrowed, result) = Box::pin(node.narrow_to_task(&by, search, task)).await?;
         (search, best) = (narrowed, Some(result));
     }
+    let turn = (task.is_some() && strategy.is_none()).then(|| node.next_turn(&search));
+    let strategy = strategy.unwrap_or(PickStrategy::Rank);
     let draw = match strategy {
         PickStrategy::Rank => Draw::Best,
         PickStrategy::Weighted => Draw::Weighted(rand::random()),
         PickStrategy::RoundRobin => Draw::RoundRobin(node.next_turn(&search)),
         PickStrategy::LeastLoaded => Draw::LeastLoaded(node.next_turn(&search)),
     };
-    let (chosen, revision, moment) = node.read(&by, |view| {
-        search.rank_by(rank.ranking(view));
-        (view.choose(search, &split, rand::random(), draw), view.revision(), view.moment())
-    });
+    let (chosen, revision, moment) =
+        node.read(&by, |view| (view.choose(search, &split, rand::random(), draw), view.revision(), view.moment()));
     let shown = ReadPoint { revision, freshness };
-    let nobody = || no_match(best.as_ref()).with_read_headers(shown);
+    let nobody = || no_match(best.as_ref(), !exclude.is_empty()).with_read_headers(shown);
     let Choice { picked, mut origin, range } = chosen.ok_or_else(nobody)?;
-    let Picked { view, score, candidates } = picked;
+    let Picked { mut view, mut score, candidates } = picked;
+    let mut relevant = None;
+    if let Some(best) = &best {
+        let found = best.found.iter().find(|found| found.view.instance.id() == view.instance.id());
+        let mut found = found.ok_or_else(nobody)?;
+        if let Some(turn) = turn {
+            found = best.replica_in_turn(found, turn).await;
+            (view, score) = (found.view.clone(), found.score);
+        }
+        relevant = Some(found);
+    }
     if let Some(origin) = &mut origin {
         mark_refreshed(origin, sources.as_deref().unwrap_or_default());
     }
 
     let mut text = br#"{"service":"#.to_vec();
     native.renderer.at(moment).write_instance(&view, origin.as_ref(), explain.then_some(&score), &mut text);
-    if let Some(best) = &best {
-        let found = best.found.iter().find(|found| found.view.instance.id() == view.instance.id());
-        render::search::add_relevance(found.ok_or_else(nobody)?, &mut text);
+    if let Some(found) = relevant {
+        render::search::add_relevance(found, &mut text);
     }
     let mut rest = format!(r#","strategy":"{strategy}","candidates":{candidates}"#);
     if let Some(range) = range {
@@ -87,9 +100,14 @@ pub(super) async fn pick(State(native): State<Native>, by: RequestCaller, uri: U
     Ok(with_read_headers(shown, json_text(StatusCode::OK, text)))
 }
 
-fn no_match(searched: Option<&TaskResult>) -> Failure {
+fn no_match(searched: Option<&TaskResult>, excludes: bool) -> Failure {
     let detail = "no instance can be picked: `GET /api/services` with the same filters shows the registered ones";
     let detail = match searched.map(|result| result.words_only) {
+        None if excludes => format!("apart from those in `exclude`, {detail}"),
+        Some(_) if excludes => {
+            "no known replica of the excluded instances is left for the task; search to choose another agent"
+                .to_owned()
+        }
         None => detail.to_owned(),
         Some(None) => "no instance that can be picked fits the task".to_owned(),
         Some(Some(why)) => format!("no instance that can be picked fits the task; searched by words: {why}"),

@@ -50,7 +50,8 @@ pub(crate) struct PickQuery {
     pub(crate) task: Option<String>,
     pub(crate) filter: Filter,
     pub(crate) rank: RankQuery,
-    pub(crate) strategy: PickStrategy,
+    pub(crate) strategy: Option<PickStrategy>,
+    pub(crate) exclude: Vec<InstanceId>,
     /// Version ranges and their weights. Without any, all versions count.
     pub(crate) split: Vec<(VersionRange, u32)>,
     pub(crate) explain: bool,
@@ -63,13 +64,14 @@ pub(crate) fn pick(uri: &Uri) -> Result<PickQuery, Failure> {
     let (task, filter) = (params.task(), params.filter());
     let rank = params.rank();
     let strategies: Vec<_> = PickStrategy::ALL.iter().map(|strategy| (strategy.as_str(), *strategy)).collect();
-    let strategy = params.one_of("strategy", &strategies).unwrap_or(PickStrategy::Rank);
+    let strategy = params.one_of("strategy", &strategies);
+    let exclude = params.many("exclude", false, InstanceId::parse);
     let split = params.split(!filter.versions.is_empty());
     let explain = params.explain();
     let consistency = params.consistency();
     let federated = params.federation();
     params.finish()?;
-    Ok(PickQuery { task, filter, rank, strategy, split, explain, consistency, federated })
+    Ok(PickQuery { task, filter, rank, strategy, exclude, split, explain, consistency, federated })
 }
 
 impl Params<'_> {
