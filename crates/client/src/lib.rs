@@ -67,7 +67,8 @@
 //!     statuses: vec!["active".into()],
 //!     ..Filters::default()
 //! };
-//! let (directory, http) = (Directory::start(&client, translators), reqwest::Client::new());
+//! let directory = Directory::start(&client, translators);
+//! let http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).build()?;
 //! let response = directory.call(|translator| http.post(&translator.url).body("Hallo").send()).await?;
 //! # Ok(())
 //! # }

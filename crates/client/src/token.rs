@@ -60,6 +60,10 @@ impl Token {
         Self(Arc::new(Shared { last: Mutex::new(first.into()), file, was_accepted: AtomicBool::new(false) }))
     }
 
+    pub(crate) fn path(&self) -> Option<&Path> {
+        self.0.file.as_ref().map(|file| &*file.path)
+    }
+
     /// The token for the next request.
     pub fn current(&self) -> Arc<str> {
         // Held during the read, so that a slow reader cannot bring an older token back.

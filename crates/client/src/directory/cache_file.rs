@@ -54,8 +54,13 @@ impl CacheFile {
         Self { path, client, filters_sha256: sha256(&filters.to_string()), is_failing: AtomicBool::new(false) }
     }
 
+    /// A file stands for all its tokens, but only if the tenant does not depend on them.
     fn token_sha256(&self) -> Option<String> {
-        self.client.token().map(|token| sha256(&token.current()))
+        let token = self.client.token()?;
+        Some(match token.path().filter(|_| self.client.tenant().is_some()) {
+            Some(path) => sha256(&format!("file {}", path.display())),
+            None => sha256(&token.current()),
+        })
     }
 
     /// The instances, and when they were current. Warns if there is a file that this directory cannot use.
@@ -82,8 +87,8 @@ impl CacheFile {
             "it is of other filters"
         } else if header.tenant.as_deref() != self.client.tenant() {
             "it is of another tenant"
-        } else if header.tenant.is_none() && header.token_sha256 != self.token_sha256() {
-            "it is of another token, and so perhaps of another tenant; if tokens rotate, give the client its tenant"
+        } else if header.token_sha256 != self.token_sha256() {
+            "it is of another token; if tokens rotate, give the client its tenant and a token file"
         } else {
             return Ok((header, services));
         };
@@ -120,8 +125,7 @@ impl CacheFile {
 
     /// Otherwise a refused token would get the instances at a later start. The file of another token stays.
     fn remove_own(&self) -> io::Result<()> {
-        let is_own = self.read().is_ok_and(|(header, _)| header.token_sha256 == self.token_sha256());
-        if is_own { fs::remove_file(&self.path) } else { Ok(()) }
+        if self.read().is_ok() { fs::remove_file(&self.path) } else { Ok(()) }
     }
 
     fn write(&self, services: &[Arc<ServiceObject>], current_at: SystemTime) -> io::Result<()> {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use rollcall_api::ServiceObject;
 
@@ -66,6 +67,7 @@ pub enum CallError<E> {
 struct Attempt<'a> {
     directory: &'a Directory,
     id: &'a str,
+    began: Duration,
     has_failed: bool,
 }
 
@@ -77,7 +79,11 @@ impl Attempt<'_> {
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
-        if self.has_failed { self.directory.report_failure(self.id) } else { self.directory.report_success(self.id) }
+        if self.has_failed {
+            self.directory.report_failure(self.id);
+        } else if !self.directory.view().has_failed_since(self.id, self.began) {
+            self.directory.report_success(self.id);
+        }
     }
 }
 
@@ -110,7 +116,8 @@ impl Directory {
         let mut tried = Vec::new();
         let mut instance = self.choose(options, &tried).ok_or(CallError::NoInstance)?;
         loop {
-            let attempt = Attempt { directory: self, id: &instance.id, has_failed: true };
+            let attempt =
+                Attempt { directory: self, id: &instance.id, began: self.started.elapsed(), has_failed: true };
             let result = send(Arc::clone(&instance)).await;
             let has_failed = blames_instance(&result);
             attempt.end(has_failed);

@@ -61,7 +61,12 @@ pub(super) async fn update_state(
     sender: watch::Sender<State>,
 ) {
     builder.state = sender.borrow().clone();
-    builder.cached = OptionFuture::from(file.clone().map(CacheFile::load)).await.flatten();
+    let saved = OptionFuture::from(file.clone().map(CacheFile::load)).await.flatten();
+    builder.cached = saved.map(|(services, current_at)| {
+        let view = View::new(services.into_iter().map(|it| Entry::new(it, None)), builder.any_status);
+        // If the clock went back, the age is unknown.
+        (Arc::new(view), Age::new(current_at.elapsed().unwrap_or(Duration::MAX)))
+    });
     loop {
         let mut watch = Watch::unopened(client.clone(), &query, builder.age.clone());
         while let Some(event) = watch.next().await {
@@ -100,8 +105,8 @@ pub(super) struct StateBuilder {
     any_status: bool,
     replicas_of: Option<ServiceObject>,
     age: DataAge,
-    /// The content of the cache file, until it is clear whether a node answers.
-    cached: Option<(Vec<ServiceObject>, SystemTime)>,
+    /// The content of the cache file, until a node has newer instances or refuses.
+    cached: Option<(Arc<View>, Age)>,
 }
 
 impl StateBuilder {
@@ -120,8 +125,7 @@ impl StateBuilder {
             }
             Ok(WatchEvent::Synced(_)) => {
                 self.entries = std::mem::take(&mut self.snapshot);
-                (self.view_outdated, self.cached) = (true, None);
-                self.state = State { is_ready: true, ..State::default() };
+                self.view_outdated = true;
                 self.confirm();
             }
             Ok(WatchEvent::Changed(update)) => {
@@ -154,24 +158,35 @@ impl StateBuilder {
     /// A node has the same entries.
     fn confirm(&mut self) {
         (self.state.error, self.state.is_denied) = (None, false);
-        self.state.current_at = SystemTime::now().checked_sub(self.age.staleness().unwrap_or_default());
+        (self.state.is_ready, self.state.is_withdrawn) = (true, false);
+        let staleness = self.age.staleness().unwrap_or_default();
+        if self.cached.as_ref().is_some_and(|(_, age)| age.get() < staleness) {
+            return self.show_file();
+        }
+        (self.cached, self.state.file_age) = (None, None);
+        self.state.current_at = SystemTime::now().checked_sub(staleness);
     }
 
     /// The cache file stands in for nodes that do not answer, and never for one that says no.
     fn fail(&mut self, error: Error, is_refusal: bool) {
-        let cached = self.cached.take();
         self.state.is_denied |= matches!(error.status(), Some(401 | 403));
         self.state.error = Some(Arc::new(error));
-        if is_refusal || self.state.is_denied {
-            if self.state.file_age.take().is_some() {
-                self.entries.clear();
-                (self.view_outdated, self.state.is_ready, self.state.is_withdrawn) = (true, false, true);
-            }
-        } else if let Some((services, current_at)) = cached {
-            let age = current_at.elapsed().unwrap_or_default();
-            tracing::warn!(age_s = age.as_secs(), "no node answers, so a directory starts from its cache file");
-            self.entries = services.into_iter().map(|service| self.entry(service)).collect();
-            (self.view_outdated, self.state.is_ready, self.state.file_age) = (true, true, Some(Age::new(age)));
+        if !is_refusal && !self.state.is_denied {
+            return self.show_file();
+        }
+        self.cached = None;
+        if self.state.file_age.take().is_some() {
+            (self.view_outdated, self.state.is_ready, self.state.is_withdrawn) = (true, false, true);
+        }
+    }
+
+    fn show_file(&mut self) {
+        if let Some((view, age)) = self.cached.clone().filter(|_| self.state.file_age.is_none()) {
+            tracing::warn!(
+                age_s = age.get().as_secs(),
+                "no current node answers, so a directory shows its cache file"
+            );
+            (self.state.view, self.state.is_ready, self.state.file_age) = (view, true, Some(age));
         }
     }
 
@@ -182,7 +197,7 @@ impl StateBuilder {
     }
 
     fn state(&mut self) -> State {
-        if std::mem::take(&mut self.view_outdated) {
+        if self.state.file_age.is_none() && std::mem::take(&mut self.view_outdated) {
             let mut last = None;
             let first_of_id = self.entries.iter().filter(|((id, _), _)| last.replace(id) != Some(id));
             self.state.view = Arc::new(View::new(first_of_id.map(|(_, entry)| entry.clone()), self.any_status));

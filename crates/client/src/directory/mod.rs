@@ -83,7 +83,7 @@ impl DirectoryBuilder {
     /// old it is.
     ///
     /// A damaged file is ignored with a warning. So is one of other filters or another tenant, and one of another token
-    /// if the client names no tenant. A directory that a node refuses does not use the file.
+    /// unless the client has a tenant and a token file. A directory that a node refuses does not use the file.
     pub fn cache_file(self, path: impl Into<PathBuf>) -> Self {
         Self { cache_file: Some(path.into()), ..self }
     }

@@ -25,8 +25,10 @@ fn skills(service: &ServiceObject) -> BTreeSet<(Option<&str>, Option<&str>)> {
 
 /// Names alone do not tell: many MCP servers have that of their framework.
 pub(super) fn is_replica(other: &ServiceObject, found: &ServiceObject) -> bool {
-    identity(other) == identity(found)
-        && (other.id == found.id || purpose(other) == purpose(found) && skills(other).is_superset(&skills(found)))
+    let (own, needed) = (skills(other), skills(found));
+    // The instance itself may change its texts, but another agent may also have taken its id.
+    let is_itself = other.id == found.id && needed.iter().all(|(name, _)| own.iter().any(|it| it.0 == *name));
+    identity(other) == identity(found) && (is_itself || purpose(other) == purpose(found) && own.is_superset(&needed))
 }
 
 /// Equal for instances that are replicas of each other.

@@ -119,6 +119,10 @@ impl View {
         self.position(id).map(|at| Arc::clone(&self.services[at]))
     }
 
+    pub(super) fn has_failed_since(&self, id: &str, since: Duration) -> bool {
+        self.position(id).is_some_and(|at| self.failed_at[at].url.load(Ordering::Relaxed) > ms(since))
+    }
+
     /// Sets or clears the time of an instance's last failure. Ignores unknown ids.
     pub(super) fn set_failed(&self, id: &str, failed_at: Option<Duration>) {
         let Some(at) = self.position(id) else { return };

@@ -84,8 +84,31 @@ async fn p10_cache_file_is_only_for_the_same_question() {
     let refusing = Stub::answering(401, problem(401, "token_invalid", None)).await;
     let refused = start(with_token("wrong").tenant("a"), &refusing.endpoint, "web", &path);
     assert!(refused.ready().await.is_err() && ids(&refused).is_empty());
-    assert!(starts_without_node(with_token("second").tenant("a"), "web", &path).await);
+    assert!(!starts_without_node(with_token("wrong").tenant("a"), "web", &path).await);
     assert!(!starts_without_node(with_token("first").tenant("b"), "web", &path).await);
+    assert!(starts_without_node(with_token("first").tenant("a"), "web", &path).await);
+}
+
+#[tokio::test]
+async fn cache_file_outlasts_the_rotation_of_a_token_file() {
+    let token = tempfile::NamedTempFile::new().unwrap();
+    let client = Client::builder().token_file(token.path()).tenant("a");
+    fs::write(&token, "first").unwrap();
+    let (path, _folder) = written_by(client.clone()).await;
+    fs::write(&token, "second").unwrap();
+    assert!(starts_without_node(client, "web", &path).await);
+}
+
+#[tokio::test]
+async fn p19_cache_file_yields_only_to_a_newer_node() {
+    let (path, _folder) = written_by(Client::builder()).await;
+    for (staleness_ms, expected) in [(900_000, &["a", "later"][..]), (800_000, &["a", "later"]), (9_000, &["b"])] {
+        let feed = Feed::new(&[snapshot("b", 1), reached("synced", "0-1")]).showing("0-1", staleness_ms);
+        let node = node([Reaction::Events(feed)]).await;
+        let directory = start(Client::builder(), &node.endpoint, "web", &path);
+        directory.ready().await.unwrap();
+        assert_eq!(ids(&directory), expected);
+    }
 }
 
 #[tokio::test]

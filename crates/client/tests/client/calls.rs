@@ -9,7 +9,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
 use rollcall_client::{CallError, CallOptions, Change, Directory, Filters, Strategy, is_unreached};
 use serde_json::{Value, json};
-use tokio::io::copy_bidirectional;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
@@ -179,6 +179,21 @@ async fn call_that_may_have_arrived_is_not_repeated_and_its_instance_is_avoided(
 }
 
 #[tokio::test]
+async fn call_avoids_an_instance_that_ends_within_the_body() {
+    let bad = Replica::start(|mut stream| async move {
+        assert!(stream.read(&mut [0; 1_024]).await.unwrap() > 0);
+        stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf").await.unwrap();
+    });
+    let (bad, good, http) = (bad.await, Stub::answering(200, json!({})).await, &http());
+    let (node, _feed) = listing(&[json!({"url": bad.url}), json!({"url": good.endpoint})]).await;
+    let directory = start(&node);
+    for _ in 0..10 {
+        let _ = directory.call(|it| async move { http.get(&it.url).send().await?.text().await }).await;
+    }
+    assert_eq!(good.seen().len(), 9);
+}
+
+#[tokio::test]
 async fn idempotent_call_is_repeated_after_a_timeout_within_its_attempts() {
     let (hanging, good, http) =
         (Stub::start(|_, _| Reaction::Hang).await, Stub::answering(200, json!({})).await, http());
@@ -219,6 +234,9 @@ async fn replicas_are_no_other_agents() {
     assert_eq!(ids(&directory), ["0", "1"]);
     update(&feed, 2, 0, &instances[2]);
     until("another owner has taken the id", || ids(&directory) == ["1"]).await;
+    update(&feed, 3, 0, &json!({"capabilities": ["drop"]}));
+    update(&feed, 4, 2, &instances[0]);
+    until("another agent has taken it", || ids(&directory) == ["1", "2"]).await;
 }
 
 #[tokio::test]
