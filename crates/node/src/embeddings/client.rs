@@ -1,9 +1,10 @@
 //! Requests to an OpenAI-compatible `/v1/embeddings` endpoint, and the checks of its answers.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use reqwest::redirect::Policy;
 use rollcall_net::outbound::{http_client_for, is_local_url};
 use rollcall_net::tls::machine_authorities;
@@ -78,6 +79,8 @@ pub(super) struct Embedded {
 pub(super) struct Client {
     config: EmbeddingsConfig,
     http: OnceCell<reqwest::Client>,
+    /// Whether requests have `encoding_format`, which Voyage refuses.
+    names_format: AtomicBool,
 }
 
 impl Client {
@@ -85,11 +88,22 @@ impl Client {
         if config.key_file.is_some() && config.url.scheme() == "http" && !is_local_url(&config.url) {
             tracing::warn!("the key for embeddings is sent without TLS: use https in embeddings_url");
         }
-        Self { config, http: OnceCell::new() }
+        Self { config, http: OnceCell::new(), names_format: AtomicBool::new(true) }
     }
 
     pub(super) async fn embed(&self, texts: &[&str]) -> Result<Embedded, EmbedError> {
-        tokio::time::timeout(REQUEST_TIMEOUT, self.request(texts)).await.unwrap_or(Err(EmbedError::Timeout))
+        let request = async {
+            let names_format = self.names_format.load(Ordering::Relaxed);
+            let first = self.request(texts, names_format).await;
+            let is_refused =
+                matches!(&first, Err(EmbedError::Status { status, .. }) if matches!(status.as_u16(), 400 | 422));
+            if !is_refused || texts.iter().any(|text| text.len() > SHORT_BYTES) {
+                return first;
+            }
+            let second = self.request(texts, !names_format).await;
+            second.inspect(|_| self.names_format.store(!names_format, Ordering::Relaxed)).or(first)
+        };
+        tokio::time::timeout(REQUEST_TIMEOUT, request).await.unwrap_or(Err(EmbedError::Timeout))
     }
 
     /// Halves a text until the endpoint accepts it. Only the model knows how many tokens it has, and servers share no
@@ -105,9 +119,12 @@ impl Client {
         }
     }
 
-    async fn request(&self, texts: &[&str]) -> Result<Embedded, EmbedError> {
+    async fn request(&self, texts: &[&str], names_format: bool) -> Result<Embedded, EmbedError> {
         let unsent = |error: reqwest::Error| EmbedError::Send(error.without_url());
-        let body = json!({"model": self.config.model, "input": texts, "encoding_format": "float"});
+        let mut body = json!({"model": self.config.model, "input": texts});
+        if names_format {
+            body["encoding_format"] = "float".into();
+        }
         let mut request = self.http().await.map_err(unsent)?.post(self.config.url.clone()).json(&body);
         let key = match self.config.key_file.clone() {
             Some(path) => Some(blocking(move || read_key(&path)).await.map_err(EmbedError::Key)?),
@@ -115,6 +132,14 @@ impl Client {
         };
         if let Some(key) = &key {
             request = request.bearer_auth(key.expose());
+            // Azure documents this header for keys, and the bearer token only for JWTs.
+            if self.config.url.path().contains("/openai/deployments/")
+                && !key.expose().starts_with("eyJ")
+                && let Ok(mut value) = HeaderValue::from_str(key.expose())
+            {
+                value.set_sensitive(true);
+                request = request.header("api-key", value);
+            }
         }
         let mut response = request.send().await.map_err(unsent)?;
         let (status, count) = (response.status(), texts.len());

@@ -336,3 +336,21 @@ fn faulty_settings_are_named_without_their_secrets() {
         assert!(error.contains(fault) && !error.contains("hidden"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn endpoint_may_need_azures_header_and_refuse_the_format() {
+    let hosted = async |mock: State<Mock>, headers: HeaderMap, request: Json<Value>| match headers.get("api-key") {
+        Some(key) if key == "k" && request.get("encoding_format").is_none() => embed(mock, headers, request).await,
+        _ => StatusCode::BAD_REQUEST.into_response(),
+    };
+    let (mock, key_file) = (Mock::default(), tempfile::NamedTempFile::new().expect("a file"));
+    mock.0.lock().key = Some("k");
+    std::fs::write(&key_file, "k").expect("a file");
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = format!("{}/openai/deployments", listener.local_addr().expect("an address"));
+    tokio::spawn(axum::serve(listener, Router::new().fallback(hosted).with_state(mock)).into_future());
+    let node =
+        Node::start_with(Settings { embeddings_key_file: Some(key_file.path().into()), ..settings(&address) }).await;
+    register_both(&node).await;
+    until_found_by_meaning(&node).await;
+}
