@@ -12,7 +12,7 @@ use super::history::History;
 use super::round::{Opinion, Round};
 use super::{Ms, NodeId};
 use crate::attempt::judge_obstacle;
-use crate::finding::{Evidence, Found, Obstacle};
+use crate::finding::{Evidence, Fault, Found, Obstacle};
 use crate::plan::Plan;
 use crate::verdict::Streak;
 
@@ -204,6 +204,14 @@ impl Target {
     pub(super) fn first_in_phase(&self, from: Ms) -> Ms {
         let interval = Ms::from(self.plan.interval_ms).max(1);
         from + (self.phase % interval + interval - from % interval) % interval
+    }
+
+    /// Whether a source has refused the connection, and is still offered. That is no lost answer, so the next round need
+    /// not wait. The client of any other check has chosen how long a failure must last.
+    pub(super) fn needs_confirmation(&self) -> bool {
+        self.check.name() == Some(SOURCE_CHECK)
+            && matches!(self.last, Some(Ok(finding)) if finding.fault() == Some(Fault::NotListening))
+            && self.history.streak.in_a_row() < self.plan.needed.failures
     }
 
     /// What this node finds, if other nodes keep getting answers and it does not.

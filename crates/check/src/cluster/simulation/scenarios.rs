@@ -1,6 +1,7 @@
 //! What the simulated clusters must do.
 
 use rand::seq::IndexedRandom;
+use rollcall_registry::checks::SOURCE_CHECK;
 
 use super::NodeFault::{CutOff, Frozen, Mute, Network};
 use super::*;
@@ -209,4 +210,27 @@ fn confirmations_overlap_until_silence_is_the_verdict() {
         cluster.run(7_000, |_| ());
     }
     assert_eq!((cluster.listed(&ids), cluster.active(&ids)), (6, 0));
+}
+
+#[test]
+fn refused_connection_of_a_source_is_confirmed_at_once() {
+    for (id, active) in [(SOURCE_CHECK, 0..1), ("other", 10..21)] {
+        let mut cluster = Cluster::new(1, &[true; 3]);
+        let ids = cluster.register_all("a", 20, false, 3_600_000, QUICK);
+        let probe = Probe { failures_needed: 2, ..Probe::new("http://a/", &mut ProbeHeaders::default()).unwrap() };
+        let definition =
+            CheckDefinition { source: CheckSource::Nodes { spec: probe.to_json().into() }, ..definition(id, 0) };
+        let check = NewCheck { definition, secret: None, first: CheckState::Passing, output: "".into() };
+        for id in &ids {
+            let checks =
+                RegisteredChecks { checks: vec![check.clone()], replace: true, ..RegisteredChecks::default() };
+            let registration = cluster.instance(id).unwrap().registration.clone();
+            cluster.apply(vec![Command::register(tenant(id), registration, Condition::None).with_checks(checks)]);
+        }
+        cluster.run(15_000, |_| ());
+        assert_eq!(cluster.active(&ids), 20);
+        cluster.set(&ids, Meets::ClosedPort);
+        cluster.run(12_000, |_| ());
+        assert!(active.contains(&cluster.active(&ids)), "{id}: {}", cluster.active(&ids));
+    }
 }
