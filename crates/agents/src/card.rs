@@ -4,7 +4,7 @@ use http::{Method, StatusCode};
 use serde_json::Value;
 use url::Url;
 
-use crate::{Http, ReadError, collect, parse, request};
+use crate::{Http, ReadError, collect, parse, request, send};
 
 /// The second one is that of A2A before 0.3.
 const CARD_PATHS: [&str; 2] = ["/.well-known/agent-card.json", "/.well-known/agent.json"];
@@ -73,8 +73,7 @@ pub async fn read_card(http: &dyn Http, url: &Url, bytes_max: usize) -> Result<F
 
 /// The [`endpoints`] of a document, and its text.
 async fn get(http: &dyn Http, url: &Url, bytes_max: usize) -> Result<(Option<Vec<String>>, Vec<u8>), ReadError> {
-    let request = request(Method::GET, url, "application/json")?;
-    let response = http.send(request).await.map_err(ReadError::Connection)?;
+    let response = send(http, &mut url.clone(), request(Method::GET, "application/json")).await?;
     match response.status() {
         StatusCode::OK => {
             parse(http, collect(response.into_body(), bytes_max).await?, |text| (endpoints(&text), text)).await

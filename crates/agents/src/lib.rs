@@ -2,16 +2,18 @@
 //!
 //! It opens no connection and knows no registration. The caller supplies [`Http`], and limits the time.
 //!
-//! - All requests go to one server, and no redirect is followed.
+//! - All requests go to one server. A redirect to another scheme, host or port is an error.
 //! - It calls no tool, and answers no request of the server.
 //! - Errors contain no text from the server.
 //!
-//! Read in this order: `card`, `mcp`, `exchange`, `message`.
+//! Read in this order: `card`, `mcp`, `session`, `exchange`, `message`, `follow`.
 
 mod card;
 mod exchange;
+mod follow;
 mod mcp;
 mod message;
+mod session;
 
 use std::io;
 
@@ -19,12 +21,18 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use http::{Method, Request, Response};
+use http::header::{ACCEPT, LOCATION};
+use http::uri::InvalidUri;
+use http::{HeaderValue, Method, Request, Response};
 use url::{Position, Url};
 
 pub use card::{FoundCard, NoCard, agent_address, card_content, read_card};
+pub use follow::{Sessions, Visit};
 pub use mcp::{McpServer, Transport, read_server};
 pub use message::is_huge_tool;
+
+/// As many as a health check follows.
+const REDIRECTS_MAX: usize = 10;
 
 pub type Body = BoxStream<'static, io::Result<Bytes>>;
 
@@ -48,6 +56,10 @@ pub enum ReadError {
     Connection(ConnectionError),
     #[error("HTTP code {0}")]
     Status(u16),
+    #[error("JSON-RPC error {0}")]
+    Rpc(i32),
+    #[error("too many redirects")]
+    Redirects,
     /// The answer broke off, or is of another protocol.
     #[error("no valid answer")]
     NoAnswer,
@@ -57,10 +69,33 @@ pub enum ReadError {
     TooLarge,
 }
 
-fn request(method: Method, url: &Url, accept: &'static str) -> Result<Request<Bytes>, ReadError> {
-    let request = Request::builder().method(method).uri(&url[Position::BeforePath..Position::AfterQuery]);
-    let request = request.header(http::header::ACCEPT, accept).body(Bytes::new());
-    request.map_err(|error| ReadError::Connection(error.into()))
+impl ReadError {
+    /// Whether the server runs, and may just not know this request.
+    fn is_refusal(&self) -> bool {
+        matches!(self, Self::Status(400 | 404 | 405) | Self::Rpc(_) | Self::Unusable)
+    }
+}
+
+fn request(method: Method, accept: &'static str) -> Request<Bytes> {
+    let mut request = Request::default();
+    *request.method_mut() = method;
+    request.headers_mut().insert(ACCEPT, HeaderValue::from_static(accept));
+    request
+}
+
+/// Follows redirects within the origin, with the same method and body. `url` becomes the one that has answered.
+async fn send(http: &dyn Http, url: &mut Url, mut request: Request<Bytes>) -> Result<Response<Body>, ReadError> {
+    for _ in 0..=REDIRECTS_MAX {
+        let uri = url[Position::BeforePath..Position::AfterQuery].parse();
+        *request.uri_mut() = uri.map_err(|error: InvalidUri| ReadError::Connection(error.into()))?;
+        let response = http.send(request.clone()).await.map_err(ReadError::Connection)?;
+        let location = response.headers().get(LOCATION).filter(|_| response.status().is_redirection());
+        match location.and_then(|location| url.join(location.to_str().ok()?).ok()) {
+            Some(next) if next.origin() == url.origin() => *url = next,
+            _ => return Ok(response),
+        }
+    }
+    Err(ReadError::Redirects)
 }
 
 async fn parse<T: Send + 'static>(

@@ -1,9 +1,10 @@
 //! Parses the messages of an MCP server. A tree of small JSON values takes 30 to 150 times the memory of its text. So
 //! tools stay text, only one of them is a tree at a time, and no tree is large.
 
-use rmcp::model::{JsonRpcMessage, ServerJsonRpcMessage, Tool};
+use rmcp::model::Tool;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::ReadError;
@@ -11,13 +12,16 @@ use crate::ReadError;
 /// Usual schemas with so many are twice as long as a registration can be. The tree takes 10 to 30 MB.
 const TOOL_VALUES_MAX: usize = 100_000;
 
-/// Of a response without its tools, which a session may keep as a tree. Servers introduce themselves with about 50.
+/// Of a response without its tools, which becomes a tree. Servers introduce themselves with about 50.
 const OTHER_VALUES_MAX: usize = 1_024;
 
-pub(crate) struct Parsed {
+/// No more valid ones fit into the answers of one read.
+pub(crate) const TOOLS_MAX: usize = 1 << 16;
+
+pub(crate) struct Answer {
     /// Its list of tools is empty.
-    pub(crate) message: ServerJsonRpcMessage,
-    pub(crate) tools: Vec<String>,
+    pub(crate) result: Value,
+    pub(crate) tools: Option<Vec<String>>,
 }
 
 #[derive(Deserialize)]
@@ -33,33 +37,35 @@ struct Page<'t> {
 }
 
 /// None if the text is no response.
-pub(crate) fn parse_response(text: &[u8], has_tools: bool) -> Result<Option<Parsed>, ReadError> {
+pub(crate) fn parse_response(text: &[u8]) -> Result<Option<Answer>, ReadError> {
     let Ok(text) = str::from_utf8(text) else { return Ok(None) };
-    let page = has_tools.then(|| serde_json::from_str::<Envelope<Page<'_>>>(text).ok()?.result).flatten();
-    let tools = page.map(|page| page.tools).unwrap_or_default();
+    let page = serde_json::from_str::<Envelope<Page<'_>>>(text).ok().and_then(|envelope| envelope.result);
+    let tools = page.as_ref().map_or(&[][..], |page| &page.tools);
     let start = |tool: &RawValue| tool.get().as_ptr().addr() - text.as_ptr().addr();
     let (from, to) = tools.last().map_or((0, 0), |last| (start(tools[0]), start(last) + last.get().len()));
     let rest = [&text[..from], &text[to..]].concat();
-    if has_more_values(&rest, OTHER_VALUES_MAX) {
+    if tools.len() > TOOLS_MAX || has_more_values(&rest, OTHER_VALUES_MAX) {
         let is_response = serde_json::from_str::<Envelope<IgnoredAny>>(&rest).is_ok_and(|it| it.method.is_none());
         return if is_response { Err(ReadError::TooLarge) } else { Ok(None) };
     }
-    let Ok(message @ (JsonRpcMessage::Response(_) | JsonRpcMessage::Error(_))) = serde_json::from_str(&rest) else {
-        return Ok(None);
-    };
-    let tools = tools.iter().map(|tool| normalized(tool.get())).collect::<Result<_, _>>()?;
-    Ok(Some(Parsed { message, tools }))
+    let message = rollcall_api::json::from_str(&rest).ok().filter(|it: &Value| it["jsonrpc"] == "2.0");
+    let Some(mut message) = message else { return Ok(None) };
+    if let Some(code) = message["error"]["code"].as_i64() {
+        return Err(i32::try_from(code).map_or(ReadError::NoAnswer, ReadError::Rpc));
+    }
+    let tools = page.map(|page| page.tools.iter().map(|tool| normalized(tool.get())).collect());
+    Ok(message.get_mut("result").map(|result| Answer { result: result.take(), tools }))
 }
 
-/// Without blanks and unknown members.
-fn normalized(tool: &str) -> Result<String, ReadError> {
+/// Without blanks and unknown members. Empty if the tool is invalid, so that it is only counted.
+fn normalized(tool: &str) -> String {
     if is_huge_tool(tool) {
-        return Ok(tool.to_owned());
+        return tool.to_owned();
     }
-    let tool: Tool = serde_json::from_str(tool).map_err(|_| ReadError::Unusable)?;
+    let Ok(tool) = serde_json::from_str::<Tool>(tool) else { return String::new() };
     let mut text = serde_json::to_string(&tool).expect("a tool came as JSON");
     text.shrink_to_fit();
-    Ok(text)
+    text
 }
 
 /// Whether the JSON of a tool would take too much memory as a tree.

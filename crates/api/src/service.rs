@@ -394,3 +394,11 @@ pub struct ServiceObject {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check: Option<CheckInfo>,
 }
+
+impl ServiceObject {
+    /// What an MCP server claims about one of its tools, such as `destructiveHint` and `idempotentHint`.
+    pub fn annotations(&self, tool: &str) -> Option<&Map<String, Value>> {
+        let capability = self.capabilities.iter().find(|capability| capability["capability_name"] == tool)?;
+        capability["performance_metrics"]["annotations"].as_object()
+    }
+}

@@ -1,5 +1,5 @@
-//! Requests to servers that clients refer to. The node connects as for a check: only to an allowed address, without a
-//! proxy, and without following redirects.
+//! Requests to servers that clients refer to. The node connects as for a check: only to an allowed address, and without
+//! a proxy.
 
 use std::{fmt, io};
 
@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::dial::{Dialer, ResolvedTarget};
 use crate::finding::{Failure, Fault, Obstacle};
+use crate::headers::ProbeHeaders;
 use crate::plan::{Options, Target, TargetError};
 
 const AGENT: &str = concat!("rollcall/", env!("CARGO_PKG_VERSION"));
@@ -34,6 +35,8 @@ pub enum FetchError {
     /// The node's log has the reason. A client must not learn which names and addresses exist in private networks.
     #[error("the nodes cannot connect to this URL")]
     NotConnected,
+    #[error("the nodes cannot connect to this URL; with headers, their setting check_allow must name its address")]
+    NotConnectedWithHeaders,
     #[error(transparent)]
     Faulty(#[from] RequestError),
 }
@@ -57,8 +60,12 @@ impl RequestError {
 impl fmt::Display for RequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Failure::Fault(fault @ Fault::HttpCode(300..=399)) => write!(f, "{fault}, and nodes follow no redirect"),
-            Failure::Fault(fault @ Fault::HttpCode(401)) => write!(f, "{fault}, and nodes send no credentials"),
+            Failure::Fault(fault @ Fault::HttpCode(300..=399)) => {
+                write!(f, "{fault}, and nodes follow no redirect to another scheme, host or port")
+            }
+            Failure::Fault(fault @ Fault::HttpCode(401)) => {
+                write!(f, "{fault}, so it needs `headers` with valid credentials")
+            }
             Failure::Fault(fault) => write!(f, "{fault}"),
             Failure::Obstacle(Obstacle::Exhausted) => f.write_str("too many reads of agents are in progress"),
             Failure::Obstacle(obstacle) => write!(f, "{}", Fault::Blocked(obstacle.verdict())),
@@ -84,8 +91,12 @@ impl Connector {
         let handshake = http1::Builder::new().max_buf_size(BUFFER_BYTES_MAX).handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = handshake.map_err(|_| RequestError::NO_ANSWER)?;
         let connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        request.headers_mut().insert(HOST, self.authority.clone());
-        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
+        // As in a check, the client's headers replace these two. Those of the protocol replace the client's.
+        let mut headers = self.resolved.options.headers.to_map();
+        headers.entry(HOST).or_insert(self.authority.clone());
+        headers.entry(USER_AGENT).or_insert(HeaderValue::from_static(AGENT));
+        headers.extend(std::mem::take(request.headers_mut()));
+        *request.headers_mut() = headers;
         let response = sender.send_request(request.map(Full::new)).await.map_err(|_| RequestError::NO_ANSWER)?;
         let read = move |chunk: hyper::Result<Bytes>| {
             let _lives_as_long_as_the_body = &connection;
@@ -101,9 +112,10 @@ impl Dialer {
         tenant: &TenantId,
         priority: Priority,
         to: &Target,
+        headers: ProbeHeaders,
         timeout_ms: u32,
     ) -> Result<Connector, Failure> {
-        let options = Options::default();
+        let options = Options { headers, ..Options::default() };
         let resolved = self.prepare(tenant, priority, to, &options, timeout_ms).await?.into_owned();
         Ok(Connector { resolved, authority: to.authority.parse().map_err(|_| Fault::Unreachable)? })
     }

@@ -107,6 +107,7 @@ pub enum Fault {
     /// Only for documents.
     TooLarge,
     Unusable,
+    RpcError(i32),
     /// This and the next two say why the change of a source was not registered.
     OverQuota,
     NotAllowed,
@@ -129,6 +130,7 @@ impl fmt::Display for Fault {
             Self::Redirects => f.write_str("too many redirects"),
             Self::TooLarge => f.write_str("the document is too large"),
             Self::Unusable => f.write_str("the answer has no valid card or list of tools"),
+            Self::RpcError(code) => write!(f, "JSON-RPC error {code}"),
             Self::OverQuota => f.write_str("the agent has changed, but the tenant's quota has no room for that"),
             Self::NotAllowed => f.write_str("the agent has changed, but its registrant may not register that"),
             Self::NewUrlUnreachable => f.write_str("the card has changed, but the nodes cannot connect to its URL"),
@@ -293,6 +295,7 @@ impl Evidence {
             | Fault::Redirects
             | Fault::TooLarge
             | Fault::Unusable
+            | Fault::RpcError(_)
             | Fault::OverQuota
             | Fault::NotAllowed
             | Fault::GrpcStatus(_)

@@ -1,8 +1,10 @@
 //! The headers that a client gives to a check. All of them count as secrets, because nobody can tell which are.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
+use serde_json::Value;
 use zeroize::Zeroizing;
 
 const HEADERS_MAX: usize = 32;
@@ -17,6 +19,8 @@ const IGNORED: [&str; 8] =
 /// Why a check cannot send a header. It repeats no name either, because a faulty name may contain the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
+    #[error("must be an object with a string for each name")]
+    Form,
     #[error("has a header name that HTTP does not allow")]
     Name,
     #[error("has a header value with a line break or another control character")]
@@ -36,6 +40,13 @@ impl fmt::Debug for ProbeHeaders {
 }
 
 impl ProbeHeaders {
+    /// Parses the member `headers` of a request or a file. `null` means none.
+    pub fn from_json(value: Value) -> Result<Self, HeaderError> {
+        let given: Option<BTreeMap<String, String>> = serde_json::from_value(value).map_err(|_| HeaderError::Form)?;
+        let mut headers = Self::default();
+        given.iter().flatten().try_for_each(|(name, value)| headers.add(name, value)).map(|()| headers)
+    }
+
     /// Adds a header, or another value of one.
     pub fn add(&mut self, name: &str, value: &str) -> Result<(), HeaderError> {
         let name = HeaderName::try_from(name).map_err(|_| HeaderError::Name)?;

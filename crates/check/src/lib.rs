@@ -31,4 +31,4 @@ pub use plan::{
     CheckConfig, INTERVAL_MS_MAX, INTERVAL_MS_MIN, THRESHOLD_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN, TargetError,
     check_plain_url, check_target, default_type, interval_ms,
 };
-pub use probe::{Probe, ProbeMethod, check_server_name};
+pub use probe::{Probe, ProbeMethod, check_server_name, take_credentials};

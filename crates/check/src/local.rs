@@ -77,10 +77,15 @@ fn tenant() -> TenantId {
 
 impl LocalProber {
     /// For requests to the server of an `http` or `https` URL.
-    pub async fn connector(&self, url: &str, timeout: Duration) -> Result<Connector, FetchError> {
+    pub async fn connector(
+        &self,
+        url: &str,
+        headers: ProbeHeaders,
+        timeout: Duration,
+    ) -> Result<Connector, FetchError> {
         Ok(self
             .0
-            .connector(&tenant(), Priority::Highest, &plain_target(url)?, attempt::ms(timeout))
+            .connector(&tenant(), Priority::Highest, &plain_target(url)?, headers, attempt::ms(timeout))
             .await
             .map_err(RequestError)?)
     }

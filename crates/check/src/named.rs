@@ -1,6 +1,5 @@
 //! Parses the named checks of the native API, in requests and in files. No fault repeats a value, which may be secret.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use rollcall_api::{CheckType, Fault};
@@ -142,11 +141,8 @@ impl Members<'_> {
     }
 
     fn headers(&mut self) -> ProbeHeaders {
-        let given: BTreeMap<String, String> =
-            self.take("headers", "must be an object with a string for each name").unwrap_or_default();
-        let mut headers = ProbeHeaders::default();
-        self.valid("headers", given.iter().try_for_each(|(name, value)| headers.add(name, value)));
-        headers
+        let given = self.rest.shift_remove("headers").unwrap_or_default();
+        self.valid("headers", ProbeHeaders::from_json(given)).unwrap_or_default()
     }
 
     fn probe(&mut self, headers: &mut ProbeHeaders) -> Option<Probe> {

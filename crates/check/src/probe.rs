@@ -214,7 +214,8 @@ fn target(url: &Url) -> Result<Target, TargetError> {
     Ok(target)
 }
 
-pub(crate) fn take_credentials(url: &mut Url, headers: &mut ProbeHeaders) -> Result<(), TargetError> {
+/// Moves a user name and password from the URL into `headers`, unless these have their own `Authorization`.
+pub fn take_credentials(url: &mut Url, headers: &mut ProbeHeaders) -> Result<(), TargetError> {
     if url.username().is_empty() && url.password().is_none() {
         return Ok(());
     }

@@ -2,20 +2,35 @@
 
 use reqwest::Method;
 use rollcall_api::RegisterResponse;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::{Repeat, Request};
 
+#[derive(Deserialize)]
+struct Warned {
+    warning: String,
+}
+
 impl Client {
     /// Registers `{"mcp": URL}` or `{"a2a": URL}`, perhaps with members such as `name` and `tags`. The nodes read the
     /// tools or the card, and keep the instance current. It needs no heartbeats.
+    ///
+    /// For an agent that needs a token, add `"headers": {"Authorization": "Bearer …"}`. The nodes never show them. A slow
+    /// agent gets most of this client's timeout.
     ///
     /// # Errors
     /// 400 if the nodes may not connect to the URL, or get no usable answer.
     pub async fn register_by_address(&self, source: &impl Serialize) -> Result<RegisterResponse, Error> {
         // A repetition would do no harm. But each node would get only a share of the time, and agents can be slow.
-        self.send(&Request::new(Method::POST, &["api", "sources"], Repeat::IfNotApplied).json(source)?).await
+        let request = Request::new(Method::POST, &["api", "sources"], Repeat::IfNotApplied).json(source)?;
+        let reply = self.fetch(&request).await?;
+        if let Ok(answer) = &reply.result
+            && let Ok(Warned { warning }) = serde_json::from_slice(&answer.body)
+        {
+            tracing::warn!("{}", warning.escape_debug());
+        }
+        self.parse(reply)
     }
 }

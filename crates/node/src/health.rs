@@ -23,7 +23,11 @@ const RELATIVE_CHECKS_LEVEL: FeatureLevel = FeatureLevel(8);
 impl Node {
     /// Fails until an upgrade from 0.3 is finished.
     pub fn require_relative_checks(&self, by: &Caller) -> Result<(), Error> {
-        let (needed, cluster) = (RELATIVE_CHECKS_LEVEL, self.running(by).replica.feature_level());
+        self.require_level(by, RELATIVE_CHECKS_LEVEL)
+    }
+
+    pub(crate) fn require_level(&self, by: &Caller, needed: FeatureLevel) -> Result<(), Error> {
+        let cluster = self.running(by).replica.feature_level();
         if cluster < needed { Err(Error::WriteFailed(SubmitError::FeatureLevel { needed, cluster })) } else { Ok(()) }
     }
 

@@ -353,7 +353,7 @@ impl Server {
                 peer_service.set_member(replica.clone());
                 let show = self.show_token.filter(|_| self.config.generates_first_token(replica.node_id()));
                 node.start(replica.clone(), self.given_token.or_else(|| show.map(FirstToken::generated)));
-                node.follow_sources(Box::new(source::Reader(self.config.common().registrations)));
+                node.follow_sources(Box::new(source::Reader::new(self.config.common().registrations)));
                 for task in background_tasks {
                     running_tasks.spawn(task(node.clone(), stop_peers.clone()));
                 }

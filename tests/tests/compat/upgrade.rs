@@ -269,6 +269,8 @@ async fn assert_can_go_back(apis: &[Api], release: Release) {
         .await;
         let checked = json!({"name": "checked", "url": "urn:a", "checks": []});
         assert_eq!(api.post("/api/services/register", &checked).await.refused(409), "feature_level_too_low");
+        let with_password = json!({"card_url": "http://ann:secret@127.0.0.1:9"});
+        assert_eq!(api.post("/a2a/agents", &with_password).await.refused(409), "feature_level_too_low");
         // `level_7` has the other case. Here a new token would change the recorded answers.
         if release.level < V0_3.level {
             let for_backups = json!({"role": "operator", "tenant": "*", "verbs": ["backup"]});

@@ -23,6 +23,10 @@ pub(crate) struct Register {
     /// Register the A2A agent at this URL with its card. The nodes keep the entry current, without heartbeats
     #[arg(long, value_name = "URL", group = "address")]
     pub(crate) a2a: Option<String>,
+    /// Header that the nodes send to that URL, and never show; can be repeated. `@FILE` reads one from each line of a file,
+    /// and `@-` of standard input, so that `ps` shows no token
+    #[arg(long = "header", value_name = "NAME: VALUE")]
+    pub(crate) headers: Vec<String>,
     #[command(flatten)]
     pub(crate) fields: RegistrationFields,
     #[command(flatten)]

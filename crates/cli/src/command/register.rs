@@ -27,6 +27,7 @@ pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> 
             tracing::warn!("the registration is not signed, because the nodes write it");
         }
         document[member] = url.into();
+        add_headers(&mut document, &args.headers)?;
         let answer = attempt("register", client.register_by_address(&document).await)?;
         output::show(global.output, &answer, |answer| {
             let (id, count) = (output::printable(&answer.registration_id), answer.service.capabilities.len());
@@ -34,6 +35,9 @@ pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> 
             format!("registered {id} at revision {}, with {count} {noun}{plural}\n", answer.revision)
         })?;
         return Ok(0);
+    }
+    if !args.headers.is_empty() {
+        return Err(Failure::Usage { what: "--header needs --mcp or --a2a".to_owned() });
     }
     if !args.keep_alive {
         let condition = match args.if_revision {
@@ -213,6 +217,33 @@ fn document(file: Option<&Path>, fields: RegistrationFields) -> Result<Value, Fa
     Ok(Value::Object(document))
 }
 
+/// The flags replace the file's headers. No error repeats one, because it may be a token.
+fn add_headers(document: &mut Value, flags: &[String]) -> Result<(), Failure> {
+    let usage = |rule: &str| Failure::Usage { what: format!("--header {rule}") };
+    let mut headers = Map::new();
+    for flag in flags {
+        let text = match flag.strip_prefix('@') {
+            Some(path) => read(Path::new(path)).map_err(|error| usage(&format!("cannot read {path}: {error}")))?,
+            None if flag.trim().contains('\n') => return Err(usage("has a line break")),
+            None => flag.clone(),
+        };
+        if text.trim().is_empty() {
+            return Err(usage("is empty, or names an empty file"));
+        }
+        for line in text.lines().filter(|line| !line.trim().is_empty()) {
+            let (name, value) =
+                line.split_once(':').ok_or_else(|| usage("must be `Name: value`, or @FILE with such lines"))?;
+            if headers.insert(name.trim().to_ascii_lowercase(), value.trim().into()).is_some() {
+                return Err(usage("has one name twice: join its values with a comma"));
+            }
+        }
+    }
+    if !headers.is_empty() {
+        document["headers"] = headers.into();
+    }
+    Ok(())
+}
+
 pub(super) fn read_document(path: &Path) -> Result<Map<String, Value>, Failure> {
     let text = read(path).map_err(|source| Failure::ReadRegistration { path: path.to_owned(), source })?;
     match rollcall_api::json::from_str(&text) {
@@ -265,6 +296,18 @@ mod tests {
             "ttl_ms": 5_000, "status": "degraded", "tags": ["x"], "metadata": {"a": 1, "env": "prod"},
         });
         assert_eq!(document(Some(&file), fields).expect("a document"), expected);
+    }
+
+    #[test]
+    fn headers_come_from_flags_and_files_and_are_not_repeated_in_errors() {
+        let (file, mut document) = (tempfile::NamedTempFile::new().expect("a file"), json!({}));
+        std::fs::write(&file, "A: Bearer x\r\n\r\nB:1:2\n").expect("a file");
+        add_headers(&mut document, &[format!("@{}", file.path().display()), "C: 3".into()]).expect("headers");
+        assert_eq!(document["headers"], json!({"a": "Bearer x", "b": "1:2", "c": "3"}));
+        for flag in ["Bearer s3cret", "a: s3cret", "B: s3cret\nC: 1", ""] {
+            let report = add_headers(&mut document, &["A: 1".into(), flag.into()]).expect_err(flag).report();
+            assert!(!report.contains("s3cret"), "{report}");
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use rollcall_check::attempt::ms;
 use rollcall_check::finding::{Failure, Fault, Obstacle};
 use rollcall_check::plan::plain_target;
-use rollcall_check::{Connector, FetchError, RequestError};
+use rollcall_check::{Connector, FetchError, ProbeHeaders, RequestError};
 use rollcall_limiter::{Busy, Limiter, Permit, Priority};
 use rollcall_registry::TenantId;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -48,6 +48,9 @@ const HARMLESS_WAIT: Duration = Duration::from_secs(1);
 
 /// How often to look at a timeout that stands still just before its end.
 const TIMEOUT_PRECISION: Duration = Duration::from_millis(20);
+
+/// Of a caller's time, a read leaves at most so much for the write.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 
 static PARSING: WorkKind = WorkKind::new();
 
@@ -86,6 +89,11 @@ pub struct Reading {
 }
 
 impl Reading {
+    /// For a later request, whose answer is not read. It keeps no room.
+    pub fn connector(&self) -> Arc<Connector> {
+        self.connector.clone()
+    }
+
     /// Sends a request on a new connection. The caller must keep at most 2 MiB of all answers.
     pub async fn send(
         &self,
@@ -238,6 +246,7 @@ impl Node {
         &self,
         by: &Caller,
         url: &str,
+        headers: &ProbeHeaders,
         timeout: Duration,
         read: impl FnOnce(Reading) -> F,
     ) -> Result<Result<T, E>, FetchError> {
@@ -247,14 +256,17 @@ impl Node {
             return Err(FetchError::Off);
         }
         let now = Instant::now();
-        let whole = (by.deadline.saturating_duration_since(now) * 3 / 4).min(2 * timeout);
+        let left = by.deadline.saturating_duration_since(now);
+        let whole = left.saturating_sub(WRITE_TIME_MAX.min(left / 4)).min(timeout.saturating_mul(2));
         let timeout = timeout.min(whole * 7 / 8);
         let fetch = async {
             let place = checker.fetches.requests.acquire(tenant, 1, now + whole / 2).await;
             let _place = place.map_err(|Busy| Obstacle::Exhausted)?;
-            let connector =
-                timeout_at(now + whole, checker.dialer.connector(tenant, Priority::Highest, &target, ms(timeout)))
-                    .await;
+            let connector = timeout_at(
+                now + whole,
+                checker.dialer.connector(tenant, Priority::Highest, &target, headers.clone(), ms(timeout)),
+            )
+            .await;
             let connector = connector.map_err(|_| Obstacle::Exhausted)??;
             let reading = checker.fetches.begin(self.readers(), tenant, connector, now + whole);
             reading.costs.limit(timeout, read(reading.clone())).await
@@ -265,7 +277,11 @@ impl Node {
                 let (host, reason) = (&target.host, obstacle.reason());
                 tracing::info!(%tenant, %host, reason, untold, "did not fetch a client's document");
             }
-            if obstacle == Obstacle::Exhausted { RequestError::BUSY.into() } else { FetchError::NotConnected }
+            match obstacle {
+                Obstacle::Exhausted => RequestError::BUSY.into(),
+                _ if headers.is_empty() => FetchError::NotConnected,
+                _ => FetchError::NotConnectedWithHeaders,
+            }
         })
     }
 }

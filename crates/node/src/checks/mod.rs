@@ -149,7 +149,8 @@ impl Checker {
         let (registry, checks) =
             (keep_running(|| self.0.clone().follow_registry()), keep_running(|| self.0.clone().drive()));
         let removals = keep_running(|| self.0.clone().suspend_removals());
-        stop.run_until_cancelled(async { tokio::join!(members, registry, checks, removals) }).await;
+        let sources = keep_running(|| self.0.clone().tidy_sources());
+        stop.run_until_cancelled(async { tokio::join!(members, registry, checks, removals, sources) }).await;
     }
 }
 

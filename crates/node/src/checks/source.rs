@@ -6,6 +6,7 @@
 //! - A node writes only a registration that differs, and only over the revision that it began with. So it neither
 //!   undoes a client's change nor brings back a deregistered instance.
 //! - It writes with the rights of the client that registered the instance.
+//! - That client's headers are the secret of the check. They go only to the server of the source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,15 +21,16 @@ use rollcall_check::plan::{self, INTERVAL_MS_MIN, Plan, TIMEOUT_MS_MAX, Target};
 use rollcall_limiter::Priority;
 use rollcall_registry::checks::SOURCE_CHECK;
 use rollcall_registry::{
-    AccessRole, AccessTokenId, Actor, CheckDefinition, CheckScope, CheckSource, CheckState, Command, Condition,
-    Instance, InstanceId, Key, NewCheck, PackedRegistration, Refusal, Registered, RegisteredChecks, RegisteredStatus,
-    Scopes, SignatureMode, Signing, State, Status, Subject, TenantId, Verdict, WriteScope,
+    AccessRole, AccessTokenId, Actor, CheckDefinition, CheckScope, CheckSecret, CheckSource, CheckState, Command,
+    Condition, FeatureLevel, Instance, InstanceId, Key, NewCheck, PackedRegistration, Refusal, Registered,
+    RegisteredChecks, RegisteredStatus, Scopes, SignatureMode, Signing, State, Status, Subject, TenantId, Verdict,
+    WriteScope,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::fetch::Reading;
-use super::{Probe, ProbeHeaders, SUBMIT_TIMEOUT, Shared};
+use super::{Probe, ProbeHeaders, REFRESH_INTERVAL, SUBMIT_TIMEOUT, Shared};
 use crate::audit::{self, AuditRecord};
 use crate::caller::Caller;
 use crate::error::Error;
@@ -37,6 +39,9 @@ use crate::readers::Pool;
 use crate::scopes::{AliasReader, NameRule};
 
 const INTERVAL_MS_MAX: u32 = 10_000;
+
+/// Programs of lower levels send no headers, and drop them when they write a change.
+const HEADERS_LEVEL: FeatureLevel = FeatureLevel(8);
 
 /// With all its waits for this node. A read keeps its place in the line for room for half of this.
 const READ_TIME_MAX: Duration = Duration::from_secs(60);
@@ -61,6 +66,11 @@ impl Source {
     pub fn of(instance: &Instance) -> Option<Self> {
         Spec::of(instance).map(|spec| spec.source)
     }
+
+    /// The time between two checks of an instance with this TTL.
+    pub fn interval_ms(ttl_ms: u32) -> u32 {
+        (ttl_ms / 3).clamp(INTERVAL_MS_MIN, INTERVAL_MS_MAX)
+    }
 }
 
 pub trait SourceReader: Send + Sync {
@@ -71,6 +81,9 @@ pub trait SourceReader: Send + Sync {
         source: &'a Source,
         instance: &'a Instance,
     ) -> BoxFuture<'a, Result<PackedRegistration, RequestError>>;
+
+    /// Releases what was kept for sources that are no longer read. Runs as long as the node.
+    fn tidy(&self) -> BoxFuture<'_, ()>;
 }
 
 /// What a node needs to follow sources.
@@ -91,6 +104,9 @@ pub(super) struct Spec {
     token: Option<AccessTokenId>,
     role: AccessRole,
     scopes: Scopes,
+    /// Stored apart, as the secret of the check.
+    #[serde(skip)]
+    headers: ProbeHeaders,
 }
 
 impl Spec {
@@ -109,7 +125,8 @@ impl Spec {
             // The lease does not expire while a proxy accepts the connections.
             remove_after_ms: Some(registration.ttl_ms().saturating_add(registration.reap_after_ms())),
         };
-        let check = NewCheck { definition, secret: None, first: CheckState::Passing, output: "".into() };
+        let secret = self.headers.to_text().map(CheckSecret::new);
+        let check = NewCheck { definition, secret, first: CheckState::Passing, output: "".into() };
         RegisteredChecks { checks: vec![check], ..RegisteredChecks::default() }
     }
 
@@ -133,6 +150,11 @@ impl Node {
         assert!(checker.follower.set(follower).is_ok(), "a node has one reader of sources");
     }
 
+    /// Fails until an upgrade from 0.3 is finished.
+    pub fn require_source_headers(&self, by: &Caller) -> Result<(), Error> {
+        self.require_level(by, HEADERS_LEVEL)
+    }
+
     /// Registers an instance that follows its source. It does not follow if the cluster has no named checks yet, or if
     /// the tenant allows no checks.
     pub async fn register_with_source(
@@ -140,6 +162,7 @@ impl Node {
         by: &Caller,
         registration: PackedRegistration,
         source: Source,
+        headers: ProbeHeaders,
     ) -> Result<Registered, Error> {
         let may_check = self.read(by, |view| view.checks()).is_none_or(|checks| checks.scope != CheckScope::Nobody);
         let probe = Probe::new(&source.url, &mut ProbeHeaders::default()).ok();
@@ -148,14 +171,14 @@ impl Node {
         };
         let probe = Probe {
             follows_redirects: false,
-            interval_ms: (registration.ttl_ms() / 3).clamp(INTERVAL_MS_MIN, INTERVAL_MS_MAX),
+            interval_ms: Source::interval_ms(registration.ttl_ms()),
             timeout_ms: TIMEOUT_MS_MAX,
             failures_needed: FAILURES_NEEDED,
             ..probe
         };
         let token = by.principal().and_then(|principal| principal.token());
         let role = by.principal().map_or(AccessRole::Admin, |principal| principal.role);
-        let checks = Spec { probe, source, token, role, scopes: by.grant().scopes }.checks(&registration);
+        let checks = Spec { probe, source, token, role, scopes: by.grant().scopes, headers }.checks(&registration);
         self.register_with_checks(by, registration.into(), checks).await
     }
 
@@ -168,11 +191,23 @@ impl Node {
 }
 
 impl Shared {
-    /// None if this is another check.
+    pub(super) async fn tidy_sources(self: Arc<Self>) {
+        loop {
+            match self.follower.get() {
+                Some(follower) => return follower.reader.tidy().await,
+                None => tokio::time::sleep(REFRESH_INTERVAL).await,
+            }
+        }
+    }
+
+    /// None if this is another check. Reads all at one moment, because a new secret must not go to an old URL.
     pub(super) fn source_of(&self, check: &CheckId) -> Option<(Arc<Instance>, Spec)> {
         let ((tenant, Subject::Instance(id)), Some(SOURCE_CHECK)) = (&*check.key, check.name()) else { return None };
-        let instance = self.replica.registry().read(|state| state.get(tenant, id))?.instance;
-        Spec::of(&instance).map(|spec| (instance, spec))
+        let (instance, headers) = self.replica.registry().read(|state| {
+            let secret = state.check_secret(tenant, &check.key.1, SOURCE_CHECK);
+            Some((state.get(tenant, id)?.instance, ProbeHeaders::from_text(secret.map_or("", CheckSecret::expose))))
+        })?;
+        Spec::of(&instance).map(|spec| (instance, Spec { headers, ..spec }))
     }
 
     /// Reads a source, registers what has changed, and judges the instance by the answer.
@@ -186,7 +221,8 @@ impl Shared {
         // The plan of the job may be that of an earlier registration.
         let plan = spec.probe.plan(ProbeHeaders::default()).map_err(|_| Obstacle::Unresolved)?;
         let (tenant, deadline) = (&instance.tenant, Instant::now() + READ_TIME_MAX);
-        let connector = self.dialer.connector(tenant, priority, &plan.target, plan.timeout_ms).await;
+        let connector =
+            self.dialer.connector(tenant, priority, &plan.target, spec.headers.clone(), plan.timeout_ms).await;
         // It keeps the room for the new registration until that is written.
         let reading = connector.map(|connector| self.fetches.begin(&follower.threads, tenant, connector, deadline));
         let read = async {
@@ -208,9 +244,9 @@ impl Shared {
             Err(Failure::Obstacle(Obstacle::Exhausted)) => return Err(Obstacle::Exhausted),
             Err(Failure::Obstacle(obstacle)) => failed(Verdict::Error, Fault::Blocked(obstacle.verdict())),
             // The server runs, and may well serve its clients.
-            Err(Failure::Fault(fault @ (Fault::Unusable | Fault::TooLarge | Fault::HttpCode(300..404 | 429)))) => {
-                failed(Verdict::Degraded, fault)
-            }
+            Err(Failure::Fault(
+                fault @ (Fault::Unusable | Fault::TooLarge | Fault::Redirects | Fault::HttpCode(300..404 | 429)),
+            )) => failed(Verdict::Degraded, fault),
             Err(Failure::Fault(fault)) => failed(Verdict::Error, fault),
         };
         let mut finding = Finding::new(&[(PartKind::Endpoint, outcome)], response_ms);
@@ -232,7 +268,10 @@ impl Shared {
             // A registration renews the lease, and a card at another server does not show that its agent runs (P16).
             let target = tcp_target(url).ok_or(Fault::NewUrlUnreachable)?;
             let connect = async {
-                let connector = self.dialer.connector(tenant, Priority::High, &target, plan.timeout_ms).await?;
+                let connector = self
+                    .dialer
+                    .connector(tenant, Priority::High, &target, ProbeHeaders::default(), plan.timeout_ms)
+                    .await?;
                 with_timeout(plan, connector.resolved.connect(b"")).await
             };
             connect.await.map_err(|failure| match failure {

@@ -9,7 +9,8 @@ use serde_json::Value;
 use url::Url;
 
 use super::agent::distinct_capabilities;
-use super::card::{Card, has_unspecified_host};
+use super::card::Card;
+use super::local_card::is_local;
 use super::terms::Terms;
 use super::{RegistrationLimits, distinct, tools};
 use crate::http::{Failure, Fields};
@@ -56,7 +57,7 @@ impl Description {
         own.tags = tags.into_iter().take(limits.tags_max).map(Into::into).collect();
         let named = std::mem::replace(&mut own.capabilities, said.capabilities);
         match (self, Url::parse(&said.url)) {
-            (Self::Server(server), _) => tools::set_tools(own, &server.tools, limits),
+            (Self::Server(server), _) => tools::set_tools(own, &server.tools, true, limits),
             // An agent in a container names `localhost`. Without its card, the node makes one with the instance's URL.
             (Self::Card(_), Ok(named)) if is_local(&named) && named.origin() != url.origin() => {
                 if url.path() == "/" && named.path() != "/" {
@@ -77,8 +78,4 @@ fn parse_server(server: Value) -> Result<McpServer, String> {
         serde_json::from_value(server).map_err(|error| format!("is no description of a server: {error}"))?;
     let transport = Transport::parse(&transport).ok_or("needs the transport `streamable-http` or `sse`")?;
     Ok(McpServer { transport, name, title, version, description, tools })
-}
-
-fn is_local(url: &Url) -> bool {
-    rollcall_net::outbound::is_local_url(url) || has_unspecified_host(url.as_str())
 }

@@ -9,6 +9,7 @@ mod card_types;
 mod check;
 pub(crate) mod described;
 mod json_writer;
+mod local_card;
 mod locality;
 mod render;
 mod server_name;

@@ -9,28 +9,39 @@ use axum::http::{Request, Response};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use reqwest::Url;
-use rollcall_agents::{self as agents, Body, ConnectionError, Http, McpServer, NoCard, ReadError, Transport};
+use rollcall_agents::{
+    self as agents, Body, ConnectionError, FoundCard, Http, McpServer, NoCard, ReadError, Sessions, Transport, Visit,
+};
 use rollcall_api::{CheckType, HealthCheck};
+use rollcall_check::finding::Fault;
+use rollcall_check::take_credentials;
 use rollcall_net::log_limit::LogLimiter;
-use rollcall_node::checks::{self, FetchError, Reading, RequestError, Source, SourceReader};
+use rollcall_node::checks::{
+    self, Connector, FetchError, Probe, ProbeHeaders, Reading, RequestError, Source, SourceReader,
+};
 use rollcall_node::{Caller, Error, Node};
+use rollcall_registry::checks::SOURCE_CHECK;
 use rollcall_registry::{
     Instance, KeySource, Metadata, PackedRegistration, Refusal, Registered, Registration, ServiceName,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::agent::{a2a_card, id_from, key, pack_card};
+use super::agent::{a2a_card, id_from, key, pack_card, text};
 use super::card::{Card, UNSPECIFIED_HOST, has_unspecified_host};
 use super::terms::Terms;
-use super::{RegistrationLimits, distinct, json_text, metadata_in, tools};
+use super::{RegistrationLimits, distinct, json_text, local_card, metadata_in, tools};
 use crate::http::Failure;
 use crate::limits::CARD_BYTES_MAX;
 
 /// Such an agent does not know the registry, so nothing would register it again. Three days outlast a weekend.
 pub(crate) const REAP_AFTER_MS: u32 = 3 * 86_400_000;
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// Only the caller's own timeout limits the first read.
+const TIMEOUT: Duration = Duration::MAX;
+
+/// By default, that is one list of the tools a minute.
+const CHECKS_PER_LIST: u32 = 6;
 
 /// Many publishers wait only 5 s, and the nodes read the tools again soon.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -65,7 +76,7 @@ pub(crate) enum Content {
 }
 
 /// What to read, and what the client has set itself. Its JSON is stored.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Recipe {
     pub(crate) content: Content,
     pub(crate) name: Option<String>,
@@ -73,11 +84,15 @@ pub(crate) struct Recipe {
     pub(crate) tags: Vec<String>,
     #[serde(default, deserialize_with = "rollcall_api::json::literal")]
     pub(crate) metadata: Option<Map<String, Value>>,
+    /// Whether tools keep their annotations, and local cards get the source's address. A node of 0.3 would undo both. Nor
+    /// does an upgrade change an entry, whose registrant may no longer have the rights or the quota for that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_level_8: bool,
 }
 
 impl Recipe {
     pub(crate) fn new(content: Content) -> Self {
-        Self { content, name: None, version: None, tags: Vec::new(), metadata: None }
+        Self { content, name: None, version: None, tags: Vec::new(), metadata: None, has_level_8: false }
     }
 
     fn of(source: &Source) -> Option<(Self, Url)> {
@@ -90,6 +105,10 @@ impl Recipe {
 
     fn address_key(&self, url: &Url) -> String {
         format!("{:?} {}", self.content, agents::agent_address(url))
+    }
+
+    fn card_text(&self, found: FoundCard) -> Vec<u8> {
+        self.has_level_8.then(|| local_card::relocated(&found)).flatten().unwrap_or(found.text)
     }
 
     /// Adds the client's own values to those of the agent.
@@ -116,6 +135,7 @@ pub(crate) struct ByAddress {
     /// The member of the request that has the URL.
     pub(crate) member: &'static str,
     pub(crate) url: Url,
+    pub(crate) headers: ProbeHeaders,
     pub(crate) recipe: Recipe,
     pub(crate) terms: Terms,
 }
@@ -128,21 +148,26 @@ impl ByAddress {
         limits: RegistrationLimits,
     ) -> Result<(PackedRegistration, Registered), Failure> {
         self.check()?;
+        self.admit_headers(node, by)?;
+        self.recipe.has_level_8 = node.require_source_headers(by).is_ok();
         self.terms.reap_after_ms.get_or_insert(REAP_AFTER_MS);
         let (registration, url, tools) = if self.recipe.content == Content::Card {
             let (registration, url) = self.fetch_card(node, by, limits).await?;
             (registration, url, None)
         } else {
-            let (server, reading) = fetch_server(node, by, &self.url, None, TIMEOUT).await.map_err(|error| {
-                if error == FetchError::from(RequestError::BUSY) {
-                    return Failure::overloaded(FETCHES);
-                }
-                let is_elsewhere = [301, 302, 307, 308, 404]
-                    .into_iter()
-                    .any(|code| error == FetchError::from(RequestError::http_code(code)));
-                let hint = if is_elsewhere { "; give its exact URL, which usually ends with /mcp" } else { "" };
-                Failure::coded_fault("tools_not_read", self.member, format!("leads to no MCP server: {error}{hint}"))
-            })?;
+            let (server, reading) =
+                fetch_server(node, by, &self.url, &self.headers, None, TIMEOUT).await.map_err(|error| {
+                    if error == FetchError::from(RequestError::BUSY) {
+                        return Failure::overloaded(FETCHES);
+                    }
+                    let is_elsewhere = error == FetchError::from(RequestError::http_code(404));
+                    let hint = if is_elsewhere { "; give its exact URL, which usually ends with /mcp" } else { "" };
+                    Failure::coded_fault(
+                        "tools_not_read",
+                        self.member,
+                        format!("leads to no MCP server: {error}{hint}"),
+                    )
+                })?;
             (
                 tools::registration(&server, &self.url, &self.terms, limits),
                 self.url.clone(),
@@ -156,11 +181,24 @@ impl ByAddress {
             registration.id = known.unwrap_or_else(|| id_from(registration.name.as_str(), &registration.url));
         }
         if let Some((tools, reading)) = tools {
-            let whole = with_tools(&reading, registration, tools, limits).await;
+            let whole = with_tools(&reading, registration, tools, &self.recipe, limits).await;
             registration = whole.map_err(|_| Failure::overloaded(FETCHES))?;
         }
         let (registration, source) = (pack_card(&registration)?, self.recipe.source(url.as_str(), true));
-        Ok((registration.clone(), node.register_with_source(by, registration, source).await?))
+        Ok((registration.clone(), node.register_with_source(by, registration, source, self.headers).await?))
+    }
+
+    /// Every reader gets the URL, so its password becomes a header.
+    fn admit_headers(&mut self, node: &Node, by: &Caller) -> Result<(), Failure> {
+        let fault = |message: String| Failure::fault(self.member, message);
+        take_credentials(&mut self.url, &mut self.headers).map_err(|error| fault(error.to_string()))?;
+        if self.headers.is_empty() {
+            return Ok(());
+        }
+        node.require_source_headers(by)?;
+        let probe = Probe::new(self.url.as_str(), &mut self.headers).map_err(|error| fault(error.to_string()))?;
+        node.probe_obstacle(&probe, &self.headers)
+            .map_or(Ok(()), |obstacle| Err(fault(format!("cannot be read: {obstacle}"))))
     }
 
     fn check(&self) -> Result<(), Failure> {
@@ -188,17 +226,20 @@ impl ByAddress {
             let found = agents::read_card(&Outbound(reading.clone()), &self.url, CARD_BYTES_MAX).await;
             found.map(|found| (found, reading))
         };
-        let found = node.fetch(by, self.url.as_str(), TIMEOUT, read).await.map_err(|error| match error {
-            FetchError::Faulty(RequestError::BUSY) => Failure::overloaded(FETCHES),
-            error => fault(format!("no card: {error}")),
-        })?;
+        let found =
+            node.fetch(by, self.url.as_str(), &self.headers, TIMEOUT, read).await.map_err(|error| match error {
+                FetchError::Faulty(RequestError::BUSY) => Failure::overloaded(FETCHES),
+                error => fault(format!("no card: {error}")),
+            })?;
         let (found, reading) = found.map_err(|NoCard { cause, tried }| {
             let tried: Vec<_> = tried.iter().map(Url::as_str).collect();
             fault(format!("no card: {cause} (tried {})", tried.join(", ")))
         })?;
         let (terms, invalid) = (self.terms.clone(), fault("no card: the document is no valid A2A card".to_owned()));
+        let (url, recipe) = (found.url.clone(), self.recipe.clone());
         let parsing = reading.parse(found.text.len(), move || {
-            let registration = Card::parse(&found.text, limits).map_err(|_| invalid)?.registration(&terms, limits);
+            let text = recipe.card_text(found);
+            let registration = Card::parse(&text, limits).map_err(|_| invalid)?.registration(&terms, limits);
             // Each skill repeats the card's modes, so this can be far larger than the card.
             pack_card(&registration).map(|_| registration)
         });
@@ -210,10 +251,12 @@ impl ByAddress {
             }
             return Err(fault(match has_unspecified_host(&registration.url) {
                 true => format!("a card whose URL {UNSPECIFIED_HOST}"),
-                false => "an agent that the nodes cannot check, so its lease would expire".to_owned(),
+                false => "an agent that the nodes cannot check: the URL in its card needs a port, and an address \
+                          that their setting check_allow allows"
+                    .to_owned(),
             }));
         }
-        Ok((registration, found.url))
+        Ok((registration, url))
     }
 }
 
@@ -225,13 +268,15 @@ pub(crate) async fn publish(
     limits: RegistrationLimits,
 ) -> Result<Option<String>, Failure> {
     let url = Url::parse(&registration.url).map_err(|error| Failure::fault("remotes[0].url", error.to_string()))?;
-    let source = |was_read| Recipe::new(Content::Tools).source(url.as_str(), was_read);
+    let recipe = Recipe { has_level_8: node.require_source_headers(by).is_ok(), ..Recipe::new(Content::Tools) };
+    let (source, headers) = (|was_read| recipe.source(url.as_str(), was_read), ProbeHeaders::default());
     let whole = async {
-        let (server, reading) = fetch_server(node, by, &url, transport(&registration), PUBLISH_TIMEOUT).await?;
-        Ok::<_, FetchError>(with_tools(&reading, registration.clone(), server.tools, limits).await?)
+        let (server, reading) =
+            fetch_server(node, by, &url, &headers, transport(&registration), PUBLISH_TIMEOUT).await?;
+        Ok::<_, FetchError>(with_tools(&reading, registration.clone(), server.tools, &recipe, limits).await?)
     };
     let cause = match whole.await {
-        Ok(whole) => match node.register_with_source(by, whole.pack(), source(true)).await {
+        Ok(whole) => match node.register_with_source(by, whole.pack(), source(true), headers.clone()).await {
             Ok(_) => return Ok(None),
             Err(Error::Refused(refusal @ Refusal::QuotaExceeded { .. })) => refusal.to_string(),
             Err(error) => return Err(error.into()),
@@ -239,13 +284,14 @@ pub(crate) async fn publish(
         Err(error) => error.to_string(),
     };
     let known = node.read(by, |view| view.get(&registration.id)).map(|view| view.instance);
-    let known = known.filter(|known| Source::of(known) == Some(source(true)));
+    let sources = [source(true), Recipe::new(Content::Tools).source(url.as_str(), true)];
+    let known = known.filter(|known| Source::of(known).is_some_and(|source| sources.contains(&source)));
     if let Some(known) = known.as_ref().map(|known| known.registration()) {
         let counts = Metadata::new(known.metadata.filter(|(name, _)| key::MCP_LEFT_OUT.contains(name)));
         registration.metadata = registration.metadata.merged(&counts);
         registration.capabilities = known.to_registration().capabilities;
     }
-    node.register_with_source(by, registration.pack(), source(known.is_some())).await?;
+    node.register_with_source(by, registration.pack(), source(known.is_some()), headers).await?;
     Ok(Some(cause))
 }
 
@@ -253,24 +299,27 @@ async fn fetch_server(
     node: &Node,
     by: &Caller,
     url: &Url,
+    headers: &ProbeHeaders,
     transport: Option<Transport>,
     timeout: Duration,
 ) -> Result<(McpServer, Reading), FetchError> {
     let read = |reading: Reading| async move {
-        let server = agents::read_server(Arc::new(Outbound(reading.clone())), url, transport).await;
+        let server = agents::read_server(&Outbound(reading.clone()), url, transport).await;
         server.map(|server| (server, reading))
     };
-    Ok(node.fetch(by, url.as_str(), timeout, read).await?.map_err(request_error)?)
+    Ok(node.fetch(by, url.as_str(), headers, timeout, read).await?.map_err(request_error)?)
 }
 
 async fn with_tools(
     reading: &Reading,
     mut registration: Registration,
     tools: Vec<String>,
+    recipe: &Recipe,
     limits: RegistrationLimits,
 ) -> Result<Registration, RequestError> {
+    let annotates = recipe.has_level_8;
     let parsing = reading.parse(tools.iter().map(String::len).sum(), move || {
-        tools::set_tools(&mut registration, &tools, limits);
+        tools::set_tools(&mut registration, &tools, annotates, limits);
         registration
     });
     parsing.await
@@ -281,7 +330,10 @@ fn transport(registration: &Registration) -> Option<Transport> {
 }
 
 /// Reads sources again for the node.
-pub(crate) struct Reader(pub(crate) RegistrationLimits);
+pub(crate) struct Reader {
+    limits: RegistrationLimits,
+    sessions: Sessions,
+}
 
 impl SourceReader for Reader {
     fn read<'a>(
@@ -292,36 +344,95 @@ impl SourceReader for Reader {
     ) -> BoxFuture<'a, Result<PackedRegistration, RequestError>> {
         Box::pin(async move {
             let (recipe, url) = Recipe::of(source).ok_or(RequestError::UNUSABLE)?;
-            let (http, limits) = (Outbound(reading.clone()), self.0);
-            // A read that hangs must hold no copy of a large registration.
-            let known = || instance.registration().to_registration();
-            let pack = |registration: Registration| pack_card(&registration).map_err(|_| RequestError::TOO_LARGE);
-            if recipe.content == Content::Card {
-                let found = agents::read_card(&http, &url, CARD_BYTES_MAX).await;
-                let text = found.map_err(|missing| request_error(missing.cause))?.text;
-                let (before, unchanged) = (a2a_card(instance).unwrap_or_default(), instance.registration.clone());
-                if before.as_bytes() == text {
-                    return Ok(unchanged);
-                }
-                let (before, terms) = (before.to_owned(), Terms::of(&known()));
-                let parsing = reading.parse(before.len() + text.len(), move || {
-                    if agents::card_content(before.as_bytes()) == agents::card_content(&text) {
-                        return Ok(unchanged);
-                    }
-                    let card = Card::parse(&text, limits).map_err(|_| RequestError::UNUSABLE)?;
-                    pack(recipe.complete(card.registration(&terms, limits), limits))
-                });
-                return parsing.await?;
+            match recipe.content {
+                Content::Card => self.read_card(reading, recipe, &url, instance).await,
+                Content::Server | Content::Tools => self.read_server(reading, recipe, &url, instance).await,
             }
-            let transport = transport(&known());
-            let server = agents::read_server(Arc::new(http), &url, transport).await.map_err(request_error)?;
-            let mut registration = known();
-            if recipe.content == Content::Server {
-                let terms = Terms::of(&registration);
-                registration = recipe.complete(tools::registration(&server, &url, &terms, limits), limits);
-            }
-            pack(with_tools(&reading, registration, server.tools, limits).await?)
         })
+    }
+
+    fn tidy(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.sessions.end_unused())
+    }
+}
+
+impl Reader {
+    pub(crate) fn new(limits: RegistrationLimits) -> Self {
+        Self { limits, sessions: Sessions::default() }
+    }
+
+    async fn read_card(
+        &self,
+        reading: Reading,
+        recipe: Recipe,
+        url: &Url,
+        instance: &Instance,
+    ) -> Result<PackedRegistration, RequestError> {
+        let found = agents::read_card(&Outbound(reading.clone()), url, CARD_BYTES_MAX).await;
+        let found = found.map_err(|missing| request_error(missing.cause))?;
+        let (before, unchanged) = (a2a_card(instance).unwrap_or_default(), instance.registration.clone());
+        if before.as_bytes() == found.text {
+            return Ok(unchanged);
+        }
+        let (before, limits) = (before.to_owned(), self.limits);
+        let terms = Terms::of(&instance.registration().to_registration());
+        let parsing = reading.parse(before.len() + found.text.len(), move || {
+            let text = recipe.card_text(found);
+            if agents::card_content(before.as_bytes()) == agents::card_content(&text) {
+                return Ok(unchanged);
+            }
+            let card = Card::parse(&text, limits).map_err(|_| RequestError::UNUSABLE)?;
+            pack_card(&recipe.complete(card.registration(&terms, limits), limits))
+                .map_err(|_| RequestError::TOO_LARGE)
+        });
+        parsing.await?
+    }
+
+    async fn read_server(
+        &self,
+        reading: Reading,
+        recipe: Recipe,
+        url: &Url,
+        instance: &Instance,
+    ) -> Result<PackedRegistration, RequestError> {
+        // The check gets another version with another URL or secret, and the instance another lease with other content.
+        let version = instance.rare.checks().iter().find(|it| it.id() == SOURCE_CHECK).map(|it| it.version);
+        let (key, stored) =
+            (&format!("{:?}", (instance.key(), instance.created_revision, version)), instance.lease.0);
+        let interval = Duration::from_millis(Source::interval_ms(instance.registration.ttl_ms()).into());
+        let visit = Visit {
+            key,
+            http: &Outbound(reading.clone()),
+            lasting_http: Arc::new(Lasting(reading.connector())),
+            url,
+            transport: text(instance, key::MCP_TRANSPORT).and_then(Transport::parse),
+            stored: Some(stored),
+            // Between two checks, so that it does not depend on their delays which of them lists.
+            list_after: interval * (2 * CHECKS_PER_LIST - 1) / 2,
+            end_after: interval * CHECKS_PER_LIST,
+        };
+        let Some(server) = self.sessions.check(&visit).await.map_err(request_error)? else {
+            return Ok(instance.registration.clone());
+        };
+        let (mut registration, limits) = (instance.registration().to_registration(), self.limits);
+        if recipe.content == Content::Server {
+            let terms = Terms::of(&registration);
+            registration = recipe.complete(tools::registration(&server, url, &terms, limits), limits);
+        }
+        let registration = with_tools(&reading, registration, server.tools, &recipe, limits).await?;
+        let registration = pack_card(&registration).map_err(|_| RequestError::TOO_LARGE)?;
+        if registration == instance.registration {
+            self.sessions.confirm(key, stored);
+        }
+        Ok(registration)
+    }
+}
+
+struct Lasting(Arc<Connector>);
+
+impl Http for Lasting {
+    fn send(&self, request: Request<Bytes>) -> BoxFuture<'_, Result<Response<Body>, ConnectionError>> {
+        Box::pin(async move { Ok(self.0.send(request).await?) })
     }
 }
 
@@ -341,6 +452,8 @@ fn request_error(error: ReadError) -> RequestError {
     match error {
         ReadError::Connection(error) => error.downcast_ref().copied().unwrap_or(RequestError::NO_ANSWER),
         ReadError::Status(code) => RequestError::http_code(code),
+        ReadError::Rpc(code) => RequestError(Fault::RpcError(code).into()),
+        ReadError::Redirects => RequestError(Fault::Redirects.into()),
         ReadError::NoAnswer => RequestError::NO_ANSWER,
         ReadError::Unusable => RequestError::UNUSABLE,
         ReadError::TooLarge => RequestError::TOO_LARGE,

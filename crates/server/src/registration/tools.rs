@@ -1,12 +1,13 @@
 //! Translates an MCP server and its tools into a registration.
 
 use reqwest::Url;
+use rmcp::model::ToolAnnotations;
 use rollcall_agents::{McpServer, is_huge_tool};
 use rollcall_api::CapabilityDetail;
 use rollcall_registry::registration::Capability;
 use rollcall_registry::{Kind, Metadata, MetadataValue, Registration, ServiceName};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::agent::key;
 use super::terms::Terms;
@@ -26,6 +27,8 @@ const LENGTHS_BYTES: usize = 8;
 /// Room for the labels that count what was left out.
 const LABELS_BYTES: usize = 256;
 
+const HINTS: [&str; 4] = ["readOnlyHint", "destructiveHint", "idempotentHint", "openWorldHint"];
+
 /// A tool as `tools/list` has it. None without a valid name.
 pub(super) fn capability(mut tool: Value) -> Option<CapabilityDetail> {
     let capability_name = tool["name"].as_str().filter(|name| name_rule(name).is_ok())?.to_owned();
@@ -37,7 +40,21 @@ pub(super) fn capability(mut tool: Value) -> Option<CapabilityDetail> {
     tool.sort_all_objects();
     let [input_schema, output_schema] =
         ["inputSchema", "outputSchema"].map(|member| Some(tool[member].take()).filter(|schema| !schema.is_null()));
-    Some(CapabilityDetail { capability_name, description, input_schema, output_schema, ..Default::default() })
+    let mut annotations = tool["annotations"].as_object_mut().map(std::mem::take).unwrap_or_default();
+    annotations.retain(|name, value| {
+        if name == "title" { value.is_string() } else { HINTS.contains(&name.as_str()) && value.is_boolean() }
+    });
+    // Peer clusters of 0.3 and the released `CapabilityDetail` refuse unknown members. This one takes any object.
+    let performance_metrics =
+        (!annotations.is_empty()).then(|| Map::from_iter([("annotations".to_owned(), annotations.into())]));
+    Some(CapabilityDetail {
+        capability_name,
+        description,
+        input_schema,
+        output_schema,
+        performance_metrics,
+        ..Default::default()
+    })
 }
 
 /// The registration of a server, without its tools.
@@ -78,12 +95,7 @@ struct Summary {
     name: String,
     title: Option<String>,
     description: Option<String>,
-    annotations: Option<Annotations>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Annotations {
-    title: Option<String>,
+    annotations: Option<ToolAnnotations>,
 }
 
 /// Also returns whether the capability has the tool's schemas.
@@ -98,12 +110,18 @@ fn parse_tool(tool: &str) -> Option<(CapabilityDetail, bool)> {
 }
 
 /// Replaces the capabilities by as many tools as fit, and then adds as many schemas as fit. Labels count the rest.
-pub(super) fn set_tools(registration: &mut Registration, tools: &[String], limits: RegistrationLimits) {
+pub(super) fn set_tools(
+    registration: &mut Registration,
+    tools: &[String],
+    annotates: bool,
+    limits: RegistrationLimits,
+) {
     let own = registration.metadata.pairs().filter(|(name, _)| !key::MCP_LEFT_OUT.contains(name));
     (registration.metadata, registration.capabilities) = (Metadata::new(own), Box::default());
     let details = tools.iter().filter_map(|tool| parse_tool(tool));
     let mut forms: Vec<_> = details
         .map(|(mut detail, is_whole)| {
+            detail.performance_metrics.take_if(|_| !annotates);
             let whole = is_whole.then(|| json_text(&detail));
             (detail.input_schema, detail.output_schema) = (None, None);
             let short = json_text(&detail);

@@ -77,6 +77,7 @@ mod signatures;
 mod skip;
 mod socket;
 mod soorma;
+mod source_servers;
 mod sources;
 mod stalled_watcher;
 mod task_discovery;

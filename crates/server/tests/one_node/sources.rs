@@ -101,7 +101,7 @@ fn tool(name: &str, schema_bytes: usize) -> Value {
         "inputSchema": {"type": "object", "description": "x".repeat(schema_bytes)}})
 }
 
-async fn until_has(node: &Node, id: &str, pointer: &str, value: &str) {
+pub(crate) async fn until_has(node: &Node, id: &str, pointer: &str, value: &str) {
     let path = format!("/api/services/{id}");
     let holds = async || node.get(&path).await.body.pointer(pointer).is_some_and(|found| found == value);
     until(&format!("{pointer} is {value}"), holds).await;
@@ -116,7 +116,7 @@ async fn large_server_is_followed_without_needless_revisions() {
     let service = &registered.body["service"];
     assert_eq!((registered.status, &service["name"]), (201, &json!("Back-Office")), "{registered:?}");
     let last = json!({"capability_name": "t119", "description": "Title — Does it",
-        "input_schema": tool("", 1_000)["inputSchema"]});
+        "input_schema": tool("", 1_000)["inputSchema"], "performance_metrics": {"annotations": {"readOnlyHint": true}}});
     assert_eq!(service["capabilities"][119], last);
     assert_eq!(node.get("/v0.1/servers").await.body["servers"][0]["server"]["title"], "Back Office");
 
@@ -130,7 +130,7 @@ async fn large_server_is_followed_without_needless_revisions() {
         assert_eq!(changed[member], service[member], "{member}");
     }
     let methods = site.content.lock().methods.clone();
-    let allowed = ["initialize", "notifications/initialized", "tools/list"];
+    let allowed = ["server/discover", "ping", "initialize", "notifications/initialized", "tools/list"];
     assert!(methods.iter().all(|method| allowed.contains(&method.as_str())), "{methods:?}");
 }
 

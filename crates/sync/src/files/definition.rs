@@ -19,7 +19,7 @@ pub(super) enum Url {
 
 pub(super) struct Service {
     pub(super) id: String,
-    pub(super) template: Rc<Template>,
+    pub(super) template: Template,
     pub(super) url: Url,
     /// While all checks pass.
     pub(super) status: Status,
@@ -33,7 +33,8 @@ impl Service {
         let own = &mut registration.metadata.get_or_insert_default()[FILE];
         let names = own.as_str().into_iter().chain(files.iter().copied().filter(|name| *own != *name));
         *own = Vec::from_iter(names).join("/").into();
-        Rc::new(Template::new(self.template.place.clone(), registration, self.template.agent))
+        let template = Template::new(self.template.place.clone(), registration, self.template.agent);
+        Rc::new(Template { headers: self.template.headers.clone(), ..template })
     }
 }
 
@@ -111,8 +112,8 @@ impl Definitions {
         object: Object<'_>,
         mut registration: RegisterRequest,
         agent: Option<Agent>,
-    ) -> Rc<Template> {
+    ) -> Template {
         registration.metadata.get_or_insert_default().insert(FILE.to_owned(), self.name.as_str().into());
-        Rc::new(Template::new(self.place(object), registration, agent))
+        Template::new(self.place(object), registration, agent)
     }
 }

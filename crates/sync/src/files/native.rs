@@ -1,22 +1,30 @@
 //! A registration of Rollcall's own API in a file.
 
 use reqwest::Url as ParsedUrl;
-use rollcall_check::{LocalProbe, NamedCheck};
+use rollcall_check::{LocalProbe, NamedCheck, ProbeHeaders, take_credentials};
 use rollcall_client::api::{self, HealthCheck, RegisterRequest, Status};
 use serde_json::{Map, Value, json};
 
 use super::check::{Check, Kind};
 use super::definition::{Definitions, Service, Url};
 use super::tree::{Fault, Object, Tree};
-use crate::platform::snapshot::Agent;
+use crate::platform::snapshot::{Agent, Template};
 
 const ALIASES: [(&str, &str); 2] =
     [("healthy_threshold", "passes_needed"), ("unhealthy_threshold", "failures_needed")];
 
 pub(super) fn parse(object: Object<'_>, file: &Definitions) -> Result<Service, Fault> {
-    let (mut members, mut agent) = (Map::new(), None);
+    let (mut members, mut agent, mut headers) = (Map::new(), None, None);
     let (named, others): (Vec<_>, Vec<_>) = object.members.iter().partition(|(key, _)| key == "checks");
     for (given, tree) in others {
+        if given == "headers" {
+            let parsed =
+                ProbeHeaders::from_json(tree.to_json()).map_err(|error| tree.fault(format!("`headers` {error}")))?;
+            if headers.replace(parsed).is_some() {
+                return Err(tree.fault("`headers` appears twice"));
+            }
+            continue;
+        }
         let (mut value, protocol) = (tree.to_json(), Agent::parse(given).ok());
         let key = if protocol.is_some() { "url" } else { given };
         if let ("health_check", Value::Object(check)) = (key, &mut value) {
@@ -38,7 +46,7 @@ pub(super) fn parse(object: Object<'_>, file: &Definitions) -> Result<Service, F
     if registration.signature.is_some() || registration.public_key.is_some() {
         return Err(object.fault("signature", "cannot cover the id and the marks of a copy"));
     }
-    let url =
+    let mut url =
         ParsedUrl::parse(&registration.url).map_err(|error| object.fault("url", format!("is no URL: {error}")))?;
     let mut probes = Vec::new();
     for (_, tree) in named {
@@ -53,6 +61,14 @@ pub(super) fn parse(object: Object<'_>, file: &Definitions) -> Result<Service, F
         registration.metadata.as_ref().and_then(|metadata| metadata.get("health_check_endpoint")?.as_str());
     let probe = check.map(|check| LocalProbe::for_health_check(check, &registration.url, endpoint)).transpose();
     probes.extend(probe.map_err(|error| object.fault("health_check", format!("is impossible: the URL {error}")))?);
+    let mut headers = headers.unwrap_or_default();
+    if agent.is_none() && !headers.is_empty() {
+        return Err(object.fault("headers", "needs `mcp` or `a2a`; a check has its own"));
+    }
+    if agent.is_some() && url.authority().contains('@') {
+        take_credentials(&mut url, &mut headers).map_err(|error| object.fault("url", error))?;
+        registration.url = url.to_string();
+    }
     let check = |probe: LocalProbe| Check {
         place: file.place(object),
         kind: Kind::Routine(probe.into()),
@@ -63,7 +79,7 @@ pub(super) fn parse(object: Object<'_>, file: &Definitions) -> Result<Service, F
         url: Url::Given(registration.url.clone()),
         status: registration.status.unwrap_or(Status::Active),
         checks: probes.into_iter().map(check).collect(),
-        template: file.template(object, registration, agent),
+        template: Template { headers, ..file.template(object, registration, agent) },
     })
 }
 

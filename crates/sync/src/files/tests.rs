@@ -157,3 +157,17 @@ fn native_checks_have_their_documented_targets() {
         assert_eq!((routine.interval.as_secs(), rigor.failure()), (10, rollcall_registry::Verdict::Error));
     }
 }
+
+#[test]
+fn headers_of_an_agent_stay_out_of_its_registration() {
+    let template = |text: &str| parse("a.json", text).services[0].template_with(&BTreeSet::new());
+    let open = template(r#"{"name": "a", "mcp": "http://a/mcp"}"#);
+    let protected = template(r#"{"name": "a", "mcp": "http://u:p@a/mcp", "headers": {"Key": "s3cret"}}"#);
+    assert_eq!(protected.headers.to_text(), Some("key:s3cret\nauthorization:Basic dTpw\n"));
+    assert_eq!((&protected.registration, protected.digest), (&open.registration, open.digest));
+    for (member, headers) in [("url", json!({"Key": "s3cret"})), ("mcp", json!("Key: s3cret"))] {
+        let text = json!({"name": "a", member: "http://a", "headers": headers}).to_string();
+        let message = Definitions::parse("a.json", &text).err().expect("a fault").message;
+        assert!(message.starts_with("`headers`") && !message.contains("s3cret"), "{message}");
+    }
+}

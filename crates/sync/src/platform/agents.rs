@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use reqwest::Url;
-use rollcall_agents::{Body, ConnectionError, Http, McpServer, Transport, card_content, read_card, read_server};
-use rollcall_check::{Connector, LocalProber};
+use rollcall_agents::{Body, ConnectionError, Http, McpServer, Sessions, Transport, Visit, card_content, read_card};
+use rollcall_check::{Connector, LocalProber, ProbeHeaders};
 use rollcall_client::api::{self, Status};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -40,11 +40,15 @@ pub(super) struct Description {
     pub(super) digest: u64,
 }
 
+/// None if the last description still counts.
+type Outcome = Result<Option<Description>, String>;
+
 #[derive(Clone, PartialEq, Eq)]
 struct Question {
     url: String,
     agent: Agent,
     transport: Option<Transport>,
+    headers: ProbeHeaders,
 }
 
 struct Followed {
@@ -52,6 +56,8 @@ struct Followed {
     /// None while the agent is not ready.
     read_at: Option<Instant>,
     failures: u32,
+    /// The digest of the description, unless the agent may have started again since.
+    current: Option<u64>,
     description: Option<Rc<Description>>,
 }
 
@@ -61,12 +67,24 @@ pub(super) struct Agents<'h> {
     followed: HashMap<String, Followed>,
     /// By digest, because replicas say the same.
     shared: HashMap<u64, Weak<Description>>,
-    reads: JoinSet<(String, Question, Result<Description, String>)>,
+    reads: JoinSet<(String, Question, Outcome)>,
+    sessions: Arc<Sessions>,
+    _ending_sessions: JoinSet<()>,
 }
 
 impl<'h> Agents<'h> {
     pub(super) fn new(host: &'h dyn Host) -> Self {
-        Self { host, followed: HashMap::new(), shared: HashMap::new(), reads: JoinSet::new() }
+        let sessions = Arc::<Sessions>::default();
+        let kept = sessions.clone();
+        let ending = JoinSet::from_iter([async move { kept.end_unused().await }]);
+        Self {
+            host,
+            followed: HashMap::new(),
+            shared: HashMap::new(),
+            reads: JoinSet::new(),
+            sessions,
+            _ending_sessions: ending,
+        }
     }
 
     pub(super) fn description(&self, id: &str) -> Option<Rc<Description>> {
@@ -77,11 +95,14 @@ impl<'h> Agents<'h> {
         let mut before = std::mem::take(&mut self.followed);
         for (id, original) in &snapshot.originals {
             let Some(agent) = original.template.agent else { continue };
-            let question = Question { url: original.url.clone(), agent, transport: original.template.transport };
+            let (transport, headers) = (original.template.transport, original.template.headers.clone());
+            let question = Question { url: original.url.clone(), agent, transport, headers };
             let known = before.remove(id).filter(|known| known.question == question);
-            let mut followed = known.unwrap_or(Followed { question, read_at: None, failures: 0, description: None });
+            let mut followed =
+                known.unwrap_or(Followed { question, read_at: None, failures: 0, current: None, description: None });
             let is_ready = matches!(original.status, Status::Active | Status::Degraded);
             followed.read_at = is_ready.then(|| followed.read_at.unwrap_or_else(Instant::now));
+            followed.current = followed.current.filter(|_| is_ready);
             self.followed.insert(id.clone(), followed);
         }
         self.shared.retain(|_, description| description.strong_count() > 0);
@@ -115,8 +136,9 @@ impl<'h> Agents<'h> {
             }
             followed.read_at = Some(now + READ_INTERVAL);
             let (id, question) = (id.clone(), followed.question.clone());
+            let (sessions, current) = (self.sessions.clone(), followed.current);
             self.reads.spawn(async move {
-                let answer = timeout(READ_TIMEOUT, read(&question)).await;
+                let answer = timeout(READ_TIMEOUT, read(&sessions, &id, &question, current)).await;
                 (id, question, answer.unwrap_or_else(|_| Err("no answer in time".to_owned())))
             });
         }
@@ -124,14 +146,15 @@ impl<'h> Agents<'h> {
     }
 
     /// Returns whether the answer is news. After a failure, the agent keeps what it said last.
-    fn take(&mut self, (id, question, answer): (String, Question, Result<Description, String>)) -> bool {
+    fn take(&mut self, (id, question, answer): (String, Question, Outcome)) -> bool {
         let Some(followed) = self.followed.get_mut(&id).filter(|it| it.question == question) else { return false };
         match answer {
-            Ok(new) => {
+            Ok(None) => false,
+            Ok(Some(new)) => {
                 let digest = new.digest;
                 let new = self.shared.get(&digest).and_then(Weak::upgrade).unwrap_or_else(|| Rc::new(new));
                 self.shared.insert(digest, Rc::downgrade(&new));
-                followed.failures = 0;
+                (followed.failures, followed.current) = (0, followed.read_at.map(|_| digest));
                 followed.description.replace(new).is_none_or(|before| before.digest != digest)
             }
             Err(reason) => {
@@ -149,16 +172,27 @@ impl<'h> Agents<'h> {
     }
 }
 
-async fn read(question: &Question) -> Result<Description, String> {
+async fn read(sessions: &Sessions, id: &str, question: &Question, stored: Option<u64>) -> Outcome {
     let url = Url::parse(&question.url).map_err(|error| error.to_string())?;
-    let server = Server(PROBER.connector(url.as_str(), READ_TIMEOUT).await.map_err(|error| error.to_string())?);
+    let connector = PROBER.connector(url.as_str(), question.headers.clone(), READ_TIMEOUT).await;
+    let server = Arc::new(Server(connector.map_err(|error| error.to_string())?));
     if question.agent == Agent::A2a {
-        let card = read_card(&server, &url, CARD_BYTES_MAX).await.map_err(|missing| causes(&missing.cause))?.text;
+        let card = read_card(&*server, &url, CARD_BYTES_MAX).await.map_err(|missing| causes(&missing.cause))?.text;
         let digest = digest(card_content(&card).unwrap_or_default());
-        return Ok(Description { body: json!({"a2a": String::from_utf8_lossy(&card)}), digest });
+        return Ok(Some(Description { body: json!({"a2a": String::from_utf8_lossy(&card)}), digest }));
     }
-    let McpServer { transport, name, title, version, description, tools } =
-        read_server(Arc::new(server), &url, question.transport).await.map_err(|error| causes(&error))?;
+    let visit = Visit {
+        key: &format!("{:?}", (id, &question.url, question.transport, digest(question.headers.to_text().into()))),
+        http: &*server,
+        lasting_http: server.clone(),
+        url: &url,
+        transport: question.transport,
+        stored,
+        list_after: READ_INTERVAL / 2,
+        end_after: 2 * READ_INTERVAL,
+    };
+    let listed = sessions.check(&visit).await.map_err(|error| causes(&error))?;
+    let Some(McpServer { transport, name, title, version, description, tools }) = listed else { return Ok(None) };
     // Some servers list their tools in another order each time.
     let mut digests: Vec<_> =
         tools.iter().map(|tool| digest(api::json::from_str(tool).unwrap_or_default())).collect();
@@ -167,8 +201,9 @@ async fn read(question: &Question) -> Result<Description, String> {
         "transport": transport.as_str(), "name": name, "title": title, "version": version, "description": description,
     });
     let digest = digest(json!([server, digests]));
+    sessions.confirm(visit.key, digest);
     server["tools"] = tools.into();
-    Ok(Description { body: json!({"mcp": server}), digest })
+    Ok(Some(Description { body: json!({"mcp": server}), digest }))
 }
 
 struct Server(Connector);

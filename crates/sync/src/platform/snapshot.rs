@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use rollcall_agents::Transport;
+use rollcall_check::ProbeHeaders;
 use rollcall_client::api::{Kind, RegisterRequest, Status};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
@@ -42,6 +43,8 @@ pub(crate) struct Template {
     pub(crate) agent: Option<Agent>,
     /// None if the server must show it.
     pub(crate) transport: Option<Transport>,
+    /// For reading the agent. Only a file that names the URL gives them, and the digest does not cover them.
+    pub(crate) headers: ProbeHeaders,
     /// Whether the user has not chosen the name.
     pub(crate) has_default_name: bool,
     pub(crate) digest: u64,
@@ -54,7 +57,15 @@ impl Template {
         let metadata = registration.metadata.get_or_insert_default();
         let transport = metadata.get(MCP_TRANSPORT).and_then(Value::as_str).and_then(Transport::parse);
         let digest = digest(json!([registration, kind]));
-        Self { place, registration, agent, transport, has_default_name: false, digest }
+        Self {
+            place,
+            registration,
+            agent,
+            transport,
+            headers: ProbeHeaders::default(),
+            has_default_name: false,
+            digest,
+        }
     }
 }
 

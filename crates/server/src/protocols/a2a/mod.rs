@@ -107,7 +107,13 @@ async fn register(
     let body = read_text_body(request, CARD_BYTES_MAX, by.deadline()).await?.ok_or_else(body_missing)?;
     let value = parse_json(&body.text, LEVELS_MAX)?;
     let (registration, registered) = if let Some(url) = card_reference(&value)? {
-        let request = ByAddress { member: CARD_URL, url, recipe: Recipe::new(Content::Card), terms };
+        let request = ByAddress {
+            member: CARD_URL,
+            url,
+            headers: Default::default(),
+            recipe: Recipe::new(Content::Card),
+            terms,
+        };
         request.register(node, &by, *limits).await?
     } else {
         let registration = pack_card(&Card::check(&body.text, value, *limits)?.registration(&terms, *limits))?;

@@ -4,7 +4,7 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use reqwest::Url;
 use rollcall_api::{Problem, RegisterRequest, RegisterResponse, Visibility};
-use rollcall_check::NamedCheck;
+use rollcall_check::{NamedCheck, ProbeHeaders, take_credentials};
 use rollcall_node::NewRegistration;
 use rollcall_registry::RegisteredStatus;
 use serde_json::{Map, Value};
@@ -16,7 +16,7 @@ use crate::registration::agent::pack_card;
 use crate::registration::described::Description;
 use crate::registration::source::{self, ByAddress, Content, Recipe};
 use crate::registration::terms::Terms;
-use crate::registration::{self, RegistrationLimits, URL_BYTES_MAX};
+use crate::registration::{self, JsonWriter, RegistrationLimits, URL_BYTES_MAX};
 use crate::render::registered_response;
 
 /// The members of a registration that a client can add to an address.
@@ -37,6 +37,12 @@ const MEMBERS: [&str; 11] = [
 /// Room for the schemas of many tools, of which a registration keeps as many as fit.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
+/// How the names of query parameters with credentials usually end.
+const KEY_ENDINGS: [&str; 6] = ["key", "token", "secret", "password", "auth", "authorization"];
+
+const KEY_IN_URL: &str =
+    "the URL seems to have a key in its query, which every reader of the registry gets: give it in `headers` instead";
+
 enum Body {
     Address(Box<ByAddress>),
     Described(Box<RegisterRequest>, Option<Vec<NamedCheck>>, Description),
@@ -47,7 +53,8 @@ enum Body {
 /// The body is `{"mcp": URL}` or `{"a2a": URL}`. The nodes read the tools or the card, follow their changes, and hide
 /// the instance while it does not answer. It needs no heartbeats. The body can also have these members of a
 /// registration: `id`, `name`, `version`, `owner`, `visibility`, `tags`, `metadata`, `locality`, `weight`, `ttl_ms` and
-/// `reap_after_ms`.
+/// `reap_after_ms`. The nodes send `headers`, an object of strings, with each read, and never show them. `check_allow` must
+/// name the address then. A `warning` in the response says that the URL seems to have a key.
 ///
 /// A client that has read the agent itself sends an unsigned `registration`, and renews its lease. Then `a2a` is the
 /// text of the card, or `mcp` is an object with `transport`, `name`, `title`, `version`, `description`, and in `tools`
@@ -61,6 +68,7 @@ enum Body {
         (status = 200, description = "Replaced or renewed", body = RegisterResponse),
         (status = 400, description = "The request is faulty. `tools_not_read`, `card_not_fetched`: the address gave no usable answer", body = Problem),
         (status = 403, description = "`signature_required`, `owner_mismatch`: the tenant or the owner requires signatures", body = Problem),
+        (status = 409, description = "`feature_level_too_low`: `headers` before the upgrade from 0.3 is finished", body = Problem),
         (status = 413, description = "`body_too_large`, `card_too_large`", body = Problem),
         (status = 415, description = "`unsupported_media_type`: not JSON", body = Problem),
     ),
@@ -90,7 +98,18 @@ pub(super) async fn register(
         return Err(Failure::fault(request.member, format!("cannot be read: {obstacle}")));
     }
     let (registration, registered) = request.register(node, &by, limits).await?;
-    Ok(registered_response(native.renderer.registered(node, &by, registration, registered, None), registered))
+    let text = native.renderer.registered(node, &by, registration.clone(), registered, None);
+    Ok(registered_response(with_warning(text, registration.view().url), registered))
+}
+
+/// The URL stays as it is, because callers may need its query.
+fn with_warning(mut response: Vec<u8>, url: &str) -> Vec<u8> {
+    let is_key = |name: &str| KEY_ENDINGS.iter().any(|ending| name.to_ascii_lowercase().ends_with(ending));
+    if Url::parse(url).is_ok_and(|url| url.query_pairs().any(|(name, _)| is_key(&name))) {
+        assert_eq!(response.pop(), Some(b'}'), "the response is an object");
+        JsonWriter(&mut response).raw(r#","warning":"#).text(KEY_IN_URL).raw("}");
+    }
+    response
 }
 
 async fn register_described(
@@ -109,7 +128,8 @@ async fn register_described(
     let registration = pack_card(&registration)?;
     let new = NewRegistration { status: status.map(RegisteredStatus::Now), ..registration.clone().into() };
     let registered = named_checks::register(node, by, new, checks).await?;
-    Ok(registered_response(renderer.registered(node, by, registration, registered, status), registered))
+    let text = renderer.registered(node, by, registration.clone(), registered, status);
+    Ok(registered_response(with_warning(text, registration.view().url), registered))
 }
 
 fn parse_described(body: Value, limits: RegistrationLimits) -> Result<Body, Faults> {
@@ -125,9 +145,11 @@ fn parse_described(body: Value, limits: RegistrationLimits) -> Result<Body, Faul
 }
 
 fn parse(body: Value, visibility: Visibility, limits: RegistrationLimits) -> Result<ByAddress, Faults> {
-    let (member, content, url, mut members) = object(body, |fields| {
+    let (member, content, url, headers, mut members) = object(body, |fields| {
         let members: Map<_, _> =
             MEMBERS.iter().filter_map(|name| Some(((*name).to_owned(), fields.take(name)?))).collect();
+        let headers = ProbeHeaders::from_json(fields.take("headers").unwrap_or_default());
+        let headers = headers.map_err(|error| fields.fault("headers", error.to_string())).ok();
         let (member, content, url) = match (fields.take("mcp"), fields.take("a2a")) {
             (Some(url), None) => ("mcp", Content::Server, url),
             (None, Some(url)) => ("a2a", Content::Card, url),
@@ -141,7 +163,10 @@ fn parse(body: Value, visibility: Visibility, limits: RegistrationLimits) -> Res
         if url.is_none() {
             fields.fault(member, format!("must be an http:// or https:// URL of at most {URL_BYTES_MAX} bytes"));
         }
-        Some((member, content, url?, members))
+        // Before any fault can quote the URL.
+        let (mut url, mut headers) = (url?, headers?);
+        take_credentials(&mut url, &mut headers).map_err(|error| fields.fault(member, error.to_string())).ok()?;
+        Some((member, content, url, headers, members))
     })?;
     // The rules are those of any registration, which needs a name and a URL.
     let [has_id, has_name] = ["id", "name"].map(|name| members.contains_key(name));
@@ -152,12 +177,12 @@ fn parse(body: Value, visibility: Visibility, limits: RegistrationLimits) -> Res
     request.reap_after_ms.get_or_insert(source::REAP_AFTER_MS);
     request.metadata.iter_mut().for_each(Map::sort_keys);
     let recipe = Recipe {
-        content,
         name: has_name.then(|| request.name.clone()),
         version: request.version.take(),
         tags: request.tags.take().unwrap_or_default(),
         metadata: request.metadata.take(),
+        ..Recipe::new(content)
     };
     let terms = Terms::of(&registration::to_registry(request, limits, new_id));
-    Ok(ByAddress { member, url, recipe, terms: Terms { id: terms.id.filter(|_| has_id), ..terms } })
+    Ok(ByAddress { member, url, headers, recipe, terms: Terms { id: terms.id.filter(|_| has_id), ..terms } })
 }
