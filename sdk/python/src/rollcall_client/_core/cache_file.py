@@ -36,9 +36,13 @@ class State:
     current_at: float
     """When they last were known to be current, by the monotonic clock."""
 
+    def is_newer(self, staleness: float | None) -> bool:
+        """Whether it beats data of this age. It never beats that of a current node."""
+        return staleness is not None and time.monotonic() - self.current_at < staleness
+
 
 class CacheFile:
-    """Belongs to one selection of instances in one tenant. If the client names none, its credentials stand for it."""
+    """Belongs to one selection of instances in one tenant, and to the credentials that read them."""
 
     def __init__(self, path: StrPath, selection: object, settings: Settings) -> None:
         self.path = Path(path).absolute()
@@ -50,6 +54,8 @@ class CacheFile:
             # The client has reported a missing certificate already, if it needs one.
             with suppress(OSError):
                 self._certificate = settings.client_cert.read_bytes().hex()
+        source = _token_source(settings)
+        self._source = source and _digest([source, self._certificate])
         self._has_warned = False
 
     def read(self, token: str | None) -> State | None:
@@ -71,6 +77,7 @@ class CacheFile:
             "selection": self._selection,
             "tenant": self._tenant,
             "credentials": self._credentials(token),
+            "token_source": self._source,
             "current_at": time.time() - (time.monotonic() - state.current_at),
             "result": state.result and state.result.raw,
             "services": [service.raw for service in state.services],
@@ -83,12 +90,11 @@ class CacheFile:
                 log.warning("cannot write the cache file %s: %s", self.path, error)
             self._has_warned = True
 
-    def withdraw(self, token: str | None) -> None:
-        """Deletes what a refused token has read. A mistyped token must not cost other programs their file."""
+    def withdraw(self, token: str | None, reason: str = "a node refused its credentials") -> None:
+        """Deletes the file if this client could use it. A mistyped token must not cost other programs their file."""
         with suppress(OSError, *DAMAGE):
-            content = self._content()
-            if (content["tenant"], content["credentials"]) == (self._tenant, self._credentials(token)):
-                log.warning("deleting the cache file %s, because a node refused its credentials", self.path)
+            if self._difference(self._content(), token) is None:
+                log.warning("deleting the cache file %s, because %s", self.path, reason)
                 self.path.unlink()
 
     def _content(self) -> Any:
@@ -99,18 +105,22 @@ class CacheFile:
         return content
 
     def _state(self, content: Any, token: str | None) -> State | None:
+        if other := self._difference(content, token):
+            log.warning("the cache file %s is ignored: it is of %s", self.path, other)
+            return None
+        age = time.time() - content["current_at"]
+        current_at = time.monotonic() - max(age, 0) if age > -CLOCK_STEP_MAX else -math.inf
+        result = content["result"] and Service.from_raw(content["result"])
+        return State([Service.from_raw(raw) for raw in content["services"]], result, current_at)
+
+    def _difference(self, content: Any, token: str | None) -> str | None:
         if content["selection"] != self._selection:
-            other = "other filters"
-        elif content["tenant"] != self._tenant:
-            other = "another tenant"
-        elif self._tenant is None and content["credentials"] != self._credentials(token):
-            other = "other credentials, so perhaps of another tenant; name the tenant if they rotate"
-        else:
-            age = time.time() - content["current_at"]
-            current_at = time.monotonic() - max(age, 0) if age > -CLOCK_STEP_MAX else -math.inf
-            result = content["result"] and Service.from_raw(content["result"])
-            return State([Service.from_raw(raw) for raw in content["services"]], result, current_at)
-        log.warning("the cache file %s is ignored: it is of %s", self.path, other)
+            return "other filters"
+        if content["tenant"] != self._tenant:
+            return "another tenant"
+        is_same_source = self._source is not None and content["token_source"] == self._source
+        if not is_same_source and content["credentials"] != self._credentials(token):
+            return "other credentials; if tokens rotate, name the tenant, and use a token file or function"
         return None
 
     def _credentials(self, token: str | None) -> str:
@@ -133,6 +143,16 @@ class CacheFile:
             Path(name).replace(self.path)
         finally:
             Path(name).unlink(missing_ok=True)
+
+
+def _token_source(settings: Settings) -> str | None:
+    """What stands for rotating tokens. If no tenant is named, the next token may be of another one."""
+    if settings.tenant is None:
+        return None
+    # A pipe, such as /dev/stdin, has the same path for every program.
+    if settings.token_file is not None and settings.token_file.is_file():
+        return str(settings.token_file.absolute())
+    return "function" if callable(settings.token) else None
 
 
 def _digest(value: object) -> str:

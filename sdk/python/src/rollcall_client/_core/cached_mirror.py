@@ -7,13 +7,14 @@ from collections.abc import Sequence
 from time import monotonic
 
 from ..arguments import Params
-from ..errors import NotAllowedError, RollcallError
+from ..errors import NotAllowedError, RollcallError, UnavailableError
 from ..service import Change, Service
 from . import answers, fork
 from .cache_file import CacheFile, State
+from .feed import Feed
 from .mirror import Mirror
 from .nodes import Nodes
-from .tasks import in_thread
+from .tasks import discard, in_thread
 
 log = logging.getLogger("rollcall_client")
 
@@ -28,13 +29,17 @@ def is_denial(nodes: Nodes, error: RollcallError | None) -> bool:
     return error is not None and (isinstance(error, NotAllowedError) or nodes.token.is_refused)
 
 
-async def fallback(nodes: Nodes, file: CacheFile, error: RollcallError | None) -> State | None:
-    """Returns the saved state if this error is an outage. Also without one, warns of a file that would not help."""
+async def fallback(
+    nodes: Nodes, file: CacheFile, error: RollcallError | None, staleness: float | None
+) -> State | None:
+    """Returns the saved state in an outage, or if a node's answer is older. Always warns of a useless file."""
     if is_denial(nodes, error):
         await in_thread(lambda: file.withdraw(nodes.token.last))
         return None
     state = await in_thread(lambda: file.read(nodes.token.last))
-    return state if error is not None and answers.is_transient(error) and not answers.is_refusal(error) else None
+    if error is None:
+        return state if state is not None and state.is_newer(staleness) else None
+    return state if answers.is_transient(error) and not answers.is_refusal(error) else None
 
 
 class CachedMirror(Mirror):
@@ -43,6 +48,7 @@ class CachedMirror(Mirror):
     def __init__(self, nodes: Nodes, filters: Params, result: Service | None, file: CacheFile) -> None:
         super().__init__(nodes, filters, result)
         self._nodes = nodes
+        self._filters = filters
         self._file = file
         self._file_lock = fork.PerProcess(threading.Lock)
         self._is_open = False
@@ -51,13 +57,14 @@ class CachedMirror(Mirror):
         self._is_denied = False
 
     async def open(self, timeout: float) -> None:
-        """Waits for all matching instances, or takes those of the file once every node has failed."""
+        """Waits for all matching instances, or takes those of the file if no node has newer ones."""
         deadline = monotonic() + timeout
         await self._start_until(self._answered, timeout)
-        state, error = await fallback(self._nodes, self._file, self.error), self.error
+        error = self.error
+        state = await fallback(self._nodes, self._file, error, self.staleness)
         try:
             # A node may have answered while the file was read.
-            if state is None or error is None or self._complete.is_set() or self._is_denied:
+            if state is None or self._is_denied or (self._complete.is_set() and not state.is_newer(self.staleness)):
                 await super().open(max(deadline - monotonic(), 0))
             else:
                 await self.open_from(state, error)
@@ -65,9 +72,12 @@ class CachedMirror(Mirror):
             self._is_open = True
             await self.flush()
 
-    async def open_from(self, state: State, error: RollcallError) -> None:
-        """Offers a saved state until a node answers."""
+    async def open_from(self, state: State, error: RollcallError | None) -> None:
+        """Offers a saved state until a node has a newer one. Forgets what a stale node has delivered."""
+        await discard([self._task] if self._task else [])
+        self._task, self._feed, self._is_unsaved = None, Feed(self._nodes, self._filters), False
         self._replace(state.services)
+        error = error or UnavailableError("the nodes that answer have an older state than the cache file")
         self._feed.current_at, self.error = state.current_at, error
         self._is_open = self._is_from_file = True
         self._complete.set()
@@ -98,7 +108,10 @@ class CachedMirror(Mirror):
             if is_unsaved and is_denied:
                 self._file.withdraw(self._nodes.token.last)
             elif is_unsaved and current_at is not None:
-                self._file.write(State(services, self._result, current_at), token)
+                # Another process may have reached a better node.
+                saved = None if self.staleness is None else self._file.read(token)
+                if saved is None or saved.current_at <= current_at:
+                    self._file.write(State(services, self._result, current_at), token)
 
     async def flush(self) -> None:
         """Does as `save` in a thread, so that a slow disk delays no heartbeat."""

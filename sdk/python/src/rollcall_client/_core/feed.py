@@ -201,6 +201,9 @@ class Feed:
     def _check_not_behind(self, position: Position) -> None:
         """Only a current node may lead back to an earlier epoch, and none to an earlier revision of the same."""
         if self._reached is None:
+            # Before the first delivery, only a cache file gives a time.
+            if self._stale_since is not None and self.current_at is not None and self._stale_since < self.current_at:
+                raise _LostError("the node has an older state than the cache file")
             return
         cluster, reached = self._reached
         is_behind = is_same_cluster(cluster, self._cluster) and position < reached

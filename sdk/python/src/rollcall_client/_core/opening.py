@@ -2,25 +2,29 @@
 
 from ..arguments import Params, query
 from ..errors import NobodyFitsError, RollcallError
-from ..service import Service
+from ..service import SearchResult, Service
 from . import calls
-from .cache_file import CacheFile
+from .cache_file import CacheFile, State
 from .cached_mirror import CachedMirror, fallback
 from .mirror import Mirror
 from .nodes import Nodes
+from .staleness import age
+from .tasks import in_thread
 
 
 async def open_mirror(nodes: Nodes, filters: Params, result: Service | None, file: CacheFile | None) -> Mirror:
     """A task is searched only once, so that the directory never moves on to the next-best agent."""
     if "task" in dict(filters):
         try:
-            result = await _best_match(nodes, filters)
+            found = await calls.search(nodes, filters, 1, None, None)
         except RollcallError as error:
-            if file is None or (state := await fallback(nodes, file, error)) is None:
-                raise
-            cached = CachedMirror(nodes, _watched(filters, state.result), state.result, file)
-            await cached.open_from(state, error)
-            return cached
+            if file and (state := await fallback(nodes, file, error, None)):
+                return await _from_file(nodes, filters, file, state, error)
+            raise
+        staleness = age(nodes.staleness.since)
+        if file and staleness and (state := await fallback(nodes, file, None, staleness)):
+            return await _from_file(nodes, filters, file, state, None)
+        result = await _best_match(nodes, found, file)
     watched = _watched(filters, result)
     mirror = CachedMirror(nodes, watched, result, file) if file else Mirror(nodes, watched, result)
     try:
@@ -31,10 +35,19 @@ async def open_mirror(nodes: Nodes, filters: Params, result: Service | None, fil
     return mirror
 
 
-async def _best_match(nodes: Nodes, filters: Params) -> Service:
-    found = await calls.search(nodes, filters, 1, None, None)
+async def _from_file(
+    nodes: Nodes, filters: Params, file: CacheFile, state: State, error: RollcallError | None
+) -> Mirror:
+    mirror = CachedMirror(nodes, _watched(filters, state.result), state.result, file)
+    await mirror.open_from(state, error)
+    return mirror
+
+
+async def _best_match(nodes: Nodes, found: SearchResult, file: CacheFile | None) -> Service:
     if found and not found[0].weak:
         return found[0]
+    if file is not None:
+        await in_thread(lambda: file.withdraw(nodes.token.last, "no instance fits its task any more"))
     closest = f": the best match, {found[0].name}, is weak (score {found[0].score})" if found else ""
     raise NobodyFitsError(404, "nobody_fits", f"no instance fits the task{closest}")
 
