@@ -288,3 +288,28 @@ def test_call_is_not_repeated_if_only_its_redirect_is_refused(faked: Cluster, st
     with pytest.raises((httpx2.ConnectError, requests.ConnectionError)):
         client.directory().call(lambda web: post(web.url))
     assert server.lines == ["POST /"]
+
+
+def test_only_calls_avoid_under_every_strategy(faked: Cluster) -> None:
+    client = faked.client()
+    failed = client.register_once("web", "http://a", id="a")
+    client.register_once("web", "http://b", id="b", weight=0)
+    client.register_once("web", "http://c", id="c", status="degraded")
+    directory = client.directory()
+    directory.report_failure(failed)
+    assert {directory.pick("round_robin").id for _ in range(2)} == {"a", "b"}
+    assert directory.pick("weighted").id == directory.pick("least_loaded").id == directory.pick(exclude="b").id == "a"
+    assert directory.pick().id == directory.call(lambda web: web.id, strategy="weighted") == "b"
+
+
+@pytest.mark.parametrize(("function", "calls"), [("connect", 2), ("call_tool", 1), ("cleanup", 1)])
+def test_call_repeats_only_the_handshake_of_openai_agents(faked: Cluster, function: str, calls: int) -> None:
+    client, asked = faked.client(), list[Service]()
+    for id in "ab":
+        client.register_once("web", f"http://{id}", id=id)
+    error = UserError("Failed to connect to MCP server 'x': Could not reach the server.")
+    module: dict[str, Any] = {"__name__": "agents.mcp.server", "asked": asked, "error": error}
+    exec(f"def {function}(server): asked.append(server); raise error", module)
+    with pytest.raises(UserError):
+        client.directory().call(module[function])
+    assert len(asked) == calls

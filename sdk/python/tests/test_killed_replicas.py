@@ -160,7 +160,48 @@ def test_call_knows_the_errors_of_mcp(replicas: Replicas) -> None:
         async with mcp.Client(server.url) as tools:
             return pid_in(await tools.call_tool("translate", {"word": "a"}))
 
-    assert len({directory.call(lambda server: asyncio.run(translate(server))) for _ in range(5)}) == 2
+    assert len({directory.call(lambda server: asyncio.run(translate(server))) for _ in range(10)}) == 2
+
+
+@pytest.mark.parametrize("refused", ["initialize", "tools/call", "tools/list", "requestState"])
+def test_call_runs_an_mcp_tool_once(replicas: Replicas, refused: str) -> None:
+    directory, asked = replicas("stateless"), list[str]()
+
+    async def die(request: httpx2.Request) -> None:
+        if len(asked) == 1 and refused.encode() in await request.aread():
+            kill(asked[0])
+
+    async def translate(server: Service) -> None:
+        asked.append(server.id)
+        http = httpx2.AsyncClient(event_hooks={"request": [die]}, headers={"Connection": "close"}, timeout=60)
+        async with http, mcp.Client(streamable_http_client(server.url, http_client=http), mode="legacy") as tools:
+            await tools.call_tool(
+                "translate", {"word": "a"}, request_state="1" if refused == "requestState" else None
+            )
+
+    may_have_run = refused in ("tools/list", "requestState")
+    with pytest.raises(ExceptionGroup) if may_have_run else ExitStack():
+        directory.call(lambda server: asyncio.run(translate(server)))
+    assert len(asked) == (1 if may_have_run else 2)
+    assert asked[0] not in {directory.pick().id for _ in range(3)}
+
+
+def test_url_of_a_card_outlives_its_replica(replicas: Replicas, client: Client) -> None:
+    replicas("a2a")
+    calls, scope = Calls(), dict[str, Any]()
+
+    def note(answer: object) -> None:
+        calls.note(answer)
+        if len(calls) == 10:
+            client.deregister(calls[0])
+            until("it is gone", lambda: not scope["agents"].get(calls[0]))
+
+    scope["print"] = note
+    code = re.sub(r"card\.supported_interfaces.*", "", CODE["agents-2"]).replace(
+        "print(", "for _ in range(20): print("
+    )
+    asyncio.run(eval(compile(code, "recipe", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), scope))
+    assert (len(calls), len(set(calls[:10])), len(set(calls[10:]))) == (20, 1, 2)
 
 
 def test_example_of_the_readme_survives_a_kill(

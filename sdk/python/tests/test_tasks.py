@@ -128,3 +128,20 @@ def test_pick_excludes_instances(cluster: Cluster) -> None:
         offices.pick(exclude=[a, b])
     with pytest.raises(NobodyFitsError):
         client.pick(task=TASK, exclude=[a, "b"], wait=0.1)
+
+
+def test_pick_excludes_at_most_256(cluster: Cluster) -> None:
+    client = cluster.client()
+    client.register_once("office", "http://a", id="a", ttl=600)
+    assert client.pick(name="office", exclude=map(str, range(256))).id == "a"
+    with pytest.raises(InvalidRequestError, match="256"):
+        client.pick(name="office", exclude=map(str, range(257)))
+
+
+def test_result_stays_only_with_its_capabilities(faked: Cluster) -> None:
+    client = faked.client()
+    result = client.register_once("office", "http://a", id="a", capabilities=["refund", "pay"])
+    client.register_once("office", "http://a", id="a", capabilities=["refund", "pay", "drop"], version="2.0.0")
+    assert client.directory(result).services
+    client.register_once("office", "http://a", id="a", capabilities=["refund", "drop"])
+    assert not client.directory(result).services

@@ -39,18 +39,20 @@ def directory_of(cluster: Cluster, *urls: str) -> Directory:
     client = cluster.client()
     for n, url in enumerate(urls):
         client.register_once("web", url, id=str(n), metadata={"load": n / 10}, ttl=600)
-    return client.directory()
+    return client.directory(name="web")
 
 
 @pytest.fixture(params=["httpx2", "async", "requests"])
 def connect(request: pytest.FixtureRequest) -> Iterator[Connect]:
-    """Returns a client's function `post`."""
+    """Returns a client's function `post`, which also takes a `method`."""
 
     def opened(directory: Directory, strategy: Any = "least_loaded", pem: str | None = None, **options: Any) -> Any:
         if request.param == "requests":
             session = block.enter_context(requests.Session())
             session.adapters["http://"] = session.adapters["https://"] = directory.adapter(strategy, **options)
-            return lambda url, **more: session.post(url, verify=pem or True, cert=pem, **more)
+            return lambda url, method="POST", **more: session.request(
+                method, url, verify=pem or True, cert=pem, **more
+            )
         if pem:
             options["verify"] = ssl.create_default_context(cafile=pem)
             options["verify"].load_cert_chain(pem)
@@ -60,11 +62,12 @@ def connect(request: pytest.FixtureRequest) -> Iterator[Connect]:
             "timeout": 60,
         }
         if request.param == "httpx2":
-            return block.enter_context(httpx2.Client(**settings)).post
+            client = block.enter_context(httpx2.Client(**settings))
+            return lambda url, method="POST", **more: client.request(method, url, **more)
 
-        async def post(url: str, **more: Any) -> httpx2.Response:
+        async def post(url: str, method: str = "POST", **more: Any) -> httpx2.Response:
             async with httpx2.AsyncClient(**settings) as http:
-                return await http.post(url, **more)
+                return await http.request(method, url, **more)
 
         return lambda url, **more: asyncio.run(post(url, **more))
 
@@ -124,7 +127,7 @@ def test_credentials_stay_with_their_host(faked: Cluster, stub: Start, connect: 
     post = connect(directory_of(faked, f"{server.endpoint}/v1"))
     post(WEB, headers={"Authorization": "ours"})
     post(other.endpoint, headers={"Authorization": "theirs"})
-    with pytest.raises(ValueError, match="stands for 'web', not for 'login'"):
+    with pytest.raises(UNREACHED, match="stands for 'web', not for 'login'"):
         post("http://login/")
     assert server.lines == ["POST /v1", "POST /next"]
     assert [each.headers.get("authorization") for each in server.seen + other.seen] == [
@@ -157,7 +160,9 @@ def test_empty_directory_raises_the_error_of_the_library(faked: Cluster, connect
 
 
 def test_pinned_requests_go_nowhere_else(faked: Cluster, stub: Start, connect: Connect) -> None:
-    directory = directory_of(faked, closed_endpoint(), stub(lambda *_: (503, {})).endpoint, stub(ok).endpoint)
+    directory = directory_of(
+        faked, closed_endpoint(), stub(lambda _request, n: (503 if n else 200, {})).endpoint, stub(ok).endpoint
+    )
     post = connect(directory, pin=True)
     assert {post(WEB).headers["Rollcall-Instance"] for _ in range(3)} == {"1"}
     with pytest.raises(UNREACHED):
@@ -227,7 +232,7 @@ def test_cancelled_request_counts_as_a_hang(faked: Cluster, stub: Start, fault: 
                 await asyncio.wait_for(http.post(WEB), 0.3)
 
     asyncio.run(program())
-    assert directory.pick("least_loaded").id == "1"
+    assert directory.call(lambda web: web.id, strategy="least_loaded") == "1"
 
 
 def test_threads_and_a_forked_child_use_one_transport(faked: Cluster, stub: Start) -> None:
@@ -250,3 +255,69 @@ def test_threads_and_a_forked_child_use_one_transport(faked: Cluster, stub: Star
 def test_wrong_argument_is_named(faked: Cluster, name: str, value: Any) -> None:
     with pytest.raises((ValueError, TypeError, NobodyFitsError), match=name):
         directory_of(faked).transport(**{name: value})
+
+
+def test_only_its_names_stand_for_a_directory(faked: Cluster, stub: Start) -> None:
+    client, proxy, instance = faked.client(), stub(ok), closed_endpoint()
+    result = client.register_once("Shop.orders", instance, capabilities="refund", ttl=600)
+
+    def target(directory: Directory, name: str, host: str | None = None) -> str:
+        with httpx2.Client(transport=directory.transport(host=host, proxy=proxy.endpoint)) as http:
+            http.post(f"http://{name}/")
+        return f"http://{proxy.seen[-1].headers['host']}"
+
+    named = client.directory(name=result.name)
+    others = client.directory(result), client.directory(task="refund"), client.directory(capabilities="refund")
+    for directory in (named, *others):
+        with pytest.raises(httpx2.ConnectError, match="not for 'login'"):
+            target(directory, "login")
+        assert target(directory, "shop.orders") == target(directory, "x", host="x") == instance
+        assert target(directory, "login", host="x") == "http://login"
+    assert {target(directory, "agent") for directory in others} == {instance}
+    with pytest.raises(httpx2.ConnectError, match="not for 'agent'"):
+        target(named, "agent")
+
+
+def test_url_of_an_instance_goes_there_first(faked: Cluster, stub: Start, connect: Connect) -> None:
+    reactions: list[Reaction] = [ok(), head(307, "location: /next"), ok(), (503, {})]
+    leader = stub(lambda _request, n: reactions[n])
+    other = stub(lambda _request, n: ok() if n else head(307, f"location: {leader.endpoint}/job"))
+    directory = directory_of(faked, other.endpoint, f"{leader.endpoint}?key=k")
+    post = connect(directory)
+    assert post(WEB).headers["Rollcall-Instance"] == "1"
+    faked.client().deregister("1")
+    until("it is gone", lambda: not directory.get("1"))
+    assert [post(leader.endpoint).status_code for _ in range(3)] == [200, 503, 200]
+    assert (leader.lines, len(other.seen)) == (["POST /job", "POST /", "POST /next", "POST /"], 2)
+
+
+def test_old_url_leads_to_an_instance_that_moved(faked: Cluster, stub: Start, connect: Connect) -> None:
+    directory = directory_of(faked, old := closed_endpoint())
+    post = connect(directory)
+    moved = faked.client().register_once("web", stub(ok).endpoint, id="0")
+    until("it has moved", lambda: directory.pick().url == moved.url)
+    assert post(old).status_code == 200
+
+
+@pytest.mark.parametrize("found", range(4))
+def test_nearest_card_counts(faked: Cluster, stub: Start, connect: Connect, found: int) -> None:
+    server, card = stub(lambda _request, n: (404 if n < found else 200, {})), ".well-known/agent-card.json"
+    response = connect(directory_of(faked, closed_endpoint(), f"{server.endpoint}/tr/rpc/"))(WEB + card, method="GET")
+    assert response.status_code == (200 if found < 3 else 404)
+    assert server.lines == [f"GET {path}{card}" for path in ("/tr/rpc/", "/tr/", "/")][: found + 1]
+
+
+def test_unavailable_instance_is_not_pinned(faked: Cluster, stub: Start, connect: Connect) -> None:
+    post = connect(directory_of(faked, stub(lambda *_: (503, {})).endpoint, stub(ok).endpoint), pin=True)
+    assert [post(WEB).status_code for _ in range(3)] == [503, 200, 200]
+
+
+def test_equal_session_ids_stay_apart(faked: Cluster, stub: Start, connect: Connect) -> None:
+    servers = [stub(lambda *_: head(200, "mcp-session-id: 1")) for _ in range(2)]
+    directory = directory_of(faked, *(server.endpoint for server in servers))
+    post = connect(directory, "round_robin")
+    for first in (post(WEB).headers, post(WEB).headers):
+        for send in (post, connect(directory)):
+            assert send(WEB, headers={"Mcp-Session-Id": first["Mcp-Session-Id"]}).headers == first
+    for server in servers:
+        assert [each.headers.get("mcp-session-id") for each in server.seen] == [None, "1", "1"]

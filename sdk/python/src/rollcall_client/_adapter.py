@@ -55,7 +55,10 @@ class Adapter(BaseAdapter):
                         # Other errors come from the source of the body.
                         attempt.may_have_arrived = not isinstance(error, requests.RequestException)
                         raise
-                    return self._incoming(route, pool.build_response(request, raw))
+                    response = pool.build_response(request, raw)
+                    if not route.looks_further(response.status_code):
+                        return self._incoming(route, response)
+                    response.close()
         raise AssertionError("the last attempt returns or raises an error")
 
     def close(self) -> None:
@@ -87,7 +90,8 @@ class Adapter(BaseAdapter):
 
 def _outgoing(route: Route, request: requests.PreparedRequest) -> requests.PreparedRequest:
     copy = request.copy()
-    copy.url, copy.headers["Host"] = str(route.target), route.target.host
+    copy.url = str(route.target)
+    copy.headers.update(route.headers)
     # After a redirect, the session adds this for the environment's proxy. A proxy in use gets it from its URL.
     copy.headers.pop("Proxy-Authorization", None)
     return copy

@@ -56,7 +56,7 @@ class _Base:
         return self._current().get(id)
 
     def pick(self, strategy: Strategy = "least_recently_failed", *, exclude: Instances | None = None) -> Service:
-        """Picks one instance: in turn, by weight or by load. Those that failed in the last 30 s come last.
+        """Picks one instance: in turn, by weight or by load. The default skips those that failed in the last 30 s.
 
         Raises `NobodyFitsError` if there is none besides those of `exclude`.
 
@@ -64,7 +64,9 @@ class _Base:
         'translator'
         """
         ids = set(excluded(exclude))
-        return self._current().pick(strategy, fits=(lambda service: service.id not in ids) if ids else None)
+        return self._current().pick(
+            strategy, fits=(lambda service: service.id not in ids) if ids else None, for_call=False
+        )
 
     def transport(
         self,
@@ -77,9 +79,9 @@ class _Base:
     ) -> Transport:
         """Returns a transport for `httpx2.Client` or `httpx2.AsyncClient`, which sends each request as `call` does.
 
-        In URLs, `host` stands for the directory: by default, any one name without a dot and a port. An MCP session
-        stays with its instance. With `pin`, all requests do: with the given one, or with the first that is reached.
-        `options` are those of `httpx2.HTTPTransport`, such as `verify`.
+        In URLs, `host` stands for the directory. The default is the `name` by which it was opened, or else `agent`
+        and the names of its instances. An MCP session stays with its instance. With `pin`, all requests do: with the
+        given one, or with the first that takes one. `options` are those of `httpx2.HTTPTransport`, such as `verify`.
 
         >>> import httpx2
         >>> http = httpx2.Client(transport=translators.transport(), base_url="http://translator")
@@ -106,7 +108,7 @@ class _Base:
         return Adapter(Router(self._current, strategy, attempts, host, pin), pool_maxsize)
 
     def report_failure(self, service: Service) -> None:
-        """A call to this instance failed: `pick` skips it for 30 s, while there are others.
+        """A call to this instance failed: calls and the default `pick` skip it for 30 s, while there are others.
 
         >>> translators.report_failure(translators.pick())
         """

@@ -38,7 +38,10 @@ class Transport(httpx2.BaseTransport, httpx2.AsyncBaseTransport):
         with route.sending() as attempts:
             for attempt in attempts:
                 with attempt:
-                    return _incoming(route, send(_outgoing(route, request)))
+                    response = send(_outgoing(route, request))
+                    if not route.looks_further(response.status_code):
+                        return _incoming(route, response)
+                    response.close()
         raise AssertionError("the last attempt returns or raises an error")
 
     async def handle_async_request(self, request: httpx2.Request) -> httpx2.Response:
@@ -49,7 +52,10 @@ class Transport(httpx2.BaseTransport, httpx2.AsyncBaseTransport):
         with route.sending() as attempts:
             for attempt in attempts:
                 with attempt:
-                    return _incoming(route, await send(_outgoing(route, request)))
+                    response = await send(_outgoing(route, request))
+                    if not route.looks_further(response.status_code):
+                        return _incoming(route, response)
+                    await response.aclose()
         raise AssertionError("the last attempt returns or raises an error")
 
     def close(self) -> None:
@@ -75,7 +81,7 @@ class Transport(httpx2.BaseTransport, httpx2.AsyncBaseTransport):
 def _outgoing(route: Route, request: httpx2.Request) -> httpx2.Request:
     """A copy, because the client needs its own URL for cookies, redirects and authentication."""
     target, headers, body = route.target, request.headers.copy(), _RequestBody(route, request.stream)
-    headers["Host"] = target.host
+    headers.update(route.headers)
     return httpx2.Request(request.method, str(target), headers=headers, stream=body, extensions=request.extensions)
 
 

@@ -1,6 +1,7 @@
 """Tells what the error of a call says about the other program, whichever library made the call."""
 
 import asyncio
+import json
 import re
 import socket
 import ssl
@@ -46,6 +47,9 @@ LOCAL = frozenset({"LocalProtocolError", "PoolTimeout"})
 MCP_CODES = (-32000, -32001)
 """The client of MCP has these for a closed connection and a timeout."""
 
+MCP_BEFORE_TOOL = ("server/discover", "initialize", "notifications/initialized", "tools/call")
+"""The client of MCP may send any other request after a tool has run, such as `tools/list` for its result's schema."""
+
 AGENTS_UNREACHED = r"^Failed to connect to MCP server .*: Could not reach the server\.$"
 AGENTS_BROKEN = r"^Failed to .*MCP server .*: (Connection (lost|timeout)|Request failed|HTTP error 503)"
 """openai-agents drops the cause of its `UserError`, and leaves only these texts."""
@@ -70,7 +74,7 @@ CONNECTING = frozenset(
 def is_unreached(error: BaseException) -> bool:
     """Whether there never was a connection. In a group, that must hold for every error."""
     causes = list(_causes(error))
-    if any(_was_connected(cause) or _follows_answer(cause) for cause in causes):
+    if any(_was_connected(cause) or _follows_answer(cause) or _may_follow_tool(cause) for cause in causes):
         return False
     members = [member for cause in causes for member in _members(cause)]
     # A library that tries several addresses of a host gives their errors as a group, below an error of its own.
@@ -138,6 +142,29 @@ def _follows_answer(error: BaseException) -> bool:
         or (frame.f_code.co_name in WITH_HISTORY and frame.f_locals.get("history"))
         for frame, _ in walk_tb(error.__traceback__)
     )
+
+
+def _may_follow_tool(error: Any) -> bool:
+    """One call of an MCP tool is several requests."""
+    if functions := _functions(error, "agents.mcp."):
+        # openai-agents hides the request, and may open a second session to repeat a call.
+        return "connect" not in functions
+    if not (_is_named(error, UNREACHED) and _functions(error, "mcp.client.")):
+        return False
+    with suppress(AttributeError, RuntimeError, ValueError, LookupError):
+        if error.request.method == "GET":
+            # The handshake of the transport `sse` has no version yet.
+            return "Mcp-Protocol-Version" in error.request.headers
+        message = json.loads(error.request.content)
+        continues_call = any(name in message.get("params", ()) for name in ("inputResponses", "requestState"))
+        return continues_call or message["method"] not in MCP_BEFORE_TOOL
+    return True
+
+
+def _functions(error: BaseException, package: str) -> set[str]:
+    """The functions of a package through which the error has passed."""
+    frames = (frame for frame, _ in walk_tb(error.__traceback__))
+    return {frame.f_code.co_name for frame in frames if frame.f_globals.get("__name__", "").startswith(package)}
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:

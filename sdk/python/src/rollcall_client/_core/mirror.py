@@ -14,7 +14,7 @@ from .nodes import Nodes
 from .recent import Recent
 from .replicas import is_replica
 from .selection import Chooser, Strategy, selectable, server_of
-from .urls import Url, base_url
+from .urls import base_url
 
 REFUSED_PAUSE = 5.0
 """A refusal may end, such as that of an expired token. So a complete directory tries again."""
@@ -28,10 +28,11 @@ class Mirror(Follower):
         self.error: RollcallError | None = None
         """Why no updates arrive now."""
         self.chooser = Chooser()
-        self.names = {text.lower() for name, text in filters if name == "name"}
-        self.sessions: Recent[tuple[Service, Url | None]] = Recent()
-        """The instance of each MCP session: by its id, or by the URL for its messages, with the real one."""
-        self._addresses: Recent[Url] | None = None
+        self.names = {text.lower() for name, text in filters if name == "name" and result is None}
+        """The names by which the program opened it."""
+        self.sessions: Recent[Service] = Recent()
+        """The instance of each MCP session."""
+        self._addresses: Recent[Service] | None = None
         self._result = result
         self._any_status = "status" in dict(filters)
         self._services: dict[str, Service] = {}
@@ -67,13 +68,17 @@ class Mirror(Follower):
         with fork.lock:
             return self._services.get(id)
 
-    def addresses(self) -> Recent[Url]:
-        """The URLs that instances have had since the first call, by prefix. Only transports need them."""
+    def addresses(self) -> Recent[Service]:
+        """The instances since the first call, by name and by the prefix of their URL. Only transports need them."""
         with fork.lock:
             if self._addresses is None:
                 self._addresses = Recent()
                 self._replace(self.views()[0])
             return self._addresses
+
+    def has_had(self, name: str) -> bool:
+        """Whether one of `addresses` has this name, in lower case."""
+        return self.addresses().get(f"name {name}") is not None
 
     def views(self) -> tuple[tuple[Service, ...], list[Service]]:
         """Returns all instances, sorted by id, and those to choose from."""
@@ -84,15 +89,25 @@ class Mirror(Follower):
             return self._views
 
     def pick(
-        self, strategy: Strategy, tried: Sequence[Service] = (), fits: Callable[[Service], bool] | None = None
+        self,
+        strategy: Strategy,
+        tried: Sequence[Service] = (),
+        fits: Callable[[Service], bool] | None = None,
+        *,
+        for_call: bool = True,
     ) -> Service:
-        """Chooses an instance that fits and was not tried, if possible at another server and without a failure."""
+        """Chooses an instance that fits and was not tried, if possible at another server.
+
+        For a call, a failure outweighs status and strategy.
+        """
         services, candidates = self.views()
         if candidates and not tried and not self.chooser.avoids_any and (fits is None or all(map(fits, candidates))):
             return self.chooser.choose(candidates, strategy)
-        ids, servers = {service.id for service in tried}, {server_of(service) for service in tried}
+        ids, servers = {(service.id, service.url) for service in tried}, {server_of(service) for service in tried}
         offered = (service for service in services if self._any_status or service.status in ("active", "degraded"))
-        left = [service for service in offered if service.id not in ids and (fits is None or fits(service))]
+        left = [
+            service for service in offered if (service.id, service.url) not in ids and (fits is None or fits(service))
+        ]
         if not left:
             fault = "is left: they are excluded, or their URLs have another scheme" if candidates else "is active"
             found = f"none of the {len(services)} matching instances {fault}" if services else "no instance matches"
@@ -100,7 +115,12 @@ class Mirror(Follower):
             raise NobodyFitsError(404, "nobody_fits", found + outage)
         if tried:
             left = [service for service in left if server_of(service) not in servers] or left
-        return self.chooser.choose(selectable(self.chooser.least_recently_failed(left), self._any_status), strategy)
+        if for_call:
+            left = self.chooser.least_recently_failed(left)
+        left = selectable(left, self._any_status)
+        if strategy == "least_recently_failed":
+            left = self.chooser.least_recently_failed(left)
+        return self.chooser.choose(left, strategy)
 
     def receive(self, changes: Sequence[Change], point: str) -> None:
         """Applies changes."""
@@ -123,7 +143,8 @@ class Mirror(Follower):
         if self._result is None or is_replica(service, self._result):
             self._services[service.id] = service
             if self._addresses is not None and (base := base_url(service.url)):
-                self._addresses.put(base.prefix, base)
+                self._addresses.put(base.prefix, service)
+                self._addresses.put(f"name {service.name.lower()}", service)
 
     def _replace(self, services: Sequence[Service]) -> None:
         self._services, self._views = {}, None

@@ -6,12 +6,12 @@ from ..service import Service, capability_name
 
 
 def is_replica(service: Service, result: Service) -> bool:
-    """Anybody can copy a text, so the provider must be the same too. The result itself may change its texts."""
+    """The result itself may change its texts, but must keep its capabilities."""
     if _provider(service) != _provider(result):
         return False
-    return service.id == result.id or (
-        _release(service) == _release(result) and _skills(result).items() <= _skills(service).items()
-    )
+    if service.id == result.id:
+        return _skills(result).keys() <= _skills(service).keys()
+    return _release(service) == _release(result) and _skills(result).items() <= _skills(service).items()
 
 
 def traits(result: Service) -> list[Any]:

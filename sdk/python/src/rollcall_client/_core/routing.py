@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Generator, Mapping, MutableMapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import Protocol
 from urllib.parse import quote, unquote
@@ -12,6 +12,7 @@ from ..service import Service
 from . import fork
 from .attempts import Attempts, check_options
 from .mirror import Mirror
+from .recent import Recent
 from .selection import Strategy
 from .urls import Url, base_url
 
@@ -20,6 +21,11 @@ INSTANCE = "Rollcall-Instance"
 
 REDIRECTED = "rollcall-instance="
 """In the query of a redirect, it leads the next request to the same instance. That instance never sees it."""
+
+ISSUED_BY = ";rollcall-instance="
+"""Tells apart the sessions to which two instances gave the same id. Only the client sees it."""
+
+CARDS = ("/.well-known/agent-card.json", "/.well-known/agent.json")
 
 FIRST_EVENT_BYTES_MAX = 8192
 """Enough for the URL with which a stream of MCP's transport `sse` begins."""
@@ -49,10 +55,11 @@ class Router:
         current().addresses()
         self.attempts = attempts
         self.pinned = None if isinstance(pin, bool) else _instance(current(), pin)
+        self.streams: Recent[tuple[Service, Url | None]] = Recent()
+        """The MCP sessions of the transport `sse`, by the URL for their messages: the instance, and the real URL."""
         self._current = current
         self._strategy: Strategy = strategy
         self._host = host
-        self._first_name: str | None = None
         self._pins_first = pin is True
         self._candidate: Service | None = None
         """Gets all requests until one is known to have arrived, so that concurrent ones stay together."""
@@ -62,10 +69,17 @@ class Router:
         mirror, url = self._current(), Url.parse(text)
         if url is None:
             return None
-        named = _named_instance(mirror, url)
-        if named is None and not self._is_own_name(mirror, url.host):
+        names = {self._host.lower()} if self._host else mirror.names
+        if url.host in (names or {"agent"}) or (not names and mirror.has_had(url.host)):
+            return Route(self, mirror, method, url, headers, None)
+        if named := _named_instance(mirror, url):
+            return Route(self, mirror, method, url, headers, named)
+        if self._host or url.host == "localhost" or "." in url.host or ":" in url.host:
             return None
-        return Route(self, mirror, method, url, headers, named)
+        # It may be a real host, whose credentials no instance must get, or be meant for the directory.
+        own = " and ".join(map(repr, sorted(names))) or "'agent' and the names of its instances"
+        advice = "give `host` to choose its name, and to let other hosts without a dot pass"
+        raise NobodyFitsError(404, "nobody_fits", f"the directory stands for {own}, not for '{url.host}'; {advice}")
 
     def pick(self, tried: Sequence[Service], fits: Callable[[Service], bool]) -> Service:
         """Chooses the instance for a request that is bound to none."""
@@ -73,7 +87,7 @@ class Router:
         if not self._pins_first:
             return mirror.pick(self._strategy, tried, fits)
         with fork.lock:
-            if self._candidate is None or self._candidate in tried or not fits(self._candidate):
+            if self._candidate is None or mirror.chooser.avoids(self._candidate) or not fits(self._candidate):
                 self._candidate = mirror.pick(self._strategy, tried, fits)
             return self._candidate
 
@@ -82,26 +96,12 @@ class Router:
         if self._pins_first and self.pinned is None:
             self.pinned = service
 
-    def _is_own_name(self, mirror: Mirror, host: str) -> bool:
-        if self._host is not None:
-            return host == self._host.lower()
-        if host not in mirror.names and (host == "localhost" or "." in host or ":" in host):
-            return False
-        self._first_name = self._first_name or host
-        if host != self._first_name:
-            # It may be a real host, whose credentials no instance must get, or a typing error.
-            raise ValueError(
-                f"this transport stands for '{self._first_name}', not for '{host}'; "
-                f"give it host='{self._first_name}' to let it call other hosts without a dot"
-            )
-        return True
-
 
 class Route:
     """The way of one request, and what its response teaches."""
 
     def __init__(
-        self, router: Router, mirror: Mirror, method: str, url: Url, headers: Mapping[str, str], named: Url | None
+        self, router: Router, mirror: Mirror, method: str, url: Url, headers: Mapping[str, str], named: Service | None
     ) -> None:
         self._router = router
         self._mirror = mirror
@@ -110,6 +110,8 @@ class Route:
         self._named = named
         self._session = headers.get(SESSION, "")
         self._bound, self._exact = self._binding()
+        self._cards_missed = 0
+        self._is_declined = False
         self._first_event: bytes | None = None
         """What has arrived of it. None if the response is no event stream, or is past that event."""
         self.attempts = Attempts(mirror.chooser, self._pick, router.attempts)
@@ -121,11 +123,29 @@ class Route:
     @property
     def target(self) -> Url:
         """The URL of the present attempt."""
-        base = base_url(self.attempts.service.url)
-        assert base is not None, "only instances with an HTTP URL are picked"
+        base = _base(self.attempts.service)
         if self._exact is not None:
             return self._exact.at(base)
-        return self._url.moved(self._named, base) if self._named else self._url.below(base)
+        if self._named is not None:
+            old = _base(self._named)
+            return self._url if old == base else self._url.moved(old, base)
+        if self._asks_for_card:
+            parent = base.path.rstrip("/").rsplit("/", self._cards_missed)[0]
+            return base.with_target(parent + self._url.path, self._url.query)
+        return self._url.below(base)
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The headers that the present attempt replaces."""
+        session = {SESSION: self._session.partition(ISSUED_BY)[0]} if self._session else {}
+        return {"Host": self.target.host, **session}
+
+    def looks_further(self, status: int) -> bool:
+        """Whether to ask for an A2A card one level higher. The nearest counts: the root may have another agent's."""
+        if not self._asks_for_card or status not in (404, 405) or self.target.path in CARDS:
+            return False
+        self._cards_missed += 1
+        return True
 
     @contextmanager
     def sending(self) -> Generator[Attempts]:
@@ -133,7 +153,7 @@ class Route:
         try:
             yield self.attempts
         finally:
-            if self.attempts.may_have_arrived:
+            if self.attempts.may_have_arrived and not self._is_declined:
                 self._router.reached(self.attempts.service)
 
     def answered(self, response: Response) -> None:
@@ -141,10 +161,11 @@ class Route:
         self.attempts.answered(response)
         service, status, headers = self.attempts.service, response.status_code, response.headers
         headers[INSTANCE] = quote(service.id, safe="")
+        self._is_declined = status == 503
         if status < 300 and self._method == "DELETE":
             self._mirror.sessions.forget(self._session)
         elif status < 300 and headers.get(SESSION):
-            self._mirror.sessions.put(headers[SESSION], (service, None))
+            headers[SESSION] = self._keep_session(headers[SESSION], headers[INSTANCE])
         if 300 <= status < 400 and "Location" in headers:
             headers["Location"] = self._redirect(headers["Location"], headers[INSTANCE])
         if headers.get("Content-Type", "").startswith("text/event-stream"):
@@ -172,13 +193,28 @@ class Route:
         if data and re.search(r"^event: ?endpoint$", events, re.MULTILINE):
             # With the transport `sse`, this URL is all that identifies an MCP session.
             endpoint = str(Url.parse(data[1], self._url))
-            self._mirror.sessions.put(endpoint, (self.attempts.service, Url.parse(data[1], self.target)))
+            self._router.streams.put(endpoint, (self.attempts.service, Url.parse(data[1], self.target)))
         return chunk
+
+    @property
+    def _asks_for_card(self) -> bool:
+        return self._method == "GET" and self._url.path in CARDS and not (self._named or self._exact)
+
+    def _keep_session(self, session: str, id: str) -> str:
+        """Returns the id by which the client knows the session."""
+        sessions, service = self._mirror.sessions, self.attempts.service
+        with fork.lock:
+            if session == self.headers.get(SESSION):
+                session = self._session
+            elif (sessions.get(session) or service).url != service.url:
+                session += ISSUED_BY + id
+            sessions.put(session, service)
+        return session
 
     def _redirect(self, text: str, id: str) -> str:
         """Keeps a redirect within the origin that the client knows. Otherwise it would drop its credentials."""
         location = Url.parse(text, self.target)
-        if location is None or location.origin != self.target.origin:
+        if location is None or location.origin != self.target.origin or (self._named and self.target == self._url):
             return text
         marked = replace(location.at(self._url), query=(*location.query, REDIRECTED + id))
         returns_here = self._named is None or _named_instance(self._mirror, marked)
@@ -188,13 +224,18 @@ class Route:
         """The only instance that may get the request, and the path and query if that instance has named them."""
         url, sessions, pinned = self._url, self._mirror.sessions, self._router.pinned
         pinned = pinned and (self._mirror.get(pinned.id) or pinned)
-        bound, exact = sessions.get(self._session) or sessions.get(str(url)) or (pinned, None)
+        bound, exact = self._router.streams.get(str(url)) or (sessions.get(self._session) or pinned, None)
         if url.query and url.query[-1].startswith(REDIRECTED):
             id = unquote(url.query[-1].removeprefix(REDIRECTED))
             return bound or _instance(self._mirror, id), replace(url, query=url.query[:-1])
         return bound, exact
 
     def _pick(self, tried: Sequence[Service]) -> Service:
+        if self._bound is None and self._named is not None and not tried:
+            if self._mirror.chooser.avoids(self._named):
+                with suppress(NobodyFitsError):
+                    return self._router.pick(tried, self._fits)
+            return self._named
         if self._bound is None:
             return self._router.pick(tried, self._fits)
         if tried or not self._fits(self._bound):
@@ -207,6 +248,12 @@ class Route:
         return base is not None and base.scheme in ("https", self._url.scheme)
 
 
+def _base(service: Service) -> Url:
+    base = base_url(service.url)
+    assert base is not None, "only instances with an HTTP URL are picked"
+    return base
+
+
 def _instance(mirror: Mirror, wanted: Service | str) -> Service:
     found = wanted if isinstance(wanted, Service) else mirror.get(wanted)
     if found is None:
@@ -214,11 +261,11 @@ def _instance(mirror: Mirror, wanted: Service | str) -> Service:
     return found
 
 
-def _named_instance(mirror: Mirror, url: Url) -> Url | None:
-    """The URL of the present or former instance below which a request lies, as those from an A2A card do."""
+def _named_instance(mirror: Mirror, url: Url) -> Service | None:
+    """The present or former instance below whose URL a request lies, as those from an A2A card do."""
     prefix = url.prefix
     while len(prefix) >= len(url.origin):
-        if base := mirror.addresses().get(prefix):
-            return base
+        if service := mirror.addresses().get(prefix):
+            return service
         prefix = prefix.rpartition("/")[0]
     return None

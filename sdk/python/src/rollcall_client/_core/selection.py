@@ -78,6 +78,10 @@ class Chooser:
         """Whether a failure still counts."""
         return max(self._failures.values(), default=-math.inf) > monotonic() - FORGOTTEN_AFTER
 
+    def avoids(self, service: Service) -> bool:
+        """Whether a failure of this instance still counts."""
+        return self._failures.get(_key(service), -math.inf) > monotonic() - FORGOTTEN_AFTER
+
     def least_recently_failed(self, services: Sequence[Service]) -> list[Service]:
         """Returns the instances without a recent failure, else the one whose failure is the oldest."""
         failures, recent = self._failures, monotonic() - FORGOTTEN_AFTER

@@ -24,7 +24,7 @@ PAGE = WATCH | {"limit", "cursor", "sort", "task"}
 PICK = WATCH | {"strategy", "task", "exclude"}
 
 BOOKMARK_EVERY = 8.0
-EXCLUDED_MAX = 64
+EXCLUDED_MAX = 256
 DAY_MS = 86_400_000
 
 Params = Sequence[tuple[str, str]]
