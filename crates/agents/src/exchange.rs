@@ -33,6 +33,7 @@ pub(crate) struct Exchange<'h> {
     http: &'h dyn Http,
     /// Where messages go.
     url: Url,
+    was_redirected: bool,
     /// With the transport SSE, all responses come here.
     events: Option<Events>,
     bytes: Arc<AtomicUsize>,
@@ -40,7 +41,7 @@ pub(crate) struct Exchange<'h> {
 
 impl<'h> Exchange<'h> {
     pub(crate) fn new(http: &'h dyn Http, url: &Url) -> Self {
-        Self { http, url: url.clone(), events: None, bytes: Arc::default() }
+        Self { http, url: url.clone(), was_redirected: false, events: None, bytes: Arc::default() }
     }
 
     /// Changes to the transport SSE, whose session lasts as long as this exchange.
@@ -75,7 +76,11 @@ impl<'h> Exchange<'h> {
         } else if media_type.is_some_and(|text| text.to_ascii_lowercase().starts_with(EVENT_STREAM)) {
             self.streamed_answer(Events::of(response), headers).await?
         } else if let Ok(text) = collect(response.into_body(), BYTES_MAX).await {
-            parse(self.http, text, |text| parse_response(&text)).await??
+            match parse(self.http, text, |text| parse_response(&text)).await?? {
+                // Such as a login page, behind which the server may well run.
+                None if self.was_redirected => return Err(ReadError::Unusable),
+                answer => answer,
+            }
         } else {
             None
         };
@@ -107,7 +112,9 @@ impl<'h> Exchange<'h> {
 
     async fn send(&mut self, mut request: Request<Bytes>, headers: &HeaderMap) -> Result<Response<Body>, ReadError> {
         request.headers_mut().extend(headers.clone());
+        let asked = self.url.clone();
         let response = send(self.http, &mut self.url, request).await?;
+        self.was_redirected |= self.url != asked;
         if !response.status().is_success() {
             return Err(ReadError::Status(response.status().as_u16()));
         }

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use url::Url;
 
 use crate::exchange::Exchange;
-use crate::session::Session;
+use crate::session::{Pong, Session};
 use crate::{Http, McpServer, ReadError, Transport, read_server};
 
 /// Each takes about 2 KiB, and at most 40. Further servers get a session for each check.
@@ -21,8 +21,11 @@ const SERVERS_MAX: usize = 4_096;
 /// A server can be replaced long before the `ttlMs` of its list has passed.
 const LIST_AGE_MAX: Duration = Duration::from_secs(600);
 
-/// Some servers fix the tools of a session when it begins.
-const SESSION_AGE_MAX: Duration = Duration::from_secs(3_600);
+/// Only a new session shows what a new client gets, but some servers keep a little of each one for ever.
+const LISTS_PER_SESSION: u32 = 5;
+
+/// From the start of a check. What is only good to know must not make a slow server fail.
+const EXAMINE_WITHIN: Duration = Duration::from_secs(4);
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -58,6 +61,10 @@ struct Progress {
     session: Option<Session>,
     /// Whether the caller's time ran out in the session. It may hang while the server works.
     has_hung: bool,
+    /// Whether the server has room for only one session, which is then not kept.
+    is_exclusive: bool,
+    /// The last answer to a ping, if the server proved to work with it.
+    usual_pong: Option<Pong>,
     list_at: Option<Instant>,
     confirmed: Option<u64>,
 }
@@ -80,7 +87,11 @@ impl Drop for Checking<'_> {
                 url: Url::clone(url),
                 ends_at: Instant::now() + *end_after,
             };
-            self.sessions.0.lock().insert((*key).to_owned(), kept);
+            let mut all = self.sessions.0.lock();
+            // Two checks of one server can overlap.
+            if let Some(other) = all.insert((*key).to_owned(), kept) {
+                all.insert(format!("{key} replaced"), Kept { ends_at: Instant::now(), ..other });
+            }
         }
     }
 }
@@ -112,7 +123,7 @@ impl Sessions {
             let now = Instant::now();
             let unused = self.0.lock().extract_if(|_, kept| kept.ends_at <= now).next();
             match unused {
-                Some((_, Kept { progress: Progress { session: Some(session), .. }, http, url, .. })) => {
+                Some((_, Kept { progress: Progress { session: Some(mut session), .. }, http, url, .. })) => {
                     session.end(&mut Exchange::new(&*http, &url)).await;
                     tokio::task::yield_now().await;
                 }
@@ -127,14 +138,19 @@ impl Progress {
         let (mut exchange, now) = (Exchange::new(visit.http, visit.url), Instant::now());
         let confirmed = self.confirmed.take().filter(|_| self.list_at.is_some_and(|at| now < at));
         let (has_hung, mut listed) = (std::mem::replace(&mut self.has_hung, true), None);
-        if let Some(session) = self.session.as_mut().filter(|it| !has_hung && now < it.opened_at + SESSION_AGE_MAX) {
+        let mut pong = self.usual_pong.take();
+        let is_spent = |it: &Session| it.has_id() && now >= it.opened_at + visit.list_after * LISTS_PER_SESSION;
+        if let Some(session) = self.session.as_mut().filter(|it| !has_hung && !is_spent(it)) {
             if confirmed.is_some() && confirmed == visit.stored {
-                if session.is_alive(&mut exchange).await {
-                    (self.has_hung, self.confirmed) = (false, confirmed);
+                let usual = std::mem::replace(&mut pong, session.ping(&mut exchange).await);
+                if pong.is_some_and(|it| it == Pong::Proper || pong == usual) {
+                    (self.has_hung, self.confirmed, self.usual_pong) = (false, confirmed, pong);
                     return Ok(None);
                 }
             // A lost session must not pass for a server that refuses the list because it has no tools.
-            } else if session.has_id() && (session.announces_tools || session.is_alive(&mut exchange).await) {
+            } else if session.has_id()
+                && (session.announces_tools || session.ping(&mut exchange).await == Some(Pong::Proper))
+            {
                 listed = Some(session.list(&mut exchange).await)
                     .filter(|it| matches!(it, Ok(_) | Err(ReadError::TooLarge)));
             }
@@ -142,21 +158,42 @@ impl Progress {
         self.has_hung = false;
         let (server, ttl) = match listed {
             Some(listed) => listed,
-            None => self.list_in_new_session(visit).await,
+            None => self.list_in_new_session(visit, now).await,
         }?;
         // The SDKs send 0 unless the server's author has chosen a time.
         let fresh = if ttl.is_zero() { visit.list_after } else { ttl.max(visit.list_after / 3).min(LIST_AGE_MAX) };
-        self.list_at = Some(now + fresh);
+        (self.list_at, self.usual_pong) = (Some(now + fresh), pong);
         Ok(Some(server))
     }
 
-    async fn list_in_new_session(&mut self, visit: &Visit<'_>) -> Result<(McpServer, Duration), ReadError> {
+    async fn list_in_new_session(
+        &mut self,
+        visit: &Visit<'_>,
+        began: Instant,
+    ) -> Result<(McpServer, Duration), ReadError> {
+        let (mut exchange, mut is_known) = (Exchange::new(visit.http, visit.url), false);
+        if let Some(mut last) = self.session.take() {
+            last.end(&mut exchange).await;
+            is_known = last.is_old();
+            if !is_known && let Some(session) = last.stateless(&mut exchange).await {
+                return self.session.insert(session).list(&mut exchange).await;
+            }
+        }
+        let session = self.session.insert(Session::open(&mut exchange, visit.transport).await?);
+        let listed = session.list(&mut exchange).await;
         let mut exchange = Exchange::new(visit.http, visit.url);
-        let is_old = self.session.as_ref().is_some_and(Session::is_old);
-        if let Some(session) = self.session.take() {
+        if !is_known && session.is_old() {
+            let examine = async {
+                match session.stateless(&mut exchange).await {
+                    Some(stateless) => std::mem::replace(session, stateless).end(&mut exchange).await,
+                    None => self.is_exclusive = !session.admits_others(&mut exchange).await,
+                }
+            };
+            let _ = timeout_at(began + EXAMINE_WITHIN, examine).await;
+        }
+        if self.is_exclusive {
             session.end(&mut exchange).await;
         }
-        let session = Session::open(&mut exchange, visit.transport, is_old).await?;
-        self.session.insert(session).list(&mut exchange).await
+        listed
     }
 }

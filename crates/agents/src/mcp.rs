@@ -43,7 +43,7 @@ pub struct McpServer {
 /// Without a transport, it tries both.
 pub async fn read_server(http: &dyn Http, url: &Url, transport: Option<Transport>) -> Result<McpServer, ReadError> {
     let mut exchange = Exchange::new(http, url);
-    let mut session = Session::open(&mut exchange, transport, false).await?;
+    let mut session = Session::open(&mut exchange, transport).await?;
     let listed = session.list(&mut exchange).await;
     session.end(&mut exchange).await;
     Ok(listed?.0)

@@ -19,6 +19,7 @@ const HANDSHAKE_VERSION: &str = "2025-11-25";
 const DISCOVER: &str = "server/discover";
 const INITIALIZE: &str = "initialize";
 const METHOD_NOT_FOUND: i32 = -32_601;
+const INTERNAL_ERROR: i32 = -32_603;
 
 /// Ends a list that has ever new cursors.
 const PAGES_MAX: usize = 256;
@@ -32,6 +33,18 @@ const DISCOVER_WAIT: Duration = Duration::from_millis(1_500);
 /// The server has got the request by then, and its answer changes nothing.
 const END_WAIT: Duration = Duration::from_millis(500);
 
+/// Leaves a check the time for a new session.
+const PING_WAIT: Duration = Duration::from_secs(3);
+
+/// What working servers answer to a ping. Broken ones can answer so too, except for the first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pong {
+    Proper,
+    Status(u16),
+    Rpc(i32),
+    Empty,
+}
+
 pub(crate) struct Session {
     /// Without its tools.
     server: McpServer,
@@ -44,33 +57,36 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Without a transport, it tries both. `is_old` says that the server needed the handshake last time.
-    pub(crate) async fn open(
-        exchange: &mut Exchange<'_>,
-        transport: Option<Transport>,
-        is_old: bool,
-    ) -> Result<Self, ReadError> {
+    /// Without a transport, it tries both. The handshake comes first, because some older servers crash at a method
+    /// that they do not know.
+    pub(crate) async fn open(exchange: &mut Exchange<'_>, transport: Option<Transport>) -> Result<Self, ReadError> {
         if transport == Some(Transport::Sse) {
             return Self::initialize(exchange, Transport::Sse).await;
         }
-        let discovered = if is_old { None } else { timeout(DISCOVER_WAIT, Self::discover(exchange)).await.ok() };
-        let discovered = match discovered {
-            // Only in the handshake must a server tell its name.
-            Some(Ok(session)) if !session.server.name.is_empty() => return Ok(session),
-            other => other,
-        };
         let error = match Self::initialize(exchange, Transport::StreamableHttp).await {
             Err(error) if error.is_refusal() => error,
             result => return result,
         };
-        let mut session = match discovered {
-            Some(session) => session,
-            None => Self::discover(exchange).await,
-        };
+        let mut session = Self::discover(exchange).await;
         if session.is_err() && transport.is_none() && matches!(error, ReadError::Status(_)) {
             session = Self::initialize(exchange, Transport::Sse).await;
         }
         session.map_err(|_| error)
+    }
+
+    /// A session for which the server keeps nothing, if it is recent enough and introduces itself as it did here.
+    pub(crate) async fn stateless(&self, exchange: &mut Exchange<'_>) -> Option<Self> {
+        self.version.as_ref().filter(|it| *it >= HANDSHAKE_VERSION && self.server.transport != Transport::Sse)?;
+        timeout(DISCOVER_WAIT, Self::discover(exchange)).await.ok()?.ok().filter(|it| it.server == self.server)
+    }
+
+    /// Whether this session leaves the server open to its clients.
+    pub(crate) async fn admits_others(&self, exchange: &mut Exchange<'_>) -> bool {
+        if self.has_id() {
+            let Ok(mut other) = Self::initialize(exchange, self.server.transport).await else { return false };
+            other.end(exchange).await;
+        }
+        true
     }
 
     fn new(transport: Transport, version: Option<HeaderValue>) -> Self {
@@ -126,16 +142,19 @@ impl Session {
         self.id.is_some()
     }
 
-    /// Whether one cheap request finds the server as it was.
-    pub(crate) async fn is_alive(&mut self, exchange: &mut Exchange<'_>) -> bool {
+    /// One cheap request. None if it does not find the server and the session as they were.
+    pub(crate) async fn ping(&mut self, exchange: &mut Exchange<'_>) -> Option<Pong> {
         if !self.is_old() {
-            return Self::discover(exchange).await.is_ok_and(|now| now.server == self.server);
+            let now = timeout(PING_WAIT, Self::discover(exchange)).await.ok()?.ok()?;
+            return (now.server == self.server).then_some(Pong::Proper);
         }
-        match self.ask(exchange, "ping", json!({})).await {
-            Ok(_) | Err(ReadError::Rpc(METHOD_NOT_FOUND)) => true,
-            // Each `GET` would open a session. That such a server refuses a `POST` shows that it runs.
-            Err(ReadError::Status(400 | 404 | 405)) => self.server.transport == Transport::Sse,
-            Err(_) => false,
+        match timeout(PING_WAIT, self.ask(exchange, "ping", json!({}))).await.ok()? {
+            Ok(_) | Err(ReadError::Rpc(METHOD_NOT_FOUND)) => Some(Pong::Proper),
+            // As from a server with SSE, at which each `GET` would open a session.
+            Err(ReadError::Status(code @ (400 | 404 | 405))) if !self.has_id() => Some(Pong::Status(code)),
+            Err(ReadError::Rpc(code)) if code != INTERNAL_ERROR => Some(Pong::Rpc(code)),
+            Err(ReadError::NoAnswer | ReadError::Unusable) => Some(Pong::Empty),
+            Err(_) => None,
         }
     }
 
@@ -144,13 +163,15 @@ impl Session {
         let (mut server, mut params, mut cursors) = (self.server.clone(), json!({}), HashSet::new());
         let mut ttls_ms = Vec::new();
         loop {
-            // Some servers have tools without announcing them, so all are asked. Others end with an empty cursor.
-            let may_refuse = cursors.is_empty() && !self.announces_tools || params["cursor"] == "";
+            // Some servers have tools without announcing them, so all are asked.
+            let may_refuse = cursors.is_empty() && !self.announces_tools;
             let page = self.ask(exchange, "tools/list", params.clone()).await;
             let (mut tools, result) = match page.and_then(|it| Ok((it.tools.ok_or(ReadError::Unusable)?, it.result)))
             {
                 Ok(page) => page,
                 Err(error) if may_refuse && error.is_refusal() => break,
+                // Some mean an empty cursor as the end, and fail or begin again when they get it.
+                Err(error) if params["cursor"] == "" && !matches!(error, ReadError::Connection(_)) => break,
                 // A server that has introduced itself may well serve its clients.
                 Err(ReadError::Rpc(_)) => return Err(ReadError::Unusable),
                 Err(error) => return Err(error),
@@ -172,12 +193,16 @@ impl Session {
             }
             params["cursor"] = cursor.clone();
         }
+        if !server.tools.is_empty() && server.tools.iter().all(String::is_empty) {
+            return Err(ReadError::Unusable);
+        }
         Ok((server, Duration::from_millis(ttls_ms.into_iter().min().unwrap_or(0))))
     }
 
-    pub(crate) async fn end(self, exchange: &mut Exchange<'_>) {
+    pub(crate) async fn end(&mut self, exchange: &mut Exchange<'_>) {
         if self.has_id() {
             let _ = timeout(END_WAIT, exchange.delete(&self.headers(""))).await;
+            self.id = None;
         }
     }
 

@@ -19,9 +19,14 @@ pub(super) fn is_local(url: &Url) -> bool {
 pub(super) fn relocated(found: &FoundCard) -> Option<Vec<u8>> {
     let mut card = card_content(&found.text)?;
     let preferred = parse(card[INTERFACES[0]].get(0).unwrap_or(&card)["url"].as_str()?)?;
-    // An agent on the node's own machine can mean its loopback address.
+    // An agent on the node's own machine can mean its loopback address. With `localhost`, a container with a published
+    // port is more likely, unless the card is a file at another server, or is signed for this port.
+    let may_mean_localhost = match preferred.port_or_known_default() == found.url.port_or_known_default() {
+        true => card.get("signatures").is_some(),
+        false => !found.url.path().contains("/.well-known/"),
+    };
     let is_meant = matches!(found.url.host_str()?, "localhost" | "127.0.0.1" | "[::1]")
-        && preferred.host_str() != Some("localhost")
+        && (preferred.host_str() != Some("localhost") || may_mean_localhost)
         && rollcall_net::outbound::is_local_url(&preferred);
     if !is_local(&preferred) || is_meant || preferred.origin() == found.url.origin() {
         return None;
@@ -63,4 +68,23 @@ fn moved(text: &str, place: &Url, http_port: &mut Option<u16>) -> Option<String>
         place.path()[prefix.len()..].starts_with("/.well-known/") && port != place.port_or_known_default();
     let prefix = if is_behind_gateway && !knows_prefix { prefix } else { "" };
     Some([&place[..Position::BeforePath], prefix, &url[Position::BeforePath..]].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn localhost_stays_where_it_is_probably_meant() {
+        for (place, more, stays) in [
+            ("127.0.0.1:8/cards/a.json", "", true),
+            ("127.0.0.1:9/.well-known/agent-card.json", r#", "signatures": []"#, true),
+            ("127.0.0.1:8/.well-known/agent-card.json", "", false),
+            ("10.0.0.1:8/cards/a.json", "", false),
+        ] {
+            let text = format!(r#"{{"name": "a", "url": "http://localhost:9"{more}}}"#).into();
+            let found = FoundCard { url: format!("http://{place}").parse().unwrap(), text };
+            assert_eq!(relocated(&found).is_none(), stays, "{place}");
+        }
+    }
 }

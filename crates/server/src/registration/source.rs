@@ -281,6 +281,10 @@ pub(crate) async fn publish(
             Err(Error::Refused(refusal @ Refusal::QuotaExceeded { .. })) => refusal.to_string(),
             Err(error) => return Err(error.into()),
         },
+        // The usual advice would be taken for `remotes[].headers`, which every reader gets.
+        Err(error) if error == FetchError::from(RequestError::http_code(401)) => {
+            "HTTP code 401; to give the nodes credentials, use `rollcall register --mcp URL --header`".to_owned()
+        }
         Err(error) => error.to_string(),
     };
     let known = node.read(by, |view| view.get(&registration.id)).map(|view| view.instance);

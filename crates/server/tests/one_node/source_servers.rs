@@ -26,6 +26,12 @@ struct Behavior {
     /// The results of `tools/list` by cursor. The first has the key `-`.
     pages: Value,
     is_stateless: bool,
+    /// Speaks an older version, and fails for good after a method that it does not know.
+    is_fragile: bool,
+    sessions_max: Option<usize>,
+    ignores_pings: bool,
+    needs_login: bool,
+    is_gone: bool,
     fails: bool,
     /// A method, and how many seconds it takes.
     slow: (&'static str, u64),
@@ -42,6 +48,9 @@ impl Behavior {
         let events = |text: String| ([("content-type", "text/event-stream")], text).into_response();
         match head.uri.path() {
             _ if header("authorization") != self.authorization => return StatusCode::UNAUTHORIZED.into_response(),
+            _ if self.is_gone => return StatusCode::NOT_FOUND.into_response(),
+            "/login" => return "Please log in".into_response(),
+            _ if self.needs_login => return Redirect::to("/login").into_response(),
             "/mcp" => return Redirect::temporary("mcp/").into_response(),
             "/loop" => return Redirect::temporary("/loop").into_response(),
             "/away" => return Redirect::temporary(head.uri.query().expect("a URL")).into_response(),
@@ -57,15 +66,25 @@ impl Behavior {
         self.methods.push(method.to_owned());
         let session = header("mcp-session-id").map_or_else(|| self.methods.len().to_string(), str::to_owned);
         let (info, offers) = (json!({"name": "office", "version": "1"}), json!({"tools": {}}));
+        self.fails |= self.is_fragile && method == "server/discover";
+        let version = if self.is_fragile { "2025-03-26" } else { "2025-11-25" };
         let result = match method {
             _ if self.fails => Value::Null,
             "server/discover" if self.is_stateless => {
                 json!({"supportedVersions": ["2026-07-28"], "capabilities": offers,
                 "_meta": {"io.modelcontextprotocol/serverInfo": info}})
             }
+            "initialize" if self.sessions_max.is_some_and(|max| self.sessions.len() >= max) => {
+                return StatusCode::SERVICE_UNAVAILABLE.into_response();
+            }
+            "ping" if header("mcp-session-id").is_none() => return StatusCode::BAD_REQUEST.into_response(),
+            "ping" if self.ignores_pings => return StatusCode::ACCEPTED.into_response(),
+            "tools/list" if request["params"]["cursor"] == "" && self.pages[""] == 500 => {
+                return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+            }
             "initialize" => {
                 self.sessions.insert(session.clone());
-                json!({"protocolVersion": "2025-11-25", "capabilities": offers, "serverInfo": info})
+                json!({"protocolVersion": version, "capabilities": offers, "serverInfo": info})
             }
             _ if !self.is_stateless && !self.sessions.contains(&session) => {
                 return StatusCode::NOT_FOUND.into_response();
@@ -213,6 +232,7 @@ async fn odd_lists_lose_no_valid_tool() {
         (json!({"-": page("a", Some("1")), "1": page("b", Some("2")), "2": page("c", Some("1"))}), 3, None),
         (json!({"-": page("a", Some("")), "": page("b", None)}), 2, None),
         (json!({"-": page("a", Some(""))}), 1, None),
+        (json!({"-": page("a", Some("")), "": 500}), 1, None),
     ] {
         for closes_streams in [false, true] {
             let server =
@@ -255,7 +275,8 @@ async fn checks_share_one_session_whose_loss_is_no_failure() {
     server.behavior.lock().pages["-"]["ttlMs"] = 600_000.into();
     assert_eq!(server.register(&node, "o", Value::Null).await.status, 201);
     until("seven checks", async || server.count("ping") >= 7).await;
-    assert_eq!(["initialize", "tools/list", "DELETE"].map(|method| server.count(method)), [2, 2, 1]);
+    // One session registers, one is kept, and one shows that there is room beside it.
+    assert_eq!(["initialize", "tools/list", "DELETE"].map(|method| server.count(method)), [3, 2, 2]);
     server.restart(&node, "o", "b").await;
     assert!(!node.get("/metrics").await.body.to_string().contains(r#"result=\"failed\"} 1"#));
     assert_eq!(node.delete("/api/services/o").await.status, 200);
@@ -263,12 +284,57 @@ async fn checks_share_one_session_whose_loss_is_no_failure() {
 }
 
 #[tokio::test]
-async fn stateless_server_gets_no_session_and_few_lists() {
+async fn stateless_server_keeps_no_session_and_gets_few_lists() {
     let (node, server) = (start_node().await, Server::start(Behavior { is_stateless: true, ..offering("a") }).await);
     assert_eq!(server.register(&node, "o", Value::Null).await.status, 201);
     until("checks list no tools", async || server.count("server/discover") > server.count("tools/list") + 2).await;
+    assert!(server.behavior.lock().sessions.is_empty());
     server.restart(&node, "o", "b").await;
-    assert_eq!(server.count("initialize"), 0);
+    assert_eq!(server.count("initialize"), 2, "for the registration and the first check");
+}
+
+#[tokio::test]
+async fn odd_servers_are_neither_harmed_nor_read_at_each_check() {
+    let node = start_node().await;
+    let follow = async |id, mut behavior: Behavior, kept| {
+        behavior.pages["-"]["ttlMs"] = 600_000.into();
+        let server = Server::start(behavior).await;
+        assert_eq!(server.register(&node, id, Value::Null).await.status, 201, "{id}");
+        until(id, async || server.count("ping") >= 4).await;
+        assert!(server.count("tools/list") <= 3 && !server.behavior.lock().fails, "{id}");
+        assert_eq!(server.behavior.lock().sessions.len(), kept, "{id}");
+        server.behavior.lock().is_gone = true;
+        until_has(&node, id, "/status", "error").await;
+    };
+    tokio::join!(
+        follow("fragile", Behavior { is_fragile: true, ..offering("a") }, 1),
+        follow("single", Behavior { sessions_max: Some(1), ..offering("a") }, 0),
+        follow("mute", Behavior { ignores_pings: true, ..offering("a") }, 1),
+    );
+}
+
+#[tokio::test]
+async fn p16_server_that_admits_no_new_client_is_not_offered() {
+    let (node, server) = (start_node().await, Server::start(offering("a")).await);
+    assert_eq!(server.register(&node, "o", Value::Null).await.status, 201);
+    for pings in [5, 10, 15, 18] {
+        until("more checks", async || server.count("ping") >= pings).await;
+    }
+    server.behavior.lock().sessions_max = Some(0);
+    until_has(&node, "o", "/status", "error").await;
+}
+
+#[tokio::test]
+async fn login_page_and_list_without_a_valid_tool_leave_the_entry_its_tools() {
+    let node = start_node().await;
+    let invalid = Behavior { pages: json!({"-": {"tools": [7]}}), ..Behavior::default() };
+    for (id, later) in [("login", Behavior { needs_login: true, ..offering("a") }), ("invalid", invalid)] {
+        let server = Server::start(offering("a")).await;
+        assert_eq!(server.register(&node, id, Value::Null).await.status, 201);
+        *server.behavior.lock() = later;
+        until_has(&node, id, "/status", "degraded").await;
+        until_has(&node, id, "/capabilities/0/capability_name", "a").await;
+    }
 }
 
 #[tokio::test]

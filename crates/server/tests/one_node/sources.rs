@@ -199,7 +199,7 @@ async fn p16_published_server_is_hidden_behind_a_failing_proxy_and_can_be_delete
     let published = node.post("/v0.1/publish?reap_after_ms=600000", &document).await.body;
     let live = &published["_meta"]["rollcall/live"];
     assert_eq!(published["server"], document);
-    assert!(live["warning"].to_string().contains("HTTP code 401"), "{live}");
+    assert!(live["warning"].to_string().contains("HTTP code 401; to give the nodes credentials"), "{live}");
     let id = live["instances"][0]["id"].as_str().expect("an id");
     let (native, version) = (format!("/api/services/{id}"), "/v0.1/servers/com.example%2Foffice/versions/1");
     assert_eq!(node.get(&native).await.body["reap_after_ms"], 600_000);
