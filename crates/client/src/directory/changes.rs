@@ -10,6 +10,7 @@ use super::Directory;
 
 /// An item of [`Directory::changes`]. Its key is a URL, so the workers of one server count once.
 #[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
 pub enum Change {
     /// With one of the instances at this URL.
     Insert(String, Arc<ServiceObject>),

@@ -247,6 +247,7 @@ async fn changes_follow_the_urls_that_can_be_picked() {
     let mut changes = directory.changes().map(|change| match change {
         Change::Insert(url, _) => format!("+{url}"),
         Change::Remove(url) => format!("-{url}"),
+        other => panic!("{other:?}"),
     });
     assert_eq!(changes.next().await.unwrap(), "+http://a");
     update(&feed, 2, 0, &json!({"weight": 2}));
