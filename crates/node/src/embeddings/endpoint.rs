@@ -70,13 +70,13 @@ impl Endpoint {
     }
 
     /// Returns the vectors of an answer, if they fit the known model.
-    pub(super) fn accept(&mut self, answer: Embedded) -> Result<Vec<Vector>, EmbedError> {
+    pub(super) fn accept(&mut self, texts: &[&str], answer: Embedded) -> Result<Vec<Vector>, EmbedError> {
         let (model, mut vectors) = (self.model_of(&answer)?, answer.vectors);
         if vectors.iter().any(Vector::is_zero) {
             return Err(EmbedError::Invalid("has a vector of zeros"));
         }
-        for vector in &mut vectors {
-            vector.chance = chance::measure(vector, &model.samples);
+        for (text, vector) in texts.iter().zip(&mut vectors) {
+            vector.chance = chance::measure(text, vector, &model.samples);
         }
         Ok(vectors)
     }

@@ -75,7 +75,7 @@ impl Shared {
             [text] if batch.is_retry => self.client.embed_beginning(text).await,
             _ => self.client.embed(&texts).await,
         };
-        match answer.and_then(|answer| self.endpoint.lock().accept(answer)) {
+        match answer.and_then(|answer| self.endpoint.lock().accept(&texts, answer)) {
             Ok(vectors) => {
                 self.change_texts(|texts| texts.succeeded(batch, vectors));
                 if was_busy {

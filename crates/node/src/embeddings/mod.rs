@@ -255,7 +255,7 @@ impl Shared {
         self.endpoint.lock().usable()?;
         let answer = timeout(TASK_TIMEOUT, self.client.embed_beginning(task)).await;
         let answer = answer.unwrap_or(Err(EmbedError::Timeout));
-        let error = match answer.and_then(|answer| self.endpoint.lock().accept(answer)) {
+        let error = match answer.and_then(|answer| self.endpoint.lock().accept(&[task], answer)) {
             Ok(mut vectors) => return Ok(vectors.pop().expect("an answer has a vector for each text")),
             Err(error) => error,
         };

@@ -37,6 +37,9 @@ const SHORT_WORDS_MAX: u32 = 4;
 /// These fillers count as words of a short task, because they tell reading from changing.
 const VERBS: [&str; 2] = ["get", "show"];
 
+/// These count beside a single other word, where they must be the verb: "look up a customer".
+const LONE_VERBS: [&str; 3] = ["give", "look", "tell"];
+
 /// With this and the next two, about a quarter of the tasks that no agent can do get a fit that is not weak.
 const SATURATION: f32 = 0.5;
 
@@ -254,6 +257,8 @@ impl<'i> Fits<'i> {
         let share = if bm25 > 0.0 { bm25 / self.full } else { 0.0 };
         let words = share * share / (share * share + SATURATION);
         let mixed = hit.similarity.map_or(words, |meaning| MEANING_WEIGHT * meaning + WORDS_WEIGHT * words);
+        // A model that cannot read the script must not bury a text that has the task word for word.
+        let mixed = if hit.terms.count_ones() as usize == self.weights.len() { mixed.max(words) } else { mixed };
         Fit((mixed * 10_000.0) as u32 + 1)
     }
 
@@ -296,7 +301,11 @@ fn short_task(task: &str, asked: &BTreeMap<String, f32>) -> Option<[u64; 2]> {
     }
     let readings = [task.to_lowercase(), spaced(task)].map(|reading| {
         let mut words = terms(&reading, Side::Task);
-        words.retain(|word| !FILLERS.contains(&word.as_str()) || VERBS.contains(&word.as_str()));
+        // A number is an argument of the task.
+        words.retain(|word| !word.bytes().all(|byte| byte.is_ascii_digit()));
+        let counts = |word: &str| !FILLERS.contains(&word) || VERBS.contains(&word);
+        let is_lone = words.iter().filter(|word| counts(word)).count() == 1;
+        words.retain(|word| counts(word) || is_lone && LONE_VERBS.contains(&word.as_str()));
         asked.keys().enumerate().filter(|(_, term)| words.contains(term)).map(|(n, _)| 1_u64 << n).sum::<u64>()
     });
     (1..=SHORT_WORDS_MAX).contains(&readings[0].count_ones()).then_some(readings)

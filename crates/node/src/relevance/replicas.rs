@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
-use rollcall_registry::{Filter, Instance, InstanceId, Lookup, PeerName, Status};
+use rollcall_registry::{Filter, Instance, InstanceId, Lookup, PeerName, PrincipalId, Status};
 
 use super::fit::Fit;
 use super::index::Index;
@@ -21,7 +21,10 @@ static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 /// Equal for replicas. The directories of the SDKs must accept all instances that this puts together.
 pub fn agent_key(instance: &Instance, origin: Option<&PeerName>) -> u64 {
     let registration = instance.registration();
+    // Two teams can run the same program, and name no owner.
+    let is_unowned = registration.owner.is_none() && registration.extras.public_key.is_none();
     HASHER.hash_one((
+        instance.rare.registered_by().filter(|_| is_unowned).map(PrincipalId::as_str),
         (registration.name, registration.owner, registration.extras.public_key, origin),
         (registration.protocol, SPEAKS.map(|key| metadata(instance, key))),
         (registration.version, metadata(instance, DESCRIPTION), registration.capabilities.as_packed()),

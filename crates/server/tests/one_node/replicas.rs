@@ -7,6 +7,7 @@ use rollcall_client::{Client, PickQuery};
 use rollcall_server::Settings;
 use serde_json::{Value, json};
 
+use crate::auth::{ask, make_token, post, start_with_auth_and};
 use crate::federation::{add_peer, found};
 use crate::mcp::{call, mistake, register};
 use crate::node::Node;
@@ -128,5 +129,19 @@ async fn instance_of_another_cluster_is_no_replica() {
         [("task=refund&exclude=a", "nobody_fits"), ("task=refund&exclude=b", "c"), ("exclude=a&exclude=b", "c")]
     {
         assert_eq!(pick(&west, &format!("include_federated=true&{query}")).await, expected, "{query}");
+    }
+}
+
+#[tokio::test]
+async fn instance_of_another_client_is_a_replica_only_with_the_same_owner() {
+    let (node, admin) = start_with_auth_and(Node::founder()).await;
+    for (name, owner, status) in [("refund", None, 404), ("print", Some("team"), 200)] {
+        for n in 0..2 {
+            let token = make_token(&node, &admin, json!({"role": "agent", "tenant": "default"})).await;
+            let body = json!({"id": format!("{name}{n}"), "name": name, "url": "http://a.example", "owner": owner});
+            assert_eq!(post(&node, &token, "/api/services/register", &body).await.status, 201);
+        }
+        let path = format!("/api/services/pick?task={name}&exclude={name}0");
+        assert_eq!(ask(&node, &admin, reqwest::Method::GET, &path).await.status, status, "{name}");
     }
 }
