@@ -14,7 +14,9 @@ with Client(timeout=60) as client, client.directory(name=sys.argv[1]) as directo
     with httpx2.Client(transport=transport, timeout=1, trust_env=False) as http:
         while True:
             try:
-                response = http.post(f"http://{sys.argv[1]}/") if transport else directory.call(lambda it: http.post(it.url))
+                response = (
+                    http.post(f"http://{sys.argv[1]}/") if transport else directory.call(lambda it: http.post(it.url))
+                )
                 response.raise_for_status()
                 print("ok", flush=True)
             except httpx2.HTTPError as error:
