@@ -160,8 +160,8 @@ sync:
   tenant: ""
   # With `auth`: a secret with the key `token`. Empty: tokenSecret, or else firstTokenSecret.
   tokenSecret: ""
-  # One pod copies. Another one takes over if it fails.
-  replicas: 1
+  # One pod copies. Another one takes over if it fails. They are spread like the nodes.
+  replicas: 2
   resources:
     requests: {cpu: 20m, memory: 96Mi}
   # Image, security contexts, node selector, node affinity and tolerations are those of the nodes.

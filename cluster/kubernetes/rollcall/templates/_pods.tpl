@@ -49,17 +49,24 @@ securityContext:
 {{- omit $pod "containers" "volumes" | toYaml }}
 {{- end }}
 
-{{- /* Two nodes on one machine, or in one zone, would fail together. These rules are added to those of the values. */}}
 {{- define "rollcall.nodePod" }}
-{{- $pod := include "rollcall.mergedPod" . | fromYaml }}
-{{- $nodes := dict "matchLabels" (dict "app" (include "rollcall.fullname" .)) }}
-{{- $rule := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $nodes }}
-{{- if eq .Values.separateMachines "preferred" }}{{ $rule = dict "weight" 100 "podAffinityTerm" $rule }}{{ end }}
-{{- $kind := printf "%sDuringSchedulingIgnoredDuringExecution" .Values.separateMachines }}
+{{- include "rollcall.spread" (list (include "rollcall.mergedPod" . | fromYaml) (include "rollcall.fullname" .) .Values.separateMachines) }}
+{{- end }}
+
+{{- /*
+Two replicas on one machine, or in one zone, would fail together. Takes (list POD APP required|preferred), and adds rules to
+those of the pod.
+*/}}
+{{- define "rollcall.spread" }}
+{{- $pod := first . }}
+{{- $replicas := dict "matchLabels" (dict "app" (index . 1)) }}
+{{- $rule := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $replicas }}
+{{- if eq (last .) "preferred" }}{{ $rule = dict "weight" 100 "podAffinityTerm" $rule }}{{ end }}
+{{- $kind := printf "%sDuringSchedulingIgnoredDuringExecution" (last .) }}
 {{- $rules := append (get (($pod.affinity).podAntiAffinity | default dict) $kind | default list) $rule }}
 {{- $pod = mergeOverwrite $pod (dict "affinity" (dict "podAntiAffinity" (dict $kind $rules))) }}
 {{- $zone := "topology.kubernetes.io/zone" }}
-{{- $spread := list (dict "topologyKey" $zone "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" $nodes) }}
+{{- $spread := list (dict "topologyKey" $zone "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" $replicas) }}
 {{- range $pod.topologySpreadConstraints }}{{ if eq .topologyKey $zone }}{{ $spread = list }}{{ end }}{{ end }}
 {{- set $pod "topologySpreadConstraints" (concat ($pod.topologySpreadConstraints | default list) $spread) | toYaml }}
 {{- end }}

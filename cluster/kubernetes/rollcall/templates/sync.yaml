@@ -49,7 +49,14 @@ metadata:
   labels:
     {{- toYaml $labels | nindent 4 }}
 spec:
-  replicas: {{ hasKey $sync "replicas" | ternary $sync.replicas 1 }}
+  {{- $replicas := hasKey $sync "replicas" | ternary $sync.replicas 2 | int }}
+  replicas: {{ $replicas }}
+  # A new pod that fails at its start stops the update.
+  minReadySeconds: 5
+  {{- if gt $replicas 1 }}
+  # An old pod leaves first, because there may be no machine for a further one.
+  strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}
+  {{- end }}
   selector:
     matchLabels: {app: {{ $name }}}
   template:
@@ -62,7 +69,14 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      {{- $pod := include "rollcall.jobPod" . | fromYaml }}
+      {{- /* Only the nodes show how many machines there are. A single pod's successor may need its machine. */}}
+      {{- $fits := and (gt $replicas 1) (le $replicas (include "rollcall.replicas" . | int)) }}
+      {{- $separate := $fits | ternary .Values.separateMachines "preferred" }}
+      {{- /* Unlike anti-affinity, this ignores terminating pods. So the pods are still apart after an update. */}}
+      {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway" }}
+      {{- $_ := set $apart "labelSelector" (dict "matchLabels" (dict "app" $name)) }}
+      {{- $pod := set (include "rollcall.jobPod" . | fromYaml) "topologySpreadConstraints" (list $apart) }}
+      {{- $pod = include "rollcall.spread" (list $pod $name $separate) | fromYaml }}
       {{- omit $pod "restartPolicy" "serviceAccountName" "automountServiceAccountToken" | toYaml | nindent 6 }}
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: true
