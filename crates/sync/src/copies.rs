@@ -9,9 +9,9 @@ use std::time::Duration;
 use rollcall_client::Error::Refused;
 use rollcall_client::api::{HeartbeatRequest, RegisterRequest, ServiceObject, Status};
 use rollcall_client::{Client, Consistency, DiscoverQuery, Filters, Sort, with_sources};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use crate::error::Error;
+use crate::error::{Error, has_too_much_metadata};
 use crate::marks::{COPIED_FROM, SHORTENED};
 use crate::plan::{Entries, Entry, Item, Step};
 use crate::reconciler::{Host, Registry, Target};
@@ -117,11 +117,19 @@ impl<'c, F> Copies<'c, F> {
         Ok(answer.service)
     }
 
-    /// Returns false if the copy is lost.
-    pub(crate) async fn set_status(&self, id: &str, status: Status) -> Result<bool, Error> {
+    /// Returns false if the copy is lost. The metadata is left out if there is no room for it.
+    pub(crate) async fn report(&self, id: &str, status: Status, metadata: Map<String, Value>) -> Result<bool, Error> {
         let Some(lease) = self.lease(id) else { return Ok(false) };
-        let heartbeat = HeartbeatRequest { lease_id: Some(lease), status: Some(status), metadata: None };
-        match self.client.heartbeat(id, &heartbeat).await {
+        let heartbeat = HeartbeatRequest {
+            lease_id: Some(lease),
+            status: Some(status),
+            metadata: Some(metadata).filter(|it| !it.is_empty()),
+        };
+        let mut answer = self.client.heartbeat(id, &heartbeat).await;
+        if answer.as_ref().is_err_and(has_too_much_metadata) {
+            answer = self.client.heartbeat(id, &HeartbeatRequest { metadata: None, ..heartbeat }).await;
+        }
+        match answer {
             Err(error) if is_lost(&error) => Ok(false),
             result => result.map(|_| true).map_err(Error::rollcall("report the status of a copy")),
         }
@@ -165,34 +173,19 @@ impl<F: Form> Target for Copies<'_, F> {
     const READ_INTERVAL: Duration = Duration::from_secs(60);
 
     async fn entries(&self) -> Result<Entries<F::Item>, Error> {
-        let mut query = DiscoverQuery {
-            filters: Filters {
-                selectors: vec![format!("{COPIED_FROM}={}", Filters::escape(self.origin))],
-                statuses: Status::ALL.iter().map(ToString::to_string).collect(),
-                ..Filters::default()
-            },
-            limit: Some(PAGE_SIZE),
-            sort: Some(Sort::Id),
-            consistency: Consistency { linearizable: true, ..Consistency::default() },
-            ..DiscoverQuery::default()
-        };
+        let selectors = vec![format!("{COPIED_FROM}={}", Filters::escape(self.origin))];
         let (mut entries, mut leases) = (Entries::new(), HashMap::new());
-        loop {
-            let page = self.client.discover(&query).await.map_err(Error::rollcall("read the instances"))?;
-            // An expired copy must be registered again, or goes by itself.
-            for service in page.services.into_iter().filter(|service| service.removed_at.is_none()) {
-                if let Some(instance) = self.form.read(&service)? {
-                    leases.insert(service.id.clone(), service.lease.id);
-                    entries.insert(service.id, Entry { instance, copied_from: Some(self.origin.to_owned()) });
-                }
+        for_each_instance(&self.client, Filters { selectors, ..Filters::default() }, |service| {
+            if let Some(instance) = self.form.read(&service)? {
+                leases.insert(service.id.clone(), service.lease.id);
+                entries.insert(service.id, Entry { instance, copied_from: Some(self.origin.to_owned()) });
             }
-            query.cursor = page.next_cursor;
-            if query.cursor.is_none() {
-                self.lacking.borrow_mut().retain(|id, _| leases.contains_key(id));
-                self.leases.replace(leases);
-                return Ok(entries);
-            }
-        }
+            Ok(())
+        })
+        .await?;
+        self.lacking.borrow_mut().retain(|id, _| leases.contains_key(id));
+        self.leases.replace(leases);
+        Ok(entries)
     }
 
     async fn perform(&self, Step { id, before, after }: &Step<F::Item>) -> Result<(), Error> {
@@ -221,6 +214,30 @@ impl<F: Form> Target for Copies<'_, F> {
         }
         self.failed_renewals.replace(failed);
         Ok(!lost.is_empty())
+    }
+}
+
+/// Reads the latest instances of every status.
+pub(crate) async fn for_each_instance(
+    client: &Client,
+    filters: Filters,
+    mut each: impl FnMut(ServiceObject) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let mut query = DiscoverQuery {
+        filters: Filters { statuses: Status::ALL.iter().map(ToString::to_string).collect(), ..filters },
+        limit: Some(PAGE_SIZE),
+        sort: Some(Sort::Id),
+        consistency: Consistency { linearizable: true, ..Consistency::default() },
+        ..DiscoverQuery::default()
+    };
+    loop {
+        let page = client.discover(&query).await.map_err(Error::rollcall("read the instances"))?;
+        // An expired copy must be registered again, or goes by itself.
+        page.services.into_iter().filter(|service| service.removed_at.is_none()).try_for_each(&mut each)?;
+        query.cursor = page.next_cursor;
+        if query.cursor.is_none() {
+            return Ok(());
+        }
     }
 }
 

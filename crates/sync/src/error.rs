@@ -96,12 +96,7 @@ impl Error {
     pub(crate) fn is_rate_limit(&self) -> bool {
         match self {
             Self::Original { source, .. } => source.is_rate_limit(),
-            Self::Rollcall { source, .. } => match &**source {
-                ClientError::Refused { problem, .. } => {
-                    problem.quota.as_ref().is_some_and(|it| it.quota == QuotaKind::RequestsPerSecond)
-                }
-                _ => false,
-            },
+            Self::Rollcall { source, .. } => exceeded_quota(source) == Some(QuotaKind::RequestsPerSecond),
             _ => false,
         }
     }
@@ -126,6 +121,16 @@ impl Error {
             | Self::Filtered { .. } => false,
         }
     }
+}
+
+pub(crate) fn exceeded_quota(error: &ClientError) -> Option<QuotaKind> {
+    let ClientError::Refused { problem, .. } = error else { return None };
+    problem.quota.as_ref().map(|it| it.quota)
+}
+
+/// Whether a refused heartbeat may succeed with less metadata.
+pub(crate) fn has_too_much_metadata(error: &ClientError) -> bool {
+    matches!(error.status(), Some(400 | 413)) || exceeded_quota(error) == Some(QuotaKind::Bytes)
 }
 
 /// An error with its causes, each once. The errors of the platforms' libraries repeat theirs.

@@ -8,7 +8,7 @@
 //! - Several processes can run. The one that has the lock of a source copies.
 //! - This crate installs no signal handler and prints nothing. A [`Host`] gets the messages.
 //!
-//! Read in this order: `marks`, `plan`, `reconciler` with `lock`, `copies` with `trim`. Then [`platform`], which
+//! Read in this order: `marks`, `plan`, `reconciler` with `lock` and `state`, `copies` with `trim`. Then [`platform`], which
 //! [`kubernetes`], [`docker`] and [`files`] implement, and [`consul`], which also copies in the other direction.
 
 pub mod consul;
@@ -22,6 +22,8 @@ mod marks;
 mod plan;
 pub mod platform;
 mod reconciler;
+mod state;
+pub mod status;
 mod trim;
 
 pub use error::Error;

@@ -1,22 +1,25 @@
 //! The lock of a source. Several processes can run, and the one that has the lock copies.
 //!
 //! The lock is an instance in Rollcall that is registered only if its id is free. If its process dies, its lease
-//! ends, and another process can register it. The registry shows it to operators, and an alert can report its end.
+//! ends, and another process can register it. Its status and metadata show operators the [`State`] of the source.
+//! So a process that cannot copy keeps it, but as idle: one that can copy replaces it.
 //!
 //! The process sends all its requests to the cluster that has the lock. A restored registry is another cluster, so it
 //! refuses them. Then the process begins again, and knows that data may be lost.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::time::Duration;
 
-use rollcall_client::api::{HeartbeatRequest, RegisterRequest};
-use rollcall_client::{Client, Condition, Consistency};
+use jiff::Timestamp;
+use rollcall_client::api::{HeartbeatRequest, QuotaKind, RegisterRequest, ServiceObject};
+use rollcall_client::{Client, Condition, Consistency, with_sources};
 use serde::Deserialize;
-use serde_json::{Map, Value};
-use tokio::time::{Instant, sleep};
+use serde_json::{Map, Value, json};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::error::Error;
+use crate::error::{Error, exceeded_quota, has_too_much_metadata};
 use crate::plan::Position;
+use crate::state::{Report, State};
 
 /// How long the copies stay without updates if the process with the lock dies.
 const TTL_MAX: Duration = Duration::from_secs(12);
@@ -26,7 +29,10 @@ const TTL_MIN: Duration = Duration::from_secs(3);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The service name of all locks.
-const SERVICE: &str = "rollcall-sync";
+pub(crate) const SERVICE: &str = "rollcall-sync";
+
+/// In place of a registry: this lock only shows that a process with another selection waits.
+pub(crate) const WAITING: &str = "waiting";
 
 /// What the process with the lock tells the others, in the metadata of its heartbeats.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
@@ -35,6 +41,16 @@ pub(crate) struct Holder {
     pub(crate) place: String,
     /// The cluster that has the lock. A client learns that only by a write.
     pub(crate) cluster: Option<String>,
+    #[serde(default)]
+    pub(crate) state: Report,
+    #[serde(skip)]
+    revision: u64,
+}
+
+impl Holder {
+    pub(crate) fn of(lock: &ServiceObject) -> Option<Self> {
+        Some(Self { revision: lock.revision, ..serde_json::from_value(json!(lock.metadata)).ok()? })
+    }
 }
 
 /// The name of this machine.
@@ -54,6 +70,7 @@ pub(crate) struct Lock {
     /// No other process can have the lock before this time.
     held_until: Cell<Option<Instant>>,
     revision: Cell<u64>,
+    state: RefCell<State>,
 }
 
 impl Lock {
@@ -84,26 +101,56 @@ impl Lock {
             lease: Cell::new(None),
             held_until: Cell::new(None),
             revision: Cell::new(0),
+            state: RefCell::default(),
         }
     }
 
-    /// Fails if another process has the lock.
+    /// The next heartbeat reports it.
+    pub(crate) fn state(&self) -> RefMut<'_, State> {
+        self.state.borrow_mut()
+    }
+
+    pub(crate) fn note_failure(&self, error: &Error) {
+        self.state().note_failure(&with_sources(error), Instant::now(), Timestamp::now());
+    }
+
+    /// Fails if another process has the lock, and is not idle.
     pub(crate) async fn acquire(&self, place: &str) -> Result<(), Error> {
         self.place.replace(place.to_owned());
-        // No lease ends while the cluster is down. So this process can still have the lock.
-        if self.lease.get().is_some() {
-            match self.renew().await {
-                Err(Error::Locked { .. }) => {}
-                result => return result,
+        match self.hold(false).await {
+            Err(Error::Locked { .. }) => {
+                let idle = self.holder().await?.filter(|holder| holder.state.is_idle).ok_or_else(|| self.locked())?;
+                self.register(Condition::Revision(idle.revision)).await
             }
+            result => result,
         }
+    }
+
+    /// Holds the lock as idle, if this process has a failure to report and no other has the lock.
+    pub(crate) async fn show_failure(&self) {
+        if self.state().report.failure.is_some() {
+            // The log has the failure in any case.
+            let _ = self.hold(true).await;
+        }
+    }
+
+    async fn hold(&self, is_idle: bool) -> Result<(), Error> {
+        self.state().report.is_idle = is_idle;
+        // No lease ends while the cluster is down. So this process can still have the lock.
+        match self.heartbeat().await {
+            Err(Error::Locked { .. }) => self.register(Condition::Absent).await,
+            result => result,
+        }
+    }
+
+    async fn register(&self, condition: Condition) -> Result<(), Error> {
         let (sent_at, client) = (Instant::now(), self.client().for_one_cluster());
-        let mut answer = client.register_if(&self.registration, Condition::Absent).await;
+        let registration =
+            RegisterRequest { status: Some(self.state().status(sent_at)), ..self.registration.clone() };
+        let mut answer = client.register_if(&registration, condition).await;
         // The nodes' `ttl_ms_min` may be higher, but never higher than their default.
         if answer.as_ref().is_err_and(|error| error.status() == Some(400)) {
-            answer = client
-                .register_if(&RegisterRequest { ttl_ms: None, ..self.registration.clone() }, Condition::Absent)
-                .await;
+            answer = client.register_if(&RegisterRequest { ttl_ms: None, ..registration }, condition).await;
         }
         match answer {
             Ok(answer) => {
@@ -113,11 +160,27 @@ impl Lock {
                 self.held_until.set(Some(sent_at + self.ttl.get()));
                 self.revision.set(answer.revision);
                 // The first heartbeat names the holder.
-                self.renew().await
+                self.heartbeat().await
             }
-            Err(error) if error.status() == Some(412) => Err(self.locked()),
+            // No process copies, and none can get the lock. To wait for it would let all copies expire.
+            Err(error) if matches!(exceeded_quota(&error), Some(QuotaKind::Registrations | QuotaKind::Bytes)) => {
+                self.held_until.set(Some(sent_at + self.ttl.get()));
+                Ok(())
+            }
+            // An idle lock may be another token's.
+            Err(error)
+                if error.status() == Some(412) || error.status() == Some(403) && condition != Condition::Absent =>
+            {
+                self.held_until.set(None);
+                Err(self.locked())
+            }
             Err(error) => Err(Error::rollcall("register the lock")(error)),
         }
+    }
+
+    /// Whether the process copies without the lock, for which the quota has no room.
+    pub(crate) fn is_waived(&self) -> bool {
+        self.lease.get().is_none() && self.check().is_ok()
     }
 
     /// Fails if another process has the lock, or may have it soon.
@@ -129,16 +192,26 @@ impl Lock {
     }
 
     pub(crate) async fn renew(&self) -> Result<(), Error> {
+        if self.is_waived() { self.register(Condition::Absent).await } else { self.heartbeat().await }
+    }
+
+    async fn heartbeat(&self) -> Result<(), Error> {
         let Some(lease) = self.lease.get() else { return Err(self.locked()) };
-        let holder = [("place", Some(self.place.borrow().clone())), ("cluster", self.position().cluster)];
-        let metadata = holder.into_iter().filter_map(|(key, value)| Some((key.to_owned(), Value::from(value?))));
-        let heartbeat = HeartbeatRequest {
-            lease_id: Some(lease),
-            metadata: Some(metadata.collect()),
-            ..HeartbeatRequest::default()
+        let (sent_at, report) = (Instant::now(), self.state().report.clone());
+        let (status, place) = (Some(self.state().status(sent_at)), self.place.borrow().clone());
+        let send = async |metadata: Value| {
+            let heartbeat =
+                HeartbeatRequest { lease_id: Some(lease), status, metadata: metadata.as_object().cloned() };
+            self.client().heartbeat(&self.id, &heartbeat).await
         };
-        let sent_at = Instant::now();
-        match self.client().heartbeat(&self.id, &heartbeat).await {
+        let mut answer = send(json!({"place": place, "cluster": self.position().cluster, "state": report})).await;
+        // The first is shorter than any report that the lock may have, so none of those stays.
+        for less in [json!({"state": {"is_idle": report.is_idle, "selection": report.selection}}), Value::Null] {
+            if answer.as_ref().is_err_and(has_too_much_metadata) {
+                answer = send(less).await;
+            }
+        }
+        match answer {
             Ok(_) => {
                 self.held_until.set(Some(sent_at + self.ttl.get()));
                 Ok(())
@@ -154,11 +227,11 @@ impl Lock {
         }
     }
 
-    /// None if the lock is free, or if its process has not named its place. Those of 0.2 never do.
+    /// None if no other process has the lock, or if that has not named its place. Those of 0.2 never do.
     pub(crate) async fn holder(&self) -> Result<Option<Holder>, Error> {
         let latest = Consistency { linearizable: true, ..Consistency::default() };
         match self.client().for_one_cluster().get(&self.id, latest).await {
-            Ok(lock) => Ok(serde_json::from_value(Value::from_iter(lock.metadata)).ok()),
+            Ok(lock) => Ok(Holder::of(&lock).filter(|_| Some(lock.lease.id) != self.lease.get())),
             Err(error) if error.code() == Some("not_found") => Ok(None),
             Err(error) => Err(Error::rollcall("read the lock")(error)),
         }
@@ -174,6 +247,20 @@ impl Lock {
                 return error;
             }
         }
+    }
+
+    /// Keeps the lock, but lets another process take it.
+    pub(crate) async fn pause(&self) {
+        self.state().report.is_idle = true;
+        let _ = timeout(RELEASE_TIMEOUT, self.heartbeat()).await;
+    }
+
+    /// After an error, the lock stays until it expires. A released one would raise no alert.
+    pub(crate) async fn end(&self, result: &Result<(), Error>) {
+        let Err(error) = result else { return self.release().await };
+        self.state().note_end(&with_sources(error), Instant::now(), Timestamp::now());
+        self.place.take();
+        self.pause().await;
     }
 
     /// Lets another process continue at once. If that fails, it must wait until the lease ends.

@@ -51,13 +51,21 @@ pub(crate) struct Listing<I> {
     pub(crate) known: BTreeMap<String, bool>,
     /// The same for each service that is not in `known`.
     pub(crate) knows_others: bool,
+    /// The ids of copies whose originals may be gone. They are not renewed.
+    pub(crate) doubtful: BTreeSet<String>,
     /// Makes the id of a copy from the origin and the id of an entry.
     pub(crate) copy_id: fn(&str, &str) -> String,
 }
 
 impl<I> Default for Listing<I> {
     fn default() -> Self {
-        Self { entries: Entries::new(), known: BTreeMap::new(), knows_others: false, copy_id }
+        Self {
+            entries: Entries::new(),
+            known: BTreeMap::new(),
+            knows_others: false,
+            doubtful: BTreeSet::new(),
+            copy_id,
+        }
     }
 }
 
@@ -110,7 +118,9 @@ pub(crate) fn plan<I: Item>(originals: &Listing<I>, there: &Entries<I>, origin: 
         if copy != Some(original) {
             plan.steps.push(Step { id: id.clone(), before: copy.cloned(), after: Some(original.clone()) });
         }
-        plan.present.push(id.clone());
+        if !originals.doubtful.contains(&id) {
+            plan.present.push(id.clone());
+        }
         wanted.insert(id);
     }
     for (id, copy) in there.iter().filter(|(id, copy)| is_copy(copy, origin) && !wanted.contains(*id)) {

@@ -3,7 +3,7 @@
 //! A round compares both, and changes the copies that differ. The next one follows after a change, or when leases
 //! must be renewed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fmt;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::error::Error;
 use crate::lock::Lock;
 use crate::plan::{Caution, Entries, Item, Listing, Plan, Position, RETURN_TIME_MAX, Step, apply, is_copy, plan};
+use crate::state::Gap;
 
 /// A registry that answers again within this time had no outage.
 pub(crate) const OUTAGE_MIN: Duration = Duration::from_secs(15);
@@ -143,6 +144,11 @@ pub(crate) trait Source<I> {
 
     /// None if the source cannot forget instances that still run.
     fn position(&self) -> Option<Position>;
+
+    /// What the listing lacks, and why.
+    fn gaps(&self) -> Vec<(Gap, String)> {
+        Vec::new()
+    }
 }
 
 /// The registry that gets the copies.
@@ -180,6 +186,8 @@ pub(crate) struct Reconciler<'r, T: Target> {
     /// The instances at the target, as they were last read or changed.
     there: Entries<T::Item>,
     refusals: BTreeMap<String, Refusal<T::Item>>,
+    /// As in the last listing.
+    doubtful: BTreeSet<String>,
     read_at: Instant,
     renew_at: Instant,
     has_begun: bool,
@@ -205,6 +213,7 @@ impl<'r, T: Target> Reconciler<'r, T> {
             host,
             there: Entries::new(),
             refusals: BTreeMap::new(),
+            doubtful: BTreeSet::new(),
             read_at: now,
             renew_at: now,
             has_begun: false,
@@ -212,17 +221,26 @@ impl<'r, T: Target> Reconciler<'r, T> {
         }
     }
 
-    /// Copies until an outage begins or the lock is lost, and releases the lock. Fails if that cannot end by itself.
+    /// Copies until an outage begins or the lock is lost, and leaves the lock idle. Fails if that cannot end by itself.
     pub(crate) async fn run(self, source: &mut impl Source<T::Item>) -> Result<(), Error> {
         let (lock, host) = (self.lock, self.host);
         host.tell(&format!("copying from {} to {}", self.origin, T::REGISTRY));
+        if lock.is_waived() {
+            host.tell("the quota has no room for the lock: copying without it, and without alerts for this source");
+        }
         let error = tokio::select! {
             Err(error) = self.rounds(source) => error,
             error = lock.keep() => error,
         };
-        // A process that reaches both sides can continue.
-        lock.release().await;
         if error.is_transient() {
+            // The source may have noted a more exact reason.
+            if !matches!(error, Error::Rollcall { .. } | Error::Locked { .. })
+                && lock.state().report.failure.is_none()
+            {
+                lock.note_failure(&error);
+            }
+            // A process that reaches both sides can continue.
+            lock.pause().await;
             host.tell(&format!("{}; all copies in {} stay as they are", with_sources(&error), T::REGISTRY));
             return Ok(());
         }
@@ -272,9 +290,14 @@ impl<'r, T: Target> Reconciler<'r, T> {
         if self.read_at <= now {
             self.there = self.target.entries().await?;
             self.read_at = now + T::READ_INTERVAL;
-            self.refusals.retain(|_, refusal| now < refusal.until + REFUSAL_PAUSE);
         }
-        let Plan { mut steps, present } = plan(source.listing(&self.there), &self.there, self.origin);
+        let listing = source.listing(&self.there);
+        let Plan { mut steps, present } = plan(listing, &self.there, self.origin);
+        // Copies that are known again may be about to expire.
+        if !std::mem::replace(&mut self.doubtful, listing.doubtful.clone()).is_subset(&listing.doubtful) {
+            self.renew_at = now;
+        }
+        self.refusals = steps.iter().filter_map(|step| self.refusals.remove_entry(&step.id)).collect();
         if source.position().is_some_and(|position| self.must_delay_removals(&steps, position, now)) {
             steps.retain(|step| !step.is_removal());
         }
@@ -298,6 +321,8 @@ impl<'r, T: Target> Reconciler<'r, T> {
             }
             self.renew_at = now + self.keep / 10;
         }
+        let refused = self.refusals.iter().map(|(id, it)| (Gap::Faulty, format!("{id} was refused: {}", it.reason)));
+        self.lock.state().note_read(source.gaps().into_iter().chain(refused), now);
         Ok(is_complete)
     }
 

@@ -347,6 +347,72 @@ async fn addresses_are_never_guessed() {
 }
 
 #[tokio::test]
+async fn container_and_its_successor_keep_the_last_good_choice() {
+    let Some(machine) = Machine::start("choice", 1).await else { return };
+    let (registry, id) = (&machine.registry, &machine.id("web:80"));
+    let sync = registry.spawn(machine.sync(&machine.socket, ""));
+    let returns = async || {
+        let copy = registry.has_status(id, "active").await;
+        assert_eq!(copy["url"], format!("http://{}:80", machine.address("web", "@net")));
+        assert_eq!(copy["weight"], 7);
+        machine.docker("kill @web");
+        registry.lacks(id).await;
+    };
+    machine.run("web", "--expose 80 -l rollcall/weight=7");
+    returns().await;
+    machine.add_network("@back");
+    machine.docker("network connect @back @web");
+    machine.docker("start @web");
+    returns().await;
+    for (options, fault) in [
+        ("--expose 79-80 -l rollcall/weight=7", "web: it has several ports"),
+        ("--expose 80 -l rollcall/weight=x", "web: rollcall/weight is `x`"),
+    ] {
+        machine.docker("rm @web");
+        machine.run("web", options);
+        sync.says(fault).await;
+        returns().await;
+    }
+}
+
+#[tokio::test]
+async fn p16_container_fails_with_the_network_that_it_shares() {
+    let Some(machine) = Machine::start("shared", 1).await else { return };
+    let (registry, id) = (&machine.registry, &machine.id("app:80"));
+    machine.run("vpn", "-l rollcall/register=false");
+    machine.run("app", "--network container:@vpn -l rollcall/port=80");
+    let _sync = registry.spawn(machine.sync(&machine.socket, ""));
+    for line in ["restart -t 0 @vpn", "kill @vpn"] {
+        machine.docker("restart -t 0 @app");
+        registry.has_status(id, "active").await;
+        machine.docker(line);
+        let metadata = &registry.has_status(id, "error").await["metadata"];
+        assert_says(&metadata["rollcall-reason"].to_string(), &["network"]);
+        assert_eq!(metadata["rollcall-machine"], machine.docker("info -f {{.Name}}"));
+    }
+}
+
+#[tokio::test]
+async fn p16_check_of_a_file_fails_if_its_container_does_not_run() {
+    let Some(machine) = Machine::start("exec", 1).await else { return };
+    let (registry, file) = (&machine.registry, machine.registry.cluster.directory().join("db.hcl"));
+    let text = r#"service { name = "db", check { docker_container_id = "@db", args = ["false"], interval = "1s" } }"#;
+    std::fs::write(&file, machine.expand(text)).expect("a file");
+    machine.run("db", "-l rollcall/register=false");
+    let start = |source, socket: &Path| {
+        let mut command = registry.command(&["files", "--allow-scripts", "--source", source]);
+        command.arg(&file).env("DOCKER_HOST", format!("unix://{}", socket.display()));
+        registry.spawn(command)
+    };
+    let _sync = start("m", &machine.socket);
+    registry.has_status("files:m:db", "degraded").await;
+    start("cut", &file.with_extension("sock")).says("status error: Docker cannot run the script").await;
+    machine.docker("kill @db");
+    let copy = registry.has("files:m:db", "says why", |it| it.to_string().contains("Docker cannot run")).await;
+    assert_eq!(copy["status"], "error");
+}
+
+#[tokio::test]
 async fn labels_choose_containers_and_ports() {
     let Some(machine) = Machine::start("ports", 1).await else { return };
     for (name, options) in [
@@ -358,6 +424,8 @@ async fn labels_choose_containers_and_ports() {
         ("heavy", "--expose 80 -l rollcall/weight=much"),
         ("shy", "--expose 80 -l rollcall/visibility=nobody"),
         ("silent", "--expose 80 -l rollcall/register="),
+        ("dotted", "--expose 80 -l rollcall/register= -l rollcall.register=true"),
+        ("twins", "-l rollcall/name.53=a -l rollcall/name.53/udp=b"),
         ("private", "--expose 80 -l rollcall/register=false"),
     ] {
         machine.run(name, options);
@@ -374,10 +442,13 @@ async fn labels_choose_containers_and_ports() {
             "@each:81  metrics ",
             "@dns:53  @dns ",
             "@heavy: rollcall/weight is `much`",
+            "@dotted:80 ",
+            "@twins:53  a ",
+            "@twins:53:udp  b ",
             "@shy: rollcall/visibility is `nobody`",
         ],
     );
-    assert_eq!(output.matches("docker:here:").count(), 4, "{output}");
+    assert_eq!(output.matches("docker:here:").count(), 7, "{output}");
     let output = machine.dry_run("--all");
     assert!(output.contains("@silent:80") && !output.contains("@private"), "{output}");
 }

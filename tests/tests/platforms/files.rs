@@ -68,7 +68,7 @@ async fn p16_services_follow_their_checks_and_outlive_restarts_and_broken_files(
     let second = registry.spawn(command(&registry, &[]));
     second.says("copying from").await;
     registry.restart_leader().await;
-    registry.renews(WEB).await;
+    registry.renews(DB).await;
     assert_eq!(registry.revisions(&[WEB, DB]).await, before);
 
     write(&registry, "web.hcl", web.replace("port = 80", "port = 81"));
@@ -119,6 +119,15 @@ async fn scripts_run_only_if_allowed_and_end_with_their_children() {
     let child: u32 =
         wait_until("a pid", DEADLINE, || async { fs::read_to_string(&pid).ok()?.trim().parse().ok() }).await;
     wait_until("the child has ended", DEADLINE, || async { fs::read_link(format!("/proc/{child}/exe")).err() }).await;
+
+    write(&registry, "code", "3");
+    let copy = registry
+        .has(WEB, "has the code", |it| it["metadata"]["rollcall-reason"] == "all.hcl, line 4: exit code 3")
+        .await;
+    assert!(copy["metadata"]["rollcall-machine"].is_string() && !copy.to_string().contains("why"), "{copy}");
+    syncing.stop().await;
+    let _sharing = registry.spawn(command(&registry, &["--allow-scripts", "--script-output"]));
+    registry.has(WEB, "has the output", |it| it["metadata"]["rollcall-reason"].to_string().contains("why")).await;
 }
 
 #[tokio::test]
@@ -170,11 +179,11 @@ async fn p16_restart_with_broken_files_neither_offers_nor_moves_a_service_of_ano
     elsewhere.arg(registry.cluster.directory());
     registry.spawn(elsewhere).says("choose another --source").await;
     first.stop().await;
-    for name in ["agent.hcl", "check.hcl"] {
-        write(&registry, name, "{");
-    }
+    write(&registry, "agent.hcl", "{");
+    write(&registry, "c.hcl", r#"service { name = "other", address = "other", port = 2 }"#);
+    write(&registry, "check.hcl", r#"check { service_id = "db", "#);
     let _second = registry.spawn(command(&registry, &[]));
-    registry.renews(DB).await;
+    registry.has_status("files:m:other", "active").await;
     assert_eq!(registry.revisions(&[WEB, DB]).await, before);
 }
 
@@ -191,4 +200,49 @@ async fn command_says_that_copies_belong_to_an_earlier_token() {
         syncing.says(text).await;
         syncing.stop().await;
     }
+}
+
+#[tokio::test]
+async fn p16_only_the_service_whose_check_is_broken_waits_or_expires() {
+    let (registry, agents) = (Registry::start(1).await, Agents::start().await);
+    let check = format!(r#"check {{ service_id = "web", http = "{}", interval = "1s" }}"#, agents.url("web"));
+    let start = || registry.spawn(command(&registry, &["--keep", "3s"]));
+    let only_db_stays = async || {
+        registry.lacks(WEB).await;
+        registry.renews(DB).await;
+        assert_eq!(registry.dns_records("web").await, 0);
+    };
+    write(&registry, "all.hcl", r#"service { name = "web", port = 80 } service { name = "db", port = 81 }"#);
+    let mistaken = check.replacen("web", "wbe", 1);
+    for text in [check.trim_end_matches('}'), &mistaken] {
+        write(&registry, "x.hcl", text);
+        assert_eq!(command(&registry, &["--dry-run"]).output().expect("it starts").status.code(), Some(2));
+    }
+    std::os::unix::fs::symlink("nowhere", directory(&registry).join("unreadable.hcl")).expect("a link");
+    let first = start();
+    first.says("`web` waits for x.hcl").await;
+    only_db_stays().await;
+    agents.set_status("web", 200);
+    write(&registry, "x.hcl", &check);
+    registry.has_status(WEB, "active").await;
+
+    write(&registry, "x.hcl", &mistaken);
+    first.says("no service has the id `wbe` (its last good definitions hold)").await;
+    agents.set_status("web", 429);
+    registry.has_status(WEB, "degraded").await;
+    first.stop().await;
+    let second = start();
+    only_db_stays().await;
+
+    // Only the copy tells what this text was for.
+    write(&registry, "x.hcl", &check);
+    registry.has_status(WEB, "degraded").await;
+    second.stop().await;
+    write(&registry, "x.hcl", "{");
+    let _third = start();
+    only_db_stays().await;
+    // A lost lease makes the command read the copies again.
+    let api = registry.api();
+    api.send(api.request(Method::DELETE, &format!("/api/services/{DB}"))).await.expect("an answer").ok();
+    only_db_stays().await;
 }

@@ -2,6 +2,9 @@
 //!
 //! No kubelet runs. The tests report the status of pods, and the real controller makes the EndpointSlices.
 
+mod faults;
+mod stub;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -80,7 +83,7 @@ impl Site {
                              && ln -s \"$0\" /var/run/secrets/kubernetes.io/serviceaccount && exec \"$@\"";
         let container: Value = wait_until("the Deployment has a pod", DEADLINE, || async {
             let line = "-n registry get pods -l app=rollcall-sync -o jsonpath={.items[*].spec.containers[0]}";
-            serde_json::from_str(&self.kubectl(line)).ok()
+            serde_json::Deserializer::from_str(&self.kubectl(line)).into_iter().next()?.ok()
         })
         .await;
         let list = |key: &str| container[key].as_array().into_iter().flatten();
@@ -256,7 +259,13 @@ async fn follow_the_life_of_a_pod(site: &Site, registry: &Registry) {
 }
 
 /// Id and name of each copy that [`create_services`] leads to, and its URL.
-const COPIES: [(&str, &str, &str); 13] = [
+const COPIES: [(&str, &str, &str); 19] = [
+    ("dns:web-1:53", "dns-tcp", "http://10.244.1.1:53"),
+    ("dns:web-1:53:udp", "dns-udp", "udp://10.244.1.1:53"),
+    ("portless:web-1:5432", "portless.shop", "http://10.244.1.1:5432"),
+    ("annotated:db.example.com:5432", "annotated.shop", "http://db.example.com:5432"),
+    ("dotted:db.example.com:80", "dotted.shop", "http://db.example.com:80"),
+    ("filled:fd00::4:8080", "filled.shop", "http://[fd00::4]:8080"),
     ("named:web-1:8080", "named.shop", "https://10.244.1.1:8080"),
     ("named:web-2:8081", "named.shop", "https://10.244.1.2:8081"),
     ("chosen:10.96.0.20:90", "chosen.shop", "http://10.96.0.20:90"),
@@ -331,6 +340,22 @@ fn create_services(site: &Site) {
         labelled(service("silent", &at("service"), &external_name()), json!({})),
         labelled(service("unwilling", &at("service"), &external_name()), json!({"rollcall/register": "false"})),
     ]);
+    let first = json!({"first": "true"});
+    let dns = json!([{"name": "tcp", "port": 53}, {"name": "udp", "port": 53, "protocol": "UDP"}]);
+    let both = json!({"rollcall/name.tcp": "dns-tcp", "rollcall/name.udp": "dns-udp", "rollcall/tags": r"use=gzip\,auth, v2"});
+    let wish = |wish, port| json!({"rollcall/register": wish, "rollcall/address": "service", "rollcall/port": port});
+    let portless = json!({"type": "ExternalName", "externalName": "db.example.com"});
+    site.apply(&[
+        service("dns", &both, &json!({"selector": first, "ports": dns})),
+        service("portless", &json!({"rollcall/port": "5432"}), &json!({"selector": first, "clusterIP": "None"})),
+        labelled(service("annotated", &wish("true", "5432"), &portless), json!({})),
+        labelled(service("declining", &wish("false", "80"), &external_name()), json!({})),
+        labelled(service("dotted", &at("service"), &external_name()), json!({"rollcall.register": "true"})),
+        service("filled", &none, &headless),
+        slice("filled", "IPv4", &json!([])),
+        slice("filled", "IPv6", &plain("fd00::4")),
+    ]);
+    site.kubectl("label pod web-1 first=true");
     site.kubectl("-n kube-system create service clusterip system --tcp 80,90");
     let addresses = ["fd00::3", "10.244.2.1"].map(|address| json!({"type": "InternalIP", "address": address}));
     for (object, status) in [
@@ -355,6 +380,7 @@ async fn no_port_or_address_is_guessed_and_dry_run_says_why() {
         assert_eq!([&copy["name"], &copy["url"]], [name, url]);
         assert_eq!(copy["type"] == "tool", matches!(name, "gateway.shop" | "kagent.shop"), "{copy}");
     }
+    assert_eq!(registry.has_status(&full("dns:web-1:53"), "active").await["tags"], json!(["use=gzip,auth", "v2"]));
     syncing.says("the Node machine-2 has no IPv4 address").await;
     syncing.stop().await;
     succeed(&mut site.outside_command(&registry, "--remove"));

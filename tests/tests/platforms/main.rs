@@ -3,4 +3,5 @@
 mod docker;
 mod files;
 mod kubernetes;
+mod sources;
 mod syncing;

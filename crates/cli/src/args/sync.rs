@@ -12,6 +12,14 @@ use super::PATH;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SyncCommand {
+    #[command(flatten)]
+    Copy(Box<SyncSource>),
+    /// Show for each source when it last read its platform, and what it skipped and why
+    Status,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SyncSource {
     /// Copy instances between Consul and this registry until a signal. Several of these commands can run: one copies,
     /// and the others take its place if it fails
     Consul(ConsulSync),
@@ -91,6 +99,9 @@ pub(crate) struct FilesSync {
     /// Run the programs that checks name, as the user of this command. Without it, such checks fail
     #[arg(long)]
     pub(crate) allow_scripts: bool,
+    /// Show the output of a failed script to every reader of the registry. It may contain secrets
+    #[arg(long, requires = "allow_scripts")]
+    pub(crate) script_output: bool,
     /// How long copies stay if this command ends, or if the machine dies
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_positive_duration)]
     pub(crate) keep: Duration,

@@ -29,6 +29,7 @@ mod search;
 mod serve;
 mod sign;
 mod sync;
+mod sync_status;
 mod template;
 mod tls;
 mod token;

@@ -12,9 +12,11 @@ use rollcall_sync::platform::{self, Platform};
 use rollcall_sync::{Change, Host, Task, host_name};
 use rollcall_text_file as text_file;
 
-use super::{client, read_pem, read_text, settings};
+use super::{client, read_pem, read_text, settings, sync_status};
 use crate::args::Global;
-use crate::args::sync::{ConsulSync, DockerSync, FilesSync, KubernetesSync, SyncCommand, SyncDirection, SyncMode};
+use crate::args::sync::{
+    ConsulSync, DockerSync, FilesSync, KubernetesSync, SyncCommand, SyncDirection, SyncMode, SyncSource,
+};
 use crate::failure::Failure;
 use crate::output::{self, Format, printable};
 use crate::process::Signals;
@@ -23,29 +25,31 @@ use crate::process::Signals;
 const TOKEN_VARIABLE: &str = "CONSUL_HTTP_TOKEN";
 
 pub(super) async fn run(global: &Global, args: SyncCommand) -> Result<(), Failure> {
+    let SyncCommand::Copy(args) = args else { return sync_status::run(global).await };
     let (client, program) = (client(global)?, Program { format: global.output, has_changes: Cell::new(false) });
-    let (SyncCommand::Consul(ConsulSync { mode, keep, .. })
-    | SyncCommand::Kubernetes(KubernetesSync { mode, keep, .. })
-    | SyncCommand::Docker(DockerSync { mode, keep, .. })
-    | SyncCommand::Files(FilesSync { mode, keep, .. })) = args;
+    let (SyncSource::Consul(ConsulSync { mode, keep, .. })
+    | SyncSource::Kubernetes(KubernetesSync { mode, keep, .. })
+    | SyncSource::Docker(DockerSync { mode, keep, .. })
+    | SyncSource::Files(FilesSync { mode, keep, .. })) = *args;
     let task = task(mode)?;
     let follow = async |platform: &mut dyn Platform, source, task| {
         platform::run(&client, platform, &platform::Options { source, keep }, &program, task).await
     };
-    let done = match args {
-        SyncCommand::Consul(args) => consul::run(&client, &options(args)?, &program, task).await,
-        SyncCommand::Kubernetes(KubernetesSync { source, namespaces, all, kubeconfig, .. }) => {
+    let done = match *args {
+        SyncSource::Consul(args) => consul::run(&client, &options(args)?, &program, task).await,
+        SyncSource::Kubernetes(KubernetesSync { source, namespaces, all, kubeconfig, .. }) => {
             let namespaces = namespaces.into_iter().collect();
             follow(&mut Kubernetes { namespaces, takes_all: all, kubeconfig }, source, task).await
         }
-        SyncCommand::Docker(DockerSync { source, network, host_address, all, .. }) => {
-            follow(&mut Docker { network, host_address, takes_all: all }, source, task).await
+        SyncSource::Docker(DockerSync { source, network, host_address, all, .. }) => {
+            follow(&mut Docker::new(network, host_address, all), source, task).await
         }
-        SyncCommand::Files(FilesSync { directory, source, host_address, allow_scripts, .. }) => {
+        SyncSource::Files(FilesSync { directory, source, host_address, allow_scripts, script_output, .. }) => {
             let mut files = Files {
                 path: directory,
                 host_address,
                 allows_scripts: allow_scripts,
+                shares_output: script_output,
                 runs_checks: !mode.dry_run,
                 client: client.clone(),
             };

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rollcall_registry::state::InstanceKey;
-use rollcall_registry::{Change, ChangeKind, Instance, Revision, Status, WallTime};
+use rollcall_registry::{Change, ChangeKind, Instance, MetadataValue, Revision, Status, WallTime};
 
 /// How long to remember that an instance expired, so that its return counts as a recovery.
 pub(super) const EXPIRED_MEMORY_MS: u64 = 600_000;
@@ -36,6 +36,7 @@ impl InstanceCondition {
         match instance.known_status() {
             Status::Active | Status::Maintenance => Self::Fine,
             Status::Degraded => Self::Degraded,
+            Status::Error if is_starting(instance) => Self::Fine,
             Status::Error => Self::Error,
             Status::Offline => Self::Offline,
         }
@@ -50,6 +51,11 @@ impl InstanceCondition {
     fn is_equivalent(self, other: Self) -> bool {
         self == other || (self.is_harmless() && other.is_harmless())
     }
+}
+
+/// `rollcall sync` marks a copy so while its original awaits its first success.
+fn is_starting(instance: &Instance) -> bool {
+    matches!(instance.metadata_value("rollcall-starting"), Some(MetadataValue::Text(since)) if !since.is_empty())
 }
 
 /// A change of the registry that may cause an alert.

@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::marks::short_copy_id;
 use crate::plan::Position;
 use crate::reconciler::{Host, OUTAGE_MIN, Source};
+use crate::state::Gap;
 
 /// An agent accepts 200 connections of one client by default, and some operators allow only 80.
 const QUERIES_MAX: usize = 50;
@@ -256,6 +257,13 @@ impl Source<Instance> for Catalog<'_> {
 
     fn position(&self) -> Option<Position> {
         Some(Position { cluster: None, index: self.position })
+    }
+
+    fn gaps(&self) -> Vec<(Gap, String)> {
+        let failing = self.followed.iter().filter(|(_, followed)| followed.failures > 0);
+        let parts =
+            failing.map(|(service, _)| service.as_ref().map_or("its services".to_owned(), |it| format!("`{it}`")));
+        parts.map(|part| (Gap::Unread, format!("Consul fails or refuses to list {part}"))).collect()
     }
 }
 

@@ -15,12 +15,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 use rollcall_client::{Client, with_sources};
+use tokio::time::timeout;
 
 use crate::copies::Copies;
 use crate::error::Error;
 use crate::lock::Lock;
 use crate::plan::{Caution, Position};
-use crate::reconciler::{Host, Reconciler, Registry, Target, Task, patiently, remove_all, report_steps};
+use crate::reconciler::{Host, RETRY_PAUSE, Reconciler, Registry, Target, Task, patiently, remove_all, report_steps};
 use agent::Agent;
 use catalog::Catalog;
 pub use client::Connection;
@@ -87,7 +88,7 @@ impl Copier<'_> {
             ended = self.copy_out(&names, &lock_out), if self.has_copies_in(Registry::Consul) => ended,
             () = &mut shutdown => Ok(()),
         };
-        tokio::join!(lock_in.release(), lock_out.release());
+        tokio::join!(lock_in.end(&ended), lock_out.end(&ended));
         ended
     }
 
@@ -192,8 +193,18 @@ impl Copier<'_> {
         let mut told = None;
         patiently(self.host, async || {
             // A process that cannot reach Consul must leave the lock to another one.
-            let agent = self.consul.identity().await?.node_name;
+            let mut identity = pin!(self.consul.identity());
+            let identity = loop {
+                lock.show_failure().await;
+                if let Ok(identity) = timeout(RETRY_PAUSE, &mut identity).await {
+                    break identity;
+                }
+            };
+            let agent = identity.inspect_err(|error| lock.note_failure(error))?.node_name;
             let acquired = lock.acquire(&agent).await;
+            if matches!(acquired, Err(Error::Locked { .. })) {
+                lock.state().forget_failure();
+            }
             if let (Err(Error::Locked { .. }), Some(leftovers)) = (&acquired, &mut leftovers) {
                 let reason = leftovers.clear(lock, &agent).await.err().map(|error| with_sources(&error));
                 if let Some(reason) = reason.as_ref().filter(|_| reason != told) {

@@ -1,15 +1,18 @@
 //! Turns a container into instances.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use bollard::models::{ContainerInspectResponse, ContainerState, HealthStatusEnum, PortMap};
 use jiff::Timestamp;
 use rollcall_client::api::{Host, Status};
 
-use super::{Docker, Signals};
+use super::engine::is_this_machine;
+use super::{Docker, Listed, Signals};
 use crate::platform::Snapshot;
-use crate::platform::keys::{Keys, Port, Replica};
+use crate::platform::keys::{Keys, Port, Replica, twin_id};
+use crate::platform::snapshot::{Details, Spared};
 
 /// Linux's signals, from 1 on.
 const SIGNALS: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP TSTP \
@@ -30,7 +33,7 @@ pub(super) struct Container {
     /// Compose's service and project.
     compose: Option<(String, String)>,
     /// `docker compose run` gives a command the labels of a service.
-    is_one_off: bool,
+    pub(super) is_one_off: bool,
     stop_signal: i32,
     /// Negative for none.
     stop_timeout_s: i64,
@@ -38,6 +41,10 @@ pub(super) struct Container {
     exposed: Vec<String>,
     published: PortMap,
     networks: BTreeMap<String, Option<IpAddr>>,
+    /// The id of the container whose network it shares.
+    pub(super) owner: Option<String>,
+    /// Whether that network has ended. A restart of its owner makes a new one.
+    is_cut_off: bool,
 }
 
 impl Container {
@@ -57,59 +64,66 @@ impl Container {
             exposed: config.exposed_ports.unwrap_or_default(),
             published: settings.ports.unwrap_or_default(),
             networks: networks.collect(),
+            owner: None,
+            is_cut_off: false,
         }
     }
 
+    pub(super) fn share_network(&mut self, owner: ContainerInspectResponse) {
+        self.owner.clone_from(&owner.id);
+        let owner = Self::new(owner);
+        let is_same_run = owner.is_running() && owner.started_at() <= self.started_at();
+        self.is_cut_off = !is_same_run && !owner.networks.contains_key("host");
+        (self.networks, self.published) = (owner.networks, owner.published);
+    }
+
+    /// One that is cut off keeps its addresses, so that its copies stay and say why they fail.
+    pub(super) fn after(self, before: Option<Self>) -> Self {
+        match before {
+            Some(Self { networks, published, .. }) if self.is_cut_off => Self { published, networks, ..self },
+            _ => self,
+        }
+    }
+
+    fn is_running(&self) -> bool {
+        self.state.running == Some(true) && self.state.restarting != Some(true)
+    }
+
+    fn started_at(&self) -> Timestamp {
+        self.state.started_at.as_ref().and_then(|time| time.parse().ok()).unwrap_or(Timestamp::MIN)
+    }
+
     /// None if it has ended.
-    pub(super) fn status(&self, signals: Option<&Signals>, now: Timestamp) -> Option<Status> {
-        let ContainerState { running, restarting, paused, health, started_at, .. } = &self.state;
-        let started_at = started_at.as_ref().and_then(|time| time.parse().ok()).unwrap_or(Timestamp::MIN);
+    pub(super) fn status(&self, signals: Option<&Signals>, now: Timestamp) -> Option<(Status, Details)> {
+        let (started_at, health) = (self.started_at(), self.state.health.as_ref());
         let got = |signal| signals?.get(&signal).filter(|time| started_at <= **time);
         let is_stopping = got(self.stop_signal).is_some_and(|time| {
             self.stop_timeout_s < 0 || now.duration_since(*time).as_secs() - KILL_DELAY_S < self.stop_timeout_s
         });
-        match health.as_ref().and_then(|health| health.status) {
-            _ if *running != Some(true) || *restarting == Some(true) => None,
-            _ if *paused == Some(true) || is_stopping || got(SIGKILL).is_some() => Some(Status::Maintenance),
-            Some(HealthStatusEnum::STARTING | HealthStatusEnum::UNHEALTHY) => Some(Status::Error),
-            _ => Some(Status::Active),
-        }
-    }
-
-    pub(super) fn add(&self, name: &str, keys: &Keys, status: Status, options: &Docker, snapshot: &mut Snapshot) {
-        if self.is_one_off {
-            return snapshot.skip(&keys.place, "it is a command of `docker compose run`");
-        }
-        let declared = self.ports(keys, options.host_address.is_some());
-        let port = |(number, protocol): &(u16, &str)| Port {
-            names: vec![number.to_string(), format!("{number}/{protocol}")],
-            scheme: (*protocol != "tcp").then(|| (*protocol).to_owned()),
-            agent: None,
-        };
-        let replica = |own: u16, host, port| Replica { id: format!("{name}:{own}"), host, port, zone: None, status };
-        let replicas = |n: usize| {
-            let (own, protocol) = declared[n];
-            let (host, port) = match (&options.host_address, self.networks.contains_key("host")) {
-                (Some(host), true) => (host.clone(), own),
-                (Some(host), false) => (host.clone(), self.published_port(own, protocol, host)?),
-                (None, true) => return Err("it uses the host's network, which needs --host-address".to_owned()),
-                (None, false) => (Host::Ip(self.address(keys.get("network").or(options.network.as_deref()))?), own),
-            };
-            Ok(vec![replica(own, host, port)])
-        };
-        let default_name = self.compose.as_ref().map(|(service, project)| format!("{service}.{project}"));
-        let ports: Vec<_> = declared.iter().map(port).collect();
-        if !keys.register(default_name.as_deref().unwrap_or(name), &ports, replicas, snapshot) {
-            // A container that joins a second network still answers in its first.
-            for address in self.networks.values().flatten() {
-                snapshot
-                    .spared
-                    .extend(declared.iter().map(|(own, _)| replica(*own, Host::Ip(*address), *own).spared()));
+        let failure =
+            |status, reason: &str| (status, Details { reason: Some(reason.to_owned()), ..Details::default() });
+        Some(match health.and_then(|health| health.status) {
+            _ if !self.is_running() => return None,
+            _ if self.state.paused == Some(true) => failure(Status::Maintenance, "the container is paused"),
+            _ if is_stopping || got(SIGKILL).is_some() => failure(Status::Maintenance, "the container stops"),
+            _ if self.is_cut_off => {
+                failure(Status::Error, "the container whose network it shares has ended or restarted")
             }
-        }
+            Some(HealthStatusEnum::STARTING) => {
+                let (status, details) = failure(Status::Error, "the container is starting");
+                (status, Details { is_starting: true, ..details })
+            }
+            Some(HealthStatusEnum::UNHEALTHY) => {
+                // The output may hold secrets.
+                let code = health.and_then(|health| health.log.as_ref()?.last()?.exit_code).filter(|code| *code > 0);
+                let code = code.map(|code| format!(": exit code {code}")).unwrap_or_default();
+                failure(Status::Error, &format!("the container is unhealthy{code}"))
+            }
+            _ => (Status::Active, Details::default()),
+        })
     }
 
-    /// A label may name a port that the image does not. Of TCP and UDP with one number, TCP counts.
+    /// A label may name a port that the image does not. Of TCP and UDP with one number, TCP counts unless labels choose.
     fn ports<'p>(&'p self, keys: &'p Keys, needs_published: bool) -> Vec<(u16, &'p str)> {
         let is_published =
             |port: &&str| self.published.get(*port).is_some_and(|to| to.iter().any(|to| !to.is_empty()));
@@ -119,13 +133,19 @@ impl Container {
         }
         exposed.sort_unstable();
         let (exact, numbers): (Vec<_>, Vec<_>) = keys.named_ports().partition(|port| port.contains('/'));
-        let mut ports = BTreeMap::new();
-        for port in exact.into_iter().chain(exposed).chain(numbers) {
+        let parse = |port: &'p str| {
             let (number, protocol) = port.split_once('/').unwrap_or((port, "tcp"));
-            if let (Ok(number @ 1..), "tcp" | "udp" | "sctp") = (number.parse::<u16>(), protocol) {
-                ports.entry(number).or_insert(protocol);
-            }
-        }
+            let number = number.parse::<u16>().ok()?;
+            (number > 0 && ["tcp", "udp", "sctp"].contains(&protocol)).then_some((number, protocol))
+        };
+        // Beside `name.53/udp`, `name.53` can only mean TCP.
+        let twins = numbers
+            .iter()
+            .filter(|number| ["", "/udp"].iter().all(|end| keys.get(&format!("name.{number}{end}")).is_some()));
+        let mut ports: BTreeSet<_> = exact.iter().chain(twins).copied().filter_map(parse).collect();
+        let mut taken: BTreeSet<_> = ports.iter().map(|(number, _)| *number).collect();
+        ports
+            .extend(exposed.into_iter().chain(numbers).filter_map(parse).filter(|(number, _)| taken.insert(*number)));
         ports.into_iter().collect()
     }
 
@@ -147,7 +167,7 @@ impl Container {
         })
     }
 
-    fn published_port(&self, own: u16, protocol: &str, host: &Host) -> Result<u16, String> {
+    fn binding(&self, own: u16, protocol: &str, host: &Host) -> Result<(IpAddr, u16), String> {
         let bindings = self.published.get(&format!("{own}/{protocol}")).into_iter().flatten().flatten();
         let bindings = bindings.filter_map(|it| {
             let address = it.host_ip.as_ref().and_then(|address| address.parse().ok());
@@ -166,8 +186,109 @@ impl Container {
         let best = reachable
             .min_by_key(|(it, port)| (Host::Ip(*it) != *host, it.is_ipv6() != is_v6, !it.is_unspecified(), *port));
         let kind = if first.is_loopback() { " (loopback)" } else { "" };
-        best.map(|(_, port)| *port)
-            .ok_or_else(|| format!("its port {own} is published only on {first}{kind}, not on {host}"))
+        best.copied().ok_or_else(|| format!("its port {own} is published only on {first}{kind}, not on {host}"))
+    }
+}
+
+/// A container at one moment, with all that its instances need.
+pub(super) struct Running<'r> {
+    pub(super) listed: &'r Listed,
+    pub(super) container: &'r Container,
+    pub(super) options: &'r Docker,
+    pub(super) status: Status,
+    pub(super) details: Details,
+}
+
+impl Running<'_> {
+    pub(super) fn default_name(&self) -> String {
+        let compose = self.container.compose.as_ref();
+        compose.map_or_else(|| self.listed.name.clone(), |(service, project)| format!("{service}.{project}"))
+    }
+
+    pub(super) fn only_network(&self) -> Option<String> {
+        self.container.networks.keys().next().filter(|_| self.container.networks.len() == 1).cloned()
+    }
+
+    pub(super) fn port_names(&self, keys: &Keys) -> Vec<String> {
+        self.ports(keys).iter().map(|(number, protocol)| format!("{number}/{protocol}")).collect()
+    }
+
+    /// Adds all its instances, or none.
+    pub(super) fn add(&self, keys: &Keys, snapshot: &mut Snapshot) -> Result<(), String> {
+        keys.wish()?;
+        let (declared, notes) = (self.ports(keys), RefCell::default());
+        let port = |(number, protocol): &(u16, &str)| Port {
+            names: vec![number.to_string(), format!("{number}/{protocol}")],
+            scheme: (*protocol != "tcp").then(|| (*protocol).to_owned()),
+            agent: None,
+        };
+        let replicas = |n: usize| {
+            let (host, port) = self.socket(keys, declared[n], &mut notes.borrow_mut())?;
+            let replica = Replica { id: self.id(&declared, n), host, port, zone: None, status: self.status };
+            Ok(vec![(replica, self.details.clone())])
+        };
+        let ports: Vec<_> = declared.iter().map(port).collect();
+        for (id, original) in keys.originals(&self.default_name(), &ports, replicas)? {
+            snapshot.add(id, original);
+        }
+        snapshot.notes.extend(notes.take());
+        Ok(())
+    }
+
+    /// Keeps the copies of an earlier process, if they have one of its addresses.
+    pub(super) fn spare(&self, snapshot: &mut Snapshot) {
+        let (declared, status) = (self.ports(&self.listed.keys), self.status);
+        for (n, port) in declared.iter().enumerate() {
+            let id = self.id(&declared, n);
+            let inner = self.container.networks.values().flatten().map(|address| (Host::Ip(*address), port.0));
+            for (host, port) in inner.chain(self.socket(&self.listed.keys, *port, &mut Vec::new())) {
+                let (address, details) = (format!("{host}:{port}"), self.details.clone());
+                snapshot.spared.push(Spared::Copy { id: id.clone(), address, status, details });
+            }
+            snapshot
+                .spared
+                .extend(self.container.is_cut_off.then_some(Spared::Anywhere { id, status: Some(status) }));
+        }
+    }
+
+    fn ports<'p>(&'p self, keys: &'p Keys) -> Vec<(u16, &'p str)> {
+        self.container.ports(keys, self.options.host_address.is_some())
+    }
+
+    fn id(&self, ports: &[(u16, &str)], n: usize) -> String {
+        let (number, protocol) = ports[n];
+        let id = format!("{}:{number}", self.listed.name);
+        if ports[..n].last().is_some_and(|(before, _)| *before == number) { twin_id(&id, protocol) } else { id }
+    }
+
+    /// Where clients reach a port.
+    fn socket(
+        &self,
+        keys: &Keys,
+        (own, protocol): (u16, &str),
+        notes: &mut Vec<String>,
+    ) -> Result<(Host, u16), String> {
+        let network = keys.get("network").or(self.options.network.as_deref());
+        match (&self.options.host_address, self.container.networks.contains_key("host")) {
+            (None, true) => Err("it uses the host's network, which needs --host-address".to_owned()),
+            (None, false) => Ok((Host::Ip(self.container.address(network)?), own)),
+            (Some(host), true) => Ok((host.clone(), own)),
+            (Some(host), false) => {
+                let (bound, port) = self.container.binding(own, protocol, host)?;
+                if bound.is_unspecified() || bound.is_loopback() || Host::Ip(bound) == *host {
+                    return Ok((host.clone(), port));
+                }
+                // NAT may lead there from an address that this machine does not have.
+                if matches!(host, Host::Ip(_)) && is_this_machine(host) {
+                    return Ok((Host::Ip(bound), port));
+                }
+                notes.push(format!(
+                    "{}: its port {own} is published only on {bound}, so {host} must lead there",
+                    keys.place
+                ));
+                Ok((host.clone(), port))
+            }
+        }
     }
 }
 
@@ -177,5 +298,27 @@ fn signal_number(text: &str) -> Option<i32> {
     match name.strip_prefix("RTMIN") {
         Some(offset) => Some(SIGRTMIN + i32::from(offset.parse::<u8>().unwrap_or(0))),
         None => name.parse().ok().or_else(|| Some(SIGNALS.split(' ').zip(1..).find(|(known, _)| *known == name)?.1)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn port_on_one_address_is_not_registered_at_another_of_the_machine() {
+        let text = r#"{"NetworkSettings": {"Ports": {"80/tcp": [{"HostIp": "192.0.2.1", "HostPort": "8080"}]}}}"#;
+        let container = &Container::new(serde_json::from_str(text).unwrap());
+        let (name, labels, keys) = (String::new(), [].into(), Keys::new(String::new(), []));
+        let listed = &Listed { name, labels, keys, is_chosen: true, inspected: None, failure: None };
+        // Beside loopback, the first is the only address that every machine can bind.
+        for (given, expected, count) in
+            [(Host::Ip([0; 4].into()), "192.0.2.1", 0), (Host::Name("nat".into()), "nat", 1)]
+        {
+            let (options, mut notes) = (&Docker::new(None, Some(given), false), Vec::new());
+            let running = Running { listed, container, options, status: Status::Active, details: Details::default() };
+            let (host, port) = running.socket(&listed.keys, (80, "tcp"), &mut notes).unwrap();
+            assert_eq!((&*host.to_string(), port, notes.len()), (expected, 8080, count));
+        }
     }
 }

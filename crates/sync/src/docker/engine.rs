@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::future::ready;
+use std::net::UdpSocket;
 
 use bollard::Docker;
 use bollard::errors::Error as DockerError;
@@ -11,8 +12,10 @@ use futures_util::stream::{self, LocalBoxStream};
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use http::{Method, Uri};
 use jiff::Timestamp;
+use rollcall_client::api::{Address, Host};
 use tokio::time::Instant;
 
+use super::container::Container;
 use crate::error::{Error, causes};
 use crate::platform::in_time;
 
@@ -29,6 +32,8 @@ pub(super) struct Event {
 pub(super) struct Engine {
     docker: Docker,
     pub(super) id: Option<String>,
+    /// The name of its host.
+    pub(super) machine: Option<String>,
     /// The last event, or else the connection, by the engine's clock and by ours. So the clocks cannot drift apart.
     heard_at: Cell<(Timestamp, Instant)>,
 }
@@ -54,7 +59,12 @@ impl Engine {
         });
         let info = ask("read Docker's /info", docker.info()).await?;
         let time = info.system_time.and_then(|time| time.parse().ok()).unwrap_or_else(Timestamp::now);
-        Ok(Self { docker, id: info.id.filter(|id| !id.is_empty()), heard_at: Cell::new((time, Instant::now())) })
+        Ok(Self {
+            docker,
+            id: info.id.filter(|id| !id.is_empty()),
+            machine: info.name,
+            heard_at: Cell::new((time, Instant::now())),
+        })
     }
 
     pub(super) fn now(&self) -> Timestamp {
@@ -93,12 +103,13 @@ impl Engine {
         ask("list the containers", self.docker.list_containers(None)).await
     }
 
-    /// None if the container is gone. One that shares the network of another gets that one's addresses.
-    pub(super) async fn inspect(&self, id: &str) -> Result<Option<ContainerInspectResponse>, String> {
-        let Some(mut container) = self.inspect_one(id).await? else { return Ok(None) };
-        let mode = container.host_config.as_ref().and_then(|config| config.network_mode.as_deref());
-        if let Some(owner) = mode.and_then(|mode| mode.strip_prefix("container:")) {
-            container.network_settings = self.inspect_one(owner).await?.and_then(|owner| owner.network_settings);
+    /// None if the container is gone.
+    pub(super) async fn inspect(&self, id: &str) -> Result<Option<Container>, String> {
+        let Some(inspected) = self.inspect_one(id).await? else { return Ok(None) };
+        let mode = inspected.host_config.as_ref().and_then(|config| config.network_mode.clone());
+        let mut container = Container::new(inspected);
+        if let Some(owner) = mode.as_ref().and_then(|mode| mode.strip_prefix("container:")) {
+            container.share_network(self.inspect_one(owner).await?.unwrap_or_default());
         }
         Ok(Some(container))
     }
@@ -111,6 +122,19 @@ impl Engine {
             Err(DockerError::DockerResponseServerError { status_code: 404, .. }) => Ok(None),
             result => result.map(Some).map_err(|error| causes(&error)),
         }
+    }
+}
+
+/// Whether the engine, or a proxy for it, is on this machine.
+pub(super) fn is_local() -> bool {
+    let url = bollard::context::resolve_host("unix://").unwrap_or_default();
+    url.starts_with("unix://") || Address::parse(&url).is_some_and(|address| is_this_machine(&address.host))
+}
+
+pub(super) fn is_this_machine(host: &Host) -> bool {
+    match host {
+        Host::Ip(address) => UdpSocket::bind((*address, 0)).is_ok(),
+        Host::Name(name) => name == "localhost" || *name == crate::host_name(),
     }
 }
 

@@ -2,16 +2,18 @@
 //!
 //! An event only says which container to inspect again, except for `kill`: nothing else shows a stop that has begun.
 //!
-//! Read in this order: `engine`, `container`.
+//! Read in this order: `engine`, `container`, `choices`.
 
+mod choices;
 mod container;
 mod engine;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use bollard::models::{ContainerInspectResponse, ContainerSummary};
+use bollard::models::ContainerSummary;
 use futures_util::future::{Fuse, FusedFuture, LocalBoxFuture};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -21,9 +23,11 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::error::Error;
 use crate::platform::keys::Keys;
-use crate::platform::snapshot::Spared;
+use crate::platform::snapshot::{Details, Spared};
 use crate::platform::{Platform, Snapshot};
-use container::Container;
+use crate::state::Gap;
+use choices::Choices;
+use container::{Container, Running};
 use engine::{Engine, Event};
 
 /// A list also shows that the engine still answers.
@@ -35,11 +39,13 @@ const INSPECTION_INTERVAL: Duration = Duration::from_secs(60);
 const INSPECTIONS_MAX: usize = 8;
 
 pub struct Docker {
-    pub network: Option<String>,
+    network: Option<String>,
     /// Containers are registered at this host, with their published ports.
-    pub host_address: Option<Host>,
+    host_address: Option<Host>,
     /// Whether to take containers without the label too.
-    pub takes_all: bool,
+    takes_all: bool,
+    /// They outlive a connection, because containers restart with their engine.
+    choices: RefCell<Choices>,
 }
 
 /// When a container last got each signal.
@@ -48,7 +54,9 @@ type Signals = BTreeMap<i32, Timestamp>;
 /// A container that runs.
 struct Listed {
     name: String,
+    labels: HashMap<String, String>,
     keys: Keys,
+    /// Also if the label that says so is faulty.
     is_chosen: bool,
     /// The last inspection that succeeded.
     inspected: Option<Container>,
@@ -71,12 +79,26 @@ impl Platform for Docker {
         "docker"
     }
 
+    fn selection(&self) -> String {
+        let network = self.network.iter().map(|network| format!("--network {network}"));
+        let host = self.host_address.iter().map(|host| format!("--host-address {host}"));
+        Vec::from_iter(network.chain(host).chain(self.takes_all.then(|| "--all".to_owned()))).join(" ")
+    }
+
+    fn is_local(&self) -> bool {
+        engine::is_local()
+    }
+
     fn follow<'a>(&'a mut self, publish: &'a dyn Fn(Snapshot)) -> LocalBoxFuture<'a, Result<Infallible, Error>> {
         self.watch(publish).boxed_local()
     }
 }
 
 impl Docker {
+    pub fn new(network: Option<String>, host_address: Option<Host>, takes_all: bool) -> Self {
+        Self { network, host_address, takes_all, choices: RefCell::default() }
+    }
+
     /// Events, lists and inspections do not wait for each other, because the inspection of a stuck container hangs.
     async fn watch(&self, publish: &dyn Fn(Snapshot)) -> Result<Infallible, Error> {
         let (engine, mut known) = (&Engine::connect().await?, Known::default());
@@ -93,7 +115,7 @@ impl Docker {
             }
             is_complete = is_complete || known.is_complete();
             if is_complete {
-                publish(self.snapshot(engine, &known));
+                publish(self.snapshot(engine, &known, &mut self.choices.borrow_mut()));
             }
             tokio::select! {
                 Some(event) = events.next() => {
@@ -116,23 +138,28 @@ impl Docker {
         }
     }
 
-    fn snapshot(&self, engine: &Engine, known: &Known) -> Snapshot {
-        let mut snapshot = Snapshot { identity: engine.id.clone(), ..Snapshot::default() };
-        for (id, Listed { name, keys, inspected, failure, .. }) in &known.containers {
-            if !keys.is_chosen(self.takes_all, &mut snapshot) {
+    fn snapshot(&self, engine: &Engine, known: &Known, choices: &mut Choices) -> Snapshot {
+        let host = self.host_address.as_ref().map(Host::to_string);
+        let mut snapshot = Snapshot { identity: engine.id.clone(), host, ..Snapshot::default() };
+        for (id, listed @ Listed { name, keys, inspected, failure, .. }) in &known.containers {
+            if keys.wish().is_ok() && !keys.is_chosen(self.takes_all, &mut snapshot) {
                 continue;
             }
             if let Some(reason) = failure {
-                snapshot.skip(&keys.place, reason);
+                keys.skip(Gap::Unread, reason, &mut snapshot);
             }
             let Some(container) = inspected else {
                 snapshot.spared.push(Spared::Beginning(format!("{name}:")));
                 continue;
             };
-            if let Some(status) = container.status(known.signals.get(id), engine.now()) {
-                container.add(name, keys, status, self, &mut snapshot);
+            if container.is_one_off {
+                keys.skip(Gap::Unfit, "it is a command of `docker compose run`", &mut snapshot);
+            } else if let Some((status, details)) = container.status(known.signals.get(id), engine.now()) {
+                let details = Details { machine: engine.machine.clone(), ..details };
+                choices.add(&Running { listed, container, options: self, status, details }, &mut snapshot);
             }
         }
+        choices.forget_old();
         snapshot
     }
 }
@@ -144,6 +171,9 @@ impl Known {
 
     fn take_event(&mut self, Event { container, signal }: Event) {
         self.signals.entry(container.clone()).or_default().extend(signal);
+        let shares_network =
+            |listed: &Listed| listed.inspected.as_ref().is_some_and(|it| it.owner.as_ref() == Some(&container));
+        self.stale.extend(self.containers.iter().filter(|(_, it)| shares_network(it)).map(|(id, _)| id.clone()));
         self.stale.insert(container);
     }
 
@@ -153,13 +183,14 @@ impl Known {
             // The other names are those of links.
             let name = names.iter().flatten().map(|name| name.trim_start_matches('/')).find(|it| !it.contains('/'));
             let Some((id, name)) = id.zip(name) else { continue };
-            let keys = Keys::new(format!("the container {name}"), labels.iter().flatten());
-            let is_chosen = keys.is_chosen(takes_all, &mut Snapshot::default());
+            let labels = labels.unwrap_or_default();
+            let keys = Keys::new(format!("the container {name}"), &labels);
+            let is_chosen = keys.wish().map_or(true, |wish| wish.unwrap_or(takes_all));
             let (inspected, failure) = before.remove(&id).map(|it| (it.inspected, it.failure)).unwrap_or_default();
             if inspected.is_none() || failure.is_some() {
                 self.stale.insert(id.clone());
             }
-            self.containers.insert(id, Listed { name: name.to_owned(), keys, is_chosen, inspected, failure });
+            self.containers.insert(id, Listed { name: name.to_owned(), labels, keys, is_chosen, inspected, failure });
         }
         // A container can start and get a signal while a list is on its way.
         let is_recent = |time: &Timestamp| now.duration_since(*time).unsigned_abs() < INSPECTION_INTERVAL;
@@ -176,11 +207,13 @@ impl Known {
         Some(id)
     }
 
-    fn take_inspection(&mut self, id: &str, answer: Result<Option<ContainerInspectResponse>, String>) {
+    fn take_inspection(&mut self, id: &str, answer: Result<Option<Container>, String>) {
         self.inspecting.remove(id);
         let Some(listed) = self.containers.get_mut(id) else { return };
         match answer {
-            Ok(Some(inspected)) => (listed.inspected, listed.failure) = (Some(Container::new(inspected)), None),
+            Ok(Some(inspected)) => {
+                (listed.inspected, listed.failure) = (Some(inspected.after(listed.inspected.take())), None)
+            }
             Ok(None) => drop(self.containers.remove(id)),
             Err(reason) => listed.failure = Some(reason),
         }

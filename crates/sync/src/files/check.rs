@@ -1,7 +1,7 @@
 //! A check of a file, and one run of it.
 
 use std::io;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use rollcall_check::attempt::was_frozen;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use super::machine::connect_udp;
 
-/// How much of a script's output the log gets.
+/// How much of a script's output is kept.
 const OUTPUT_BYTES_MAX: usize = 300;
 
 pub(super) struct Check {
@@ -53,8 +53,25 @@ pub(super) enum Test {
     Probe(LocalProbe),
     /// Host and port.
     Udp(String),
-    /// A program and its arguments. Never empty.
-    Script(Vec<String>),
+    Script {
+        /// A program and its arguments. Never empty.
+        args: Vec<String>,
+        container: Option<String>,
+    },
+}
+
+/// Why a check has its result.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Cause {
+    pub(super) summary: String,
+    /// Continues the summary with a script's output or program, which may hold secrets.
+    pub(super) private: String,
+}
+
+impl Cause {
+    pub(super) fn new(summary: impl Into<String>) -> Self {
+        Self { summary: summary.into(), private: String::new() }
+    }
 }
 
 impl From<LocalProbe> for Routine {
@@ -72,23 +89,29 @@ impl From<LocalProbe> for Routine {
 
 impl Routine {
     /// Returns the result and its cause. None if this run says nothing about the service.
-    pub(super) async fn run(&self, prober: &LocalProber) -> Option<(Verdict, String)> {
+    pub(super) async fn run(&self, prober: &LocalProber) -> Option<(Verdict, Cause)> {
         let started_at = Instant::now();
-        let (result, context) = match &self.test {
-            Test::Probe(probe) => return prober.run(probe, self.timeout).await,
+        let (result, private) = match &self.test {
+            Test::Probe(probe) => {
+                return prober.run(probe, self.timeout).await.map(|(result, cause)| (result, Cause::new(cause)));
+            }
             Test::Udp(address) => (send_datagram(address, self.timeout).await, String::new()),
-            Test::Script(args) => match timeout(self.timeout, run_script(args)).await {
-                Ok(result) => (result, format!("cannot run {}: ", args[0])),
-                Err(_) => (
-                    Err(io::Error::other(format!("the script did not end within {:?}", self.timeout))),
-                    String::new(),
-                ),
-            },
+            Test::Script { args, container } => {
+                match timeout(self.timeout, run_script(args, container.as_deref())).await {
+                    Ok(result) => {
+                        (result, format!(", cannot run {}", if container.is_some() { "docker" } else { &args[0] }))
+                    }
+                    Err(_) => (
+                        Err(io::Error::other(format!("the script did not end within {:?}", self.timeout))),
+                        String::new(),
+                    ),
+                }
+            }
         };
         match result {
             Ok(result) => Some(result),
             Err(error) if lacks_means(&error) || was_frozen(started_at, self.timeout) => None,
-            Err(error) => Some((Verdict::Error, format!("{context}{error}"))),
+            Err(error) => Some((Verdict::Error, Cause { summary: error.to_string(), private })),
         }
     }
 }
@@ -99,12 +122,12 @@ fn lacks_means(error: &io::Error) -> bool {
 }
 
 /// As in Consul, silence passes: only a closed port shows a failure.
-async fn send_datagram(address: &str, limit: Duration) -> io::Result<(Verdict, String)> {
+async fn send_datagram(address: &str, limit: Duration) -> io::Result<(Verdict, Cause)> {
     let address = timeout(limit, lookup_host(address)).await??.min().ok_or(io::ErrorKind::NotFound)?;
     let socket = connect_udp(address).await?;
     socket.send(b"rollcall").await?;
     timeout(limit, socket.recv(&mut [0])).await.unwrap_or(Ok(0))?;
-    Ok((Verdict::Healthy, String::new()))
+    Ok((Verdict::Healthy, Cause::default()))
 }
 
 /// Ends a script that still runs, and the programs that it has started.
@@ -119,9 +142,30 @@ impl Drop for Script {
     }
 }
 
-async fn run_script(args: &[String]) -> io::Result<(Verdict, String)> {
+async fn run_script(args: &[String], container: Option<&str>) -> io::Result<(Verdict, Cause)> {
+    let exec = container.into_iter().flat_map(|id| ["docker", "exec", id]);
+    let (status, output) = run_program(&Vec::from_iter(exec.chain(args.iter().map(String::as_str)))).await?;
+    let (verdict, summary) = match (status.code(), container) {
+        (Some(0), _) => (Verdict::Healthy, String::new()),
+        // `docker exec` also exits with 1 if it has not run the script.
+        (Some(1), Some(id)) if output.contains("Error response from daemon") || !is_running(id).await? => {
+            (Verdict::Error, format!("Docker cannot run the script in the container {id}"))
+        }
+        (Some(code), _) => (if code == 1 { Verdict::Degraded } else { Verdict::Error }, format!("exit code {code}")),
+        (None, _) => (Verdict::Error, status.to_string()),
+    };
+    Ok((verdict, Cause { summary, private: format!(", output: {output:?}") }))
+}
+
+async fn is_running(container: &str) -> io::Result<bool> {
+    let (_, output) = run_program(&["docker", "inspect", "--format", "{{.State.Status}}", container]).await?;
+    Ok(output.lines().any(|line| line == "running"))
+}
+
+/// Also returns the beginning of its output.
+async fn run_program(args: &[&str]) -> io::Result<(ExitStatus, String)> {
     let (reader, writer) = io::pipe()?;
-    let mut command = Command::new(&args[0]);
+    let mut command = Command::new(args[0]);
     command.args(&args[1..]).env_remove("ROLLCALL_TOKEN").process_group(0);
     // `command` keeps the pipe open, so no read returns its end.
     let mut script = Script(command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn()?);
@@ -136,12 +180,7 @@ async fn run_script(args: &[String]) -> io::Result<(Verdict, String)> {
     };
     let last = rustix::io::read(&reader, &mut buffer[..OUTPUT_BYTES_MAX - output.len()]).unwrap_or(0);
     output.extend(&buffer[..last]);
-    let verdict = match status.code() {
-        Some(0) => Verdict::Healthy,
-        Some(1) => Verdict::Degraded,
-        _ => Verdict::Error,
-    };
-    Ok((verdict, format!("{status}, output: {:?}", String::from_utf8_lossy(&output).trim())))
+    Ok((status, String::from_utf8_lossy(&output).trim().to_owned()))
 }
 
 #[cfg(test)]
@@ -150,7 +189,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn p18_script_that_was_frozen_with_the_command_says_nothing() {
-        let (test, second) = (Test::Script(vec!["sleep".into(), "600".into()]), Duration::from_secs(1));
+        let (test, second) =
+            (Test::Script { args: vec!["sleep".into(), "600".into()], container: None }, Duration::from_secs(1));
         let routine = Routine { test, interval: second, timeout: second, passes: 1, failures: 1 };
         let prober = LocalProber::default();
         assert_eq!(routine.run(&prober).await.unwrap().0, Verdict::Error);

@@ -9,10 +9,15 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::check::Routine;
+use super::check::{Cause, Routine};
 
-/// With its cause. None until there are enough results.
-type Outcome = Option<(Status, String)>;
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct Outcome {
+    /// None until there are enough results.
+    pub(super) verdict: Option<(Status, Cause)>,
+    /// Whether the last run had no result.
+    pub(super) is_stalled: bool,
+}
 
 struct Running {
     routine: Routine,
@@ -39,7 +44,7 @@ impl Checker {
         self.running.retain(|running| routines.contains(&&running.routine));
         for &routine in routines {
             if self.running.iter().all(|running| running.routine != *routine) {
-                let (sender, outcome) = watch::channel(None);
+                let (sender, outcome) = watch::channel(Outcome::default());
                 let task = tokio::spawn(repeat(routine.clone(), self.prober.clone(), sender, self.news.clone()));
                 self.running.push(Running { routine: routine.clone(), outcome, task });
             }
@@ -47,7 +52,8 @@ impl Checker {
     }
 
     pub(super) fn outcome(&self, routine: &Routine) -> Outcome {
-        self.running.iter().find(|running| running.routine == *routine)?.outcome.borrow().clone()
+        let running = self.running.iter().find(|running| running.routine == *routine);
+        running.map(|running| running.outcome.borrow().clone()).unwrap_or_default()
     }
 
     pub(super) async fn changed(&self) {
@@ -57,18 +63,34 @@ impl Checker {
 
 async fn repeat(routine: Routine, prober: Arc<LocalProber>, outcome: watch::Sender<Outcome>, news: Arc<Notify>) {
     let mut verdict = LocalVerdict::new(routine.passes, routine.failures);
+    let (mut now, mut last_summary) = (Outcome::default(), String::new());
     loop {
-        if let Some((result, cause)) = routine.run(&prober).await
-            && let Some(new) = verdict.add(result)
-        {
-            let status = match new {
-                Verdict::Healthy => Status::Active,
-                Verdict::Degraded => Status::Degraded,
-                _ => Status::Error,
-            };
-            outcome.send_replace(Some((status, cause)));
+        let found = routine.run(&prober).await;
+        now.is_stalled = found.is_none();
+        if let Some((result, cause)) = found {
+            // A new cause costs a revision, so it counts only if it repeats itself.
+            let is_steady = std::mem::replace(&mut last_summary, cause.summary.clone()) == cause.summary;
+            match (verdict.add(result), &mut now.verdict) {
+                (Some(new), _) => now.verdict = Some((status(new), cause)),
+                (None, Some((current, old)))
+                    if is_steady && *current == status(result) && old.summary != cause.summary =>
+                {
+                    *old = cause
+                }
+                (None, _) => {}
+            }
+        }
+        if outcome.send_replace(now.clone()) != now {
             news.notify_one();
         }
         sleep(routine.interval).await;
+    }
+}
+
+fn status(verdict: Verdict) -> Status {
+    match verdict {
+        Verdict::Healthy => Status::Active,
+        Verdict::Degraded => Status::Degraded,
+        _ => Status::Error,
     }
 }

@@ -24,12 +24,12 @@ const PORT_RULE: &str = "a whole number up to 65535";
 pub(super) fn parse(object: Object<'_>, file: &mut Definitions) -> Result<Option<Service>, Fault> {
     let place = file.place(object);
     if let Some(kind) = object.text("kind")?.filter(|kind| kind != "typical") {
-        file.notes.push(format!("skipped {place}: `{kind}` is a part of Consul's service mesh"));
+        file.skipped.push(format!("skipped {place}: `{kind}` is a part of Consul's service mesh"));
         return Ok(None);
     }
     object.check_keys(KEYS, true)?;
     if object.has_any(&["socket_path"]) {
-        file.notes.push(format!("skipped {place}: other machines cannot reach a `socket_path`"));
+        file.skipped.push(format!("skipped {place}: other machines cannot reach a `socket_path`"));
         return Ok(None);
     }
     if object.objects(&["connect"])?.iter().any(|connect| !connect.members.is_empty()) {

@@ -36,7 +36,7 @@ pub(super) fn parse(object: Object<'_>, place: String) -> Result<Option<Check>, 
         [] => return Err(object.tree.fault("a check needs one of http, tcp, udp, grpc, args and alias_service")),
         [key @ ("http" | "tcp" | "grpc")] => routine(object, Test::Probe(probe(object, key)?), TIMEOUT)?,
         ["udp"] => routine(object, Test::Udp(socket(object, "udp", &text("udp")?)?), TIMEOUT)?,
-        ["args" | "script"] => routine(object, Test::Script(command(object, args)?), SCRIPT_TIMEOUT)?,
+        ["args" | "script"] => routine(object, script(object, args)?, SCRIPT_TIMEOUT)?,
         ["alias_service"] => Kind::Alias(text("alias_service")?),
         ["alias_node", ..] => Kind::Impossible("`alias_node` needs Consul; check that machine by tcp or http"),
         ["ttl"] => Kind::Impossible(
@@ -45,13 +45,13 @@ pub(super) fn parse(object: Object<'_>, place: String) -> Result<Option<Check>, 
         [_] => Kind::Impossible("`h2ping` and `os_service` are not supported; use grpc, tcp or args"),
         [one, other, ..] => return Err(object.fault(other, format!("and `{one}` cannot be in one check"))),
     };
-    let first = object.parse("status", |text| match text {
-        "passing" => Ok(Status::Active),
-        "warning" => Ok(Status::Degraded),
-        "critical" => Ok(Status::Error),
-        _ => Err("must be passing, warning or critical"),
-    });
-    Ok(Some(Check { place, kind, first: first?.unwrap_or(Status::Error) }))
+    let first = match text("status")?.trim() {
+        "passing" => Status::Active,
+        "warning" => Status::Degraded,
+        // Consul takes any word.
+        _ => Status::Error,
+    };
+    Ok(Some(Check { place, kind, first }))
 }
 
 fn routine(object: Object<'_>, test: Test, timeout: Duration) -> Result<Kind, Fault> {
@@ -118,10 +118,9 @@ fn socket(object: Object<'_>, key: &str, text: &str) -> Result<String, Fault> {
     }
 }
 
-fn command(object: Object<'_>, mut args: Vec<String>) -> Result<Vec<String>, Fault> {
+fn script(object: Object<'_>, mut args: Vec<String>) -> Result<Test, Fault> {
     if let Some(script) = object.text("script")? {
         args = vec![object.text("shell")?.unwrap_or_else(|| "/bin/sh".to_owned()), "-c".to_owned(), script];
     }
-    let in_container = object.text("docker_container_id")?.map(|id| ["docker".to_owned(), "exec".to_owned(), id]);
-    Ok(in_container.into_iter().flatten().chain(args).collect())
+    Ok(Test::Script { args, container: object.text("docker_container_id")? })
 }

@@ -48,6 +48,8 @@ pub(super) struct Definitions {
     /// Of the machine, in the settings of Consul's agent.
     pub(super) advertised_address: Option<Host>,
     pub(super) bound_address: Option<Host>,
+    /// Notes on what Rollcall has no place for.
+    pub(super) skipped: Vec<String>,
     pub(super) notes: Vec<String>,
 }
 
@@ -67,7 +69,7 @@ impl Definitions {
         for item in tree.items() {
             definitions.add(item.object("a definition")?)?;
         }
-        if definitions.services.is_empty() && definitions.checks.is_empty() && definitions.notes.is_empty() {
+        if definitions.services.is_empty() && definitions.checks.is_empty() && definitions.skipped.is_empty() {
             definitions.notes.push(format!("{name} defines no service and no check"));
         }
         Ok(definitions)

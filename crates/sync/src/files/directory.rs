@@ -2,17 +2,19 @@
 //!
 //! It polls. That works on every file system, and also if a link to the directory or to a file gets another target.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use rollcall_text_file as text_file;
 
-use super::definition::Definitions;
+use super::definition::{Definitions, Service};
+use super::hints::Hints;
 use super::tree::Fault;
 use crate::error::Error;
 use crate::platform::snapshot::{Snapshot, Spared};
+use crate::state::Gap;
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -32,7 +34,13 @@ struct File {
     /// None if it could not be read, so that it is tried again.
     stamp: Option<Stamp>,
     good: Option<Definitions>,
+    /// Newer definitions. They are good once each of their checks has its service.
+    pending: Option<Definitions>,
+    /// Why it cannot be read or parsed.
     fault: Option<String>,
+    /// Names a check whose service no file has.
+    stray: Option<String>,
+    hints: Hints,
 }
 
 pub(super) struct Directory<'p> {
@@ -40,6 +48,8 @@ pub(super) struct Directory<'p> {
     /// At the last poll.
     stamps: BTreeMap<PathBuf, Stamp>,
     files: BTreeMap<PathBuf, File>,
+    /// Of the services in the latest definitions.
+    ids: BTreeSet<String>,
     /// Why it cannot be listed.
     fault: Option<String>,
 }
@@ -47,7 +57,8 @@ pub(super) struct Directory<'p> {
 impl<'p> Directory<'p> {
     pub(super) fn open(path: &'p Path) -> Result<Self, Error> {
         let stamps = list(path).map_err(|error| Error::setup(&format!("read {}", path.display()), &error))?;
-        let mut directory = Self { path, stamps: stamps.clone(), files: BTreeMap::new(), fault: None };
+        let mut directory =
+            Self { path, stamps: stamps.clone(), files: BTreeMap::new(), ids: BTreeSet::new(), fault: None };
         directory.read(stamps);
         Ok(directory)
     }
@@ -74,7 +85,39 @@ impl<'p> Directory<'p> {
                 file.fault = fault;
             }
         }
+        if has_changed {
+            self.match_checks();
+        }
         has_changed
+    }
+
+    /// A check with a wrong `service_id` breaks its file: the service that it means would be offered without it.
+    fn match_checks(&mut self) {
+        let services = self.files.values().filter_map(File::latest).flat_map(|file| &file.services);
+        self.ids = services.map(|service| service.id.clone()).collect();
+        let stray = |file: &File| {
+            file.latest()?.checks.iter().find_map(|(id, check)| {
+                let id = id.as_deref().filter(|id| !self.may_have(id))?;
+                Some(format!("{}: no service has the id `{id}`", check.place))
+            })
+        };
+        let strays: Vec<_> = self.files.values().map(stray).collect();
+        for (file, stray) in self.files.values_mut().zip(strays) {
+            if stray.is_none() && file.pending.is_some() {
+                file.good = file.pending.take();
+            }
+            file.stray = stray;
+        }
+    }
+
+    fn may_have(&self, id: &str) -> bool {
+        self.ids.contains(id) || self.files.values().any(|file| file.fault.is_some() && file.hints.may_define(id))
+    }
+
+    /// The name of a broken file that may have a check for this service.
+    pub(super) fn missing_check(&self, service: &Service) -> Option<String> {
+        let mut broken = self.files.iter().filter(|(_, file)| file.fault.is_some() || file.stray.is_some());
+        broken.find(|(_, file)| file.hints.may_check(service, |id| self.may_have(id))).map(|(path, _)| name(path))
     }
 
     /// In the order of the files' names.
@@ -84,16 +127,18 @@ impl<'p> Directory<'p> {
 
     /// Adds the notes, and what is broken.
     pub(super) fn describe(&self, snapshot: &mut Snapshot) {
-        snapshot.notes.extend(self.fault.clone());
+        snapshot.gaps.extend(self.fault.clone().map(|fault| (Gap::Unread, fault)));
         if self.files.is_empty() {
             snapshot.notes.insert(format!("{} has no file that ends with .json or .hcl", self.path.display()));
         }
-        for (path, File { good, fault, .. }) in &self.files {
+        for (path, File { stamp, good, fault, stray, .. }) in &self.files {
             snapshot.notes.extend(good.iter().flat_map(|good| good.notes.clone()));
-            let Some(fault) = fault else { continue };
+            snapshot.gaps.extend(good.iter().flat_map(|good| &good.skipped).map(|note| (Gap::Unfit, note.clone())));
+            let Some(fault) = fault.as_ref().or(stray.as_ref()) else { continue };
             let effect =
-                if good.is_some() { "its last good definitions hold" } else { "any copies from it stay, unchecked" };
-            snapshot.notes.insert(format!("{fault} ({effect})"));
+                if good.is_some() { "its last good definitions hold" } else { "any copies that need it expire" };
+            let gap = if stamp.is_some() { Gap::Faulty } else { Gap::Unread };
+            snapshot.gaps.insert((gap, format!("{fault} ({effect})")));
             snapshot.broken_files.push(name(path));
             snapshot.spared.extend(good.is_none().then(|| Spared::File(name(path))));
         }
@@ -101,21 +146,26 @@ impl<'p> Directory<'p> {
 }
 
 impl File {
+    fn latest(&self) -> Option<&Definitions> {
+        self.pending.as_ref().or(self.good.as_ref())
+    }
+
     fn read(&mut self, path: &Path, stamp: Stamp) -> Result<(), String> {
         let name = name(path);
+        (self.stamp, self.pending, self.hints) = (None, None, Hints::new(&name, ""));
         if stamp.bytes > FILE_BYTES_MAX {
             return Err(format!("{name} has more than {} MiB", FILE_BYTES_MAX >> 20));
         }
         if ends_with(path, &MISTAKEN_ENDINGS) {
             let mut nothing = Definitions::default();
-            nothing.notes.push(format!("skipped {name}: the name must end with .json or .hcl"));
+            nothing.skipped.push(format!("skipped {name}: the name must end with .json or .hcl"));
             (self.stamp, self.good) = (Some(stamp), Some(nothing));
             return Ok(());
         }
-        let text = text_file::read(path);
-        self.stamp = text.is_ok().then_some(stamp);
-        let parsed = Definitions::parse(&name, &text.map_err(|error| format!("cannot read {name}: {error}"))?);
-        self.good = Some(parsed.map_err(|Fault { line, message }| format!("{name}, line {line}: {message}"))?);
+        let text = text_file::read(path).map_err(|error| format!("cannot read {name}: {error}"))?;
+        (self.stamp, self.hints) = (Some(stamp), Hints::new(&name, &text));
+        let parsed = Definitions::parse(&name, &text);
+        self.pending = Some(parsed.map_err(|Fault { line, message }| format!("{name}, line {line}: {message}"))?);
         Ok(())
     }
 }

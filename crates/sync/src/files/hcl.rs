@@ -45,9 +45,11 @@ fn invalid(line: usize, reason: &str) -> Fault {
 
 impl Spelling {
     fn new(mut rest: &str) -> Result<Self, Fault> {
-        let (mut text, mut lines, mut open) = ("{".to_owned(), Vec::new(), Vec::new());
+        let (mut text, mut lines, mut open) = ("{".to_owned(), Vec::new(), Vec::<(char, usize, usize)>::new());
         // The first character of the last token, and that token's line if it was a key.
         let (mut next_line, mut last, mut key_line) = (1, '{', None);
+        // Of the block that begins. `a "b" {}` means `a { b {} }`.
+        let mut labels = 0;
         while let Some(first) = rest.chars().next() {
             let line = next_line;
             let (length, token) = next_token(rest).map_err(|reason| invalid(line, &reason))?;
@@ -58,17 +60,24 @@ impl Spelling {
             lines.push((text.len(), line));
             match (key_line.take(), first) {
                 (Some(_), '{') => text.push('='),
-                (None, _) | (_, '=' | ':') => {}
-                (Some(line), _) => return Err(invalid(line, "`=` or `{` must follow a key")),
-            }
-            let expects_key = !matches!(open.last(), Some((']', _))) && !"=:".contains(last);
-            match first {
-                '{' | '[' if open.len() == LEVELS_MAX => return Err(invalid(line, "it is nested too deeply")),
-                '{' | '[' => open.push((if first == '{' { '}' } else { ']' }, line)),
-                '}' | ']' if open.pop().is_none_or(|(end, _)| end != first) => {
-                    return Err(invalid(line, &format!("unexpected `{first}`")));
+                (None, _) | (_, '=' | ':') if labels == 0 => {}
+                (Some(key_line), _) if key_line == line && (first == '"' || first.is_alphabetic()) => {
+                    text += "={";
+                    (labels, last) = (labels + 1, '{');
                 }
-                '}' | ']' | '=' | ':' | ',' => {}
+                (key_line, _) => return Err(invalid(key_line.unwrap_or(line), "`=` or `{` must follow a key")),
+            }
+            let expects_key = !matches!(open.last(), Some((']', ..))) && !"=:".contains(last);
+            match first {
+                '{' | '[' if open.iter().map(|(_, _, labels)| 1 + labels).sum::<usize>() + labels >= LEVELS_MAX => {
+                    return Err(invalid(line, "it is nested too deeply"));
+                }
+                '{' | '[' => open.push((if first == '{' { '}' } else { ']' }, line, std::mem::take(&mut labels))),
+                '}' | ']' => match open.pop() {
+                    Some((end, _, labels)) if end == first => text += &"}".repeat(labels),
+                    _ => return Err(invalid(line, &format!("unexpected `{first}`"))),
+                },
+                '=' | ':' | ',' => {}
                 _ if expects_key => key_line = Some(line),
                 '"' | '<' => {}
                 _ if serde_json::from_str::<Value>(&token).is_ok() => {}
@@ -84,7 +93,8 @@ impl Spelling {
             last = first;
         }
         match open.pop() {
-            Some((end, line)) => Err(invalid(line, &format!("no `{end}` closes what begins here"))),
+            Some((end, line, _)) => Err(invalid(line, &format!("no `{end}` closes what begins here"))),
+            None if labels > 0 => Err(invalid(key_line.unwrap_or(next_line), "`=` or `{` must follow a key")),
             None => Ok(Self { text: text + "}", lines }),
         }
     }

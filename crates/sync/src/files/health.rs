@@ -4,12 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rollcall_client::api::Status;
 
-use super::check::{Check, Kind, Routine, Test};
+use super::check::{Cause, Check, Kind, Routine, Test};
 use super::checker::Checker;
 use super::definition::{Definitions, Service};
+use crate::platform::Snapshot;
+use crate::state::Gap;
 
 /// The worst is the last.
 const ORDER: [Status; 4] = [Status::Active, Status::Degraded, Status::Error, Status::Maintenance];
+
+pub(super) struct Condition {
+    pub(super) status: Status,
+    /// Whether the status still depends on a first verdict.
+    pub(super) is_unchecked: bool,
+    /// That of the worst check, with its place.
+    pub(super) cause: Option<Cause>,
+}
 
 pub(super) struct Health<'d> {
     /// By id. Of two with one id, the last counts, as in Consul.
@@ -37,7 +47,7 @@ impl<'d> Health<'d> {
     }
 
     fn may_run(&self, routine: &Routine) -> bool {
-        self.allows_scripts || !matches!(routine.test, Test::Script(_))
+        self.allows_scripts || !matches!(routine.test, Test::Script { .. })
     }
 
     pub(super) fn routines(&self) -> Vec<&'d Routine> {
@@ -48,53 +58,52 @@ impl<'d> Health<'d> {
         self.services.values().flat_map(|service| self.checks(service)).filter_map(routine).collect()
     }
 
-    /// Notes for checks whose service does not exist.
-    pub(super) fn strays(&self) -> impl Iterator<Item = String> {
-        self.files.iter().flat_map(|file| &file.checks).filter_map(|(id, check)| {
-            let id = id.as_deref().filter(|id| !self.services.contains_key(id))?;
-            Some(format!("skipped {}: no service has the id `{id}`", check.place))
-        })
-    }
-
-    /// Also returns whether the status still depends on a first verdict. Notes each check that does not pass.
-    pub(super) fn status(
-        &self,
-        service: &'d Service,
-        checker: &Checker,
-        notes: &mut BTreeSet<String>,
-    ) -> (Status, bool) {
+    /// Notes each check that does not pass.
+    pub(super) fn condition(&self, service: &'d Service, checker: &Checker, snapshot: &mut Snapshot) -> Condition {
         let (mut checks, mut seen) = (Vec::from_iter(self.checks(service)), BTreeSet::from([&service.id]));
-        let (mut known, mut assumed) = (service.status, None);
+        let (mut known, mut assumed, mut cause) = (service.status, None, None);
         while let Some(check) = checks.pop() {
             let outcome = match &check.kind {
-                Kind::Routine(routine) if self.may_run(routine) => checker.outcome(routine),
-                Kind::Routine(_) => Some((Status::Error, "scripts run only with --allow-scripts".to_owned())),
-                Kind::Impossible(reason) => Some((Status::Error, (*reason).to_owned())),
+                Kind::Routine(routine) if self.may_run(routine) => {
+                    let outcome = checker.outcome(routine);
+                    if outcome.is_stalled {
+                        let gap = format!("{}: the command lacks the resources to run the check", check.place);
+                        snapshot.gaps.insert((Gap::Unread, gap));
+                    }
+                    outcome.verdict
+                }
+                Kind::Routine(_) => Some((Status::Error, Cause::new("scripts run only with --allow-scripts"))),
+                Kind::Impossible(reason) => Some((Status::Error, Cause::new(*reason))),
                 Kind::Alias(id) if !seen.insert(id) => continue,
                 Kind::Alias(id) => Some(match self.services.get(id.as_str()) {
                     Some(other) => {
                         checks.extend(self.checks(other));
-                        (other.status, format!("`{id}` has this status"))
+                        (other.status, Cause::new(format!("`{id}` has this status")))
                     }
-                    None => (Status::Error, format!("no service has the id `{id}`")),
+                    None => (Status::Error, Cause::new(format!("no service has the id `{id}`"))),
                 }),
             };
             match outcome {
                 None => assumed = Some(worse(assumed.unwrap_or(Status::Active), check.first)),
                 Some((Status::Active, _)) => {}
-                Some((status, cause)) => {
-                    notes.insert(format!(
-                        "{}: the check gives `{}` the status {status}: {cause}",
+                Some((status, Cause { summary, private })) => {
+                    snapshot.notes.insert(format!(
+                        "{}: the check gives `{}` the status {status}: {summary}{private}",
                         check.place, service.id
                     ));
-                    known = worse(known, status);
+                    if worse(known, status) == status {
+                        known = status;
+                        cause = Some(Cause { summary: format!("{}: {summary}", check.place), private });
+                    }
                 }
             }
         }
-        (
-            worse(known, assumed.unwrap_or(known)),
-            assumed.is_some() && matches!(known, Status::Active | Status::Degraded),
-        )
+        let status = worse(known, assumed.unwrap_or(known));
+        Condition {
+            status,
+            is_unchecked: assumed.is_some() && matches!(known, Status::Active | Status::Degraded),
+            cause: if status == known { cause } else { Some(Cause::new("a check awaits its first result")) },
+        }
     }
 }
 

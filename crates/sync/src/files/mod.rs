@@ -1,7 +1,7 @@
 //! Follows the files that define the services of one machine, and runs their checks there.
 //!
-//! Read in this order: `tree` with `hcl`, `definition` with `native`, `consul` and `consul_check`, `directory`, `check`,
-//! `checker`, `health`, `machine`.
+//! Read in this order: `tree` with `hcl`, `definition` with `native`, `consul` and `consul_check`, `directory` with
+//! `hints`, `check`, `checker`, `health`, `machine`.
 
 mod check;
 mod checker;
@@ -11,6 +11,7 @@ mod definition;
 mod directory;
 mod hcl;
 mod health;
+mod hints;
 mod machine;
 mod native;
 #[cfg(test)]
@@ -20,21 +21,25 @@ mod tree;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use rollcall_client::Client;
-use rollcall_client::api::Host;
+use rollcall_client::api::{Host, Status};
 use tokio::time::{Instant, sleep_until};
 
 use crate::error::Error;
-use crate::platform::snapshot::{Original, Spared};
+use crate::host_name;
+use crate::platform::snapshot::{Details, Original, Spared, Template};
 use crate::platform::{Platform, Snapshot};
+use crate::state::Gap;
+use check::Cause;
 use checker::Checker;
 use definition::{Definitions, Service, Url};
 use directory::Directory;
-use health::Health;
+use health::{Condition, Health};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -50,6 +55,8 @@ pub struct Files {
     /// For services without an address.
     pub host_address: Option<Host>,
     pub allows_scripts: bool,
+    /// Whether a copy also says what its failed script wrote.
+    pub shares_output: bool,
     /// False for a dry run: a check can have effects.
     pub runs_checks: bool,
     /// To find the machine's address.
@@ -59,6 +66,15 @@ pub struct Files {
 impl Platform for Files {
     fn kind(&self) -> &'static str {
         "files"
+    }
+
+    fn selection(&self) -> String {
+        let host = self.host_address.iter().map(|host| format!("--host-address {host}"));
+        Vec::from_iter(host.chain(self.allows_scripts.then(|| "--allow-scripts".to_owned()))).join(" ")
+    }
+
+    fn is_local(&self) -> bool {
+        true
     }
 
     fn follow<'a>(&'a mut self, publish: &'a dyn Fn(Snapshot)) -> LocalBoxFuture<'a, Result<Infallible, Error>> {
@@ -71,6 +87,7 @@ impl Files {
         let (mut directory, mut checker, identity) =
             (Directory::open(&self.path)?, Checker::default(), Some(machine::identity(&self.path)));
         let (mut routed, mut poll_at) = (None, Instant::now() + POLL_INTERVAL);
+        let (machine, mut admitted) = (host_name(), BTreeSet::new());
         loop {
             let files = directory.definitions();
             let health = Health::new(&files, self.allows_scripts);
@@ -78,19 +95,42 @@ impl Files {
                 checker.run(&health.routines());
                 sleep_until(Instant::now() + FIRST_RESULTS_TIME).await;
             }
-            let mut snapshot =
-                Snapshot { identity: identity.clone(), notes: health.strays().collect(), ..Snapshot::default() };
-            directory.describe(&mut snapshot);
+            let mut snapshot = Snapshot { identity: identity.clone(), ..Snapshot::default() };
             let services: Vec<_> = files.iter().flat_map(|file| &file.services).collect();
             let mut host = self.given_address(&files);
             let needs_route = host.is_none() && services.iter().any(|it| matches!(it.url, Url::OnMachine(..)));
             if needs_route {
-                snapshot.notes.insert(self.find_address(&mut routed).await);
+                let note = self.find_address(&mut routed).await;
+                snapshot.gaps.extend(routed.is_none().then(|| (Gap::Unread, note.clone())));
+                snapshot.notes.insert(note);
                 host = routed.as_ref().map(|host| (host, None));
             }
+            snapshot.host = host.map(|(host, _)| host.to_string());
             for service in services.into_iter().rev() {
-                add(service, host, &health, &checker, &mut snapshot);
+                let id = service.id.clone();
+                let Condition { status, is_unchecked, cause } = health.condition(service, &checker, &mut snapshot);
+                let awaited = if admitted.contains(&id) { None } else { directory.missing_check(service) };
+                if let Some(file) = &awaited {
+                    snapshot
+                        .skip(&service.template.place, &format!("`{id}` waits for {file}, which may have its check"));
+                }
+                let Some((url, template)) = locate(service, host, &health).filter(|_| awaited.is_none()) else {
+                    snapshot.spared.push(Spared::Anywhere { id, status: (!is_unchecked).then_some(status) });
+                    continue;
+                };
+                let details = Details {
+                    machine: Some(machine.clone()),
+                    pod: None,
+                    reason: cause.map(
+                        |Cause { summary, private }| if self.shares_output { summary + &private } else { summary },
+                    ),
+                    is_starting: is_unchecked && status != Status::Active,
+                };
+                snapshot.add(id, Original { template, url, zone: None, status, is_unchecked, details });
             }
+            // Last, because a copy that needs a broken file must expire even if it is spared above.
+            directory.describe(&mut snapshot);
+            admitted = snapshot.originals.keys().cloned().collect();
             publish(snapshot);
             loop {
                 tokio::select! {
@@ -134,14 +174,12 @@ impl Files {
     }
 }
 
-fn add<'d>(
+/// Returns its URL and its template. None if it needs the machine's address, and that is unknown.
+fn locate<'d>(
     service: &'d Service,
     host: Option<MachineAddress<'d>>,
     health: &Health<'d>,
-    checker: &Checker,
-    snapshot: &mut Snapshot,
-) {
-    let (id, (status, is_unchecked)) = (service.id.clone(), health.status(service, checker, &mut snapshot.notes));
+) -> Option<(String, Rc<Template>)> {
     let mut files: BTreeSet<_> = health.outer_checks(service).map(|(file, _)| file).collect();
     let url = match (&service.url, host) {
         (Url::Given(url), _) => url.clone(),
@@ -149,9 +187,7 @@ fn add<'d>(
             files.extend(file);
             format!("{beginning}{host}{end}")
         }
-        (Url::OnMachine(..), None) => {
-            return snapshot.spared.push(Spared::Anywhere { id, status: (!is_unchecked).then_some(status) });
-        }
+        (Url::OnMachine(..), None) => return None,
     };
-    snapshot.add(id, Original { template: service.template_with(&files), url, zone: None, status, is_unchecked });
+    Some((url, service.template_with(&files)))
 }

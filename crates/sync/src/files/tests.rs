@@ -25,6 +25,8 @@ fn all_spellings_of_a_service_mean_the_same() {
         # a comment with a " and a {
         datacenter = "dc1" // another
         ports { http = -1 }
+        acl "tokens" { agent = "a" }
+        a b "c" { d "e" {} }
         service {
           name = "web" /* and
           another */ port = 80,
@@ -33,7 +35,7 @@ fn all_spellings_of_a_service_mean_the_same() {
             "a",
           ]
           meta { "cost-center" = 7 }
-          check { tcp = ":80", interval = "1m30s" }
+          check { tcp = ":80", interval = "1m30s", status = "failing" }
           check = {
             args = ["echo", <<-END
               ${A} $${B} %{c}
@@ -78,6 +80,9 @@ fn broken_file_is_named_with_line_and_cause() {
         ),
         ("a.hcl", "name = \"a\"\nurl = \"redis://a:1\"\nchecks = [{ path = \"/h\" }]", 3, "give the check a url"),
         ("a.json", &"[".repeat(5_000), 1, "recursion"),
+        ("a.hcl", &format!("{}{{}}", "a ".repeat(5_000)), 1, "too deeply"),
+        ("a.hcl", &"a ".repeat(5_000), 1, "must follow a key"),
+        ("a.hcl", "datacenter \"a\"\nservice { name = \"a\" }", 1, "must follow a key"),
         ("a.hcl", &deep, 1, "too deeply"),
         ("a.hcl", "\nservice {\nname = \"a\"\n", 2, "no `}`"),
         ("a.hcl", "service {\nname = web\n}", 2, "quotes"),
@@ -111,7 +116,7 @@ fn urls_claim_only_what_the_file_says() {
     let urls = Vec::from_iter(file.services.iter().map(url));
     assert_eq!(urls, ["tcp://HOST", "grpc://[fd00::1]:1", "http://HOST:2/mcp", "redis://db:6379"]);
     assert_eq!((file.advertised_address, file.bound_address), (Some(Host::Ip([10, 0, 0, 5].into())), None));
-    assert!(file.notes[0].starts_with("skipped a.hcl, line 7"), "{:?}", file.notes);
+    assert!(file.skipped[0].starts_with("skipped a.hcl, line 7"), "{:?}", file.skipped);
 }
 
 #[test]
@@ -128,7 +133,8 @@ fn p16_check_that_cannot_run_keeps_its_services_from_traffic() {
     let statuses = |files: &[&Definitions]| {
         let health = Health::new(files, false);
         assert_eq!(health.routines().len(), 2);
-        Vec::from_iter(file.services.iter().map(|it| health.status(it, &Checker::default(), &mut BTreeSet::new())))
+        let all = file.services.iter().map(|it| health.condition(it, &Checker::default(), &mut Snapshot::default()));
+        Vec::from_iter(all.map(|it| (it.status, it.is_unchecked)))
     };
     let failed = (Status::Error, false);
     let expected = [(Status::Active, false), (Status::Error, true), (Status::Active, true), failed, failed, failed];
@@ -169,5 +175,34 @@ fn headers_of_an_agent_stay_out_of_its_registration() {
         let text = json!({"name": "a", member: "http://a", "headers": headers}).to_string();
         let message = Definitions::parse("a.json", &text).err().expect("a fault").message;
         assert!(message.starts_with("`headers`") && !message.contains("s3cret"), "{message}");
+    }
+}
+
+#[test]
+fn broken_file_concerns_only_the_services_that_it_may_check() {
+    let file =
+        parse("a.hcl", r#"service { id = "web-1", name = "web", port = 80 } service { name = "db", port = 5432 }"#);
+    for (name, text, expected) in [
+        ("x.json", r#"{"check": {"name": "db", "ServiceID": "web-1", "tcp": ":1",}}"#, "web-1"),
+        ("x.json", r#"{"check": {"name": "a, "servce_id": “db”}}"#, "db"),
+        ("x.json", r#"{"check": {"service_id": "d"#, "web-1 db"),
+        ("x.json", r#"{"checks": ["#, "web-1 db"),
+        ("x.json", r#"{"checks": [{"service_id": "db"} {"tcp": ":1"}]}"#, "web-1 db"),
+        ("x.json", r#"[{"checks": [{"path": "h"}], "name": "other"}]"#, ""),
+        ("db-2.json", r#"{"service": {"name": "other", "tags": ["db"], "check": {"#, ""),
+        ("x.hcl", "service { name = \"other\" }\nchek { tcp = \":1\" }", "web-1 db"),
+        ("x.hcl", "service { name = \"other\"\ncheck { service_id = db }", "db"),
+        ("x.hcl", "# check {\nenable_script_checks = yes", ""),
+        ("x.hcl", r#"check { service_id = "web" }"#, "web-1"),
+        ("x.hcl", r#"check { service_id = "bd" }"#, "db"),
+        ("x.hcl", r#"check { service_id = "postgres", tcp = ":5432" }"#, "db"),
+        ("x.hcl", r#"check { service_id = "gone", tcp = ":8080" }"#, ""),
+        ("x.hcl", "{", ""),
+        ("db-health.hcl", "", "db"),
+        ("checks.hcl", "", "web-1 db"),
+    ] {
+        let hints = hints::Hints::new(name, text);
+        let concerned = file.services.iter().filter(|it| hints.may_check(it, |id| ["web-1", "db"].contains(&id)));
+        assert_eq!(Vec::from_iter(concerned.map(|it| it.id.as_str())).join(" "), expected, "{name}: {text}");
     }
 }

@@ -182,7 +182,7 @@ impl<'t> Object<'t> {
     }
 }
 
-fn folded(key: &str) -> String {
+pub(super) fn folded(key: &str) -> String {
     key.replace('_', "").to_ascii_lowercase()
 }
 

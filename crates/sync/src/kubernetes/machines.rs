@@ -4,84 +4,102 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Api, Client};
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::sleep;
 
-use super::explain;
-use crate::error::Error;
-use crate::platform::in_time;
+use super::{FAILURE_PAUSE, ask};
 
 const READ_INTERVAL: Duration = Duration::from_secs(60);
 const READS_MAX: usize = 16;
 
-/// The best first, or why the role may not read them.
-type Addresses = Result<Vec<IpAddr>, String>;
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Machine {
+    /// From the last read that succeeded, the best first.
+    pub(super) addresses: Option<Vec<IpAddr>>,
+    pub(super) failure: Option<String>,
+}
 
 pub(super) struct Machines {
     api: Api<Node>,
-    known: RefCell<BTreeMap<String, Addresses>>,
-    /// Since the last [`Self::read_missing`].
-    asked_for: RefCell<BTreeSet<String>>,
+    /// Those that are followed.
+    known: RefCell<BTreeMap<String, Machine>>,
+    /// By the latest snapshot.
+    needed: RefCell<BTreeSet<String>>,
+    missed: Notify,
+    reads: Semaphore,
 }
 
 impl Machines {
     pub(super) fn new(client: &Client) -> Self {
-        Self { api: Api::all(client.clone()), known: RefCell::default(), asked_for: RefCell::default() }
+        let (known, needed, missed) = Default::default();
+        Self { api: Api::all(client.clone()), known, needed, missed, reads: Semaphore::new(READS_MAX) }
     }
 
-    /// Also None until [`Self::read_missing`] has read this machine.
-    pub(super) fn address(&self, name: &str, is_ipv6: bool) -> Result<Option<IpAddr>, String> {
-        self.asked_for.borrow_mut().insert(name.to_owned());
-        let addresses = self.known.borrow().get(name).cloned().transpose()?;
-        Ok(addresses.into_iter().flatten().find(|address| address.is_ipv6() == is_ipv6))
+    pub(super) fn begin_snapshot(&self) {
+        self.needed.take();
     }
 
-    pub(super) fn are_forbidden(&self) -> bool {
-        self.known.borrow().values().any(Result::is_err)
+    /// Never waits: a new machine is empty until it has been read.
+    pub(super) fn get(&self, name: &str) -> Machine {
+        self.needed.borrow_mut().insert(name.to_owned());
+        self.known.borrow().get(name).cloned().unwrap_or_else(|| {
+            self.missed.notify_one();
+            Machine::default()
+        })
     }
 
-    /// Reads the unknown machines that were asked for, and forgets those that were not. Returns whether it has read any.
-    pub(super) async fn read_missing(&self) -> Result<bool, Error> {
-        let mut missing = self.asked_for.take();
-        self.known.borrow_mut().retain(|name, _| missing.remove(name));
-        self.read_all(missing).await
+    pub(super) fn are_awaited(&self) -> bool {
+        self.needed
+            .borrow()
+            .iter()
+            .any(|name| self.known.borrow().get(name).is_none_or(|it| *it == Machine::default()))
     }
 
-    /// Waits until a known machine has other addresses.
-    pub(super) async fn changed(&self) -> Result<(), Error> {
+    pub(super) async fn follow(&self, changed: &Notify) -> Infallible {
+        let mut followed = FuturesUnordered::new();
         loop {
-            sleep(READ_INTERVAL).await;
-            let names = self.known.borrow().keys().cloned().collect();
-            if self.read_all(names).await? {
-                return Ok(());
+            tokio::select! {
+                Some(()) = followed.next() => {}
+                () = self.missed.notified() => {}
+            }
+            for name in &*self.needed.borrow() {
+                self.known.borrow_mut().entry(name.clone()).or_insert_with(|| {
+                    followed.push(self.follow_one(name.clone(), changed));
+                    Machine::default()
+                });
             }
         }
     }
 
-    /// Returns whether an answer is news.
-    async fn read_all(&self, names: BTreeSet<String>) -> Result<bool, Error> {
-        let reads = stream::iter(names).map(async |name| self.read(&name).await.map(|addresses| (name, addresses)));
-        let answers: Vec<_> = reads.buffer_unordered(READS_MAX).try_collect().await?;
-        let mut known = self.known.borrow_mut();
-        let is_news = answers.iter().any(|(name, addresses)| known.get(name) != Some(addresses));
-        known.extend(answers);
-        Ok(is_news)
+    async fn follow_one(&self, name: String, changed: &Notify) {
+        let mut machine = Machine::default();
+        while self.needed.borrow().contains(&name) {
+            match self.read(&name).await {
+                Ok(addresses) => machine = Machine { addresses: Some(addresses), failure: None },
+                Err(reason) => machine.failure = Some(reason),
+            }
+            if self.known.borrow_mut().insert(name.clone(), machine.clone()).as_ref() != Some(&machine) {
+                changed.notify_one();
+            }
+            sleep(if machine.failure.is_some() { FAILURE_PAUSE } else { READ_INTERVAL }).await;
+        }
+        self.known.borrow_mut().remove(&name);
     }
 
-    async fn read(&self, name: &str) -> Result<Addresses, Error> {
-        let action = format!("read the Node {name}");
-        let all = match in_time(&action, self.api.get_opt(name)).await? {
-            Ok(node) => node.and_then(|node| node.status?.addresses).unwrap_or_default(),
-            // A role for single namespaces lacks this right. That must not stop other Services.
-            Err(kube::Error::Api(status)) if status.code == 403 => return Ok(Err(status.message)),
-            Err(error) => return Err(Error::Platform { action, reason: explain(&error) }),
-        };
+    async fn read(&self, name: &str) -> Result<Vec<IpAddr>, String> {
+        let _turn = self.reads.acquire().await;
+        let node =
+            ask(&format!("read the Node {name}"), self.api.get_opt(name)).await.map_err(|it| it.to_string())?;
+        let all = node.and_then(|node| node.status?.addresses).unwrap_or_default();
         let of_type = |wanted| all.iter().filter(move |address| address.type_ == wanted);
-        Ok(Ok(of_type("InternalIP").chain(of_type("ExternalIP")).filter_map(|it| it.address.parse().ok()).collect()))
+        Ok(of_type("InternalIP").chain(of_type("ExternalIP")).filter_map(|it| it.address.parse().ok()).collect())
     }
 }

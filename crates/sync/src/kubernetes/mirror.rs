@@ -1,98 +1,162 @@
-//! A local copy of the objects of one kind. A list counts only once all its pages have arrived.
+//! A local copy of the objects of one kind. A list counts only once all its pages have arrived, and its watch has begun.
+//!
+//! kube's watcher tells neither when a watch has begun nor when a request hangs, so this file has its own loop.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fmt::Debug;
+use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::stream::{LocalBoxStream, SelectAll, select_all};
 use k8s_openapi::NamespaceResourceScope;
-use kube::runtime::watcher::{self, Event, watcher};
+use kube::api::{ListParams, WatchEvent, WatchParams};
+use kube::core::DeserializeGuard;
 use kube::{Api, Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{WATCH_SECONDS, explain};
-use crate::error::{Error, causes};
+use super::{FAILURE_PAUSE, ask, explain};
+use crate::error::Error;
+use crate::platform::in_time;
+use crate::reconciler::RETRY_PAUSE;
 
 /// A slice can have a thousand endpoints.
 const PAGE_SIZE: u32 = 100;
 
+/// The server ends each watch after this time. Only the next one shows that a right was withdrawn.
+const WATCH_SECONDS: u32 = 20;
+
+/// A longer silence shows a dead connection.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
+
+/// The version is too old, so a new list is needed.
+const GONE: u16 = 410;
+
 /// Namespace and name.
 pub(super) type Key = (String, String);
 
-/// With the position of its watch.
-type Notice<K> = (usize, watcher::Result<Event<K>>);
-
-/// What one watch has seen.
-struct Part<T> {
-    objects: BTreeMap<Key, T>,
-    is_complete: bool,
+pub(super) enum Content<T> {
+    Awaited,
+    Failed(String),
+    Read(BTreeMap<Key, T>),
 }
 
 /// Keeps a `T` of each `K`.
 pub(super) struct Mirror<K, T> {
-    notices: SelectAll<LocalBoxStream<'static, Notice<K>>>,
-    parts: Vec<Part<T>>,
-    reduce: fn(K) -> T,
+    api: Api<DeserializeGuard<K>>,
+    label: Option<String>,
+    reduce: fn(DeserializeGuard<K>) -> T,
+    pub(super) content: RefCell<Content<T>>,
 }
 
 impl<K, T> Mirror<K, T>
 where
-    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static,
+    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned + 'static,
 {
-    /// Without namespaces, it watches all.
+    /// Without a namespace, it has all.
     pub(super) fn new(
         client: &Client,
-        namespaces: &BTreeSet<String>,
+        namespace: Option<&str>,
         label: Option<&str>,
-        reduce: fn(K) -> T,
+        reduce: fn(DeserializeGuard<K>) -> T,
     ) -> Self {
-        let mut config = watcher::Config::default().timeout(WATCH_SECONDS).page_size(PAGE_SIZE);
-        config.label_selector = label.map(str::to_owned);
-        let named = namespaces.iter().map(|namespace| Api::namespaced(client.clone(), namespace));
-        let apis = named.chain(namespaces.is_empty().then(|| Api::all(client.clone())));
-        let watch = |(n, api)| watcher(api, config.clone()).map(move |event| (n, event)).boxed_local();
-        let notices = select_all(apis.enumerate().map(watch));
-        let parts = notices.iter().map(|_| Part { objects: BTreeMap::new(), is_complete: false }).collect();
-        Self { notices, parts, reduce }
+        let api = namespace.map_or_else(|| Api::all(client.clone()), |name| Api::namespaced(client.clone(), name));
+        Self { api, label: label.map(str::to_owned), reduce, content: RefCell::new(Content::Awaited) }
     }
 
-    pub(super) async fn next(&mut self) -> Notice<K> {
-        self.notices.next().await.expect("a watcher never ends")
-    }
-
-    /// Returns whether an object that matters may have changed.
-    pub(super) fn apply(&mut self, (n, event): Notice<K>, matters: impl Fn(&T) -> bool) -> Result<bool, Error> {
-        use watcher::Error::{InitialListFailed, WatchError, WatchFailed, WatchStartFailed};
-        let (part, key) =
-            (&mut self.parts[n], |object: &K| (object.namespace().unwrap_or_default(), object.name_any()));
-        let failure = |reason| Err(Error::Platform { action: format!("list and watch {}", K::plural(&())), reason });
-        match event {
-            Ok(Event::Init) => *part = Part { objects: BTreeMap::new(), is_complete: false },
-            Ok(Event::InitDone) => part.is_complete = true,
-            Ok(Event::InitApply(object) | Event::Apply(object)) => {
-                let (key, new) = (key(&object), (self.reduce)(object));
-                return Ok(matters(&new) | part.objects.insert(key, new).as_ref().is_some_and(matters));
+    /// Notifies of each list and failure, and of changes to objects that matter.
+    pub(super) async fn follow(&self, changed: &Notify, matters: impl Fn(&T) -> bool) -> Infallible {
+        loop {
+            let next_at = Instant::now() + RETRY_PAUSE;
+            if let Err(error) = self.list_and_watch(changed, &matters).await {
+                let reason = error.to_string();
+                if !matches!(self.content.replace(Content::Failed(reason.clone())), Content::Failed(old) if old == reason)
+                {
+                    changed.notify_one();
+                }
+                sleep(FAILURE_PAUSE).await;
             }
-            Ok(Event::Delete(object)) => return Ok(part.objects.remove(&key(&object)).as_ref().is_some_and(matters)),
-            // The version is too old, and the watcher lists again.
-            Err(WatchError(status)) if status.code == 410 => {}
-            Err(InitialListFailed(error) | WatchStartFailed(error) | WatchFailed(error)) => {
-                return failure(explain(&error));
-            }
-            Err(error) => return failure(causes(&error)),
+            sleep_until(next_at).await;
         }
-        Ok(true)
     }
 
-    pub(super) fn is_complete(&self) -> bool {
-        self.parts.iter().all(|part| part.is_complete)
+    /// Ends without an error if it needs a new list.
+    async fn list_and_watch(&self, changed: &Notify, matters: &impl Fn(&T) -> bool) -> Result<(), Error> {
+        let (listed, mut version) = self.list().await?;
+        let refused = |error| Error::Platform { action: Self::action(), reason: explain(&error) };
+        let mut listed = Some(listed);
+        let parameters =
+            WatchParams { label_selector: self.label.clone(), ..WatchParams::default() }.timeout(WATCH_SECONDS);
+        loop {
+            let next_at = Instant::now() + RETRY_PAUSE;
+            let mut events = pin!(match in_time(&Self::action(), self.api.watch(&parameters, &version)).await? {
+                Err(kube::Error::Api(status)) if status.code == GONE => return Ok(()),
+                result => result.map_err(refused)?,
+            });
+            if let Some(objects) = listed.take() {
+                self.content.replace(Content::Read(objects));
+                changed.notify_one();
+            }
+            loop {
+                let Ok(event) = timeout(SILENCE_MAX, events.next()).await else { return Ok(()) };
+                let (object, exists) = match event.transpose().map_err(refused)? {
+                    Some(WatchEvent::Added(object) | WatchEvent::Modified(object)) => (object, true),
+                    Some(WatchEvent::Deleted(object)) => (object, false),
+                    Some(WatchEvent::Bookmark(bookmark)) => {
+                        version = bookmark.metadata.resource_version;
+                        continue;
+                    }
+                    Some(WatchEvent::Error(status)) if status.code == GONE => return Ok(()),
+                    Some(WatchEvent::Error(status)) => return Err(refused(kube::Error::Api(status))),
+                    None => break,
+                };
+                version = Self::version(object.resource_version())?;
+                if self.apply(object, exists, matters) {
+                    changed.notify_one();
+                }
+            }
+            sleep_until(next_at).await;
+        }
     }
 
-    pub(super) fn contains(&self, key: &Key) -> bool {
-        self.parts.iter().any(|part| part.objects.contains_key(key))
+    /// With the version at which a watch continues.
+    async fn list(&self) -> Result<(BTreeMap<Key, T>, String), Error> {
+        let mut parameters =
+            ListParams { label_selector: self.label.clone(), ..ListParams::default() }.limit(PAGE_SIZE);
+        let mut objects = BTreeMap::new();
+        loop {
+            let page = ask(&Self::action(), self.api.list(&parameters)).await?;
+            objects.extend(page.items.into_iter().map(|object| self.entry(object)));
+            parameters.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+            if parameters.continue_token.is_none() {
+                return Ok((objects, Self::version(page.metadata.resource_version)?));
+            }
+        }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Key, &T)> {
-        self.parts.iter().flat_map(|part| &part.objects)
+    /// Returns whether the object matters, or did before.
+    fn apply(&self, object: DeserializeGuard<K>, exists: bool, matters: &impl Fn(&T) -> bool) -> bool {
+        let Content::Read(objects) = &mut *self.content.borrow_mut() else { return false };
+        let (key, new) = self.entry(object);
+        let matters_now = matters(&new);
+        let old = if exists { objects.insert(key, new) } else { objects.remove(&key) };
+        matters_now || old.as_ref().is_some_and(matters)
+    }
+
+    fn action() -> String {
+        format!("list and watch {}", K::plural(&()))
+    }
+
+    fn version(given: Option<String>) -> Result<String, Error> {
+        let missing =
+            || Error::Platform { action: Self::action(), reason: "the answer has no resourceVersion".to_owned() };
+        given.filter(|version| !version.is_empty()).ok_or_else(missing)
+    }
+
+    fn entry(&self, object: DeserializeGuard<K>) -> (Key, T) {
+        ((object.namespace().unwrap_or_default(), object.name_any()), (self.reduce)(object))
     }
 }

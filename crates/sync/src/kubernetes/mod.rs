@@ -1,46 +1,49 @@
 //! Follows the Services and EndpointSlices of a cluster. It sends only `GET`.
 //!
-//! Read in this order: `mirror`, `slice`, `machines`, `service`.
+//! Read in this order: `mirror`, `slice`, `machines`, `service`, `definition`, `scope`.
 
+mod definition;
 mod machines;
 mod mirror;
+mod scope;
 mod service;
 mod slice;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::path::PathBuf;
-use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::LocalBoxFuture;
-use k8s_openapi::api::core::v1::{Namespace, Service};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
+use futures_util::future::{LocalBoxFuture, select_all};
+use k8s_openapi::api::core::v1::Namespace;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::{Error, causes};
-use crate::platform::keys::REGISTER;
 use crate::platform::{Platform, Snapshot, in_time};
 use machines::Machines;
-use mirror::Mirror;
-use service::SYSTEM;
-use slice::{SERVICE_NAME, Slice};
+pub use scope::Namespaces;
+use scope::Scope;
+
+/// Its UID is the identity of a cluster.
+const SYSTEM: &str = "kube-system";
 
 /// A watch is silent both if nothing changes and if the server hangs.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The server ends each watch after this time, so a longer silence shows a dead connection.
-const WATCH_SECONDS: u32 = 30;
+/// Before a namespace or a Node that could not be read is tried again.
+const FAILURE_PAUSE: Duration = Duration::from_secs(3);
+
+/// Once a namespace is read, the first snapshot waits this long for the rest. A dry run sees no later one.
+const START_WAIT: Duration = Duration::from_secs(3);
 
 /// An endpoint that moves to another slice causes two events. Between them it seems gone.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 
 pub struct Kubernetes {
-    /// Empty for all.
-    pub namespaces: BTreeSet<String>,
+    pub namespaces: Namespaces,
     /// Whether to take Services without the label too.
     pub takes_all: bool,
     pub kubeconfig: Option<PathBuf>,
@@ -49,6 +52,15 @@ pub struct Kubernetes {
 impl Platform for Kubernetes {
     fn kind(&self) -> &'static str {
         "kubernetes"
+    }
+
+    fn selection(&self) -> String {
+        let namespaces = self.namespaces.names().map(|name| format!("--namespace {name}"));
+        Vec::from_iter(namespaces.chain(self.takes_all.then(|| "--all".to_owned()))).join(" ")
+    }
+
+    fn is_local(&self) -> bool {
+        false
     }
 
     fn follow<'a>(&'a mut self, publish: &'a dyn Fn(Snapshot)) -> LocalBoxFuture<'a, Result<Infallible, Error>> {
@@ -64,8 +76,13 @@ impl Platform for Kubernetes {
                     reason: "kube-system has another UID, or the right to read it has changed".to_owned(),
                 })
             };
+            let scopes = self.namespaces.scopes(&client, self.takes_all);
+            let (machines, changed) = (Machines::new(&client), Notify::new());
+            let reading = scopes.iter().map(|scope| scope.follow(&changed).boxed_local());
             tokio::select! {
-                ended = self.watch(&client, identity.as_deref(), publish) => ended,
+                (never, ..) = select_all(reading) => Ok(never),
+                never = machines.follow(&changed) => Ok(never),
+                ended = publish_changes(&scopes, &machines, &changed, identity.as_deref(), publish) => ended,
                 ended = pinging => ended,
             }
         }
@@ -85,68 +102,44 @@ impl Kubernetes {
             }
             None => Config::infer().await.map_err(|error| Error::setup(ACTION, &error))?,
         };
-        config.read_timeout = Some(Duration::from_secs(u64::from(WATCH_SECONDS) * 2));
+        config.read_timeout = Some(mirror::SILENCE_MAX * 2);
         // Its retries would hide an outage, while the copies are renewed.
         config.default_retry = false;
         Client::try_from(config).map_err(|error| Error::platform("connect to Kubernetes", &error))
     }
+}
 
-    async fn watch(
-        &self,
-        client: &Client,
-        identity: Option<&str>,
-        publish: &dyn Fn(Snapshot),
-    ) -> Result<Infallible, Error> {
-        let label = (!self.takes_all).then_some(REGISTER);
-        let mut services = Mirror::new(client, &self.namespaces, label, service::trimmed);
-        // Slices that people or other controllers write lack the labels of their Service.
-        let mut slices = Mirror::new(client, &self.namespaces, Some(SERVICE_NAME), Slice::new);
-        let (machines, mut publish_at) = (Machines::new(client), None);
-        let mut machines_changed = pin!(machines.changed());
-        loop {
-            let has_news = publish_at.is_some() && services.is_complete() && slices.is_complete();
-            let has_changed = tokio::select! {
-                notice = slices.next() => slices.apply(notice, |slice| services.contains(&slice.service))?,
-                notice = services.next() => services.apply(notice, |_| true)?,
-                changed = &mut machines_changed => {
-                    changed?;
-                    machines_changed.set(machines.changed());
-                    true
-                }
-                () = sleep_until(publish_at.unwrap_or_else(Instant::now)), if has_news => {
-                    let snapshot = self.snapshot(identity, &services, &slices, &machines);
-                    // Otherwise it lacks instances, and the next turn makes it again.
-                    if !machines.read_missing().await? {
-                        publish(snapshot);
-                        publish_at = None;
-                    }
-                    false
-                }
-            };
-            if has_changed {
-                publish_at.get_or_insert_with(|| Instant::now() + SETTLE_TIME);
-            }
-        }
-    }
-
-    fn snapshot(
-        &self,
-        identity: Option<&str>,
-        services: &Mirror<Service, Service>,
-        slices: &Mirror<EndpointSlice, Slice>,
-        machines: &Machines,
-    ) -> Snapshot {
-        let (mut snapshot, mut by_service) = (Snapshot::default(), BTreeMap::<_, Vec<_>>::new());
-        slices.iter().for_each(|(_, slice)| by_service.entry(&slice.service).or_default().push(slice));
-        for (key, service) in services.iter() {
-            let slices = by_service.remove(key).unwrap_or_default();
-            service::add(service, &slices, machines, self.takes_all && key.0 != SYSTEM, &mut snapshot);
-        }
+/// Fails if no scope can be read.
+async fn publish_changes(
+    scopes: &[Scope<'_>],
+    machines: &Machines,
+    changed: &Notify,
+    identity: Option<&str>,
+    publish: &dyn Fn(Snapshot),
+) -> Result<Infallible, Error> {
+    let mut first_due_at = None;
+    loop {
+        sleep(SETTLE_TIME).await;
+        // This snapshot also has the changes of that time.
+        changed.notified().now_or_never();
+        let mut snapshot = Snapshot { identity: identity.map(str::to_owned), ..Snapshot::default() };
         if identity.is_none() {
             let note = "the role may not get the namespace kube-system, so another cluster with this --source is not noticed";
             snapshot.notes.insert(note.to_owned());
         }
-        Snapshot { identity: identity.map(str::to_owned), ..snapshot }
+        machines.begin_snapshot();
+        let reads: Vec<_> = scopes.iter().map(|scope| scope.add(machines, &mut snapshot)).collect();
+        if reads.contains(&Some(Ok(()))) {
+            let due_at = *first_due_at.get_or_insert_with(|| Instant::now() + START_WAIT);
+            if Instant::now() < due_at && (reads.contains(&None) || machines.are_awaited()) {
+                let _ = timeout_at(due_at, changed.notified()).await;
+                continue;
+            }
+            publish(snapshot);
+        } else if let Some(reasons) = reads.into_iter().map(|read| read?.err()).collect::<Option<Vec<_>>>() {
+            return Err(Error::Platform { action: "follow Kubernetes".to_owned(), reason: reasons.join("; ") });
+        }
+        changed.notified().await;
     }
 }
 
@@ -158,6 +151,11 @@ async fn read_identity(client: &Client) -> Result<Option<String>, Error> {
         Err(kube::Error::Api(status)) if status.code == 403 => Ok(None),
         Err(error) => Err(Error::Platform { action: ACTION.to_owned(), reason: explain(&error) }),
     }
+}
+
+async fn ask<T>(action: &str, request: impl Future<Output = kube::Result<T>>) -> Result<T, Error> {
+    let answer = in_time(action, request).await?;
+    answer.map_err(|error| Error::Platform { action: action.to_owned(), reason: explain(&error) })
 }
 
 fn explain(error: &kube::Error) -> String {

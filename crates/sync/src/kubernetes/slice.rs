@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::discovery::v1 as discovery;
 use kube::ResourceExt;
+use kube::core::DeserializeGuard;
 use rollcall_client::api::{Host, Status};
 
 use super::mirror::Key;
@@ -10,17 +11,21 @@ use crate::platform::parse_host;
 /// The label by which a slice names its Service.
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
+#[derive(Default)]
 pub(super) struct Slice {
     pub(super) service: Key,
     /// `IPv4`, `IPv6` or `FQDN`.
     pub(super) family: String,
     pub(super) ports: Vec<discovery::EndpointPort>,
     pub(super) endpoints: Vec<Endpoint>,
+    /// Why its content is unknown.
+    pub(super) fault: Option<String>,
 }
 
 pub(super) struct Endpoint {
     /// Of its pod, or else its address.
     pub(super) name: String,
+    pub(super) is_pod: bool,
     pub(super) host: Host,
     pub(super) machine: Option<String>,
     pub(super) zone: Option<String>,
@@ -28,12 +33,20 @@ pub(super) struct Endpoint {
 }
 
 impl Slice {
-    pub(super) fn new(slice: discovery::EndpointSlice) -> Self {
+    pub(super) fn new(slice: DeserializeGuard<discovery::EndpointSlice>) -> Self {
         let service = slice.labels().get(SERVICE_NAME).cloned().unwrap_or_default();
         let service = (slice.namespace().unwrap_or_default(), service);
+        let slice = match slice.0 {
+            Ok(slice) => slice,
+            Err(invalid) => {
+                let name = invalid.metadata.name.unwrap_or_default();
+                let fault = format!("cannot decode the EndpointSlice {}/{name}: {}", service.0, invalid.error);
+                return Self { service, fault: Some(fault), ..Self::default() };
+            }
+        };
         let mut endpoints: Vec<_> = slice.endpoints.into_iter().filter_map(Endpoint::new).collect();
         endpoints.shrink_to_fit();
-        Self { service, family: slice.address_type, ports: slice.ports.unwrap_or_default(), endpoints }
+        Self { service, family: slice.address_type, ports: slice.ports.unwrap_or_default(), endpoints, fault: None }
     }
 
     /// The only port of a Service may have an empty name.
@@ -53,6 +66,7 @@ impl Endpoint {
         };
         let pod = endpoint.target_ref.filter(|target| target.kind.as_deref() == Some("Pod")).and_then(|pod| pod.name);
         let host = parse_host(&address).ok()?;
-        Some(Self { name: pod.unwrap_or(address), host, machine: endpoint.node_name, zone: endpoint.zone, status })
+        let (is_pod, name) = (pod.is_some(), pod.unwrap_or(address));
+        Some(Self { name, is_pod, host, machine: endpoint.node_name, zone: endpoint.zone, status })
     }
 }

@@ -3,12 +3,15 @@
 //! The platform is followed all the time, also without the lock and while Rollcall is down. So a process that takes
 //! over knows at once what runs.
 //!
-//! Read in this order: `snapshot`, `workload`, `source`, `agents`, `keys`.
+//! Read in this order: `snapshot`, `workload`, `source`, `siblings`, `standby`, `shutdown`, `agents`, `keys`.
 
 mod agents;
 pub(crate) mod keys;
+mod shutdown;
+mod siblings;
 pub(crate) mod snapshot;
 mod source;
+mod standby;
 mod workload;
 
 use std::cell::RefCell;
@@ -24,11 +27,12 @@ use tokio::sync::watch;
 
 use crate::copies::Copies;
 use crate::error::Error;
-use crate::lock::Lock;
+use crate::lock::{Lock, WAITING};
 use crate::plan::Caution;
 use crate::reconciler::{Host, Reconciler, Registry, Task, patiently, remove_all, report_steps};
 pub use snapshot::Snapshot;
 use source::Originals;
+use standby::Standby;
 use workload::WorkloadForm;
 
 /// After this time without an answer, a platform counts as down.
@@ -37,6 +41,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 pub trait Platform {
     /// The first part of marks and ids.
     fn kind(&self) -> &'static str;
+
+    /// The flags that decide what is registered, as typed but in a fixed order. Only a process with the same is a standby.
+    fn selection(&self) -> String;
+
+    /// Whether the instances run on this machine, so that its shutdown ends them.
+    fn is_local(&self) -> bool;
 
     /// Publishes everything that should be registered, once all of it is known and again after each change. Must fail
     /// soon if the platform stops answering. It is called again after a transient error.
@@ -63,13 +73,14 @@ pub async fn run(
 ) -> Result<(), Error> {
     let (origin, keep) = (&format!("{}:{source}", platform.kind()), *keep);
     let lock = Lock::new(client, origin, &Registry::Rollcall.to_string(), keep);
-    let form = |identity| WorkloadForm { origin, identity };
-    let copies = |client, identity| Copies::new(form(identity), client, origin, keep, host);
+    let copies = |client, identity| Copies::new(WorkloadForm { origin, identity }, client, origin, keep, host);
     let ((sender, snapshots), told) = (watch::channel(None), RefCell::new(BTreeSet::new()));
     let publish = |mut snapshot: Snapshot| {
         let notes = snapshot.take_notes();
         notes.difference(&told.borrow()).for_each(|note| host.tell(note));
         told.replace(notes);
+        lock.state().forget_failure();
+        lock.state().report.address.clone_from(&snapshot.host);
         sender.send_replace(Some(Rc::new(snapshot)));
     };
     let mut originals = Originals::new(snapshots, origin, keep, host);
@@ -88,15 +99,17 @@ pub async fn run(
             originals.check_files()
         }
         Task::Copy { shutdown } => {
+            let (notice, is_local) = (Lock::new(client, origin, WAITING, keep), platform.is_local());
+            lock.state().report.selection = Some(platform.selection());
+            let mut standby = Standby::new(origin, keep, &lock, &notice);
             let following = patiently(host, async || {
                 let ended = platform.follow(&publish).await;
                 sender.send_replace(None);
-                ended
+                ended.inspect_err(|error| lock.note_failure(error))
             });
             let copying = async {
                 loop {
-                    let begun = patiently(host, async || acquire(&lock, form(originals.begin().await)).await);
-                    let identity = begun.await?;
+                    let identity = patiently(host, async || standby.acquire(&mut originals).await).await?;
                     let copies = copies(lock.client().with_timeout(client.timeout()), identity);
                     Reconciler::new(copies, origin, keep, &lock, &mut Caution::default(), host)
                         .run(&mut originals)
@@ -108,21 +121,14 @@ pub async fn run(
                 ended = copying => ended,
                 () = shutdown => Ok(()),
             };
-            lock.release().await;
+            if let Some(identity) = originals.identity().filter(|_| ended.is_ok() && is_local && lock.check().is_ok())
+            {
+                shutdown::leave(&copies(lock.client(), Some(identity)), host).await;
+            }
+            tokio::join!(lock.end(&ended), notice.release());
             ended
         }
     }
-}
-
-/// Returns the identity that the lock names now.
-async fn acquire(lock: &Lock, form: WorkloadForm<'_>) -> Result<Option<String>, Error> {
-    let acquired = lock.acquire(form.identity.as_deref().unwrap_or_default()).await;
-    if matches!(acquired, Err(Error::Locked { .. }))
-        && let Some(holder) = lock.holder().await?
-    {
-        form.check_platform(&holder.place)?;
-    }
-    acquired.map(|()| form.identity)
 }
 
 /// Waits a limited time for a platform's answer.

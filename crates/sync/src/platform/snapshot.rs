@@ -10,6 +10,9 @@ use rollcall_client::api::{Kind, RegisterRequest, Status};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::keys::Replica;
+use crate::state::Gap;
+
 /// In the metadata of an MCP server.
 pub(crate) const MCP_TRANSPORT: &str = "mcp.transport";
 
@@ -85,18 +88,33 @@ pub(crate) struct Original {
     pub(crate) status: Status,
     /// Whether the status is only the one to begin with. A copy at the same address then keeps its own.
     pub(crate) is_unchecked: bool,
+    pub(crate) details: Details,
+}
+
+/// What a copy tells the operator. A change is reported like one of the status, so each costs a revision.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Details {
+    pub(crate) machine: Option<String>,
+    /// With its namespace and a slash.
+    pub(crate) pod: Option<String>,
+    /// Why it is not active. Every reader gets it.
+    pub(crate) reason: Option<String>,
+    /// Whether it may only be starting. That raises no alert for a while, unless the copy was offered before.
+    pub(crate) is_starting: bool,
 }
 
 /// Copies that stay registered although their definition is faulty. A typing error must not remove what runs.
 #[derive(Debug)]
 pub(crate) enum Spared {
     /// The copy with this id, if it has this host and port. It gets this status.
-    Copy { id: String, address: String, status: Status },
+    Copy { id: String, address: String, status: Status, details: Details },
     /// The copy with this id, whatever its address. Without a status, it keeps its own.
     Anywhere { id: String, status: Option<Status> },
-    /// Those whose ids begin like this.
+    /// Those whose ids begin like this. Nothing is known of them, so they are neither removed nor renewed.
     Beginning(String),
-    /// Those that depend on the file with this name.
+    /// These pods, as the other pods are registered whose ids begin like this.
+    Siblings { beginning: String, pods: Vec<(Replica, Details)> },
+    /// Those that depend on the file with this name. Their checks cannot run, so they are not renewed.
     File(String),
 }
 
@@ -112,6 +130,10 @@ pub struct Snapshot {
     pub(crate) broken_files: Vec<String>,
     /// The operator is told those that the last snapshot did not have.
     pub(crate) notes: BTreeSet<String>,
+    /// Like notes, but also in the state of the source.
+    pub(crate) gaps: BTreeSet<(Gap, String)>,
+    /// The address that instances without one get. It tells cloned machines apart.
+    pub(crate) host: Option<String>,
 }
 
 impl Snapshot {
@@ -125,13 +147,15 @@ impl Snapshot {
         }
     }
 
+    /// For an object that asks for registration. It raises an alert.
     pub(crate) fn skip(&mut self, place: &str, reason: &str) {
-        self.notes.insert(format!("skipped {place}: {reason}"));
+        self.gaps.insert((Gap::Faulty, format!("skipped {place}: {reason}")));
     }
 
     /// Adds one for default names that DNS cannot find, or cannot tell apart.
     pub(super) fn take_notes(&mut self) -> BTreeSet<String> {
         let mut notes = std::mem::take(&mut self.notes);
+        notes.extend(self.gaps.iter().map(|(_, text)| text.clone()));
         let templates = self.originals.values().map(|original| &original.template);
         let names: BTreeSet<_> = templates.map(|it| (it.registration.name.as_str(), it.has_default_name)).collect();
         let mut labels = BTreeMap::new();

@@ -6,20 +6,29 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use jiff::{SignedDuration, Timestamp};
 use rollcall_agents::Transport;
 use rollcall_client::api::{Address, RegisterRequest, ServiceObject, Status};
-use serde_json::Value;
+use serde_json::{Map, Value};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::agents::Description;
-use super::snapshot::{Agent, FILE, MCP_TRANSPORT, Original};
+use super::siblings;
+use super::snapshot::{Agent, Details, FILE, MCP_TRANSPORT, Original};
 use crate::copies::{Copies, Form};
 use crate::error::Error;
 use crate::marks::PLATFORM;
 use crate::plan::Item;
+use crate::state::short;
 
 /// In the metadata: the digest of the registration, and for an agent a hyphen and that of its tools or card.
 const DIGEST: &str = "rollcall-digest";
+
+/// The keys of the [`Details`] in the metadata. The nodes know them too. A heartbeat cannot remove a key, so it empties it.
+const DETAILS: [&str; 4] = ["rollcall-machine", "rollcall-pod", "rollcall-reason", "rollcall-starting"];
+
+/// An instance that is not ready by then raises an alert.
+const START_TIME_MAX: SignedDuration = SignedDuration::from_mins(5);
 
 #[derive(Clone, Debug)]
 pub(super) struct Workload {
@@ -27,8 +36,12 @@ pub(super) struct Workload {
     pub(super) address: String,
     pub(super) status: Status,
     pub(super) file: Option<String>,
+    details: Details,
+    starting_since: Option<Timestamp>,
     digest: Option<u64>,
     description_digest: Option<u64>,
+    /// Only if it was read from the registry, and has no tools or card, which another pod need not share.
+    definition: Option<Rc<RegisterRequest>>,
     /// These two are None if it was read from the registry.
     original: Option<Rc<Original>>,
     description: Option<Rc<Description>>,
@@ -42,35 +55,82 @@ impl Workload {
         copy: Option<&Self>,
         keep: Duration,
     ) -> Self {
-        let Original { template, url, zone, status, is_unchecked } = &**original;
+        let Original { template, url, zone, status, is_unchecked, details } = &**original;
         let own = format!("{url} {} {}", zone.as_deref().unwrap_or_default(), keep.as_millis());
         let (digest, address) = (Some(xxh3_64_with_seed(own.as_bytes(), template.digest)), address(url));
         let known = copy.filter(|copy| copy.digest == digest).and_then(|copy| copy.description_digest);
-        Self {
+        let mut new = Self {
             service: template.registration.name.clone(),
-            status: copy.filter(|copy| *is_unchecked && copy.address == address).map_or(*status, |copy| copy.status),
+            status: *status,
+            details: Details::default(),
+            starting_since: None,
             address,
             file: None,
+            definition: None,
             digest,
             description_digest: description.as_ref().map(|description| description.digest).or(known),
             original: Some(original.clone()),
             description,
+        };
+        match copy.filter(|copy| copy.address == new.address) {
+            Some(copy) if *is_unchecked => {
+                let Details { reason, is_starting, .. } = copy.details.clone();
+                new.set(copy.status, &Details { reason, is_starting, ..details.clone() }, Some(copy));
+            }
+            copy => new.set(*status, details, copy),
         }
+        new
     }
 
-    pub(super) fn known_failure(&self) -> Option<Status> {
-        let is_checked = self.original.as_ref().is_none_or(|original| !original.is_unchecked);
-        (is_checked && !self.is_offered()).then_some(self.status)
+    fn set(&mut self, status: Status, details: &Details, before: Option<&Self>) {
+        let now = Timestamp::now();
+        let since = before.filter(|it| it.status != Status::Maintenance).map_or(Some(now), |it| it.starting_since);
+        let may_start = details.is_starting && status == Status::Error;
+        self.starting_since = since.filter(|since| may_start && now.duration_since(*since) < START_TIME_MAX);
+        let [machine, pod, reason] = [&details.machine, &details.pod, &details.reason]
+            .map(|it| it.as_deref().filter(|it| !it.is_empty()).map(short));
+        (self.status, self.details) =
+            (status, Details { machine, pod, reason, is_starting: self.starting_since.is_some() });
+    }
+
+    pub(super) fn definition_of_pod(&self) -> Option<&RegisterRequest> {
+        self.definition.as_deref().filter(|_| self.details.pod.is_some())
+    }
+
+    pub(super) fn with_details(&self, status: Status, details: &Details) -> Self {
+        let mut new = self.clone();
+        new.set(status, details, Some(self));
+        new
+    }
+
+    pub(super) fn with_reason(&self, status: Status, reason: &str) -> Self {
+        self.with_details(status, &Details { reason: Some(reason.to_owned()), ..self.details.clone() })
     }
 
     pub(super) fn with_status(&self, status: Status) -> Self {
-        Self { status, ..self.clone() }
+        if status == self.status { self.clone() } else { self.with_reason(status, "") }
+    }
+
+    /// Unchanged unless the other is known to have failed.
+    pub(super) fn with_failure_of(&self, other: &Self) -> Self {
+        let is_checked = other.original.as_ref().is_none_or(|original| !original.is_unchecked);
+        if is_checked && !other.is_offered() { self.with_details(other.status, &other.details) } else { self.clone() }
+    }
+
+    fn changed_details(&self, before: Option<&Self>) -> Map<String, Value> {
+        let values = |it: &Self| {
+            let Details { machine, pod, reason, .. } = it.details.clone();
+            [machine, pod, reason, it.starting_since.map(|since| format!("{since:.0}"))]
+        };
+        let all = DETAILS.into_iter().zip(values(self)).zip(before.map(values).unwrap_or_default());
+        let changed = all.filter(|((_, now), before)| now != before);
+        changed.map(|((key, now), _)| (key.to_owned(), now.unwrap_or_default().into())).collect()
     }
 }
 
 impl PartialEq for Workload {
     fn eq(&self, other: &Self) -> bool {
-        self.status == other.status && self.differs_only_in_status(other)
+        self.status == other.status && self.details == other.details && self.differs_only_in_status(other)
     }
 }
 
@@ -135,6 +195,7 @@ impl WorkloadForm<'_> {
         let digests = workload.digest.into_iter().chain(workload.description.as_ref().map(|it| it.digest));
         let digests: Vec<_> = digests.map(|digest| format!("{digest:016x}")).collect();
         let metadata = registration.metadata.get_or_insert_default();
+        metadata.extend(workload.changed_details(None));
         metadata.insert(DIGEST.to_owned(), digests.join("-").into());
         metadata.insert(PLATFORM.to_owned(), self.platform().into());
         if template.agent == Some(Agent::Mcp) && workload.description.is_none() {
@@ -151,13 +212,18 @@ impl Form for WorkloadForm<'_> {
         let text = |key| service.metadata.get(key).and_then(Value::as_str);
         self.check_platform(text(PLATFORM).unwrap_or_default())?;
         let mut digests = text(DIGEST).unwrap_or_default().split('-').map(|hex| u64::from_str_radix(hex, 16).ok());
+        let [machine, pod, reason, starting] =
+            DETAILS.map(|key| text(key).filter(|it| !it.is_empty()).map(str::to_owned));
         Ok(Some(Workload {
+            details: Details { machine, pod, reason, is_starting: starting.is_some() },
+            starting_since: starting.and_then(|since| since.parse().ok()),
             service: service.name.clone(),
             address: address(&service.url),
             status: service.reported_status.unwrap_or(service.status),
             file: text(FILE).map(str::to_owned),
             digest: digests.next().flatten(),
             description_digest: digests.next().flatten(),
+            definition: text(DIGEST).filter(|it| !it.contains('-')).map(|_| Rc::new(siblings::definition(service))),
             original: None,
             description: None,
         }))
@@ -171,7 +237,7 @@ impl Form for WorkloadForm<'_> {
         after: &Workload,
     ) -> Result<(), Error> {
         if before.is_some_and(|before| before.differs_only_in_status(after))
-            && copies.set_status(id, after.status).await?
+            && copies.report(id, after.status, after.changed_details(before)).await?
         {
             return Ok(());
         }
@@ -181,13 +247,35 @@ impl Form for WorkloadForm<'_> {
             Err(error) if error.concerns_one_copy() => {
                 // The earlier copy stays, and must not get traffic that its original cannot take.
                 if let Some(before) = before {
-                    copies
-                        .set_status(id, if before.address == after.address { after.status } else { Status::Error })
-                        .await?;
+                    let status = if before.address == after.address { after.status } else { Status::Error };
+                    copies.report(id, status, after.changed_details(Some(before))).await?;
                 }
                 Err(Error::Original { place: original.template.place.clone(), source: Box::new(error) })
             }
             result => result.map(drop),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::platform::snapshot::Template;
+
+    fn after(copy: Option<&Workload>, status: Status) -> Workload {
+        let template = Rc::new(Template::new(String::new(), RegisterRequest::default(), None));
+        let details = Details { is_starting: true, ..Details::default() };
+        let original =
+            Original { template, url: "http://a:1".into(), zone: None, status, is_unchecked: false, details };
+        Workload::new(&Rc::new(original), None, copy, Duration::ZERO)
+    }
+
+    #[test]
+    fn start_ends_with_the_first_success_or_after_a_while() {
+        let new = after(None, Status::Error);
+        let slow = Workload { starting_since: Some(Timestamp::now() - START_TIME_MAX), ..new.clone() };
+        for (copy, is_starting) in [(&new, true), (&slow, false), (&after(Some(&new), Status::Active), false)] {
+            assert_eq!(after(Some(copy), Status::Error).details.is_starting, is_starting, "{copy:?}");
         }
     }
 }

@@ -11,7 +11,7 @@ use rollcall_client::{Client, Error, with_sources};
 use super::facts::{Facts, Node};
 use super::founders::Start;
 use super::metrics::Metrics;
-use super::waiting;
+use super::{sources, waiting};
 use crate::args::Global;
 use crate::command::{attempt, client, contacts};
 use crate::failure::Failure;
@@ -111,9 +111,19 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
             Vec::new()
         }
     };
+    let sources = sources::examine(global, client, &mut missing).await?;
     let strangers = strangers.into_values().collect();
-    let facts =
-        Facts { cluster, connections, nodes, strangers, waiting, tokens, config: None, now: Timestamp::now() };
+    let facts = Facts {
+        cluster,
+        connections,
+        nodes,
+        strangers,
+        waiting,
+        sources,
+        tokens,
+        config: None,
+        now: Timestamp::now(),
+    };
     Ok((facts, missing))
 }
 

@@ -22,6 +22,8 @@ pub(super) struct Facts {
     pub(super) strangers: Vec<String>,
     /// What given endpoints without a cluster wait for.
     pub(super) waiting: Vec<Finding>,
+    /// What is wrong with the sources of `rollcall sync`.
+    pub(super) sources: Vec<Finding>,
     pub(super) tokens: Vec<WithMoreVerbs<TokenInfo>>,
     /// A node's configuration file, if the operator named one.
     pub(super) config: Option<CheckedFile>,

@@ -10,6 +10,7 @@ mod facts;
 mod founders;
 mod members;
 mod metrics;
+mod sources;
 #[cfg(test)]
 mod tests;
 mod waiting;
@@ -53,7 +54,7 @@ pub(super) async fn run(global: &Global, args: &Doctor) -> Result<(), Failure> {
 fn judge(facts: &Facts) -> Vec<Finding> {
     let rules = members::RULES.iter().chain(founders::RULES).chain(condition::RULES);
     let mut findings: Vec<_> = rules.flat_map(|rule| rule(facts)).collect();
-    findings.extend(facts.waiting.iter().cloned());
+    findings.extend(facts.waiting.iter().chain(&facts.sources).cloned());
     if facts.nodes.is_empty() {
         let what = "no node could be checked: the cluster gave its status, but no member answers this machine";
         let help = "name the client address of each node by --endpoint, or run this command on a node's machine";

@@ -46,6 +46,7 @@ fn cluster(change: impl Fn(u64, String) -> String) -> Facts {
         nodes: (1..=3).map(node).collect(),
         strangers: Vec::new(),
         waiting: Vec::new(),
+        sources: Vec::new(),
         tokens: Vec::new(),
         config: None,
         now: "2026-11-26T12:00:00Z".parse().expect("a time"),

@@ -1,0 +1,60 @@
+//! The sources of `rollcall sync` that need an operator.
+
+use rollcall_client::{Client, Error, with_sources};
+use rollcall_sync::status::{self, Condition, SourceStatus};
+
+use super::collect::impatient;
+use super::facts::{Finding, Severity};
+use crate::args::Global;
+use crate::command::client_for_tenant;
+use crate::failure::Failure;
+
+/// Of all tenants, if the caller may list them. Adds to `missing` what cannot be read.
+pub(super) async fn examine(
+    global: &Global,
+    client: &Client,
+    missing: &mut Vec<String>,
+) -> Result<Vec<Finding>, Failure> {
+    let mut findings = Vec::new();
+    for tenant in tenants(&impatient(client)).await.unwrap_or_else(|_| vec![global.tenant.clone()]) {
+        match status::read(&impatient(&client_for_tenant(global, tenant.as_deref())?)).await {
+            Ok(sources) => findings.extend(sources.iter().filter_map(|source| judge(source, tenant.as_deref()))),
+            Err(error) => {
+                missing.push(format!("the sources of `rollcall sync`: {}", with_sources(&error)));
+                break;
+            }
+        }
+    }
+    Ok(findings)
+}
+
+async fn tenants(client: &Client) -> Result<Vec<Option<String>>, Error> {
+    let (mut names, mut after) = (Vec::new(), None);
+    loop {
+        let page = client.tenants(after.as_deref()).await?;
+        names.extend(page.tenants.into_iter().filter(|it| it.instances > 0).map(|it| Some(it.tenant)));
+        after = page.next_after;
+        if after.is_none() {
+            return Ok(names);
+        }
+    }
+}
+
+fn judge(source: &SourceStatus, tenant: Option<&str>) -> Option<Finding> {
+    let (name, what) = match source.state {
+        Condition::Ok => return None,
+        Condition::Partial => ("source_partial", "is not copied whole"),
+        Condition::Blind => ("source_blind", "is blind, so its copies will expire"),
+        Condition::Waiting => ("source_waiting", "has two commands with different selections"),
+        Condition::Stopped => ("source_stopped", "has stopped, so its copies will expire"),
+    };
+    let reason = source.failure.iter().chain(source.skipped.iter().map(|it| &it.what)).next();
+    let what = format!("the source {} {what}: {}", source.source, reason.map_or("its log says why", String::as_str));
+    let flag = tenant.map(|tenant| format!(" --tenant {tenant}")).unwrap_or_default();
+    Some(Finding::new(
+        Severity::Warning,
+        name,
+        what,
+        format!("see `rollcall{flag} sync status`, and the log of that command"),
+    ))
+}

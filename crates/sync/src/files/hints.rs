@@ -1,0 +1,104 @@
+//! What the name and the text of a broken file still tell: which services it may define or check.
+//!
+//! It looks only at words and braces, because a lost quote or comma must not change the answer.
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use regex::Regex;
+use rollcall_client::api::Address;
+use strsim::osa_distance;
+
+use super::definition::{Service, Url};
+use super::tree::folded;
+
+/// A line of comment, a word or a brace.
+static TOKEN: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"(?m)^[ \t]*(?:#|//).*|[\w-]+|[{}]").expect("a valid pattern"));
+
+const QUOTES: &str = "\"'“”„‘’";
+
+#[derive(Default)]
+pub(super) struct Hints {
+    /// The file's name without its ending.
+    stem: String,
+    text: String,
+    /// The values of `service_id`.
+    ids: BTreeSet<String>,
+    has_service: bool,
+    /// Whether a check outside a service lacks a `service_id`.
+    checks_all: bool,
+}
+
+impl Hints {
+    /// The text is empty if it cannot be read.
+    pub(super) fn new(name: &str, text: &str) -> Self {
+        let (mut ids, mut checks, mut is_in_check) = (Vec::new(), 0, false);
+        let (mut has_service, mut is_registration) = (false, false);
+        // JSON has a brace before its first key.
+        let (mut depth, mut top) = (0, None);
+        for token in TOKEN.find_iter(text).filter(|token| !token.as_str().contains(['#', '/'])) {
+            let rest = text[token.end()..].trim_start_matches(|c| " \t:=".contains(c) || QUOTES.contains(c));
+            match folded(token.as_str()).as_str() {
+                "{" => {
+                    checks += usize::from(is_in_check && top == Some(depth));
+                    depth += 1;
+                }
+                "}" => depth -= 1,
+                key if osa_distance(key, "serviceid") <= 1 => {
+                    let value = rest.split_once(|c| ",}\n".contains(c) || QUOTES.contains(c));
+                    ids.extend(value.map(|(id, _)| id.trim().to_owned()).filter(|id| !id.is_empty() && id != "null"));
+                }
+                key if depth <= *top.get_or_insert(depth) => {
+                    is_in_check = osa_distance(key, "checks") <= 2;
+                    checks += usize::from(is_in_check && rest.trim().trim_matches('[').is_empty());
+                    has_service |= osa_distance(key, "services") <= 2;
+                    is_registration |= ["name", "url"].contains(&key);
+                }
+                _ => {}
+            }
+        }
+        Self {
+            stem: name.rsplit_once('.').map_or(name, |(stem, _)| stem).to_owned(),
+            text: text.to_owned(),
+            has_service: has_service || is_registration,
+            checks_all: !is_registration && checks > ids.len(),
+            ids: ids.into_iter().collect(),
+        }
+    }
+
+    pub(super) fn may_define(&self, id: &str) -> bool {
+        self.has_service && mentions(&self.text, id) || self.ids.is_empty() && mentions(id, &self.stem)
+    }
+
+    /// `exists` tells whether a service has an id.
+    pub(super) fn may_check(&self, service: &Service, exists: impl Fn(&str) -> bool) -> bool {
+        let names = [&service.id, &service.template.registration.name];
+        let is_in_name = names.iter().any(|name| mentions(&self.stem, name));
+        // A wrong id is a typing error, the service's name, or its earlier id.
+        let is_meant = |id: &str| {
+            let is_near = |name: &str| osa_distance(&folded(id), &folded(name)) <= name.len().div_ceil(5);
+            is_in_name
+                || names.iter().any(|name| is_near(name) || mentions(id, name) || mentions(name, id))
+                || port(service).is_some_and(|port| mentions(&self.text, &port.to_string()))
+        };
+        let tells_nothing = self.ids.is_empty() && !self.has_service;
+        self.checks_all
+            || self.ids.iter().any(|id| *id == service.id || !exists(id) && is_meant(id))
+            || tells_nothing && (is_in_name || ["check", "checks"].contains(&self.stem.as_str()))
+    }
+}
+
+/// As a whole word.
+fn mentions(text: &str, word: &str) -> bool {
+    text.match_indices(word).any(|(at, _)| {
+        !text[..at].ends_with(char::is_alphanumeric) && !text[at + word.len()..].starts_with(char::is_alphanumeric)
+    })
+}
+
+fn port(service: &Service) -> Option<u16> {
+    match &service.url {
+        Url::Given(url) => Address::parse(url)?.port,
+        Url::OnMachine(beginning, end) => Address::parse(&format!("{beginning}localhost{end}"))?.port,
+    }
+}
