@@ -46,6 +46,9 @@ pub struct BindingRule {
     /// What the claim `aud` must name. Required, except with `certificate`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audience: Option<String>,
+    /// The claim that must name `audience`, for tokens without `aud`. It needs feature level 8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audience_claim: Option<String>,
     /// Whether the rule is for client certificates.
     #[serde(default)]
     pub certificate: bool,
@@ -65,6 +68,32 @@ pub struct BindingRule {
     /// The allowed actions. Default: all actions of the role.
     #[serde(default)]
     pub verbs: Vec<String>,
+}
+
+impl BindingRule {
+    /// A warning if nothing keeps a stranger out of the rule's tenant: no condition, and no claim in the tenant.
+    #[must_use]
+    pub fn warning(&self) -> Option<&'static str> {
+        // All callers have the same issuer, and can ask for the same audience.
+        let tells_apart = |claim: &str| !matches!(claim.trim_start_matches('/'), "iss" | "aud");
+        let fits_all = |pattern: &str| {
+            pattern == "*" || pattern.starts_with("${") && pattern.find('}') == Some(pattern.len() - 1)
+        };
+        let has_condition = self.matches.iter().any(|(claim, pattern)| tells_apart(claim) && !fits_all(pattern))
+            || self.audience_claim.as_deref().is_some_and(tells_apart);
+        if has_condition || self.tenant.contains("${") {
+            None
+        } else if self.certificate {
+            Some(
+                "the rule has no condition, so it admits every certificate that `tls_client_ca` accepts: add `--match`",
+            )
+        } else {
+            Some(
+                "the rule has no condition, so it admits every token of its issuer with this audience. At a shared \
+                 issuer, such as GitHub Actions or Google, any customer can get one: add `--match`",
+            )
+        }
+    }
 }
 
 /// The response to `GET /api/issuers`.
@@ -92,7 +121,7 @@ pub struct BindingRuleList {
 pub struct BindingChange {
     /// False if everything was as requested already.
     pub changed: bool,
-    /// Why callers cannot use it yet at the node that responds.
+    /// Why callers cannot use it yet at the node that responds, or that a rule has no condition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }

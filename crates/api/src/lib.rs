@@ -1,8 +1,9 @@
 //! Wire types of Rollcall's native HTTP API, shared by the server and its clients.
 //!
 //! The crate only holds data. It knows no transport and no type of the state machine, and it validates nothing: the
-//! server checks limits and allowed characters, so that one response can report every fault of a request. Only three
-//! rules are here, because nodes and clients must apply them alike: [`address`], [`node_name`] and [`selection`].
+//! server checks limits and allowed characters, so that one response can report every fault of a request. Only four
+//! rules are here, because nodes and clients must apply them alike: [`address`], [`node_name`], [`selection`] and
+//! [`BindingRule::warning`].
 //!
 //! - Field names are a contract. New fields may appear, but no field is renamed or changes its meaning.
 //! - A unit is the last part of a name: `ttl_ms` is in milliseconds. Times for people are RFC 3339 text in UTC.

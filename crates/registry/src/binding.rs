@@ -53,7 +53,16 @@ impl fmt::Debug for Issuer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IdentitySource {
     Certificate,
-    Jwt { issuer: BindingName, audience: String },
+    Jwt {
+        issuer: BindingName,
+        audience: String,
+    },
+    /// Tokens that have their audience in another claim than `aud`.
+    JwtByClaim {
+        issuer: BindingName,
+        audience: String,
+        claim: String,
+    },
 }
 
 /// Turns an identity into rights. `tenant`, `services` and `capabilities` are templates, which can name claims.
@@ -72,12 +81,23 @@ pub struct BindingRule {
 impl BindingRule {
     /// None for certificates.
     pub fn issuer(&self) -> Option<&BindingName> {
-        if let IdentitySource::Jwt { issuer, .. } = &self.source { Some(issuer) } else { None }
+        match &self.source {
+            IdentitySource::Jwt { issuer, .. } | IdentitySource::JwtByClaim { issuer, .. } => Some(issuer),
+            IdentitySource::Certificate => None,
+        }
     }
 
     /// None for certificates.
     pub fn audience(&self) -> Option<&str> {
-        if let IdentitySource::Jwt { audience, .. } = &self.source { Some(audience) } else { None }
+        match &self.source {
+            IdentitySource::Jwt { audience, .. } | IdentitySource::JwtByClaim { audience, .. } => Some(audience),
+            IdentitySource::Certificate => None,
+        }
+    }
+
+    /// The claim with the audience, if it is not `aud`.
+    pub fn audience_claim(&self) -> Option<&str> {
+        if let IdentitySource::JwtByClaim { claim, .. } = &self.source { Some(claim) } else { None }
     }
 }
 
@@ -108,6 +128,9 @@ impl Binding {
                 }
                 for verb in verbs {
                     texts.push(Some(verb.as_str()));
+                }
+                if let Some(claim) = rule.audience_claim() {
+                    texts.extend([None, Some(claim)]);
                 }
                 texts
             }

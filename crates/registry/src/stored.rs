@@ -12,7 +12,7 @@ use std::borrow::Cow::{self, Borrowed};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::access::{AccessTokenCommand, Actor, Grant, NewAccessToken, Verb, WriteScope};
-use crate::binding::BindingCommand;
+use crate::binding::{Binding, BindingCommand};
 use crate::checks::{HealthChange, RegisteredChecks, Subject, Unanswered};
 use crate::command::{Command, Condition, LeaseSet, RegisteredStatus};
 use crate::definition::DefinitionChange;
@@ -113,6 +113,7 @@ impl Command {
         FeatureLevel(match self {
             Self::EndOutage | Self::StoreKeys(_) | Self::Unanswered { .. } => 8,
             Self::AdoptCheckRules | Self::HealthInMode { .. } => 8,
+            Self::Binding(BindingCommand::Put(Binding::Rule(_, rule))) if rule.audience_claim().is_some() => 8,
             _ if self.defined_checks().iter().any(|new| new.definition.is_relative()) => 8,
             _ if self.actor().is_some_and(|actor| matches!(actor.scope, WriteScope::Visible { .. })) => 7,
             Self::Define { within: Some(_), .. } => 7,

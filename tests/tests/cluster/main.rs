@@ -6,6 +6,7 @@ mod alerts;
 mod auth;
 mod backups;
 mod bad_input;
+mod binding_rules;
 mod check_secrets;
 mod checked_leases;
 mod checks;

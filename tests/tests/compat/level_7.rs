@@ -119,6 +119,10 @@ async fn assert_writes_are_accepted(node: &Node, token: &str, mock: &Mock) {
         let output = command.output().await.expect("the program starts");
         assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     }
+    // 0.3 reads the audience only from `aud`.
+    let rule = json!({"issuer": "new", "audience": "a", "audience_claim": "azp", "tenant": "new", "role": "agent"});
+    let answer = api.send(api.request(Method::PUT, "/api/binding-rules/later").json(&rule)).await.expect("an answer");
+    assert_eq!(answer.refused(409), "feature_level_too_low");
 }
 
 /// The checked servers, issuers, A2A agents and MCP servers at `place.mock`.

@@ -64,8 +64,11 @@ pub(crate) struct RuleSet {
     /// What the claim `aud` must name
     #[arg(long, required_unless_present = "certificate")]
     pub(crate) audience: Option<String>,
+    /// Claim that must name the audience, for tokens without `aud`, such as `client_id` at Cognito
+    #[arg(long, value_name = "CLAIM")]
+    pub(crate) audience_claim: Option<String>,
     /// Make a rule for client certificates, with claims such as `common_name`, `dns_names` and `spiffe_id`
-    #[arg(long, conflicts_with_all = ["issuer", "audience"])]
+    #[arg(long, conflicts_with_all = ["issuer", "audience", "audience_claim"])]
     pub(crate) certificate: bool,
     /// Condition on a claim. In the pattern, `*` skips a part, and `${NAME}` names one. Repeat it for several claims
     #[arg(long = "match", value_name = "CLAIM=PATTERN")]

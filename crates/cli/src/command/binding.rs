@@ -47,7 +47,13 @@ pub(super) async fn rule(global: &Global, args: RuleCommand) -> Result<(), Failu
             show(global, &answer, &format!("rule {name}"), ["was set", "is unchanged"])
         }
         RuleCommand::List => {
-            output::show(global.output, &attempt("list the rules", client.binding_rules().await)?, rules)
+            let list = attempt("list the rules", client.binding_rules().await)?;
+            for (name, rule) in &list.rules {
+                if let Some(warning) = rule.warning() {
+                    output::note(&format!("warning: rule {name}: {warning}"));
+                }
+            }
+            output::show(global.output, &list, rules)
         }
         RuleCommand::Remove { name } => {
             let answer = attempt(format!("remove rule `{name}`"), client.remove_binding_rule(&name).await)?;
@@ -84,7 +90,7 @@ fn rule_of(args: RuleSet) -> Result<BindingRule, Failure> {
         }
     }
     (rule.issuer, rule.audience, rule.certificate) = (args.issuer, args.audience, args.certificate);
-    (rule.tenant, rule.role) = (args.bind_tenant, args.role);
+    (rule.audience_claim, rule.tenant, rule.role) = (args.audience_claim, args.bind_tenant, args.role);
     (rule.services, rule.capabilities, rule.verbs) = (args.services, args.capabilities, args.verbs);
     Ok(rule)
 }
@@ -111,10 +117,11 @@ fn rules(list: &BindingRuleList) -> String {
     let listed = |texts: &[String]| if texts.is_empty() { "-".to_owned() } else { texts.join(",") };
     for (name, rule) in &list.rules {
         let matches: Vec<_> = rule.matches.iter().map(|(claim, pattern)| format!("{claim}={pattern}")).collect();
+        let claim = rule.audience_claim.as_ref().map(|claim| format!("{claim}=")).unwrap_or_default();
         table.row(vec![
             name.clone(),
             rule.issuer.clone().unwrap_or_else(|| "(certificates)".to_owned()),
-            listed(rule.audience.as_slice()),
+            claim + &listed(rule.audience.as_slice()),
             listed(&matches),
             rule.tenant.clone(),
             rule.role.clone(),

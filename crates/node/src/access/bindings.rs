@@ -108,9 +108,13 @@ impl Bindings {
         self.issuers.iter().map(Arc::as_ref).filter(|issuer| jwt.names("iss", &issuer.stored.url)).collect()
     }
 
+    fn rules_of(&self, issuer: &KnownIssuer) -> impl Iterator<Item = &NamedRule> {
+        self.rules.iter().filter(|named| named.rule.stored.issuer() == Some(&issuer.name))
+    }
+
     fn rules_for(&self, issuer: &KnownIssuer, jwt: &Jwt<'_>) -> Vec<&NamedRule> {
-        let own = self.rules.iter().filter(|named| named.rule.stored.issuer() == Some(&issuer.name));
-        own.filter(|named| named.rule.stored.audience().is_some_and(|audience| jwt.names("aud", audience))).collect()
+        let fits = |rule: &Rule| rule.stored.audience().is_some_and(|it| jwt.names(rule.audience_claim(), it));
+        self.rules_of(issuer).filter(|named| fits(&named.rule)).collect()
     }
 
     pub(super) fn has_issuer_of(&self, jwt: &Jwt<'_>) -> bool {
@@ -150,7 +154,9 @@ impl Bindings {
     fn bind_jwt(&self, issuer: &KnownIssuer, jwt: &Jwt<'_>, claims: &Claims) -> Result<Principal, JwtError> {
         let (name, rules) = (&issuer.name, self.rules_for(issuer, jwt));
         if rules.is_empty() {
-            return Err(JwtError::claim("aud", format!("names no audience of a binding rule for issuer `{name}`")));
+            let read: BTreeSet<_> = self.rules_of(issuer).map(|named| named.rule.audience_claim()).collect();
+            let read = if read.is_empty() { "aud".to_owned() } else { Vec::from_iter(read).join("` or `") };
+            return Err(JwtError::claim(&read, format!("names no audience of a binding rule for issuer `{name}`")));
         }
         let subject = claims.text("sub").ok_or_else(|| JwtError::claim("sub", "is missing"))?;
         let id = PrincipalId::parse(&format!("oidc:{name}:{subject}"));

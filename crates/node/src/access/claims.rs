@@ -45,6 +45,13 @@ impl Claims {
             other => other.and_then(text).into_iter().collect(),
         }
     }
+
+    /// The words of OAuth's scopes (RFC 8693, section 4.2). Other claims have none: the group `not admins` is not the
+    /// group `admins`.
+    pub(super) fn words(&self, claim: &str) -> impl Iterator<Item = &str> {
+        let scopes = self.text(claim).filter(|_| matches!(claim, "scope" | "/scope" | "scp" | "/scp"));
+        scopes.unwrap_or_default().split(' ').filter(|word| !word.is_empty())
+    }
 }
 
 /// Checks the name or the JSON pointer of a claim.

@@ -16,6 +16,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use http::HeaderMap;
+use jsonwebtoken::Algorithm::{ES256, ES384, HS256, PS256, PS384, PS512, RS256, RS384, RS512};
 use jsonwebtoken::crypto::verify;
 use jsonwebtoken::{Algorithm, DecodingKey};
 use rollcall_registry::{AccessRole, PrincipalId, Reach, Scopes, TenantId};
@@ -34,6 +35,8 @@ const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// Allowed difference between the clocks of issuer and node. RFC 7519 suggests a few minutes at most.
 pub(super) const LEEWAY_S: u64 = 60;
 
+const ALGORITHMS: [Algorithm; 9] = [RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, HS256];
+
 /// How much of an unknown algorithm a refusal quotes.
 const ALGORITHM_CHARS_MAX: usize = 32;
 
@@ -45,7 +48,7 @@ const SECRET_BYTES_MIN: usize = 16;
 pub struct JwtConfig {
     /// For HS256.
     pub secret: Option<Secret>,
-    /// For RS256, PS256 or ES256, in PEM.
+    /// An RSA, P-256 or P-384 key in PEM.
     pub public_key_file: Option<PathBuf>,
     /// A key set, or a file with one.
     pub jwks: Option<String>,
@@ -125,7 +128,7 @@ impl JwtConfig {
 pub(super) enum JwtError {
     #[error("the token is {bytes} bytes long, at most {TOKEN_BYTES_MAX} are allowed")]
     TooLong { bytes: usize },
-    #[error("the token uses the algorithm {algorithm:?}, and not RS256, PS256, ES256 or HS256")]
+    #[error("the token uses the algorithm {algorithm:?}, and not one of {ALGORITHMS:?}")]
     Algorithm { algorithm: String },
     #[error("no key is configured for {algorithm:?}")]
     NotConfigured { algorithm: Algorithm },
@@ -179,30 +182,25 @@ impl<'t> Jwt<'t> {
         if header.get("crit").is_some() {
             return Err(JwtError::Critical);
         }
-        let algorithm = match header["alg"].as_str().ok_or(JwtError::Malformed)? {
-            "HS256" => Algorithm::HS256,
-            "RS256" => Algorithm::RS256,
-            "PS256" => Algorithm::PS256,
-            "ES256" => Algorithm::ES256,
-            other => {
-                return Err(JwtError::Algorithm { algorithm: other.chars().take(ALGORITHM_CHARS_MAX).collect() });
-            }
+        let name = header["alg"].as_str().ok_or(JwtError::Malformed)?;
+        let Some(algorithm) = name.parse().ok().filter(|algorithm| ALGORITHMS.contains(algorithm)) else {
+            return Err(JwtError::Algorithm { algorithm: name.chars().take(ALGORITHM_CHARS_MAX).collect() });
         };
         Ok(Self { algorithm, kid: header["kid"].as_str().map(str::to_owned), claims, message, signature })
     }
 
-    /// Whether a claim is this text. Only `aud` may have several values.
+    /// Whether a claim is this text. A token may have several audiences, but only one issuer.
     pub(super) fn names(&self, claim: &str, wanted: &str) -> bool {
         match self.claims.get(claim) {
-            Some(Value::Array(all)) if claim == "aud" => all.iter().any(|one| one.as_str() == Some(wanted)),
-            one => one.and_then(Value::as_str) == Some(wanted),
+            Some(Value::Array(all)) if claim != "iss" => all.iter().any(|one| one.as_str() == Some(wanted)),
+            one => one.and_then(Value::as_str) == Some(wanted) || self.claims.words(claim).any(|word| word == wanted),
         }
     }
 
     /// Checks signature and lifetime.
     pub(super) async fn verify(&self, keys: &Keys) -> Result<&Claims, JwtError> {
         let algorithm = self.algorithm;
-        if algorithm == Algorithm::HS256 {
+        if algorithm == HS256 {
             let secret = keys.secret().ok_or(JwtError::NotConfigured { algorithm })?;
             self.check_signature(std::slice::from_ref(secret))?;
         } else {

@@ -48,7 +48,7 @@ pub(super) enum FetchError {
 }
 
 pub(super) struct KeyServer {
-    /// That of the set, or with `discovers` that of the issuer's server.
+    /// That of the set, or with `discovers` that of the issuer's server or of its discovery document.
     url: String,
     /// The issuer that the discovery document must name.
     discovers: Option<String>,
@@ -74,8 +74,7 @@ impl KeyServer {
     }
 
     pub(super) fn of(issuer: &Issuer) -> Result<Self, reqwest::Error> {
-        let server = issuer.discovery_url.as_ref().unwrap_or(&issuer.url).trim_end_matches('/');
-        let url = issuer.jwks_url.as_deref().unwrap_or(server.trim_end_matches(DISCOVERY_PATH)).to_owned();
+        let url = issuer.jwks_url.as_ref().or(issuer.discovery_url.as_ref()).unwrap_or(&issuer.url).clone();
         let authorities = match &issuer.ca_pem {
             Some(pem) => Certificate::from_pem_bundle(pem.as_bytes())?,
             None => machine_authorities().collect(),
@@ -97,14 +96,20 @@ impl KeyServer {
         }
     }
 
+    /// A path at the issuer's server. The query stays, because it can select the keys.
+    fn url_of(&self, path: &str) -> String {
+        let (server, query) = self.url.split_at(self.url.find(['?', '#']).unwrap_or(self.url.len()));
+        format!("{}{path}{query}", server.trim_end_matches('/').trim_end_matches(DISCOVERY_PATH))
+    }
+
     async fn discover(&self, wanted: &str) -> Result<String, FetchError> {
-        let document = self.get(&format!("{}{DISCOVERY_PATH}", self.url)).await?;
+        let document = self.get(&self.url_of(DISCOVERY_PATH)).await?;
         let Discovery { issuer, jwks_uri } = serde_json::from_str(&document).map_err(FetchError::Document)?;
         if issuer != wanted {
             return Err(FetchError::OtherIssuer(issuer));
         }
         if jwks_uri.ends_with(KUBERNETES_KEYS_PATH) {
-            match self.get(&format!("{}{KUBERNETES_KEYS_PATH}", self.url)).await {
+            match self.get(&self.url_of(KUBERNETES_KEYS_PATH)).await {
                 Err(FetchError::Status { .. }) => {}
                 answer => return answer,
             }

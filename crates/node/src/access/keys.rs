@@ -21,11 +21,11 @@ use super::jwt::JwtConfig;
 use super::key_server::KeyServer;
 use super::remote_keys::RemoteKeySet;
 
-const OF_RSA: &[Algorithm] = &[Algorithm::RS256, Algorithm::PS256];
-const OF_P256: &[Algorithm] = &[Algorithm::ES256];
+const OF_RSA: &[Algorithm] =
+    &[Algorithm::RS256, Algorithm::RS384, Algorithm::RS512, Algorithm::PS256, Algorithm::PS384, Algorithm::PS512];
 
-/// A mark and two coordinates.
-const P256_KEY_BYTES: usize = 65;
+/// The `use` of the keys for tokens in a SPIFFE bundle. Its other keys sign certificates.
+const SPIFFE_USE: &str = "jwt-svid";
 
 /// More than any issuer rotates through.
 const JWKS_KEYS_MAX: usize = 64;
@@ -38,7 +38,7 @@ pub enum JwtConfigError {
         #[source]
         source: io::Error,
     },
-    #[error("the key file {path} has no RSA or P-256 public key in PEM")]
+    #[error("the key file {path} has no RSA, P-256 or P-384 public key in PEM")]
     Pem {
         path: PathBuf,
         #[source]
@@ -81,13 +81,13 @@ pub enum SetError {
     Malformed,
     #[error("it has {count} keys, at most {JWKS_KEYS_MAX} are allowed")]
     TooMany { count: usize },
-    #[error("it has no key for signatures by RS256, PS256 or ES256: {keys}")]
+    #[error("it has no RSA, P-256 or P-384 key for signatures: {keys}")]
     Empty { keys: String },
 }
 
 pub(super) struct PublicKey {
     name: Option<String>,
-    algorithms: &'static [Algorithm],
+    algorithms: Vec<Algorithm>,
     key: DecodingKey,
 }
 
@@ -168,14 +168,19 @@ pub(super) fn find(set: &KeySet, wanted: WantedKey<'_>) -> Vec<DecodingKey> {
     named.filter(|key| key.algorithms.contains(&wanted.algorithm)).map(|key| key.key.clone()).collect()
 }
 
-fn is_p256(key: &DecodingKey) -> bool {
-    key.try_get_as_bytes().is_ok_and(|bytes| bytes.len() == P256_KEY_BYTES)
+/// The curve of an elliptic key, and its only algorithm. A key is a mark and two coordinates.
+fn curve_of(key: &DecodingKey) -> Option<(EllipticCurve, Algorithm)> {
+    match key.try_get_as_bytes().ok()?.len() {
+        65 => Some((EllipticCurve::P256, Algorithm::ES256)),
+        97 => Some((EllipticCurve::P384, Algorithm::ES384)),
+        _ => None,
+    }
 }
 
 fn parse_pem(pem: &[u8]) -> Result<KeySet, jsonwebtoken::errors::Error> {
-    let (algorithms, key) = match DecodingKey::from_ec_pem(pem).ok().filter(is_p256) {
-        Some(key) => (OF_P256, key),
-        None => (OF_RSA, DecodingKey::from_rsa_pem(pem)?),
+    let (algorithms, key) = match DecodingKey::from_ec_pem(pem).ok().and_then(|key| Some((curve_of(&key)?, key))) {
+        Some(((_, algorithm), key)) => (vec![algorithm], key),
+        None => (OF_RSA.to_vec(), DecodingKey::from_rsa_pem(pem)?),
     };
     Ok(vec![PublicKey { name: None, algorithms, key }])
 }
@@ -195,21 +200,20 @@ pub(super) fn parse(text: &str) -> Result<KeySet, SetError> {
     let parsed = keys.into_iter().filter_map(|key| serde_json::from_value::<Jwk>(key).ok());
     let usable = parsed.filter_map(|key| {
         let common = &key.common;
-        let is_for_signing = common.public_key_use.as_ref().is_none_or(|wanted| *wanted == PublicKeyUse::Signature);
+        let is_for_signing = match &common.public_key_use {
+            None | Some(PublicKeyUse::Signature) => true,
+            Some(PublicKeyUse::Other(other)) => other == SPIFFE_USE,
+            Some(PublicKeyUse::Encryption) => false,
+        };
         let may_verify = common.key_operations.as_ref().is_none_or(|all| all.contains(&KeyOperations::Verify));
         let decoding = DecodingKey::from_jwk(&key).ok().filter(|_| is_for_signing && may_verify)?;
-        let algorithms: &'static [Algorithm] = match (&key.algorithm, &common.key_algorithm) {
-            (AlgorithmParameters::RSA(_), None) => OF_RSA,
-            (AlgorithmParameters::RSA(_), Some(KeyAlgorithm::RS256)) => &[Algorithm::RS256],
-            (AlgorithmParameters::RSA(_), Some(KeyAlgorithm::PS256)) => &[Algorithm::PS256],
-            (AlgorithmParameters::EllipticCurve(point), None | Some(KeyAlgorithm::ES256))
-                if point.curve == EllipticCurve::P256 && is_p256(&decoding) =>
-            {
-                OF_P256
-            }
+        let mut algorithms = match (&key.algorithm, curve_of(&decoding)) {
+            (AlgorithmParameters::RSA(_), _) => OF_RSA.to_vec(),
+            (AlgorithmParameters::EllipticCurve(point), Some((curve, only))) if point.curve == curve => vec![only],
             _ => return None,
         };
-        Some(PublicKey { name: common.key_id.clone(), algorithms, key: decoding })
+        algorithms.retain(|it| common.key_algorithm.is_none_or(|only| only == KeyAlgorithm::from(*it)));
+        (!algorithms.is_empty()).then(|| PublicKey { name: common.key_id.clone(), algorithms, key: decoding })
     });
     let set: KeySet = usable.collect();
     if set.is_empty() { Err(SetError::Empty { keys: described }) } else { Ok(set) }

@@ -37,6 +37,9 @@ pub fn rule_faults(rule: &BindingRule) -> Vec<(&'static str, String)> {
 impl Rule {
     pub(super) fn parse(stored: &BindingRule) -> Result<Self, Vec<(&'static str, String)>> {
         let mut faults = Vec::new();
+        if let Some(Err(fault)) = stored.audience_claim().map(check_claim) {
+            faults.push(("audience_claim", fault));
+        }
         let mut matches = Vec::new();
         let mut captured: Vec<String> = Vec::new();
         for (claim, pattern) in &stored.matches {
@@ -75,11 +78,19 @@ impl Rule {
         Ok(Self { stored: stored.clone(), matches, tenant, services, capabilities })
     }
 
+    pub(super) fn audience_claim(&self) -> &str {
+        self.stored.audience_claim().unwrap_or("aud")
+    }
+
     pub(super) fn apply(&self, claims: &Claims) -> Result<(Reach, Scopes), Miss> {
         let mut values = Values { claims, captured: Vec::new() };
         for (claim, pattern) in &self.matches {
             let texts = claims.texts(claim);
-            let matching: Vec<_> = texts.iter().filter_map(|text| pattern.capture(text)).collect();
+            // Words come first, or a variable would also take the words that follow its own.
+            let mut matching: Vec<_> = claims.words(claim).filter_map(|word| pattern.capture(word)).collect();
+            if matching.is_empty() {
+                matching.extend(texts.iter().filter_map(|text| pattern.capture(text)));
+            }
             if matching.is_empty() {
                 let fault = if texts.is_empty() { "is missing" } else { "does not match" };
                 return Err(Miss::Other(format!("claim `{claim}` {fault}")));

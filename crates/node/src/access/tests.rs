@@ -467,7 +467,7 @@ fn jwt_config_faults_name_their_settings() {
     set["keys"].as_array_mut().unwrap().truncate(2);
     assert_eq!(messages(&format!("\u{feff}{set}")), [""; 0]);
     set["keys"][1]["alg"] = "rs256".into();
-    let expected = "parse the key set FILE: it has no key for signatures by RS256, PS256 or ES256: \
+    let expected = "parse the key set FILE: it has no RSA, P-256 or P-384 key for signatures: \
                     kty \"EC\", use null, alg null; kty \"RSA\", use \"sig\", alg \"rs256\"";
     assert_eq!(messages(&set.to_string()), [expected]);
     assert!(messages("{,}")[0].starts_with("parse the key set FILE: it is not JSON: "));

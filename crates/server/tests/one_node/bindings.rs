@@ -201,6 +201,48 @@ async fn discovery_follows_rotating_keys_and_the_token_stays_with_its_server() {
 }
 
 #[tokio::test]
+async fn discovery_keeps_the_query_of_its_url() {
+    let ((node, admin), (url, documents)) = (start_with_auth().await, key_server(None).await);
+    let document = json!({"issuer": ISS, "jwks_uri": format!("{url}/keys?appid=x/")});
+    documents.lock().insert("/t/.well-known/openid-configuration?appid=x/", document);
+    documents.lock().insert("/keys?appid=x/", Signer::new().set());
+    for path in ["/t/.well-known/openid-configuration", "/t/", "/t"] {
+        set(&node, &admin, "issuers/i", json!({"url": ISS, "discovery_url": format!("{url}{path}?appid=x/")})).await;
+    }
+}
+
+#[tokio::test]
+async fn key_verifies_the_algorithms_of_its_type_unless_use_or_alg_forbid_it() {
+    use Algorithm::{ES384, PS384, PS512, RS384, RS512};
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();
+    let p384 = Signer(EncodingKey::from_ec_der(&pair.serialize_der()), ES384);
+    let pem = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&pem, pair.public_key_pem()).unwrap();
+    let settings = Settings { jwt_public_key_file: Some(pem.path().into()), ..Settings::default() };
+    let (node, admin) = start_with_auth_and(settings).await;
+    assert_eq!(get(&node, &p384.token(json!({"tenant_id": "shop"})), "/api/whoami").await.status, 200);
+
+    set(&node, &admin, "issuers/k8s", Signer::new().issuer()).await;
+    set(&node, &admin, "binding-rules/workloads", rule(json!({}))).await;
+    for signer in [RS384, RS512, PS384, PS512].map(Signer::rsa).into_iter().chain([p384]) {
+        for (members, status) in [
+            (json!({}), 200),
+            (json!({"use": "jwt-svid", "alg": null}), 200),
+            (json!({"use": "x509-svid"}), 401),
+            (json!({"use": "enc"}), 401),
+            (json!({"alg": "RS256"}), 401),
+            (json!({"alg": "ES256"}), 401),
+        ] {
+            let keys =
+                [merged(signer.set()["keys"][0].take(), members.clone()), Signer::new().set()["keys"][0].take()];
+            set(&node, &admin, "issuers/k8s", json!({"url": ISS, "jwks": json!({"keys": keys}).to_string()})).await;
+            let answer = get(&node, &signer.token(json!({})), "/api/whoami").await;
+            assert_eq!(answer.status, status, "{:?} {members}", signer.1);
+        }
+    }
+}
+
+#[tokio::test]
 async fn only_an_unlimited_administrator_manages_rules_and_faults_are_named() {
     let (node, admin) = start_with_auth().await;
     let issuer = Signer::new().issuer();
@@ -223,6 +265,8 @@ async fn only_an_unlimited_administrator_manages_rules_and_faults_are_named() {
         ("issuer", json!("unknown")),
         ("audience", json!(null)),
         ("audience", json!("")),
+        ("audience_claim", json!("")),
+        ("audience_claim", json!("/a~b")),
         ("tenant", json!("${open")),
         ("tenant", json!("a*")),
         ("role", json!("${role}")),

@@ -91,15 +91,7 @@ pub(crate) async fn rules(State(node): State<Node>, by: RequestCaller, uri: Uri)
     params::none(&uri)?;
     let shown = node.wait_for_latest(&by).await?;
     let mut list = BindingRuleList::default();
-    for (name, rule) in node.binding_rules(&by)? {
-        let out = list.rules.entry(name.to_string()).or_default();
-        (out.issuer, out.audience) = (rule.issuer().map(ToString::to_string), rule.audience().map(str::to_owned));
-        out.certificate = rule.source == IdentitySource::Certificate;
-        out.matches = rule.matches.into_iter().collect();
-        (out.tenant, out.role) = (rule.tenant, rule.role.to_string());
-        (out.services, out.capabilities) = (rule.services, rule.capabilities);
-        out.verbs = rule.verbs.iter().map(ToString::to_string).collect();
-    }
+    list.rules = node.binding_rules(&by)?.into_iter().map(|(name, rule)| (name.to_string(), to_wire(rule))).collect();
     Ok(with_read_headers(shown, json(StatusCode::OK, &list)))
 }
 
@@ -131,8 +123,9 @@ pub(crate) async fn set_rule(
             return Err(Failure::from_faults(faults));
         }
     }
-    let outcome = node.change_binding(&by, BindingCommand::Put(Binding::Rule(name, rule.into()))).await?;
-    Ok(changed(outcome, node.binding_obstacle(&by, None).await))
+    let outcome = node.change_binding(&by, BindingCommand::Put(Binding::Rule(name, rule.clone().into()))).await?;
+    let warnings = [node.binding_obstacle(&by, None).await, to_wire(rule).warning().map(str::to_owned)];
+    Ok(changed(outcome, warnings.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))))
 }
 
 /// Remove a binding rule
@@ -155,6 +148,18 @@ pub(crate) async fn remove_rule(
 ) -> Result<Response, Failure> {
     params::none(&uri)?;
     Ok(changed(node.change_binding(&by, BindingCommand::Remove(BindingKey::Rule(name))).await?, None))
+}
+
+fn to_wire(rule: stored::BindingRule) -> BindingRule {
+    let mut out = BindingRule::default();
+    (out.issuer, out.audience) = (rule.issuer().map(ToString::to_string), rule.audience().map(str::to_owned));
+    out.audience_claim = rule.audience_claim().map(str::to_owned);
+    out.certificate = rule.source == IdentitySource::Certificate;
+    out.matches = rule.matches.into_iter().collect();
+    (out.tenant, out.role) = (rule.tenant, rule.role.to_string());
+    (out.services, out.capabilities) = (rule.services, rule.capabilities);
+    out.verbs = rule.verbs.iter().map(ToString::to_string).collect();
+    out
 }
 
 fn changed(outcome: SettingOutcome, warning: Option<String>) -> Response {
@@ -204,7 +209,7 @@ fn parse_rule(body: Value) -> Result<stored::BindingRule, Faults> {
 
 fn parse_source(fields: &mut Fields<'_>) -> Option<IdentitySource> {
     if fields.boolean("certificate") == Some(true) {
-        for name in ["issuer", "audience"] {
+        for name in ["issuer", "audience", "audience_claim"] {
             if fields.take(name).is_some() {
                 fields.fault(name, "cannot be combined with certificate");
             }
@@ -212,8 +217,13 @@ fn parse_source(fields: &mut Fields<'_>) -> Option<IdentitySource> {
         return Some(IdentitySource::Certificate);
     }
     let issuer = fields.required("issuer", |name| BindingName::parse(name).map(drop));
+    let claim = fields.checked("audience_claim", check_text).filter(|claim| claim != "aud");
     let audience = fields.required("audience", check_text)?;
-    Some(IdentitySource::Jwt { issuer: BindingName::parse(&issuer?).ok()?, audience })
+    let issuer = BindingName::parse(&issuer?).ok()?;
+    Some(match claim {
+        Some(claim) => IdentitySource::JwtByClaim { issuer, audience, claim },
+        None => IdentitySource::Jwt { issuer, audience },
+    })
 }
 
 fn parse_matches(fields: &mut Fields<'_>) -> Vec<(String, String)> {
