@@ -23,7 +23,7 @@ from typing import Any
 import differences
 import servers
 from backends import Backends, healthy_backends
-from sequences import BACKENDS, Step, each_kind_of_check, random_steps
+from sequences import BACKENDS, Step, each_kind_of_check, random_steps, tags_from_outside
 from views import View, look
 
 RECORDED = Path(__file__).with_name("recorded")
@@ -157,6 +157,8 @@ def main() -> int:
     is_recorded = options.record or options.replay
     seeds = RECORDED_SEEDS if is_recorded else options.seed or random.sample(range(1_000_000), AT_ONCE)
     sequences = {f"seed-{seed}": random_steps(seed, options.steps) for seed in seeds}
+    if not options.seed:
+        sequences["tags"] = tags_from_outside()
     if is_recorded:
         sequences |= {"checks": each_kind_of_check(), "differences": differences.examples()}
     seen: set[str] = set()
@@ -167,7 +169,8 @@ def main() -> int:
         if options.record:
             save(file, results)
         faults = replay(rollcall, results, options.patience, seen)
-        again = "--replay" if is_recorded else f"--seed {name.removeprefix('seed-')} --steps {options.steps}"
+        seed = name.partition("-")[2]
+        again = f"--seed {seed} --steps {options.steps}" if seed and not is_recorded else "--replay"
         verdict = f"differs; repeat it by {parser.prog} {again}" if faults else f"{len(results)} steps agree"
         print("\n".join([*faults, f"{name}: {verdict}\n"]), end="", flush=True)
         return not faults

@@ -71,6 +71,15 @@ def _implied_check(view: View) -> None:
                     view.get(other, []).append(dict(check))
 
 
+def _tags_from_outside(view: View) -> None:
+    tags = {(it["Node"], it["ID"]): it.get("Tags") for it in _services(view)}
+    for question, services in _at(view, "agent/service"):
+        for service in (it for it in services if it.get("EnableTagOverride")):
+            service["Tags"] = tags[question.rpartition(" at ")[2], service["ID"]]
+            if not service["Tags"]:
+                del service["Tags"]
+
+
 def _address(view: View) -> None:
     for question, rows in view.items():
         for service in (row for row in rows if "ID" in row):
@@ -125,6 +134,7 @@ def _dns_warning(view: View) -> None:
 _OF_VIEWS: dict[str, Callable[[View], None]] = {
     "no-agents": _no_agents,
     "implied-check": _implied_check,
+    "tags-from-outside": _tags_from_outside,
     "address": _address,
     "host-is-node": _host_is_node,
     "all-machines": _all_machines,

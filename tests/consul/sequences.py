@@ -79,6 +79,25 @@ def each_kind_of_check() -> list[Step]:
     ]
 
 
+def tags_from_outside() -> list[Step]:
+    """Returns steps in which `catalog/register` changes the tags of agents' services.
+
+    No check changes its status after the tags, because Consul's agent may then send its own tags again.
+    """
+    *machines, tool = MACHINES
+    service = {"ID": "db", "Port": 81, "EnableTagOverride": True, "Weights": {"Passing": 1, "Warning": 1}}
+    both = {"HTTP": "http://$machine:$http/health", "TCP": "$machine:$closed", "Interval": "1s", "Timeout": "30s"}
+    steps = []
+    for machine, check in zip(machines, ({"TTL": "1h"}, both), strict=True):
+        own = {**service, "Name": "db", "Tags": ["standby"], "Check": check}
+        steps.append(Step(machine, "agent/service/register", own, takes_time=True))
+        for sender, tags in ((tool, ["v1.2"]), (machine, []), (tool, ["active", "v1.2"])):
+            node = {"Node": machine, "Address": machine, "SkipNodeUpdate": True}
+            entry = {**node, "Service": {**service, "Service": "db", "Tags": tags}}
+            steps.append(Step(sender, "catalog/register", entry))
+    return steps + [Step(machine, "agent/service/deregister/db") for machine in machines]
+
+
 class _Generator:
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)

@@ -8,6 +8,7 @@ use rollcall_registry::{
     JoinToken, JoinTokenCommand, JoinTokenId, LeaseId, LeaseSet, Metadata, NewAccessToken, Outcome, OwnerKey,
     PackedRegistration, Reach, Refusal, Registered, RegisteredChecks, RegisteredStatus, Revision, Scopes,
     SettingChange, SettingOutcome, SignatureCommand, SignatureMode, Signing, State, Status, Viewer, WallTime,
+    WriteScope,
 };
 use rollcall_replica::{
     Applied, JoinSecret, OperateError, Operation, OperationOptions, OperationReport, SubmitError, TokenSecret,
@@ -162,6 +163,34 @@ impl Node {
         checks: RegisteredChecks,
     ) -> Result<Registered, Error> {
         self.submit_registration(by, new, Some(Box::new(checks))).await
+    }
+
+    /// Replaces the registration of `known`, unless the instance has changed since. Its checks and its reported status
+    /// stay, and so does its registrant, who could otherwise no longer renew it. It needs [`Self::has_named_checks`].
+    pub async fn amend(&self, by: &Caller, known: &Instance, registration: PackedRegistration) -> Result<(), Error> {
+        assert_eq!(known.id(), registration.id(), "the rights are those for `known`");
+        let (rare, mode) = (&known.rare, self.config().signatures);
+        let (machine, lifetime) = (rare.machine().map(Into::into), rare.lifetime());
+        // The new lease is no sign of life.
+        let status =
+            if known.is_lapsed() && rare.checks().is_empty() { Status::Error } else { known.reported_status };
+        let command = Command::Register {
+            tenant: by.tenant.clone(),
+            registration,
+            condition: Condition::Unchanged(known.revision),
+            by: rare.registered_by().cloned().map(|principal| Actor { principal, scope: WriteScope::Own }),
+            signing: (mode != SignatureMode::Accepted).then_some(Signing { mode, key: None }),
+            status: Some(RegisteredStatus::Now(status)),
+            checks: Some(Box::new(RegisteredChecks { machine, lifetime, ..RegisteredChecks::default() })),
+        };
+        self.authorize(by, command.clone())?;
+        if by.actor().is_some_and(|actor| !actor.may_change(known)) {
+            return Err(Error::Refused(Refusal::RegisteredByOther));
+        }
+        match self.submit_unattributed(by, command).await?.outcome {
+            Outcome::Registered(_) => Ok(()),
+            other => Err(into_refusal("a registration", other)),
+        }
     }
 
     async fn submit_registration(

@@ -75,10 +75,11 @@ protocols! {
 
 /// The keys by which protocols find instances, besides ids and filters. The registry indexes them from its start.
 pub(crate) static KEY_SOURCES: &[&KeySource] = {
-    use consul::keys::{CALLER, CHECK_ID, CHECK_STATUS, HOST, NODE, SERVICE_ID, TAG};
+    use consul::keys::{CALLER, CHECK_ID, CHECK_STATUS, HOST, MACHINE, NODE, SERVICE_ID, TAG};
     &[
         &HOST,
         &NODE,
+        &MACHINE,
         &CALLER,
         &SERVICE_ID,
         &CHECK_ID,

@@ -1,10 +1,12 @@
 //! What belongs to a machine of Consul's clients: IDs, checks and maintenance.
 
+use reqwest::Method;
 use rollcall_server::Settings;
 use serde_json::{Value, json};
 
+use crate::auth::{make_token, start_with_auth};
 use crate::consul::Machine;
-use crate::node::Node;
+use crate::node::{Node, answer};
 
 async fn passing(machine: &Machine, name: &str) -> Vec<Value> {
     machine.instances(&format!("{name}?passing"), "/Service/Address").await
@@ -136,4 +138,131 @@ async fn catalog_has_services_without_an_agent() {
         assert_eq!(passing(&a, "db").await, expected, "{body}");
     }
     assert_eq!(a.get("/health/state/any").await.body, json!([]));
+}
+
+fn catalog_entry(node: &str, service: Value) -> Value {
+    json!({"Node": node, "Address": node, "Service": service})
+}
+
+#[tokio::test]
+async fn catalog_changes_the_service_of_a_machine() {
+    let node = Node::start().await;
+    let [replica, own, tool] = [2, 3, 4].map(|number| Machine::new(&node, number));
+    replica.register(json!({"Name": "db", "Port": 81})).await;
+    let active = json!({"Service": "db", "Port": 81, "Tags": ["active"], "Weights": {"Passing": 0, "Warning": 0}});
+    assert_eq!(tool.send("/catalog/register", &catalog_entry("127.0.0.2", active.clone())).await.status, 403);
+    for (address, name) in [("", "127.0.0.3"), ("10.0.0.5", "127.0.0.3"), ("10.0.0.5", "10.0.0.5")] {
+        own.register(json!({
+            "Name": "db", "Address": address, "Port": 81, "Tags": ["standby"], "Meta": {"a": "b"},
+            "EnableTagOverride": true, "Check": {"TTL": "10m", "Status": "warning"},
+        }))
+        .await;
+        let mut entry = catalog_entry(name, active.clone());
+        entry["Check"] = json!({"CheckID": "service:db", "ServiceID": "db", "Status": "passing"});
+        assert_eq!(tool.send("/catalog/register", &entry).await.body, true);
+        assert_eq!(tool.instances("db", "/Service/Tags").await, [json!([]), json!(["active"])]);
+        assert_eq!(tool.instances("db?tag=active", "/Service/Meta/a").await, ["b"]);
+        assert_eq!(tool.instances("db?tag=active", "/Checks/0/Status").await, ["warning"]);
+        entry["Check"]["CheckID"] = json!("further");
+        for refused in [entry, catalog_entry(name, json!({"Service": "db", "Port": 82}))] {
+            assert_eq!(tool.send("/catalog/register", &refused).await.status, 400, "{refused}");
+        }
+        for path in ["/agent/check/pass/service:db", "/agent/service/deregister/db"] {
+            assert_eq!(own.put(path).await.status, 200, "{path}");
+        }
+        assert_eq!(tool.instances("db", "/Node/Node").await, ["127.0.0.2"]);
+    }
+}
+
+#[tokio::test]
+async fn machine_takes_over_what_the_catalog_has_on_its_node() {
+    let node = Node::start().await;
+    let own = Machine::new(&node, 2);
+    let mut entry = catalog_entry("127.0.0.2", json!({"Service": "db"}));
+    entry["Check"] = json!({"Name": "fixed", "ServiceID": "db"});
+    assert_eq!(own.send("/catalog/register", &entry).await.body, true);
+    own.register(json!({"Name": "db"})).await;
+    assert_eq!(own.instances("db", "/Checks/0/CheckID").await, ["service:db"]);
+}
+
+#[tokio::test]
+async fn catalog_leaves_a_service_to_its_token() {
+    let (node, admin) = start_with_auth().await;
+    let token = async |role: &str| make_token(&node, &admin, json!({"role": role, "tenant": "default"})).await;
+    let (own, other, operator) = (token("agent").await, token("agent").await, token("operator").await);
+    let entry = catalog_entry("127.0.0.2", json!({"Service": "db", "Tags": ["active"]}));
+    for (token, path, body, status) in [
+        (&own, "/agent/service/register", &json!({"Name": "db", "Check": {"TTL": "10m"}}), 200),
+        (&other, "/catalog/register", &entry, 403),
+        (&operator, "/catalog/register", &entry, 200),
+        (&own, "/agent/check/pass/service:db", &Value::Null, 200),
+        (&operator, "/catalog/register", &catalog_entry("127.0.0.2", json!({"Service": "web"})), 200),
+        (&own, "/agent/service/register", &json!({"Name": "web"}), 200),
+    ] {
+        let answered = answer(Machine::new(&node, 2).request(Method::PUT, path).bearer_auth(token).json(body)).await;
+        assert_eq!(answered.status, status, "{path}: {answered:?}");
+    }
+}
+
+#[tokio::test]
+async fn machine_view_lists_one_machine_and_has_the_version_for_nomad() {
+    for (view, version, services, checks) in [
+        ("all", "1.7.3+", "box guest own", "_node_maintenance service:box service:guest service:own"),
+        ("machine", "1.8.0+", "box own", "service:box service:own"),
+    ] {
+        let mut settings: Settings = Node::founder();
+        settings.protocols.consul.consul_agent_view = clap::ValueEnum::from_str(view, false).ok();
+        let node = Node::start_with(settings).await;
+        let [own, other] = [2, 3].map(|number| Machine::new(&node, number));
+        for (machine, name, address) in [(&own, "own", ""), (&own, "box", "10.0.0.5"), (&other, "guest", "127.0.0.2")]
+        {
+            machine.register(json!({"Name": name, "Address": address})).await;
+        }
+        assert_eq!(other.put("/agent/maintenance?enable=true").await.status, 200);
+        assert_eq!(other.get("/agent/checks").await.body["_node_maintenance"]["Status"], "critical");
+        for (path, expected) in [("/agent/services", services), ("/agent/checks", checks)] {
+            let mut ids: Vec<_> = own.get(path).await.body.as_object().unwrap().keys().cloned().collect();
+            ids.sort();
+            assert_eq!(ids.join(" "), expected, "{view}");
+        }
+        assert!(own.get("/agent/self").await.body["Config"]["Version"].as_str().unwrap().starts_with(version));
+    }
+}
+
+#[tokio::test]
+async fn copy_shows_its_machine_and_why_it_fails() {
+    let node = Node::start().await;
+    let client = Machine::new(&node, 2);
+    node.register(json!({"id": "copy", "name": "db", "url": "tcp://10.0.0.5:81"})).await;
+    for (status, machine, name, output) in [
+        ("error", json!("Rack-1"), "Rack-1", "exit code 2"),
+        ("active", json!("rack-2"), "rack-2", ""),
+        ("degraded", Value::Null, "10.0.0.5", "exit code 2"),
+    ] {
+        let report =
+            json!({"status": status, "metadata": {"rollcall-machine": machine, "rollcall-reason": "exit code 2"}});
+        assert_eq!(
+            answer(node.request(Method::POST, "/api/services/copy/heartbeat").json(&report)).await.status,
+            200
+        );
+        for asked in [name, "10.0.0.5"] {
+            let check = &client.get(&format!("/health/node/{asked}")).await.body[0];
+            assert_eq!([&check["Node"], &check["Output"]], [name, output]);
+            assert_eq!(
+                client.get(&format!("/catalog/node-services/{asked}")).await.body["Services"][0]["ID"],
+                "copy"
+            );
+            let twin = catalog_entry(asked, json!({"ID": "copy", "Service": "db"}));
+            assert_eq!(client.send("/catalog/register", &twin).await.status, 400);
+        }
+    }
+    assert_eq!(client.get("/health/node/rack-2").await.body, json!([]));
+}
+
+#[tokio::test]
+async fn agent_names_the_callers_host_and_reloads_nothing() {
+    let node = Node::start().await;
+    let own = Machine::new(&node, 2);
+    assert_eq!(own.get("/agent/host").await.body["Host"]["hostname"], "127.0.0.2");
+    assert_eq!(own.put("/agent/reload").await.status, 501);
 }

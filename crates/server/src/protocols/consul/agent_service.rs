@@ -17,7 +17,7 @@ use super::lists::{Form, Selection, everything};
 use super::params::Parameters;
 use super::registration::{NewService, Rules};
 use super::view::ServiceView;
-use super::{Consul, body, render, unnamed_checks};
+use super::{AgentView, Consul, body, render, unnamed_checks};
 use crate::http::{Failure, Path, json_text, set_revision_header, text_response, with_read_headers};
 use crate::registration::JsonWriter;
 
@@ -190,8 +190,8 @@ pub(super) async fn machine_maintenance(
 
 /// List all services by their IDs
 ///
-/// In Consul, this lists the services of one machine. Here it has those of all machines, because a node belongs to
-/// none. If several machines have registered the same ID, the keys of the others have the address too: `ID@ADDRESS`.
+/// With `consul_agent_view = "machine"`, this lists the services of the caller's machine, and otherwise those of all.
+/// If several machines have registered the same ID, the keys of the others have the address too: `ID@ADDRESS`.
 #[utoipa::path(
     get, path = "/v1/agent/services", tag = "consul", operation_id = "consulAgentServices",
     params(("filter" = Option<String>, Query, description = "An expression such as `gpu in Tags`")),
@@ -244,15 +244,19 @@ pub(super) async fn service(
     Ok(json_text(StatusCode::OK, text))
 }
 
-/// Answers with the services or checks of all machines. The caller's own IDs are keys.
+/// Answers with the services or checks of the configured view. The caller's own IDs are keys.
 async fn by_ids(consul: &Consul, by: &ConsulCaller, uri: &Uri, form: Form) -> Result<Response, Failure> {
     let mut params = Parameters::parse(uri);
     let filter = params.filter(fields_of(form));
     params.check()?;
     // A Consul agent knows its services without a leader.
     let freshness = consul.node.wait_for_latest_or_local(by).await?;
-    let needs_own = || consul.node.read(by, |view| agent::may_share_ids(view, by.address, form == Form::ChecksById));
-    let mut selection = Selection { first: needs_own().then_some(by.address), ..Selection::new(form) };
+    let agent = (consul.agent_view == AgentView::Machine).then_some(by.address);
+    let needs_own = || {
+        agent.is_none()
+            && consul.node.read(by, |view| agent::may_share_ids(view, by.address, form == Form::ChecksById))
+    };
+    let mut selection = Selection { agent, first: needs_own().then_some(by.address), ..Selection::new(form) };
     loop {
         let answer = consul.answer(by, everything(), &selection, filter.as_ref()).await?;
         // Another machine may have registered one of the IDs meanwhile.

@@ -138,6 +138,34 @@ pub(super) async fn node(
     consul.list(&work, by, &uri, everything(), select).await
 }
 
+/// List the services of a machine as an array
+#[utoipa::path(
+    get, path = "/v1/catalog/node-services/{*node}", tag = "consul", operation_id = "consulNodeServices",
+    params(
+        ("node" = String, Path, description = "The machine's name: its address, or the `Node` of `catalog/register`"),
+        ("filter" = Option<String>, Query, description = "An expression such as `gpu in Tags`"),
+        ReadingTerms,
+    ),
+    responses(
+        (status = 200, description = "`{Node: {…}, Services: [{…}]}`, or `null` if no instance is there", body = serde_json::Value),
+        (status = 400, description = "The text names every fault", content_type = "text/plain", body = String),
+        (status = 500, description = "`No cluster leader`, or `No path to datacenter`", content_type = "text/plain", body = String),
+    ),
+)]
+pub(super) async fn node_services(
+    State(consul): State<Consul>,
+    Extension(work): Extension<ActiveRequest>,
+    by: ConsulCaller,
+    Path(name): Path<String>,
+    uri: Uri,
+) -> Result<Response, Failure> {
+    let select = |_: &mut Parameters| Selection {
+        node: Some(name.trim_end_matches('/').into()),
+        ..Selection::new(Form::NodeServices)
+    };
+    consul.list(&work, by, &uri, everything(), select).await
+}
+
 /// List the datacenters: the configured one
 #[utoipa::path(
     get, path = "/v1/catalog/datacenters", tag = "consul", operation_id = "consulDatacenters",

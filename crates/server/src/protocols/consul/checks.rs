@@ -251,8 +251,9 @@ fn given_check(fields: &mut Fields<'_>, id: String, name: String, rules: &Rules)
             }
             Source::Reports { ttl_ms: ttl_ms.max(rules.limits.ttl_ms_min) }
         }
-        (None, [Some(url), None, None]) => http_check(fields, &url)?,
-        (None, [None, Some(address), None]) => {
+        // As in Consul, the first of these kinds counts.
+        (None, [Some(url), _, _]) => http_check(fields, &url)?,
+        (None, [None, Some(address), _]) => {
             let scheme = if flag(fields, "TCPUseTLS") { "tls" } else { "tcp" };
             Source::Nodes(probe_at(fields, "TCP", scheme, &address)?, ProbeHeaders::default())
         }
@@ -270,11 +271,8 @@ fn given_check(fields: &mut Fields<'_>, id: String, name: String, rules: &Rules)
             }
             return None;
         }
-        _ => {
-            fields.fault(
-                "TTL",
-                "cannot be combined with HTTP, TCP or GRPC in one check, and neither can these: use Checks",
-            );
+        (Some(_), _) => {
+            fields.fault("TTL", "cannot be combined with HTTP, TCP or GRPC in one check: use Checks");
             return None;
         }
     };

@@ -7,13 +7,17 @@ use rollcall_net::address::split_address;
 use rollcall_node::Node;
 use serde_json::{Value, json};
 
-use super::Consul;
 use super::caller::ConsulCaller;
+use super::{AgentView, Consul};
 use crate::http::{Failure, json as answer};
 
 /// Clients choose features by Consul's version. So this is the one whose behaviour the protocol has, with our own as
 /// build metadata, which comparisons ignore.
 const VERSION: &str = concat!("1.7.3+rollcall.", env!("CARGO_PKG_VERSION"));
+
+/// Nomad places no job with a service below this version. It removes the tasks that an agent lists and that it does not
+/// know, so it may see this version only together with lists of one machine.
+const MACHINE_VIEW_VERSION: &str = concat!("1.8.0+rollcall.", env!("CARGO_PKG_VERSION"));
 
 /// The `Status` of a member.
 const ALIVE: u8 = 1;
@@ -48,6 +52,10 @@ pub(super) async fn peers(State(node): State<Node>) -> Result<Response, Failure>
 )]
 pub(super) async fn this_agent(State(consul): State<Consul>, by: ConsulCaller) -> Response {
     let name = by.address.to_string();
+    let version = match consul.agent_view {
+        AgentView::All => VERSION,
+        AgentView::Machine => MACHINE_VIEW_VERSION,
+    };
     let config = json!({
         "Datacenter": &*consul.datacenter,
         "PrimaryDatacenter": &*consul.datacenter,
@@ -55,17 +63,30 @@ pub(super) async fn this_agent(State(consul): State<Consul>, by: ConsulCaller) -
         "NodeID": "",
         "Revision": "",
         "Server": false,
-        "Version": VERSION,
+        "Version": version,
     });
-    let member = member(&name, &name, 0, json!({ "role": "node", "dc": &*consul.datacenter }), ALIVE);
+    // Without `build`, Nomad warns that checks cannot have `TLSSkipVerify`.
+    let tags = json!({ "role": "node", "dc": &*consul.datacenter, "build": format!("{version}:") });
+    let member = member(&name, &name, 0, tags, ALIVE);
     let servers = consul.node.client_addresses().map_or(0, |(_, members)| members.len());
     let stats = json!({
-        "build": { "version": VERSION, "revision": "", "prerelease": "" },
+        "build": { "version": version, "revision": "", "prerelease": "" },
         "consul": { "server": "false", "known_servers": servers.to_string() },
     });
     let debug = json!({ "ConnectEnabled": false, "GRPCPort": -1 });
     let agent = json!({ "Config": config, "DebugConfig": debug, "Member": member, "Stats": stats, "Meta": {} });
     answer(StatusCode::OK, &agent)
+}
+
+/// The machine of the caller
+///
+/// Nodes know only its address. go-micro uses the first of its addresses that answers here.
+#[utoipa::path(
+    get, path = "/v1/agent/host", tag = "consul", operation_id = "consulHost",
+    responses((status = 200, description = "`{Host: {hostname}}`", body = Value)),
+)]
+pub(super) async fn host(_: State<Consul>, by: ConsulCaller) -> Response {
+    answer(StatusCode::OK, &json!({ "Host": { "hostname": by.machine() } }))
 }
 
 /// The nodes of the cluster

@@ -98,7 +98,7 @@ impl ListEncoding<'_> {
                 end(self.entries(begin("[", gzip), found, machines).await?, "]")
             }
             Form::ServicesById | Form::ChecksById => end(self.entries(begin("{", gzip), found, machines).await?, "}"),
-            Form::Node => self.node(found).await,
+            Form::Node | Form::NodeServices => self.node(found).await,
             Form::Nodes => self.nodes(found).await,
             Form::Names => self.names(found).await,
         }
@@ -167,6 +167,7 @@ impl ListEncoding<'_> {
                 keys.write(json, service.id(), &service.address);
                 render::write_service(json, service);
             }
+            Form::NodeServices => render::write_service(json, service),
             Form::Nodes | Form::Names => unreachable!("an instance has no entry of its own there"),
         }
         json.raw(",");
@@ -179,8 +180,9 @@ impl ListEncoding<'_> {
         let Some((name, [id, address])) = first.map(node_of) else { return Some(Bytes::from_static(b"null")) };
         let mut list = begin(r#"{"Node":"#, self.accepts_gzip);
         render::write_node(&mut JsonWriter(list.text()), [&id, &name, &address], self.datacenter);
-        JsonWriter(list.text()).raw(r#","Services":{"#);
-        end(self.entries(list, found, Vec::new()).await?, "}}")
+        let (opening, closing) = if self.selection.form == Form::Node { ("{", "}}") } else { ("[", "]}") };
+        JsonWriter(list.text()).raw(r#","Services":"#).raw(opening);
+        end(self.entries(list, found, Vec::new()).await?, closing)
     }
 
     async fn nodes(&self, found: Vec<InstanceView>) -> Option<Bytes> {

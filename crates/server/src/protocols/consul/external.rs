@@ -14,7 +14,7 @@ use super::agent::{self, Kinship, MACHINE_SERVICES_MAX};
 use super::body::{self, Members, has_value, text};
 use super::caller::ConsulCaller;
 use super::document::{CheckStatus, ExternalNode, external_machine};
-use super::keys::{HOST, NODE, node_address};
+use super::keys::{HOST, MACHINE, NODE, node_address};
 use super::registration::{ADDRESS_RULE, NewService, parse_host};
 use super::store::external_with_id;
 use super::view::{ServiceView, host_text};
@@ -66,13 +66,15 @@ fn done(consul: &Consul, by: &ConsulCaller) -> Response {
 
 /// Register a service that has no agent
 ///
-/// It stays until it is deregistered. Its checks keep the status that the request gives them.
+/// It stays until it is deregistered. Its checks keep the status that the request gives them. If the node's machine
+/// has registered the ID, that service gets the tags instead, and keeps its checks.
 #[utoipa::path(
     put, path = "/v1/catalog/register", tag = "consul", operation_id = "consulCatalogRegister",
     request_body(content = serde_json::Value, description = "`{Node, Address, Service: {Service, ID, Port, …}, Check, Checks}`, with any content type"),
     responses(
         (status = 200, description = "`true`", body = bool, content_type = "application/json"),
         (status = 400, description = "The text names every fault", content_type = "text/plain", body = String),
+        (status = 403, description = "Another machine has registered the service without `EnableTagOverride`", content_type = "text/plain", body = String),
         (status = 500, description = "The `ServiceID` of a check is unknown, or `No cluster leader`", content_type = "text/plain", body = String),
     ),
 )]
@@ -82,7 +84,7 @@ pub(super) async fn register(
     request: Request,
 ) -> Result<Response, Failure> {
     let take = |fields: &mut Fields<'_>, node: &str| (take_service(&consul, &by, fields, node), take_checks(fields));
-    let (node, (service, checks)) = read(&consul, &by, request, &REGISTRATION, take).await?;
+    let (node, (mut service, checks)) = read(&consul, &by, request, &REGISTRATION, take).await?;
     let (mut own, mut others) = (Vec::new(), Vec::new());
     for (id, check) in checks {
         match id {
@@ -94,6 +96,15 @@ pub(super) async fn register(
                     .push((Subject::Instance(found.ok_or_else(|| agent::no_service_for_check(&id))?.key().1), check));
             }
         }
+    }
+    if let Some(given) = &service
+        && consul.amend(&by, &node, given, &own).await?
+    {
+        // Version 0.3 made a second instance instead.
+        if let Some(twin) = consul.node.read(&by, |view| external_with_id(view, &node, given.id())) {
+            unless_gone(consul.node.deregister(&by, twin.key().1, Some(twin.lease), Condition::None, None).await)?;
+        }
+        service = None;
     }
     // The node's checks come first, so that a new service on a failed node is never passing.
     for (subject, check) in others {
@@ -109,7 +120,8 @@ fn take_service(consul: &Consul, by: &ConsulCaller, fields: &mut Fields<'_>, nod
     let service = fields.take("Service").filter(has_value)?;
     let known = |view: &View<'_>| {
         let found = view.with_keys(&[&NODE.key(&node.to_ascii_lowercase())], 1);
-        node_address(&found.first()?.registration())
+        let is_host = || !view.with_keys(&[&HOST.key(&node.to_ascii_lowercase())], 1).is_empty();
+        found.first().and_then(|it| node_address(&it.registration())).or_else(|| is_host().then(|| node.to_owned()))
     };
     let address = text(fields, "Address").or_else(|| consul.node.read(by, known));
     let Some(host) = address.as_deref().and_then(parse_host) else {
@@ -158,7 +170,7 @@ pub(super) async fn deregister(
     let (node, [service, check]) = read(&consul, &by, request, &DEREGISTRATION, take).await?;
     let check = check.filter(|_| service.is_none());
     let is_meant = |it: ServiceView<'_>| match (&service, &check) {
-        _ if !it.node().eq_ignore_ascii_case(&node) => false,
+        _ if !it.is_on(&node) => false,
         (Some(id), _) => it.id() == id,
         (None, Some(id)) => it.own_check(id).is_some(),
         // Other protocols' instances only share the host.
@@ -205,7 +217,7 @@ pub(super) async fn deregister(
 
 /// At least the instances of a node. One whose host is also the node's name comes twice.
 fn on_node(view: &View<'_>, node: &str) -> Vec<Arc<Instance>> {
-    let keys = [&NODE, &HOST].map(|source| source.key(&node.to_ascii_lowercase()));
+    let keys = [&NODE, &HOST, &MACHINE].map(|source| source.key(&node.to_ascii_lowercase()));
     keys.iter().flat_map(|key| view.with_keys(&[key], MACHINE_SERVICES_MAX)).collect()
 }
 

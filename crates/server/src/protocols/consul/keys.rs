@@ -2,15 +2,17 @@
 //!
 //! What the registry finds anyway is no key: most IDs are the registry's ids, and most tags are in lower case.
 
+use std::net::IpAddr;
+
 use rollcall_node::Address;
 use rollcall_registry::{KeySource, Lookup, RegistrationView};
 
 use super::agent::SERVICE_CHECK;
 use super::document::{CheckStatus, Names};
 use super::status::{self, MACHINE_MAINTENANCE_CHECK, MAINTENANCE_CHECK, for_each_check_status};
-use super::view::host_text;
+use super::view::{host_text, machine_of_copy};
 
-/// The instance's host, in lower case. Without [`NODE`], it is the name of the Consul node.
+/// The instance's host, in lower case. Without [`NODE`] and [`MACHINE`], it is the name of the Consul node.
 pub(crate) static HOST: KeySource = KeySource {
     name: "host",
     reads_only_registration: true,
@@ -30,6 +32,17 @@ pub(crate) static NODE: KeySource = KeySource {
     texts: |_, registration, each| {
         if let Some(node) = Names::from_registration(registration).and_then(|names| names.node) {
             each(&node.name.to_ascii_lowercase());
+        }
+    },
+};
+
+/// The machine that a copy names, in lower case. Heartbeats can change it.
+pub(crate) static MACHINE: KeySource = KeySource {
+    name: "consul/machine",
+    reads_only_registration: false,
+    texts: |instance, _, each| {
+        if let Some(name) = machine_of_copy(instance) {
+            each(&name.to_ascii_lowercase());
         }
     },
 };
@@ -102,7 +115,12 @@ pub(crate) static TAG: KeySource = KeySource {
 
 /// Finds at least the services with this node or host.
 pub(super) fn on_node(name: &str) -> Lookup {
-    Lookup::Any([&HOST, &NODE].map(|source| Lookup::Key(source.key(&name.to_ascii_lowercase()))).into())
+    Lookup::Any([&HOST, &NODE, &MACHINE].map(|source| Lookup::Key(source.key(&name.to_ascii_lowercase()))).into())
+}
+
+/// Finds the services that are at an address, and those that it registered.
+pub(super) fn of_machine(address: IpAddr) -> Lookup {
+    Lookup::Any([&HOST, &CALLER].map(|source| Lookup::Key(source.key(&address.to_string()))).into())
 }
 
 pub(super) fn with_status(status: CheckStatus) -> Lookup {

@@ -42,6 +42,8 @@ pub(super) enum Form {
     Nodes,
     /// One node, with its services by their IDs.
     Node,
+    /// The same, with an array of services.
+    NodeServices,
     /// The names of services, with their tags.
     Names,
     ServicesById,
@@ -58,6 +60,8 @@ pub(super) struct Selection {
     pub(super) tags: Vec<Box<str>>,
     /// Only services on this node.
     pub(super) node: Option<Box<str>>,
+    /// Only the services and checks of this caller's machine.
+    pub(super) agent: Option<IpAddr>,
     /// The services of this caller come first, so their IDs are keys although other machines have them too.
     pub(super) first: Option<IpAddr>,
     /// Whether a list of checks has those of machines too.
@@ -71,6 +75,7 @@ impl Selection {
             status: None,
             tags: Vec::new(),
             node: None,
+            agent: None,
             first: None,
             with_machines: matches!(form, Form::Checks | Form::ChecksById),
         }
@@ -81,6 +86,7 @@ impl Selection {
         let tags = self.tags.iter().take(LOOKUP_TAGS_MAX).map(|tag| keys::with_tag_in_any_case(tag));
         let others = [
             self.node.as_deref().map(keys::on_node),
+            self.agent.map(keys::of_machine),
             self.status.map(keys::with_status),
             filter.and_then(Expression::lookup),
         ];
@@ -94,12 +100,13 @@ impl Selection {
     }
 
     fn machines(&self, view: &View<'_>) -> Vec<Machine> {
-        match &self.node {
+        match (&self.node, self.agent) {
             _ if !self.with_machines => Vec::new(),
-            Some(node) => {
+            (_, Some(agent)) => view.machine(&agent.to_string()).into_iter().cloned().collect(),
+            (Some(node), None) => {
                 [node, &external_machine(node)].into_iter().filter_map(|name| view.machine(name)).cloned().collect()
             }
-            None => view
+            (None, None) => view
                 .machines()
                 .filter(|it| self.has_external() || !it.name.starts_with(EXTERNAL_MACHINE))
                 .cloned()
@@ -111,7 +118,8 @@ impl Selection {
     pub(super) fn has(&self, service: &ServiceView<'_>) -> bool {
         service.is_usable
             && (self.has_external() || service.external().is_none())
-            && self.node.as_ref().is_none_or(|node| node.eq_ignore_ascii_case(service.node()))
+            && self.node.as_ref().is_none_or(|node| service.is_on(node))
+            && self.agent.is_none_or(|agent| service.is_of_agent(agent))
             && self.tags.iter().all(|tag| { service.registration.tags }.any(|own| own.eq_ignore_ascii_case(tag)))
     }
 }
@@ -186,7 +194,7 @@ impl Consul {
             key = key.with_age_max(LOAD_AGE_MAX);
         }
         // A node is known although none of its services passes the filter.
-        let filter = filter.filter(|_| selection.form != Form::Node);
+        let filter = filter.filter(|_| !matches!(selection.form, Form::Node | Form::NodeServices));
         let search = by.search(Filter { lookup: selection.lookup(filter), ..instances });
         // The limit counts only what passes the filter.
         let fits = |instance: &Instance| filter.is_none() || encoding.shown(instance).is_some();

@@ -6,14 +6,15 @@
 //! - What Consul's clients register comes back unchanged, although the registry has its own form of it.
 //!
 //! Read in this order: `caller`, `duration`, `body` and `params` for input; `document`, `status` and `view` for an
-//! instance as clients see it, and `keys` and `agent` for how they find it; `checks`, `registration`, `store` and
-//! `unnamed_checks` for writes; `render`, `filter`, `blocking`, `lists` and `encoding` for reads. Then the handlers:
+//! instance as clients see it, and `keys` and `agent` for how they find it; `checks`, `registration`, `store`, `amend`
+//! and `unnamed_checks` for writes; `render`, `filter`, `blocking`, `lists` and `encoding` for reads. Then the handlers:
 //! `agent_service`, `agent_check`, `agent_health`, `external`, `catalog`, `health` and `cluster`.
 
 mod agent;
 mod agent_check;
 mod agent_health;
 mod agent_service;
+mod amend;
 mod blocking;
 mod body;
 mod caller;
@@ -45,7 +46,7 @@ use rollcall_node::{Load, Node};
 use super::{CommonSettings, ProtocolContext, SettingRules};
 use crate::http::{Access, Endpoint, ErrorBody, ErrorForm, Failure, HttpPort, Protocol, WithoutToken, routes, with};
 use crate::registration::REAP_AFTER_MS_MAX;
-use crate::settings::{address, settings};
+use crate::settings::{address, settings, word_values};
 #[cfg(any(test, fuzzing))]
 pub use filter::fuzz;
 use registration::Rules;
@@ -55,6 +56,17 @@ const TTL_MS: u32 = 2_592_000_000;
 
 /// Three days. Many clients never register again, so an instance must survive a long weekend without its TTL.
 const REAP_AFTER_MS: u32 = 259_200_000;
+
+/// Whose services and checks the lists below `/v1/agent` have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum AgentView {
+    /// Those of all machines.
+    All,
+    /// Those of the caller's machine, as in Consul.
+    Machine,
+}
+
+word_values! { AgentView }
 
 settings! {
     /// Settings for Consul's clients.
@@ -70,6 +82,8 @@ settings! {
         consul_reap_after_ms: u32 = REAP_AFTER_MS, "MS" in 0..=REAP_AFTER_MS_MAX;
         /// Lets Consul's clients deregister and change the services of other machines, if no second one has the ID.
         consul_shared_ids: bool = false, "BOOL";
+        /// Whose services and checks Consul's agent/services and agent/checks list. Nomad needs `machine`.
+        consul_agent_view: AgentView = "all", "VIEW", shared;
     }
 }
 
@@ -90,6 +104,7 @@ struct Consul {
     datacenter: Arc<str>,
     rules: Rules,
     has_shared_ids: bool,
+    agent_view: AgentView,
 }
 
 impl FromRef<Consul> for Node {
@@ -117,6 +132,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("/v1/catalog/gateway-services", NO_MESH),
     ("/v1/health/connect", NO_MESH),
     ("/v1/health/ingress", NO_MESH),
+    ("/v1/agent/reload", "nodes read no consul.d: `rollcall sync files` does, and notices changes by itself"),
     ("/v1/event", "Rollcall has no user events"),
     ("/v1/coordinate", "Rollcall has no network coordinates of machines"),
     ("/v1/snapshot", "Rollcall has its own backups: GET /api/cluster/backup"),
@@ -136,6 +152,7 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
             is_strict: true,
         },
         has_shared_ids: config.consul_shared_ids,
+        agent_view: config.consul_agent_view,
     };
     let listen = config.consul_listen.iter();
     Protocol {
@@ -162,10 +179,12 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
             Endpoint(Access::HEARTBEAT, Heartbeat, with(&consul, routes!(agent_check::update))),
             Endpoint(Access::READ, Read, with(&consul, routes!(cluster::this_agent))),
             Endpoint(Access::READ, Read, with(&consul, routes!(cluster::members))),
+            Endpoint(Access::READ, Read, with(&consul, routes!(cluster::host))),
             Endpoint(Access::READ, Read, with(&consul, routes!(catalog::services))),
             Endpoint(Access::READ, Read, with(&consul, routes!(catalog::service))),
             Endpoint(Access::READ, Read, with(&consul, routes!(catalog::nodes))),
             Endpoint(Access::READ, Read, with(&consul, routes!(catalog::node))),
+            Endpoint(Access::READ, Read, with(&consul, routes!(catalog::node_services))),
             Endpoint(Access::READ, Read, with(&consul, routes!(health::service))),
             Endpoint(Access::READ, Read, with(&consul, routes!(health::checks))),
             Endpoint(Access::READ, Read, with(&consul, routes!(health::node))),

@@ -7,11 +7,12 @@ use rollcall_node::{Address, Host};
 use rollcall_registry::ids::check_name;
 use rollcall_registry::registration::{Capability, Extras};
 use rollcall_registry::{InstanceId, Metadata, MetadataValue, Registration, ServiceName, TenantId, Visibility};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::body::{Members, text};
 use super::checks::{self, GivenCheck};
 use super::document::{Document, ExternalNode, TaggedAddress};
+use super::view::ServiceView;
 use crate::http::{Faults, Fields};
 use crate::registration::{
     RegistrationLimits, TAGS_MAX, TAGS_SETTING_MAX, WEIGHT_MAX, check_url, distinct, metadata_in, name_rule,
@@ -78,7 +79,7 @@ pub(super) struct NewService {
     name: ServiceName,
     tags: Vec<String>,
     metadata: Metadata,
-    weight: u32,
+    weight: Option<u32>,
     pub(super) document: Document,
 }
 
@@ -122,6 +123,31 @@ impl NewService {
         &self.document.id
     }
 
+    /// Whether the name is that of `known`, and the address and the port too, as far as they are given.
+    pub(super) fn is_same_program(&self, known: &ServiceView<'_>) -> bool {
+        let port = Address::parse(&self.url).and_then(|address| address.port);
+        self.name.as_str() == known.registration.name
+            && (!self.document.has_address || self.host == known.host)
+            && (self.document.is_without_port || port == Some(known.port))
+    }
+
+    /// The registration of `known` with these tags. It keeps its `Meta` and `Weights` unless these have some.
+    pub(super) fn amended(&self, known: &ServiceView<'_>, rules: &Rules) -> Registration {
+        let mut kept = known.registration.to_registration();
+        let new = self.registration(kept.id.clone(), rules);
+        kept.tags = new.tags;
+        if new.metadata.pairs().next().is_some() {
+            (kept.metadata, kept.version, kept.capabilities) = (new.metadata, new.version, new.capabilities);
+            (kept.extras.region, kept.extras.zone) = (new.extras.region, new.extras.zone);
+        }
+        if let Some((weight, document)) = self.weight.zip(Document::from_registration(&known.registration)) {
+            kept.weight = weight;
+            kept.extras.document =
+                Some(Document { warning_weight: self.document.warning_weight, ..document }.stored());
+        }
+        kept
+    }
+
     pub(super) fn registration(&self, id: InstanceId, rules: &Rules) -> Registration {
         let Self { url, checks, name, tags, metadata, weight, document, .. } = self;
         let meta = |key: &str| match metadata.pairs().get(key) {
@@ -133,7 +159,7 @@ impl NewService {
             protocol: protocol_of_url(url),
             // As in Consul, every client of the tenant can find it.
             visibility: Visibility::Internal,
-            weight: *weight,
+            weight: weight.unwrap_or(1),
             reap_after_ms: checks
                 .iter()
                 .filter_map(|check| check.remove_after_ms)
@@ -266,13 +292,15 @@ fn meta(fields: &mut Fields<'_>) -> Metadata {
     metadata_in(texts)
 }
 
-/// The weight of a passing instance, and that of a warning one if it is given.
-fn weights(fields: &mut Fields<'_>, rules: &Rules) -> (u32, Option<u32>) {
-    let Some(weights) = fields.take("Weights") else { return (1, None) };
+/// The weight of a passing instance, and that of a warning one as far as they are given.
+fn weights(fields: &mut Fields<'_>, rules: &Rules) -> (Option<u32>, Option<u32>) {
+    // Go's clients send two zeros to `catalog/register` for no weights.
+    let is_given = |weights: &Value| *weights != json!({"Passing": 0, "Warning": 0});
+    let Some(weights) = fields.take("Weights").filter(is_given) else { return (None, None) };
     let (path, members) = (fields.path("Weights"), Members { read: &["Passing", "Warning"], ignored: &[] });
-    let Some(mut weights) = members.open(path, weights, rules.is_strict, fields.faults) else { return (1, None) };
+    let Some(mut weights) = members.open(path, weights, rules.is_strict, fields.faults) else { return (None, None) };
     let warning = weights.number("Warning", 0, WEIGHT_MAX).filter(|warning| *warning != 1);
-    (weights.number("Passing", 1, WEIGHT_MAX).unwrap_or(1), warning)
+    (weights.number("Passing", 1, WEIGHT_MAX), warning)
 }
 
 /// The scheme is `Meta.scheme` if a URL can have it, otherwise `Meta.secure` determines it.

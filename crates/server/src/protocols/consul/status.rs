@@ -8,6 +8,7 @@ use rollcall_registry::{CheckSource, CheckState, Instance, Order, RegistrationVi
 use super::agent::SERVICE_CHECK;
 use super::document::{CheckKind, CheckStatus, Document};
 use super::unnamed_checks;
+use super::view::detail_of_copy;
 
 /// The beginning of the ID of the check that shows the maintenance of a service.
 pub(super) const MAINTENANCE_CHECK: &str = "_service_maintenance:";
@@ -120,6 +121,9 @@ pub(super) fn checks(
     );
     // The lease and the native API have no checks of their own here, so the first one shows what the others do not.
     let (status, output) = worse(observed(instance), reported(instance));
+    let is_unexplained = status != CheckStatus::Passing && output.is_empty();
+    let output =
+        if is_unexplained { detail_of_copy(instance, "rollcall-reason").unwrap_or_default() } else { output };
     if checks.is_empty() {
         let (id, name) = (format!("{SERVICE_CHECK}{id}"), check_name(registration.name));
         let (notes, output) = (String::new(), output.to_owned());

@@ -21,13 +21,18 @@ use super::{Consul, unnamed_checks};
 use crate::http::Failure;
 
 /// How many machines can register one ID for the same host, so that a registration still finds the right instance.
-const AT_HOST_MAX: usize = 8;
+pub(super) const AT_HOST_MAX: usize = 8;
 
 /// The instance with an ID on a node of `catalog/register`.
 pub(super) fn external_with_id(view: &View<'_>, node: &str, id: &str) -> Option<Arc<Instance>> {
     let longer = view.with_keys(&[&SERVICE_ID.key(id), &NODE.key(&node.to_ascii_lowercase())], 1);
     let fits = |it: ServiceView<'_>| it.id() == id && it.external().is_some() && it.node().eq_ignore_ascii_case(node);
     longer.into_iter().chain(agent::get(view, id)).find(|known| ServiceView::new(known).is_some_and(fits))
+}
+
+pub(super) fn contended() -> Failure {
+    let detail = "other requests keep changing this instance: register again";
+    Failure::new(StatusCode::SERVICE_UNAVAILABLE, "contended", detail)
 }
 
 impl Consul {
@@ -79,10 +84,16 @@ impl Consul {
             format!("{id}@{place}@2"),
         ];
         let mut ids: Vec<_> = ids.iter().filter_map(|id| InstanceId::parse(id).ok()).collect();
+        // A machine adopts what `catalog/register` has put on its node, unless that belongs to another token.
+        let mut may_adopt = service.document.node.is_none();
+        let nodes = [place, host_text(&service.host)];
         for _ in 0..ATTEMPTS_MAX {
             let (known, free) = node.read(by, |view| {
                 (self.replaced(view, by, service), ids.iter().find(|id| view.get(id).is_none()).cloned())
             });
+            let external = |view: &View<'_>| nodes.iter().find_map(|node| external_with_id(view, node, id));
+            let adopted = (may_adopt && known.is_none()).then(|| node.read(by, external)).flatten();
+            let (adopts, known) = (adopted.is_some(), known.or(adopted));
             let (id, condition) = match (&known, free) {
                 // It keeps its id, even if a shorter one has become free.
                 (Some(known), _) => (known.key().1, Condition::Unchanged(known.revision)),
@@ -106,8 +117,9 @@ impl Consul {
                 }
                 let status = Some(RegisteredStatus::Now(Status::Active));
                 let new = NewRegistration { registration: registration.pack(), condition, key: None, status };
-                let checks =
-                    RegisteredChecks { checks, replace: replaces_checks, machine: Some(machine.clone()), lifetime };
+                // Nobody would change the checks of `catalog/register` again.
+                let replace = replaces_checks || adopts;
+                let checks = RegisteredChecks { checks, replace, machine: Some(machine.clone()), lifetime };
                 node.register_with_checks(by, new, checks).await
             };
             match registered {
@@ -117,11 +129,11 @@ impl Consul {
                         ids.retain(|other| *other != id);
                     }
                 }
+                Err(Error::Refused(Refusal::RegisteredByOther)) if adopts => may_adopt = false,
                 registered => return Ok((id, registered?.revision)),
             }
         }
-        let detail = "other requests keep changing this instance: register again";
-        Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, "contended", detail))
+        Err(contended())
     }
 
     /// The ID of a check is unique on its machine, so a check moves with its state. Gives new checks these states, and

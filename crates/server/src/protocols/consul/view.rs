@@ -36,6 +36,15 @@ pub(super) fn host_text(host: &Host) -> String {
     }
 }
 
+/// A text that `rollcall sync` puts into the metadata of a copy. It withdraws one by null or an empty text.
+pub(super) fn detail_of_copy<'i>(instance: &'i Instance, key: &str) -> Option<&'i str> {
+    scalar(instance.metadata_value(key)?).filter(|text| !text.is_empty())
+}
+
+pub(super) fn machine_of_copy(instance: &Instance) -> Option<&str> {
+    detail_of_copy(instance, "rollcall-machine")
+}
+
 impl<'a> ServiceView<'a> {
     /// None if the instance's URL has no host. Clients would use the address of the node instead.
     pub(super) fn new(instance: &'a Instance) -> Option<Self> {
@@ -71,7 +80,20 @@ impl<'a> ServiceView<'a> {
 
     /// The name of the Consul node.
     pub(super) fn node(&self) -> &str {
-        self.external().map_or(&self.address, |node| &node.name)
+        match &self.document {
+            Some(document) => document.node.as_ref().map_or(&self.address, |node| &node.name),
+            None => machine_of_copy(self.instance).unwrap_or(&self.address),
+        }
+    }
+
+    /// Clients also find a copy that names its machine by its host.
+    pub(super) fn is_on(&self, node: &str) -> bool {
+        self.node().eq_ignore_ascii_case(node) || self.document.is_none() && self.address.eq_ignore_ascii_case(node)
+    }
+
+    /// Whether a Consul agent at this address would have the service. Other protocols' instances belong to their host.
+    pub(super) fn is_of_agent(&self, agent: IpAddr) -> bool {
+        self.machine().map_or(self.host == Host::Ip(agent), |machine| machine == agent)
     }
 
     /// Traefik tells the replicas of an ID apart by this. Empty for instances that name no machine, as in version 0.2.

@@ -52,7 +52,7 @@ pub(in crate::protocols::consul) fn fields_of(form: Form) -> Fields {
         Form::Catalog | Form::Names => CATALOG,
         Form::Checks | Form::ChecksById => CHECKS,
         Form::Nodes => NODES,
-        Form::Node | Form::ServicesById => AGENT_SERVICES,
+        Form::Node | Form::NodeServices | Form::ServicesById => AGENT_SERVICES,
     }
 }
 
