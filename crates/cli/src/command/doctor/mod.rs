@@ -10,6 +10,7 @@ mod facts;
 mod founders;
 mod members;
 mod metrics;
+mod notes;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -30,18 +31,21 @@ struct Report {
     /// The nodes that answered.
     nodes: Vec<u64>,
     not_checked: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
 }
 
 pub(super) async fn run(global: &Global, args: &Doctor) -> Result<(), Failure> {
     let report = match collect::collect(global).await {
         Ok((mut facts, not_checked)) => {
             facts.config = args.config.as_deref().map(config::examine);
-            Report { findings: judge(&facts), nodes: facts.nodes.keys().copied().collect(), not_checked }
+            let notes = notes::notes(&facts);
+            Report { findings: judge(&facts), nodes: facts.nodes.keys().copied().collect(), not_checked, notes }
         }
         Err(failure) => {
             let findings = waiting::findings(global).await.ok_or(failure)?;
             let not_checked = vec!["all else, because no member answers".to_owned()];
-            Report { findings, nodes: Vec::new(), not_checked }
+            Report { findings, nodes: Vec::new(), not_checked, notes: Vec::new() }
         }
     };
     output::show(global.output, &report, describe)?;
@@ -72,6 +76,7 @@ fn describe(report: &Report) -> String {
     for Finding { severity, what, help, .. } in &report.findings {
         text += &output::fields(&[(severity.as_str(), what.clone()), ("        ", help.clone())]);
     }
+    text.extend(report.notes.iter().map(|note| format!("note: {note}\n")));
     let missing = report.not_checked.iter().map(|what| format!("not checked: {}\n", output::printable(what)));
     text + &missing.collect::<String>()
 }
