@@ -166,9 +166,9 @@ settings! {
         /// The secret of JSON Web Tokens signed with HS256. The node accepts them besides the cluster's own tokens.
         /// Without auth, only the Soorma protocol asks for them.
         jwt_secret: Secret, "SECRET";
-        /// As jwt_secret, for RS256, PS256 and ES256: a file with a public key in PEM.
+        /// As jwt_secret, for RSA, P-256 and P-384: a file with a public key in PEM.
         jwt_public_key_file: PathBuf, "FILE";
-        /// As jwt_secret, for RS256, PS256 and ES256: a JSON Web Key Set, or a file with one.
+        /// As jwt_secret, for RSA, P-256 and P-384: a JSON Web Key Set, or a file with one.
         jwt_jwks: String, "JSON|FILE";
         /// As jwt_jwks: the URL of a JSON Web Key Set. The node fetches it again when a key is missing.
         jwt_jwks_url: String, "URL";
