@@ -158,13 +158,16 @@ async fn catalog_changes_the_service_of_a_machine() {
         }))
         .await;
         let mut entry = catalog_entry(name, active.clone());
+        entry["Service"]["Meta"] = json!({"role": "primary"});
         entry["Check"] = json!({"CheckID": "service:db", "ServiceID": "db", "Status": "passing"});
         assert_eq!(tool.send("/catalog/register", &entry).await.body, true);
         assert_eq!(tool.instances("db", "/Service/Tags").await, [json!([]), json!(["active"])]);
         assert_eq!(tool.instances("db?tag=active", "/Service/Meta/a").await, ["b"]);
         assert_eq!(tool.instances("db?tag=active", "/Checks/0/Status").await, ["warning"]);
+        let mut failing = entry.clone();
+        failing["Check"]["Status"] = json!("critical");
         entry["Check"]["CheckID"] = json!("further");
-        for refused in [entry, catalog_entry(name, json!({"Service": "db", "Port": 82}))] {
+        for refused in [entry, failing, catalog_entry(name, json!({"Service": "db", "Port": 82}))] {
             assert_eq!(tool.send("/catalog/register", &refused).await.status, 400, "{refused}");
         }
         for path in ["/agent/check/pass/service:db", "/agent/service/deregister/db"] {
@@ -181,6 +184,10 @@ async fn machine_takes_over_what_the_catalog_has_on_its_node() {
     let mut entry = catalog_entry("127.0.0.2", json!({"Service": "db"}));
     entry["Check"] = json!({"Name": "fixed", "ServiceID": "db"});
     assert_eq!(own.send("/catalog/register", &entry).await.body, true);
+    let other = Machine::new(&node, 3);
+    other.register(json!({"ID": "db", "Name": "exporter", "Address": "127.0.0.2", "Port": 81})).await;
+    assert_eq!(own.instances("db", "/Checks/0/CheckID").await, ["fixed"]);
+    assert_eq!(other.put("/agent/service/deregister/db").await.status, 200);
     own.register(json!({"Name": "db"})).await;
     assert_eq!(own.instances("db", "/Checks/0/CheckID").await, ["service:db"]);
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use rollcall_node::{Error, View};
-use rollcall_registry::{Instance, NewCheck, Refusal};
+use rollcall_registry::{CheckState, Condition, Instance, NewCheck, Refusal};
 
 use super::Consul;
 use super::agent::{self, ATTEMPTS_MAX, Kinship};
@@ -33,18 +33,33 @@ fn find(view: &View<'_>, node: &str, id: &str) -> Option<Arc<Instance>> {
 
 /// Why the request cannot change `known`. It may repeat checks that it has read: they stay as they are.
 fn obstacle(known: &ServiceView<'_>, service: &NewService, checks: &[NewCheck]) -> Option<&'static str> {
+    // To ignore a reported failure would offer what the caller knows to be dead (P16).
+    let is_repeated = |given: &NewCheck| {
+        let check = known.checks.iter().find(|check| check.id == *given.definition.id);
+        let state = check
+            .map(|it| it.status.to_state())
+            .or((&*given.definition.id == "serfHealth").then_some(CheckState::Passing));
+        state.is_some_and(|state| [state, CheckState::Passing].contains(&given.first))
+    };
     if known.machine().is_none() {
         Some("is registered on this node by another protocol: change it there")
     } else if !service.is_same_program(known) {
         Some("is registered by its machine with another name, address or port: use agent/service/register there")
-    } else if checks.iter().any(|check| known.own_check(&check.definition.id).is_none()) {
-        Some("is registered by its machine: add checks by agent/check/register there")
+    } else if !checks.iter().all(is_repeated) {
+        Some("is registered by its machine: add and change checks by agent/check there")
     } else {
         None
     }
 }
 
 impl Consul {
+    /// Version 0.3 made a second instance instead. One of another token stays, and must not fail the request.
+    pub(super) async fn remove_twin(&self, by: &ConsulCaller, twin: Option<Arc<Instance>>) {
+        if let Some(twin) = twin {
+            let _ = self.node.deregister(by, twin.key().1, Some(twin.lease), Condition::None, None).await;
+        }
+    }
+
     /// Returns whether the node has such a service. Call `wait_for_latest` first.
     pub(super) async fn amend(
         &self,

@@ -97,13 +97,14 @@ pub(super) async fn register(
             }
         }
     }
+    let is_of_node = |subject: &Subject| matches!(subject, Subject::Machine(_));
+    let of_node = others.iter().filter(|(subject, _)| is_of_node(subject)).map(|(_, check)| check);
+    let concerned: Vec<_> = own.iter().chain(of_node).cloned().collect();
     if let Some(given) = &service
-        && consul.amend(&by, &node, given, &own).await?
+        && consul.amend(&by, &node, given, &concerned).await?
     {
-        // Version 0.3 made a second instance instead.
-        if let Some(twin) = consul.node.read(&by, |view| external_with_id(view, &node, given.id())) {
-            unless_gone(consul.node.deregister(&by, twin.key().1, Some(twin.lease), Condition::None, None).await)?;
-        }
+        consul.remove_twin(&by, consul.node.read(&by, |view| external_with_id(view, &node, given.id()))).await;
+        others.retain(|(subject, _)| !is_of_node(subject));
         service = None;
     }
     // The node's checks come first, so that a new service on a failed node is never passing.

@@ -131,14 +131,17 @@ impl NewService {
             && (self.document.is_without_port || port == Some(known.port))
     }
 
-    /// The registration of `known` with these tags. It keeps its `Meta` and `Weights` unless these have some.
+    /// The registration of `known` with these tags. It keeps what these lack of its `Meta` and `Weights`.
     pub(super) fn amended(&self, known: &ServiceView<'_>, rules: &Rules) -> Registration {
         let mut kept = known.registration.to_registration();
         let new = self.registration(kept.id.clone(), rules);
         kept.tags = new.tags;
-        if new.metadata.pairs().next().is_some() {
-            (kept.metadata, kept.version, kept.capabilities) = (new.metadata, new.version, new.capabilities);
-            (kept.extras.region, kept.extras.zone) = (new.extras.region, new.extras.zone);
+        kept.metadata = kept.metadata.merged(&new.metadata);
+        kept.version = new.version.or(kept.version);
+        kept.extras.region = new.extras.region.or(kept.extras.region);
+        kept.extras.zone = new.extras.zone.or(kept.extras.zone);
+        if !new.capabilities.is_empty() {
+            kept.capabilities = new.capabilities;
         }
         if let Some((weight, document)) = self.weight.zip(Document::from_registration(&known.registration)) {
             kept.weight = weight;

@@ -91,9 +91,13 @@ impl Consul {
             let (known, free) = node.read(by, |view| {
                 (self.replaced(view, by, service), ids.iter().find(|id| view.get(id).is_none()).cloned())
             });
-            let external = |view: &View<'_>| nodes.iter().find_map(|node| external_with_id(view, node, id));
-            let adopted = (may_adopt && known.is_none()).then(|| node.read(by, external)).flatten();
-            let (adopts, known) = (adopted.is_some(), known.or(adopted));
+            let external = |view: &View<'_>| {
+                let is_same =
+                    |it: &Arc<Instance>| ServiceView::new(it).is_some_and(|it| service.is_same_program(&it));
+                nodes.iter().find_map(|node| external_with_id(view, node, id).filter(is_same))
+            };
+            let mut twin = may_adopt.then(|| node.read(by, external)).flatten();
+            let (adopts, known) = (known.is_none() && twin.is_some(), known.or_else(|| twin.take()));
             let (id, condition) = match (&known, free) {
                 // It keeps its id, even if a shorter one has become free.
                 (Some(known), _) => (known.key().1, Condition::Unchanged(known.revision)),
@@ -130,7 +134,11 @@ impl Consul {
                     }
                 }
                 Err(Error::Refused(Refusal::RegisteredByOther)) if adopts => may_adopt = false,
-                registered => return Ok((id, registered?.revision)),
+                registered => {
+                    let revision = registered?.revision;
+                    self.remove_twin(by, twin).await;
+                    return Ok((id, revision));
+                }
             }
         }
         Err(contended())
