@@ -71,17 +71,19 @@ pub struct BindingRule {
 }
 
 impl BindingRule {
-    /// A warning if nothing keeps a stranger out of the rule's tenant: no condition, and no claim in the tenant.
+    /// A warning if nothing keeps a stranger out of the rule's tenant: a stranger can often choose a claim.
     #[must_use]
     pub fn warning(&self) -> Option<&'static str> {
         // All callers have the same issuer, and can ask for the same audience.
         let tells_apart = |claim: &str| !matches!(claim.trim_start_matches('/'), "iss" | "aud");
         let fits_all = |pattern: &str| {
-            pattern == "*" || pattern.starts_with("${") && pattern.find('}') == Some(pattern.len() - 1)
+            !pattern.contains(char::is_alphanumeric)
+                || pattern.starts_with("${") && pattern.find('}') == Some(pattern.len() - 1)
         };
         let has_condition = self.matches.iter().any(|(claim, pattern)| tells_apart(claim) && !fits_all(pattern))
             || self.audience_claim.as_deref().is_some_and(tells_apart);
-        if has_condition || self.tenant.contains("${") {
+        // Kubernetes and a cluster's own authority are no shared issuers.
+        if has_condition || self.tenant.contains(if self.certificate { "${" } else { "${/kubernetes.io/" }) {
             None
         } else if self.certificate {
             Some(

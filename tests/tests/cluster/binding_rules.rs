@@ -147,6 +147,14 @@ async fn only_scope_and_scp_match_by_their_words() {
     site.run(&[rule, "--match 'scope=own:${name}' --service '${name}'"].join(" ")).await;
     let caller = site.caller(json!({"aud": "a", "sub": "s", "scope": "own:cart openid own:pay"}));
     assert_eq!(caller.get("/api/whoami").await.ok()["exact_services"], json!(["cart", "pay"]));
+
+    site.run(&format!("{rule} --match 'scope=read write'")).await;
+    site.run("binding-rule set a --issuer sso --audience a --bind-tenant shop --role reader --match scope=read")
+        .await;
+    for (scope, role) in [("read write", "agent"), ("read other", "reader")] {
+        let caller = site.caller(json!({"aud": "a", "sub": "s", "scope": scope}));
+        assert_eq!(caller.get("/api/whoami").await.ok()["role"], role, "{scope}");
+    }
 }
 
 #[tokio::test]
@@ -158,7 +166,8 @@ async fn rule_without_a_condition_gets_a_warning_when_it_is_set_and_listed() {
         ("--issuer i --audience a --bind-tenant shop --match 'sub=*' --match 'ref=${ref}' --match aud=a", true),
         ("--certificate --bind-tenant shop", true),
         ("--issuer i --audience a --bind-tenant shop --match 'sub=repo:acme/*'", false),
-        ("--issuer i --audience a --bind-tenant '${namespace}'", false),
+        ("--issuer i --audience a --bind-tenant '${/kubernetes.io/namespace}'", false),
+        ("--issuer i --audience a --bind-tenant '${environment}' --match 'repository=*/*'", true),
     ] {
         for command in [&format!("binding-rule set r --role admin {flags}"), "binding-rule list"] {
             let output = site.run(command).await;

@@ -196,7 +196,10 @@ fn bind(
     credential: impl FnOnce(u128) -> Credential,
 ) -> Result<Principal, String> {
     let mut reasons = Vec::new();
-    for NamedRule { name, fingerprint, rule } in rules.iter().copied() {
+    // With rules for `read` and for `read write`, the first must not take the callers of the second.
+    let has_exact = rules.iter().any(|it| it.rule.reads_words(claims) && it.rule.matches_whole(claims));
+    let rules = rules.iter().copied().filter(|it| !has_exact || it.rule.matches_whole(claims));
+    for NamedRule { name, fingerprint, rule } in rules {
         match rule.apply(claims) {
             Ok((reach, scopes)) => {
                 return Ok(Principal {

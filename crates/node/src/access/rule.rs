@@ -82,6 +82,17 @@ impl Rule {
         self.stored.audience_claim().unwrap_or("aud")
     }
 
+    pub(super) fn reads_words(&self, claims: &Claims) -> bool {
+        self.matches.iter().any(|(claim, _)| claims.words(claim).next().is_some())
+    }
+
+    /// Whether all conditions hold without splitting a claim.
+    pub(super) fn matches_whole(&self, claims: &Claims) -> bool {
+        self.matches
+            .iter()
+            .all(|(claim, pattern)| claims.texts(claim).iter().any(|text| pattern.capture(text).is_some()))
+    }
+
     pub(super) fn apply(&self, claims: &Claims) -> Result<(Reach, Scopes), Miss> {
         let mut values = Values { claims, captured: Vec::new() };
         for (claim, pattern) in &self.matches {
