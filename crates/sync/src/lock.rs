@@ -8,6 +8,7 @@
 //! refuses them. Then the process begins again, and knows that data may be lost.
 
 use std::cell::{Cell, RefCell, RefMut};
+use std::pin::pin;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -26,7 +27,7 @@ const TTL_MAX: Duration = Duration::from_secs(12);
 const TTL_MIN: Duration = Duration::from_secs(3);
 
 /// A program that ends must not wait for a cluster that is down.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The service name of all locks.
 pub(crate) const SERVICE: &str = "rollcall-sync";
@@ -49,6 +50,11 @@ pub(crate) struct Holder {
 
 impl Holder {
     pub(crate) fn of(lock: &ServiceObject) -> Option<Self> {
+        // Protection from a mass expiry keeps the lock of a dead process.
+        if lock.suspect {
+            let state = Report { is_idle: true, ..Report::default() };
+            return Some(Self { place: String::new(), cluster: None, state, revision: lock.revision });
+        }
         Some(Self { revision: lock.revision, ..serde_json::from_value(json!(lock.metadata)).ok()? })
     }
 }
@@ -131,6 +137,17 @@ impl Lock {
         if self.state().report.failure.is_some() {
             // The log has the failure in any case.
             let _ = self.hold(true).await;
+        }
+    }
+
+    /// Shows an earlier failure while the platform is asked again, and notes a new one.
+    pub(crate) async fn while_asking<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let mut request = pin!(request);
+        loop {
+            self.show_failure().await;
+            if let Ok(answer) = timeout(self.ttl.get() / 4, &mut request).await {
+                return answer.inspect_err(|error| self.note_failure(error));
+            }
         }
     }
 

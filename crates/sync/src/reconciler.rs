@@ -188,6 +188,8 @@ pub(crate) struct Reconciler<'r, T: Target> {
     refusals: BTreeMap<String, Refusal<T::Item>>,
     /// As in the last listing.
     doubtful: BTreeSet<String>,
+    /// Without the lock: the copies that another selection seems to have made. None before the first round.
+    foreign: Option<BTreeSet<String>>,
     read_at: Instant,
     renew_at: Instant,
     has_begun: bool,
@@ -214,6 +216,7 @@ impl<'r, T: Target> Reconciler<'r, T> {
             there: Entries::new(),
             refusals: BTreeMap::new(),
             doubtful: BTreeSet::new(),
+            foreign: None,
             read_at: now,
             renew_at: now,
             has_begun: false,
@@ -298,6 +301,14 @@ impl<'r, T: Target> Reconciler<'r, T> {
             self.renew_at = now;
         }
         self.refusals = steps.iter().filter_map(|step| self.refusals.remove_entry(&step.id)).collect();
+        if self.lock.is_waived() {
+            let foreign = self.foreign.get_or_insert_with(|| {
+                let missing: BTreeSet<_> =
+                    steps.iter().filter(|it| it.is_removal()).map(|it| it.id.clone()).collect();
+                if missing.len() * 2 > self.there.len() { missing } else { BTreeSet::new() }
+            });
+            steps.retain(|step| !(step.is_removal() && foreign.contains(&step.id)));
+        }
         if source.position().is_some_and(|position| self.must_delay_removals(&steps, position, now)) {
             steps.retain(|step| !step.is_removal());
         }

@@ -59,9 +59,9 @@ impl State {
     pub(crate) fn note_read(&mut self, gaps: impl IntoIterator<Item = (Gap, String)>, now: Instant) {
         let mut gaps = Vec::from_iter(gaps);
         gaps.sort();
-        for (at, worst) in [(&mut self.error_at, Gap::Unread), (&mut self.degraded_at, Gap::Faulty)] {
-            *at = gaps.first().filter(|(kind, _)| *kind <= worst).map(|_| at.unwrap_or(now + OUTAGE_MIN));
-        }
+        // Only blindness is an error, so that it raises a new alert at a source that has a fault already.
+        let is_partial = gaps.iter().any(|(kind, _)| *kind != Gap::Unfit);
+        (self.error_at, self.degraded_at) = (None, is_partial.then(|| self.degraded_at.unwrap_or(now + OUTAGE_MIN)));
         let report = &mut self.report;
         (self.has_read, report.failure, report.read_at, report.skipped_count) = (true, None, None, gaps.len());
         report.skipped =

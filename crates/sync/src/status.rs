@@ -78,7 +78,7 @@ pub async fn read(client: &Client) -> Result<Vec<SourceStatus>, Error> {
 }
 
 fn of_lock(lock: &ServiceObject, take_copies: impl FnOnce(&str) -> u64) -> Option<SourceStatus> {
-    let (origin, role) = lock.id.split_once(':')?.1.rsplit_once(':')?;
+    let (origin, role) = lock.id.split_once(':')?.1.rsplit_once(':').filter(|_| !lock.suspect)?;
     let report = Holder::of(lock).map(|holder| holder.state).unwrap_or_default();
     let is_partial = lock.status != Status::Active || report.skipped.iter().any(|it| it.kind != Gap::Unfit);
     Some(SourceStatus {

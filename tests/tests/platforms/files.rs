@@ -246,3 +246,15 @@ async fn p16_only_the_service_whose_check_is_broken_waits_or_expires() {
     api.send(api.request(Method::DELETE, &format!("/api/services/{DB}"))).await.expect("an answer").ok();
     only_db_stays().await;
 }
+
+#[tokio::test]
+async fn check_of_a_removed_service_holds_back_no_other_of_its_file() {
+    let (registry, agents) = (Registry::start(1).await, Agents::start().await);
+    let check = |id| format!("check {{ service_id = \"{id}\", http = \"{}\", interval = \"1s\" }}\n", agents.url(id));
+    agents.set_status("web", 429);
+    write(&registry, "web.hcl", r#"service { name = "web", port = 80 }"#);
+    write(&registry, "health.hcl", check("web") + &check("db"));
+    let syncing = registry.spawn(command(&registry, &[]));
+    syncing.says("no service has the id `db`").await;
+    registry.has_status(WEB, "degraded").await;
+}

@@ -65,6 +65,12 @@ async fn status_doctor_and_alerts_show_a_faulty_and_a_stopped_source() {
     has_state(&registry, "ok").await;
     syncing.stop().await;
     assert_eq!(has_state(&registry, "stopped").await["copies"], 2);
+    fs::remove_dir_all(registry.cluster.directory().join("d")).expect("the directory");
+    wait_until("a command that cannot start raises an alert", DEADLINE, || async {
+        output(files(&registry, "10.0.0.1"));
+        (registry.api().get(&format!("/api/services/{LOCK}")).await.body["status"] == "error").then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -77,6 +83,9 @@ async fn source_that_is_blind_from_its_start_raises_an_alert() {
     let source = has_state(&registry, "blind").await;
     assert!(source["read_at"].is_null() && source["failure"].is_string(), "{source}");
     assert!(doctor(&registry).contains("docker:m is blind"));
+    let _copying = registry.spawn(registry.command(&["consul", &format!("http://{}", closed.address())]));
+    wait_until("Consul is missed", DEADLINE, || async { doctor(&registry).contains("reach Consul").then_some(()) })
+        .await;
 }
 
 #[tokio::test]

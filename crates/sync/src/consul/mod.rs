@@ -15,13 +15,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use rollcall_client::{Client, with_sources};
-use tokio::time::timeout;
 
 use crate::copies::Copies;
 use crate::error::Error;
-use crate::lock::Lock;
+use crate::lock::{Lock, host_name};
 use crate::plan::{Caution, Position};
-use crate::reconciler::{Host, RETRY_PAUSE, Reconciler, Registry, Target, Task, patiently, remove_all, report_steps};
+use crate::reconciler::{Host, Reconciler, Registry, Target, Task, patiently, remove_all, report_steps};
 use agent::Agent;
 use catalog::Catalog;
 pub use client::Connection;
@@ -78,10 +77,14 @@ struct Copier<'s> {
 impl Copier<'_> {
     async fn run(&self, shutdown: impl Future<Output = ()>) -> Result<(), Error> {
         let mut shutdown = pin!(shutdown);
+        // Only Consul knows the name of the real locks.
+        let unnamed = Lock::new(self.client, &format!("consul-agent:{}", host_name()), "start", self.options.keep);
         let names = tokio::select! {
-            names = patiently(self.host, async || self.names().await) => names?,
-            () = &mut shutdown => return Ok(()),
+            names = patiently(self.host, async || unnamed.while_asking(self.names()).await) => Some(names),
+            () = &mut shutdown => None,
         };
+        unnamed.release().await;
+        let Some(names) = names.transpose()? else { return Ok(()) };
         let (lock_in, lock_out) = (self.lock(&names, Registry::Rollcall), self.lock(&names, Registry::Consul));
         let ended = tokio::select! {
             ended = self.copy_in(&names, &lock_in), if self.has_copies_in(Registry::Rollcall) => ended,
@@ -193,14 +196,7 @@ impl Copier<'_> {
         let mut told = None;
         patiently(self.host, async || {
             // A process that cannot reach Consul must leave the lock to another one.
-            let mut identity = pin!(self.consul.identity());
-            let identity = loop {
-                lock.show_failure().await;
-                if let Ok(identity) = timeout(RETRY_PAUSE, &mut identity).await {
-                    break identity;
-                }
-            };
-            let agent = identity.inspect_err(|error| lock.note_failure(error))?.node_name;
+            let agent = lock.while_asking(self.consul.identity()).await?.node_name;
             let acquired = lock.acquire(&agent).await;
             if matches!(acquired, Err(Error::Locked { .. })) {
                 lock.state().forget_failure();

@@ -245,9 +245,11 @@ impl Running<'_> {
                 let (address, details) = (format!("{host}:{port}"), self.details.clone());
                 snapshot.spared.push(Spared::Copy { id: id.clone(), address, status, details });
             }
-            snapshot
-                .spared
-                .extend(self.container.is_cut_off.then_some(Spared::Anywhere { id, status: Some(status) }));
+            snapshot.spared.extend(self.container.is_cut_off.then_some(Spared::Anywhere {
+                id,
+                status: Some(status),
+                may_lack_check: false,
+            }));
         }
     }
 

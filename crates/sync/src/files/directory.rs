@@ -103,7 +103,12 @@ impl<'p> Directory<'p> {
         };
         let strays: Vec<_> = self.files.values().map(stray).collect();
         for (file, stray) in self.files.values_mut().zip(strays) {
-            if stray.is_none() && file.pending.is_some() {
+            // At the start there is nothing better, and the file's other services must not expire.
+            let has_more = |new: &Definitions| {
+                !new.services.is_empty()
+                    || new.checks.iter().any(|(id, _)| id.as_ref().is_none_or(|id| self.ids.contains(id)))
+            };
+            if file.pending.as_ref().is_some_and(|new| stray.is_none() || file.good.is_none() && has_more(new)) {
                 file.good = file.pending.take();
             }
             file.stray = stray;
@@ -117,7 +122,12 @@ impl<'p> Directory<'p> {
     /// The name of a broken file that may have a check for this service.
     pub(super) fn missing_check(&self, service: &Service) -> Option<String> {
         let mut broken = self.files.iter().filter(|(_, file)| file.fault.is_some() || file.stray.is_some());
-        broken.find(|(_, file)| file.hints.may_check(service, |id| self.may_have(id))).map(|(path, _)| name(path))
+        broken
+            .find(|(_, file)| match file.fault.is_some() || file.pending.is_some() {
+                true => file.hints.may_check(service, |id| self.may_have(id)),
+                false => file.hints.may_mean(service, |id| self.may_have(id)),
+            })
+            .map(|(path, _)| name(path))
     }
 
     /// In the order of the files' names.

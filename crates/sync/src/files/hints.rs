@@ -62,7 +62,8 @@ impl Hints {
             stem: name.rsplit_once('.').map_or(name, |(stem, _)| stem).to_owned(),
             text: text.to_owned(),
             has_service: has_service || is_registration,
-            checks_all: !is_registration && checks > ids.len(),
+            // After a lost brace, a service's own check seems to stand outside it.
+            checks_all: !is_registration && (!has_service || depth >= 0) && checks > ids.len(),
             ids: ids.into_iter().collect(),
         }
     }
@@ -73,20 +74,32 @@ impl Hints {
 
     /// `exists` tells whether a service has an id.
     pub(super) fn may_check(&self, service: &Service, exists: impl Fn(&str) -> bool) -> bool {
-        let names = [&service.id, &service.template.registration.name];
-        let is_in_name = names.iter().any(|name| mentions(&self.stem, name));
+        let tells_nothing = self.ids.is_empty() && !self.has_service;
+        self.checks_all
+            || self.ids.contains(&service.id)
+            || self.may_mean(service, exists)
+            || tells_nothing && (self.is_named_after(service) || ["check", "checks"].contains(&self.stem.as_str()))
+    }
+
+    /// Whether an unknown id may stand for a service that the file does not check otherwise.
+    pub(super) fn may_mean(&self, service: &Service, exists: impl Fn(&str) -> bool) -> bool {
         // A wrong id is a typing error, the service's name, or its earlier id.
         let is_meant = |id: &str| {
             let is_near = |name: &str| osa_distance(&folded(id), &folded(name)) <= name.len().div_ceil(5);
-            is_in_name
-                || names.iter().any(|name| is_near(name) || mentions(id, name) || mentions(name, id))
+            self.is_named_after(service)
+                || names(service).iter().any(|name| is_near(name) || mentions(id, name) || mentions(name, id))
                 || port(service).is_some_and(|port| mentions(&self.text, &port.to_string()))
         };
-        let tells_nothing = self.ids.is_empty() && !self.has_service;
-        self.checks_all
-            || self.ids.iter().any(|id| *id == service.id || !exists(id) && is_meant(id))
-            || tells_nothing && (is_in_name || ["check", "checks"].contains(&self.stem.as_str()))
+        !self.ids.contains(&service.id) && self.ids.iter().any(|id| !exists(id) && is_meant(id))
     }
+
+    fn is_named_after(&self, service: &Service) -> bool {
+        names(service).iter().any(|name| mentions(&self.stem, name))
+    }
+}
+
+fn names(service: &Service) -> [&str; 2] {
+    [&service.id, &service.template.registration.name]
 }
 
 /// As a whole word.

@@ -115,7 +115,11 @@ impl Files {
                         .skip(&service.template.place, &format!("`{id}` waits for {file}, which may have its check"));
                 }
                 let Some((url, template)) = locate(service, host, &health).filter(|_| awaited.is_none()) else {
-                    snapshot.spared.push(Spared::Anywhere { id, status: (!is_unchecked).then_some(status) });
+                    snapshot.spared.push(Spared::Anywhere {
+                        id,
+                        status: (!is_unchecked).then_some(status),
+                        may_lack_check: awaited.is_some(),
+                    });
                     continue;
                 };
                 let details = Details {

@@ -198,6 +198,7 @@ fn broken_file_concerns_only_the_services_that_it_may_check() {
         ("x.hcl", r#"check { service_id = "postgres", tcp = ":5432" }"#, "db"),
         ("x.hcl", r#"check { service_id = "gone", tcp = ":8080" }"#, ""),
         ("x.hcl", "{", ""),
+        ("x.hcl", "service { meta a = 1 }\ncheck { tcp = \":1\" } }", ""),
         ("db-health.hcl", "", "db"),
         ("checks.hcl", "", "web-1 db"),
     ] {

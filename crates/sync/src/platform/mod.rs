@@ -27,9 +27,9 @@ use tokio::sync::watch;
 
 use crate::copies::Copies;
 use crate::error::Error;
-use crate::lock::{Lock, WAITING};
+use crate::lock::{Lock, RELEASE_TIMEOUT, WAITING};
 use crate::plan::Caution;
-use crate::reconciler::{Host, Reconciler, Registry, Task, patiently, remove_all, report_steps};
+use crate::reconciler::{Host, Reconciler, Registry, Target, Task, patiently, remove_all, report_steps};
 pub use snapshot::Snapshot;
 use source::Originals;
 use standby::Standby;
@@ -126,6 +126,13 @@ pub async fn run(
                 shutdown::leave(&copies(lock.client(), Some(identity)), host).await;
             }
             tokio::join!(lock.end(&ended), notice.release());
+            // It may have failed before it got the lock. A mistyped first attempt has no copies, and alerts nobody.
+            let alert = async {
+                if ended.is_err() && copies(lock.client(), None).entries().await.is_ok_and(|all| !all.is_empty()) {
+                    lock.show_failure().await;
+                }
+            };
+            let _ = tokio::time::timeout(RELEASE_TIMEOUT, alert).await;
             ended
         }
     }

@@ -108,8 +108,9 @@ pub(crate) struct Details {
 pub(crate) enum Spared {
     /// The copy with this id, if it has this host and port. It gets this status.
     Copy { id: String, address: String, status: Status, details: Details },
-    /// The copy with this id, whatever its address. Without a status, it keeps its own.
-    Anywhere { id: String, status: Option<Status> },
+    /// The copy with this id, whatever its address. Without a status, it keeps its own. If it may lack a check, it is
+    /// not renewed.
+    Anywhere { id: String, status: Option<Status>, may_lack_check: bool },
     /// Those whose ids begin like this. Nothing is known of them, so they are neither removed nor renewed.
     Beginning(String),
     /// These pods, as the other pods are registered whose ids begin like this.

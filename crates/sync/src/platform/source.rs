@@ -81,10 +81,14 @@ impl<'o> Originals<'o> {
                     self.keep(&id, copy.instance.with_details(*status, details), false);
                 }
             }
-            Spared::Anywhere { id, status } => {
+            Spared::Anywhere { id, status, may_lack_check } => {
                 let id = short_copy_id(self.origin, id);
                 if let Some(copy) = there.get(&id) {
-                    self.keep(&id, copy.instance.with_status(status.unwrap_or(copy.instance.status)), false);
+                    self.keep(
+                        &id,
+                        copy.instance.with_status(status.unwrap_or(copy.instance.status)),
+                        *may_lack_check,
+                    );
                 }
             }
             Spared::Beginning(beginning) => {

@@ -111,7 +111,7 @@ async fn deleted_namespace_and_withdrawn_role_affect_no_other_namespace() {
 
     site.kubectl("delete namespace preview --wait=false");
     site.kubectl("-n default delete role registry:rollcall-sync");
-    shows(&registry, "error", &["cannot read the namespace default", "cannot read the namespace preview"]).await;
+    shows(&registry, "degraded", &["cannot read the namespace default", "cannot read the namespace preview"]).await;
     site.compared(&registry, "two namespaces are refused").await;
     registry.lacks(&deleted).await;
     registry.lacks(&withdrawn).await;

@@ -93,6 +93,6 @@ async fn what_hangs_or_cannot_be_decoded_from_the_start_affects_nothing_else_and
         "shop/bad-service: it cannot be decoded",
         "cannot decode the EndpointSlice shop/bad-slice-ipv4",
     ];
-    shows(&registry, "error", &gaps).await;
+    shows(&registry, "degraded", &gaps).await;
     assert_eq!(registry.revisions(&ids).await, before);
 }
