@@ -273,3 +273,14 @@ async fn agent_names_the_callers_host_and_reloads_nothing() {
     assert_eq!(own.get("/agent/host").await.body["Host"]["hostname"], "127.0.0.2");
     assert_eq!(own.put("/agent/reload").await.status, 501);
 }
+
+#[tokio::test]
+async fn p11_catalog_cannot_grow_a_service_without_bound() {
+    let node = Node::start().await;
+    let own = Machine::new(&node, 2);
+    own.register(json!({"Name": "db"})).await;
+    for (key, status) in [("a", 200), ("b", 200), ("c", 400), ("a", 200)] {
+        let entry = catalog_entry("127.0.0.2", json!({"Service": "db", "Meta": {key: "x".repeat(30_000)}}));
+        assert_eq!(own.send("/catalog/register", &entry).await.status, status, "{key}");
+    }
+}

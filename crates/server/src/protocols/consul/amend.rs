@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use rollcall_node::{Error, View};
-use rollcall_registry::{CheckState, Condition, Instance, NewCheck, Refusal};
+use rollcall_registry::{CheckState, Condition, Instance, MetadataValue, NewCheck, PackedRegistration, Refusal};
 
 use super::Consul;
 use super::agent::{self, ATTEMPTS_MAX, Kinship};
@@ -17,6 +17,14 @@ use super::registration::NewService;
 use super::store::{AT_HOST_MAX, contended};
 use super::view::ServiceView;
 use crate::http::Failure;
+
+/// Requests add keys, so the limit of a body is none for their sum (P11). Consul allows 40 KiB.
+const META_BYTES_MAX: usize = 64 << 10;
+
+fn meta_bytes(registration: &PackedRegistration) -> usize {
+    let pairs = registration.view().metadata;
+    pairs.map(|(key, MetadataValue::Text(text) | MetadataValue::Json(text))| key.len() + text.len()).sum()
+}
 
 /// The instance with an ID on a node, unless `catalog/register` made it. Clients take the node's name from
 /// `agent/self`, which has the machine, or from a list, which has the host.
@@ -84,6 +92,11 @@ impl Consul {
                 return Err(Failure::new(StatusCode::FORBIDDEN, "other_machine", detail));
             }
             let registration = service.amended(&known, &self.rules).pack();
+            if meta_bytes(&registration) > META_BYTES_MAX.max(meta_bytes(&instance.registration)) {
+                let rule =
+                    format!("must take at most {META_BYTES_MAX} bytes together with the keys that the service has");
+                return Err(Failure::fault("Service.Meta", rule));
+            }
             // A tool that repeats its request must not renew the lease of a dead service.
             if registration == instance.registration {
                 return Ok(true);
