@@ -188,6 +188,7 @@ async fn plan_is_calibrated_and_checked(cluster: &Cluster) {
     })
     .await;
     assert!(number(&plan["costs"]["fleet"]["document_bytes"]) > 500.0, "{plan:#}");
+    assert!(plan["costs"]["idle_connection_us"].is_number(), "{plan:#}");
 
     // The exit code depends on how busy the machine is.
     let (_, checked) = bench(cluster, "plan", &[&load[..], &["--check", "--costs", &file]].concat()).await;

@@ -7,8 +7,9 @@
 use std::time::Duration;
 
 use super::costs::{Cost, Costs};
+use super::load::Load;
 use super::slowdown::Slowdown;
-use super::{bench, no_processes};
+use super::{agents, bench, no_processes};
 use crate::error::Error;
 use crate::report::{Report, rounded};
 use crate::target::{Access, Target};
@@ -59,12 +60,12 @@ struct Runs {
     spread: Run,
 }
 
-/// `instances` is the number for which the caller plans. Fewer are enough for a measurement.
-pub(super) async fn measure(access: &Access, duration: Duration, instances: u64) -> Result<Costs, Error> {
+/// The caller plans for `load`. Fewer instances are enough for a measurement.
+pub(super) async fn measure(access: &Access, duration: Duration, load: &Load) -> Result<Costs, Error> {
     let window = |duration: Duration| format!("--warm-up 0s --duration {}ms", duration.as_millis());
     let (window, long_window) = (window(duration), window(duration * SETTLING));
     let at_leader = format!("--node leader {window}");
-    let instances = instances.min(INSTANCES_MAX);
+    let instances = load.instances.min(INSTANCES_MAX);
     let run = async |line: String| Run::measure(access, &line).await;
     let runs = Runs {
         few_share_an_entry: run(format!("heartbeat --sessions 4 --instances 100 {at_leader}")).await?,
@@ -92,7 +93,9 @@ pub(super) async fn measure(access: &Access, duration: Duration, instances: u64)
     let costs = runs.costs(processor()).ok_or_else(unclear)?;
     let mut fleet = bench(&format!("fleet --memory-only --instances {}", instances.max(100)), access).await?;
     let fleet = fleet.extra.remove("memory").and_then(|memory| serde_json::from_value(memory).ok());
-    Ok(Costs { fleet: Some(fleet.ok_or_else(no_processes)?), ..costs })
+    // Last, because later runs would reuse the memory of its connections, and seem to need less.
+    let idle_connection_us = Some(agents::idle_connection_us(access, duration, load, &costs).await?);
+    Ok(Costs { fleet: Some(fleet.ok_or_else(no_processes)?), idle_connection_us, ..costs })
 }
 
 /// The name of this machine's processor.
@@ -211,6 +214,7 @@ impl Runs {
             event: answer(event),
             rare_entries,
             rare_lookups,
+            idle_connection_us: None,
             idle_cores: rounded(idle_cores, 4),
             base_bytes,
             buffers_bytes: self.buffers_bytes(base_bytes, instance_bytes)?,

@@ -100,10 +100,9 @@ fn compare(load: Load, report: &Report, costs: &Costs) -> Option<Comparison> {
     let cpu_s: Option<f64> = report.nodes.iter().map(|node| node.cpu_s).sum();
     let rss_bytes = report.nodes.iter().filter_map(|node| node.rss_bytes_end).max()?;
     let needs = needs(&load, costs);
-    let planned = needs.busy_cores + f64::from(voters - 1) * needs.follower_busy_cores;
     Some(Comparison {
         instances: load.instances,
-        cores: Pair { planned, measured: cpu_s? / report.seconds },
+        cores: Pair { planned: needs.all_busy_cores, measured: cpu_s? / report.seconds },
         memory_bytes: Pair { planned: needs.memory_bytes, measured: rss_bytes as f64 },
         planned_memory: needs.memory,
     })

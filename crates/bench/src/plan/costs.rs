@@ -79,6 +79,10 @@ pub(super) struct Costs {
     /// Lookups take longer at a node that gets few requests.
     #[serde(default)]
     pub(super) rare_lookups: Slowdown,
+    /// What a request with heartbeats takes more at the node that answers, if its connection was idle. Files of earlier
+    /// versions lack it, and give plans for busy connections.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) idle_connection_us: Option<f64>,
     /// Cores that a node uses without any client.
     pub(super) idle_cores: f64,
     /// Memory of a new node.

@@ -107,6 +107,11 @@ impl Load {
         self.connections.map_or(self.instances as f64 / f64::from(self.batch), |connections| connections as f64)
     }
 
+    /// Whether connections rest between heartbeats, as those of agents do, unlike those of a proxy.
+    pub(super) fn has_idle_connections(&self) -> bool {
+        self.connections() >= self.heartbeats_per_s()
+    }
+
     pub(super) fn nodes(&self) -> f64 {
         f64::from(self.voters + self.learners)
     }

@@ -31,6 +31,9 @@ const TEXT_BYTES_BESIDE: f64 = 96.0;
 /// The connections of clients that a node keeps: the default of the setting `connections_max`.
 pub(super) const CONNECTIONS_MAX: f64 = 30_000.0;
 
+/// A TLS connection between two heartbeats, when it has given up its buffers: see `docs/internals/write-cost.md`.
+pub(super) const CONNECTION_BYTES: f64 = 10_500.0;
+
 /// The parts of a node's memory, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Memory {
@@ -56,8 +59,7 @@ impl Memory {
             instances: instances * costs.instance_bytes,
             history: (changes.min(HISTORY_CHANGES_MAX) * costs.instance_bytes).min(HISTORY_BYTES_MAX),
             texts: (texts * (costs.hit.network_bytes + TEXT_BYTES_BESIDE)).min(TEXTS_BYTES_MAX),
-            // Most of what a watcher takes is its connection.
-            connections: (clients + load.watchers as f64 / load.nodes()) * costs.watcher_bytes,
+            connections: clients * CONNECTION_BYTES + load.watchers as f64 / load.nodes() * costs.watcher_bytes,
         }
     }
 
@@ -85,7 +87,7 @@ mod tests {
 
     #[test]
     fn parts_grow_up_to_their_limits() {
-        let small = "--instances 1k --changes 0.001 --lookups 10 --watchers 0 --connections 300";
+        let small = "--instances 1k --changes 0.001 --lookups 10 --watchers 30 --connections 300";
         let large = "--instances 1M --changes 100 --lookups 10 --watchers 0 --connections 1M";
         let grown = |line: &str| {
             let memory = memory_of(line);
@@ -93,12 +95,15 @@ mod tests {
         };
         let costs = fixed_costs();
         let (changes, text_bytes) = (0.001 * AGE_S, costs.hit.network_bytes + TEXT_BYTES_BESIDE);
-        let expected =
-            [changes * costs.instance_bytes, (1_000.0 + changes) * text_bytes, 100.0 * costs.watcher_bytes];
+        let expected = [
+            changes * costs.instance_bytes,
+            (1_000.0 + changes) * text_bytes,
+            100.0 * CONNECTION_BYTES + 10.0 * costs.watcher_bytes,
+        ];
         for (found, expected) in grown(small).into_iter().zip(expected) {
             assert!((found / expected - 1.0).abs() < 1e-9, "{found} instead of {expected}");
         }
-        assert_eq!(grown(large), [HISTORY_BYTES_MAX, TEXTS_BYTES_MAX, CONNECTIONS_MAX * costs.watcher_bytes]);
+        assert_eq!(grown(large), [HISTORY_BYTES_MAX, TEXTS_BYTES_MAX, CONNECTIONS_MAX * CONNECTION_BYTES]);
 
         let light = Costs { instance_bytes: 100.0, ..costs };
         assert_eq!(Memory::of(&parse(large).load, &light).history, HISTORY_CHANGES_MAX * 100.0);

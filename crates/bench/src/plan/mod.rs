@@ -9,9 +9,11 @@
 //! | `memory` | calculates what a node keeps in memory |
 //! | `output` | the plan, as JSON and as text |
 //! | `calibrate` | measures the costs at a running cluster |
+//! | `agents` | measures what heartbeats cost if each agent has its own connection |
 //! | `check` | compares the model with a running cluster |
 //! | `page` | a test: compares the pages on sizing with the built-in costs |
 
+mod agents;
 mod calibrate;
 mod check;
 mod costs;
@@ -109,7 +111,7 @@ impl Args {
         let failed = || file_error("write costs to", path);
         // Finds a wrong path before the measurement.
         fs::File::options().create(true).append(true).open(path).map_err(failed())?;
-        let mut costs = calibrate::measure(access, self.duration, self.load.instances).await?;
+        let mut costs = calibrate::measure(access, self.duration, &self.load).await?;
         // Every plan from the file shows this text.
         if !quick_builds.is_empty() {
             costs.processor += ", with a quick build";
@@ -202,6 +204,7 @@ mod tests {
             event: cost(0.0, 15.7, 0.0, 0.0, 900.0),
             rare_entries: Slowdown::new(2.0, 100.0, 1_500.0),
             rare_lookups: Slowdown::new(4.0, 300.0, 20_000.0),
+            idle_connection_us: None,
             idle_cores: 0.0,
             base_bytes: 90e6,
             buffers_bytes: 60e6,

@@ -2,7 +2,8 @@
 //!
 //! The requests of all clients spread evenly over the nodes. Every node writes and applies every log entry. The leader
 //! also sends each entry to the others. Requests that arrive while an entry is on its way share the next one. So there
-//! is one entry for each request with a write, but never more than [`Costs::entries_per_s`].
+//! is one entry for each request with a write, but never more than [`Costs::entries_per_s`]. Heartbeats of agents
+//! also wait for each other, and need far fewer.
 //!
 //! A node works for the log on one thread, its consensus thread. That of the leader is what one Raft group cannot share.
 
@@ -14,6 +15,12 @@ use super::memory::Memory;
 
 /// How busy a machine may be. If one of three nodes is down, the others get half as many clients again.
 pub(super) const BUSY_MAX: f64 = 0.6;
+
+/// A node lets renewals wait so long for each other, unless a request has so many, or the node gets more requests than
+/// this: `gathering` in the crate `replica`.
+const GATHERING_S: f64 = 0.025;
+const GATHERED_MAX: u32 = 64;
+const GATHERING_PER_S_MAX: f64 = 4_000.0;
 
 /// A watcher without changes gets a bookmark about this often.
 const BOOKMARK_INTERVAL_S: f64 = 6.0;
@@ -36,6 +43,8 @@ pub(super) struct Needs {
     pub(super) busy_cores: f64,
     /// Of another node.
     pub(super) follower_busy_cores: f64,
+    /// Of all nodes together.
+    pub(super) all_busy_cores: f64,
     /// The part of `busy_cores` that one thread must do.
     pub(super) consensus_busy_cores: f64,
     pub(super) memory: Memory,
@@ -80,7 +89,10 @@ pub(super) struct Change {
 pub(super) fn needs(load: &Load, costs: &Costs) -> Needs {
     let (nodes, others) = (load.nodes(), load.nodes() - 1.0);
     let (heartbeats, renewals, changes) = (load.heartbeats_per_s(), load.renewals_per_s(), load.changes_per_s());
-    let entries = (heartbeats + changes).min(costs.entries_per_s);
+    let idle_us = costs.idle_connection_us.filter(|_| load.has_idle_connections());
+    let gathers = idle_us.is_some() && load.batch < GATHERED_MAX && heartbeats / nodes <= GATHERING_PER_S_MAX;
+    let proposals = if gathers { heartbeats.min(nodes / GATHERING_S) } else { heartbeats };
+    let entries = (proposals + changes).min(costs.entries_per_s);
     let requests = (heartbeats + changes + load.lookups) / nodes;
     let costs = costs.for_instances_of(load).at_rates(entries, requests);
     let watchers = load.watchers as f64;
@@ -90,7 +102,7 @@ pub(super) fn needs(load: &Load, costs: &Costs) -> Needs {
     // What clients write reaches the leader from every node.
     let written = Cost::default().plus(renewals, costs.renewal).plus(changes, costs.registration);
     let answered = Cost::default()
-        .plus(heartbeats, costs.heartbeat)
+        .plus(heartbeats, Cost { client_us: costs.heartbeat.client_us + idle_us.unwrap_or(0.0), ..costs.heartbeat })
         .plus(load.lookups, costs.lookup)
         .plus(load.lookups * f64::from(load.hits), costs.hit)
         .plus(events, costs.event);
@@ -105,6 +117,7 @@ pub(super) fn needs(load: &Load, costs: &Costs) -> Needs {
     Needs {
         busy_cores: costs.idle_cores + (follower_us + sending_us) / 1e6,
         follower_busy_cores: costs.idle_cores + follower_us / 1e6,
+        all_busy_cores: costs.idle_cores * nodes + (follower_us * nodes + sending_us) / 1e6,
         consensus_busy_cores: (all.consensus_us + sending_us) / 1e6,
         memory,
         memory_bytes,
@@ -205,6 +218,15 @@ mod tests {
             assert!(fewer.is_empty(), "{line}: {fewer:?}");
             assert!(larger.iter().any(|(base, more)| more > base), "{line} changes nothing");
         }
+    }
+
+    #[test]
+    fn heartbeats_of_agents_share_entries_at_moderate_rates() {
+        let costs = Costs { idle_connection_us: Some(100.0), ..fixed_costs() };
+        let entries =
+            |line| needs(&parse(&format!("--changes 0 --instances {line}")).load, &costs).disk_flushes_per_s;
+        assert_eq!(["500", "10k", "100k"].map(entries), [50.0, 120.0, 120.0]);
+        assert_eq!(["200k", "10k --connections 80", "1M --batch 100"].map(entries), [costs.entries_per_s; 3]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::costs::{Cost, Costs};
+use super::memory::CONNECTION_BYTES;
 use super::output::{amount, plan};
 use super::slowdown::Slowdown;
 use super::tests::parse;
@@ -74,6 +75,11 @@ fn times(costs: &Costs) -> String {
         ("log entry".to_owned(), sent, time(costs.entry.node_us)),
         row("request with heartbeats", costs.heartbeat),
         row("renewed lease in it", costs.renewal),
+        (
+            "such a request on an idle connection, in addition".to_owned(),
+            costs.idle_connection_us.and_then(time),
+            None,
+        ),
         row("registration or change", costs.registration),
         row("lookup", costs.lookup),
         row("instance that it returns", costs.hit),
@@ -103,7 +109,8 @@ fn memory(costs: &Costs) -> String {
             costs.fleet.expect("the built-in costs have a fleet").instance_bytes.into(),
         ),
         ("each instance in the best case (`--uniform`)", costs.instance_bytes),
-        ("each watcher, and each other connection", costs.watcher_bytes),
+        ("each TLS connection between two heartbeats", CONNECTION_BYTES),
+        ("each watcher, with its connection", costs.watcher_bytes),
     ];
     table("|---|--:|", rows.map(|(name, bytes)| [name.to_owned(), amount(bytes, "B")]))
 }
