@@ -335,6 +335,9 @@ async fn wait_for_churn(api: &Api) {
 async fn agents_with_tls_and_tokens_outlast_their_leader() {
     let mut cluster = Cluster::start_with_auth_in(&std::env::temp_dir(), 3, &[], true).await;
     let leader = cluster.leader().await;
+    let api = &cluster.nodes[leader].api;
+    let strict = api.request(reqwest::Method::PUT, "/api/access").json(&serde_json::json!({"mode": "strict"}));
+    api.send(strict).await.expect("an answer").ok();
     let (code, report) = agents(&cluster, "--kill-leader --ttl 12s --duration 10s --churn 2 --canaries 1").await;
     let (extra, agents) = (&report["extra"], &report["extra"]["agents"]);
     assert_eq!(

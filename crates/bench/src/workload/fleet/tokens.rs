@@ -37,7 +37,12 @@ impl Tokens {
         }
         let failed = |source| Error::Request { action: "create a token for each service", source };
         for Service { name, .. } in services {
-            let body = json!({ "role": "agent", "ttl_ms": ms(ttl), "description": name }).to_string();
+            // A strict tenant requires both scopes.
+            let body = json!({
+                "role": "agent", "exact_services": [name], "capabilities": ["*"],
+                "ttl_ms": ms(ttl), "description": name,
+            })
+            .to_string();
             match client.send_to_any(&Call::post(uri("/api/tokens".to_owned()), body).keep(KeepBody::All)).await {
                 Err(RequestError::Refused { status: 400..=404, .. }) if self.ids.is_empty() => break,
                 result => result.map_err(failed)?,
