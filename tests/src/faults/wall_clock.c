@@ -8,6 +8,7 @@
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <pthread.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -49,4 +50,16 @@ time_t time(time_t *result) {
     clock_gettime(CLOCK_REALTIME, &exact);
     if (result) *result = exact.tv_sec;
     return exact.tv_sec;
+}
+
+// The kernel compares a deadline with the true time. After a jump back, RocksDB's timer would never sleep, and take a
+// whole core. A condition variable does not tell its clock, but the deadline is nearer to that one.
+int pthread_cond_timedwait(pthread_cond_t *restrict condition, pthread_mutex_t *restrict mutex,
+                           const struct timespec *restrict deadline) {
+    struct timespec monotonic, shifted = *deadline;
+    clock_gettime(CLOCK_MONOTONIC, &monotonic);
+    if (labs(deadline->tv_sec - monotonic.tv_sec) < labs(deadline->tv_sec - time(NULL)))
+        return pthread_cond_clockwait(condition, mutex, CLOCK_MONOTONIC, deadline);
+    if (offset) shifted.tv_sec -= *offset;
+    return pthread_cond_clockwait(condition, mutex, CLOCK_REALTIME, &shifted);
 }
