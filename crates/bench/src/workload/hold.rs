@@ -200,9 +200,9 @@ impl Ledger {
         }
     }
 
-    /// Returns the leases of a due block. The caller must renew them now.
-    fn take_due(&mut self, now: Instant) -> Option<Vec<u64>> {
-        let (_, block) = *self.due.front().filter(|(due, _)| *due <= now)?;
+    /// Returns the leases of a block that was due at `by`. The caller must renew them now.
+    fn take_due(&mut self, by: Instant, now: Instant) -> Option<Vec<u64>> {
+        let (_, block) = *self.due.front().filter(|(due, _)| *due <= by)?;
         self.due.pop_front();
         self.due.push_back((now + self.every, block));
         self.renewed_at[block] = now;
@@ -255,8 +255,10 @@ impl Session for FillSession {
     type Error = RequestError;
 
     async fn operate(&mut self, number: u64) -> Result<Done, RequestError> {
+        // The last few sessions may renew more slowly than blocks become due, and would otherwise never register.
+        let began = Instant::now();
         loop {
-            let due = locked(&self.ledger).take_due(Instant::now());
+            let due = locked(&self.ledger).take_due(began, Instant::now());
             let Some(leases) = due else { break };
             let (_, lapsed) = renew(&mut self.connection, leases).await?;
             if !lapsed.is_empty() {
@@ -285,5 +287,19 @@ impl Operation for Renew {
         let count = lapsed.len();
         self.plan.lapsed().extend(lapsed);
         Err(expired_error(count))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_session_ends_its_renewals() {
+        let (every, start) = (Duration::from_secs(1), Instant::now());
+        let mut ledger = Ledger::new(3, 1, every);
+        (0..3).for_each(|lease| ledger.add(lease, start));
+        let renewed = (1..100).map_while(|step| ledger.take_due(start + every, start + every * step));
+        assert_eq!(renewed.collect::<Vec<_>>(), [[0], [1], [2]]);
     }
 }
