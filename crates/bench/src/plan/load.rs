@@ -109,7 +109,7 @@ impl Load {
 
     /// Whether connections rest between heartbeats, as those of agents do, unlike those of a proxy.
     pub(super) fn has_idle_connections(&self) -> bool {
-        self.connections() >= self.heartbeats_per_s()
+        self.connections() >= self.heartbeats_per_s().min(self.instances as f64 / f64::from(self.batch))
     }
 
     pub(super) fn nodes(&self) -> f64 {

@@ -22,6 +22,10 @@ const GATHERING_S: f64 = 0.025;
 const GATHERED_MAX: u32 = 64;
 const GATHERING_PER_S_MAX: f64 = 4_000.0;
 
+/// Calibrations on one kind of machine give between a twentieth of this and all of it, because it is a small difference
+/// of large times. The limit of a cluster must not rest on a lucky one.
+const HEARTBEAT_CONSENSUS_US_MIN: f64 = 2.0;
+
 /// A watcher without changes gets a bookmark about this often.
 const BOOKMARK_INTERVAL_S: f64 = 6.0;
 
@@ -101,8 +105,13 @@ pub(super) fn needs(load: &Load, costs: &Costs) -> Needs {
     let log = Cost::default().plus(entries, costs.entry);
     // What clients write reaches the leader from every node.
     let written = Cost::default().plus(renewals, costs.renewal).plus(changes, costs.registration);
+    let heartbeat = Cost {
+        client_us: costs.heartbeat.client_us + idle_us.unwrap_or(0.0),
+        consensus_us: costs.heartbeat.consensus_us.max(HEARTBEAT_CONSENSUS_US_MIN),
+        ..costs.heartbeat
+    };
     let answered = Cost::default()
-        .plus(heartbeats, Cost { client_us: costs.heartbeat.client_us + idle_us.unwrap_or(0.0), ..costs.heartbeat })
+        .plus(heartbeats, heartbeat)
         .plus(load.lookups, costs.lookup)
         .plus(load.lookups * f64::from(load.hits), costs.hit)
         .plus(events, costs.event);
@@ -227,6 +236,15 @@ mod tests {
             |line| needs(&parse(&format!("--changes 0 --instances {line}")).load, &costs).disk_flushes_per_s;
         assert_eq!(["500", "10k", "100k"].map(entries), [50.0, 120.0, 120.0]);
         assert_eq!(["200k", "10k --connections 80", "1M --batch 100"].map(entries), [costs.entries_per_s; 3]);
+    }
+
+    #[test]
+    fn neither_short_leases_nor_a_lucky_calibration_make_a_plan_smaller() {
+        let costs = Costs { idle_connection_us: Some(100.0), ..fixed_costs() };
+        let lucky = Costs { heartbeat: Cost { consensus_us: 0.1, ..costs.heartbeat }, ..costs.clone() };
+        let (load, more) = (parse("--ttl 3s").load, parse("--ttl 2s").load);
+        assert!(needs(&more, &costs).busy_cores > needs(&load, &costs).busy_cores);
+        assert_eq!(needs(&load, &lucky).consensus_busy_cores, needs(&load, &costs).consensus_busy_cores);
     }
 
     #[test]
