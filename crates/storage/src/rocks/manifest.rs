@@ -50,24 +50,24 @@ impl Manifest {
         // RocksDB flushes the first changes before it names the MANIFEST in `CURRENT`. It flushes each later change
         // when it writes it.
         let mut is_begun = false;
-        loop {
+        let hole = loop {
             let end = records.position();
-            match records.next()? {
-                Next::Record => {
-                    let change = Change::read(records.record());
-                    manifest.first_wal_needed = manifest.first_wal_needed.max(change.first_wal_needed.unwrap_or(0));
-                    manifest.last_sequence = manifest.last_sequence.max(change.last_sequence.unwrap_or(0));
-                    manifest.next_file_number = manifest.next_file_number.max(change.next_file_number.unwrap_or(0));
-                    is_begun |= own_number.is_some() && change.next_file_number > own_number;
-                }
+            let change = match records.next()? {
+                Next::Record => Change::read(records.record()),
                 Next::End => return Ok(Some(manifest)),
-                Next::Broken => {
-                    let is_torn = is_begun && may_share_a_flush(&mut records, manifest.next_file_number)?;
-                    manifest.integrity = if is_torn { Integrity::Torn(end) } else { Integrity::Damaged };
-                    return Ok(Some(manifest));
-                }
+                Next::Broken => break end,
+            };
+            if is_begun && change.is_from_old_page(manifest.next_file_number) {
+                break end;
             }
-        }
+            manifest.first_wal_needed = manifest.first_wal_needed.max(change.first_wal_needed.unwrap_or(0));
+            manifest.last_sequence = manifest.last_sequence.max(change.last_sequence.unwrap_or(0));
+            manifest.next_file_number = manifest.next_file_number.max(change.next_file_number.unwrap_or(0));
+            is_begun |= own_number.is_some() && change.next_file_number > own_number;
+        };
+        let is_torn = is_begun && may_share_a_flush(&mut records, manifest.next_file_number)?;
+        manifest.integrity = if is_torn { Integrity::Torn(hole) } else { Integrity::Damaged };
+        Ok(Some(manifest))
     }
 }
 
@@ -79,12 +79,13 @@ fn may_share_a_flush(records: &mut Records, next_file_number: u64) -> io::Result
     while records.find_next()? {
         while records.next()? == Next::Record {
             let change = Change::read(records.record());
-            // A change without a next file number, or with a smaller one, comes from an old page of the disk.
-            let Some(number) = change.next_file_number.filter(|number| *number >= next_file_number) else { continue };
-            if named.is_some_and(|named| named != number) {
+            if change.is_from_old_page(next_file_number) {
+                continue;
+            }
+            if named.is_some() && named != change.next_file_number {
                 return Ok(false);
             }
-            named = Some(number);
+            named = change.next_file_number;
         }
     }
     Ok(true)
@@ -99,6 +100,12 @@ struct Change {
 }
 
 impl Change {
+    /// An old page of the disk has valid checksums, and one of its records may begin just where the flushed ones end.
+    /// But after the first flush of a MANIFEST, each change has a next file number, and that never decreases.
+    fn is_from_old_page(&self, next_file_number: u64) -> bool {
+        self.next_file_number < Some(next_file_number)
+    }
+
     fn read(mut record: &[u8]) -> Self {
         let mut change = Self::default();
         while let Some(field) = read_varint(&mut record) {

@@ -78,7 +78,7 @@ impl Records {
         }
     }
 
-    /// After [`Next::Broken`], moves to the next position where a record begins. Returns whether there is one.
+    /// After a hole, moves to the next position where a record begins. Returns whether there is one.
     pub(super) fn find_next(&mut self) -> io::Result<bool> {
         loop {
             let begins = |at: &usize| {

@@ -303,6 +303,31 @@ mod tests {
     }
 
     #[test]
+    fn p1_old_page_that_continues_the_manifest_with_whole_changes_is_cut_off() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, torn) = (dir.path().join("whole"), dir.path().join("torn"));
+        let db = open(&path).unwrap();
+        let mut old_bounds = Vec::new();
+        for key in ["earlier", "key"] {
+            old_bounds = bounds(&manifest(&path));
+            put(&db, key);
+            db.flush_cf(db.cf_handle("rows").unwrap()).unwrap();
+        }
+        put(&db, "later");
+        db.flush().unwrap();
+        drop(db);
+        let (flushed, old_end) = (fs::read(manifest(&path)).unwrap(), old_bounds.pop().unwrap());
+        for begin in old_bounds {
+            copy(&path, &torn);
+            fs::write(manifest(&torn), [&flushed[..], &flushed[begin..old_end]].concat()).unwrap();
+            let db = open(&torn).unwrap_or_else(|error| panic!("from byte {begin}: {error}"));
+            assert!(["earlier", "key", "later"].iter().all(|key| has(&db, key)), "from byte {begin}");
+            drop(db);
+            fs::remove_dir_all(&torn).unwrap();
+        }
+    }
+
+    #[test]
     fn p12_changes_of_the_manifest_that_were_flushed_are_missed() {
         let dir = tempfile::tempdir().unwrap();
         let (path, damaged) = (dir.path().join("whole"), dir.path().join("damaged"));
