@@ -206,9 +206,9 @@ impl Node {
         self.process.kill9();
     }
 
-    /// Sends SIGSTOP: the process is suspended.
+    /// Sends SIGSTOP, and waits until the process is suspended.
     pub fn stop(&self) {
-        self.process.signal(Signal::STOP);
+        self.process.suspend();
     }
 
     /// Sends SIGCONT: the suspended process continues.

@@ -7,7 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, set_parent_process_death_signal, setrlimit};
+use rustix::io::retry_on_intr;
+use rustix::process::{
+    Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, kill_process, set_parent_process_death_signal, setrlimit,
+    waitid,
+};
 use tokio::io::AsyncReadExt;
 
 use crate::wait::wait_until;
@@ -46,6 +50,14 @@ impl Process {
     pub fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(self.child()), signal)
             .expect("a signal reaches a child that was not waited for");
+    }
+
+    /// Sends SIGSTOP, and waits until all threads have stopped. The signal wakes only one of them, and the others go on
+    /// answering until that one gets a processor.
+    pub fn suspend(&self) {
+        self.signal(Signal::STOP);
+        let states = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        retry_on_intr(|| waitid(WaitId::Pid(Pid::from_child(self.child())), states)).expect("the status of a child");
     }
 
     /// Sends SIGKILL, and waits until the process has ended.
