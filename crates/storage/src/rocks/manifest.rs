@@ -35,6 +35,8 @@ pub(super) enum Integrity {
     Torn(u64),
     /// A flushed part is missing.
     Damaged,
+    /// From this byte on, old records stand in place of flushed ones. RocksDB may not notice that.
+    Overwritten(u64),
 }
 
 impl Manifest {
@@ -50,15 +52,15 @@ impl Manifest {
         // RocksDB flushes the first changes before it names the MANIFEST in `CURRENT`. It flushes each later change
         // when it writes it.
         let mut is_begun = false;
-        let hole = loop {
+        let (hole, if_flushed) = loop {
             let end = records.position();
             let change = match records.next()? {
                 Next::Record => Change::read(records.record()),
                 Next::End => return Ok(Some(manifest)),
-                Next::Broken => break end,
+                Next::Broken => break (end, Integrity::Damaged),
             };
             if is_begun && change.is_from_old_page(manifest.next_file_number) {
-                break end;
+                break (end, Integrity::Overwritten(end));
             }
             manifest.first_wal_needed = manifest.first_wal_needed.max(change.first_wal_needed.unwrap_or(0));
             manifest.last_sequence = manifest.last_sequence.max(change.last_sequence.unwrap_or(0));
@@ -66,7 +68,7 @@ impl Manifest {
             is_begun |= own_number.is_some() && change.next_file_number > own_number;
         };
         let is_torn = is_begun && may_share_a_flush(&mut records, manifest.next_file_number)?;
-        manifest.integrity = if is_torn { Integrity::Torn(hole) } else { Integrity::Damaged };
+        manifest.integrity = if is_torn { Integrity::Torn(hole) } else { if_flushed };
         Ok(Some(manifest))
     }
 }
@@ -102,6 +104,7 @@ struct Change {
 impl Change {
     /// An old page of the disk has valid checksums, and one of its records may begin just where the flushed ones end.
     /// But after the first flush of a MANIFEST, each change has a next file number, and that never decreases.
+    /// A page of another database with higher numbers is not recognised.
     fn is_from_old_page(&self, next_file_number: u64) -> bool {
         self.next_file_number < Some(next_file_number)
     }

@@ -91,6 +91,7 @@ pub(super) fn truncate_unflushed(path: &Path) -> Result<(), UnflushedError> {
             return Err(UnflushedError::Damaged { path: manifest.path, at });
         }
         Integrity::Torn(at) => truncate(&manifest.path, at)?,
+        Integrity::Overwritten(at) => return Err(UnflushedError::Damaged { path: manifest.path, at }),
         // RocksDB will refuse this MANIFEST. Until it is repaired, it is unknown which WALs are needed.
         Integrity::Damaged => return Ok(()),
     }
@@ -366,6 +367,23 @@ mod tests {
         changed[begins[0] + 10..begins[1]].fill(0);
         fs::write(manifest(dir.path()), &changed).unwrap();
         assert!(matches!(open(dir.path()), Err(DatabaseError::RocksDb(_))));
+        assert_eq!(fs::read(manifest(dir.path())).unwrap(), changed, "it is as it was");
+    }
+
+    #[test]
+    fn p12_old_change_among_flushed_ones_of_the_manifest_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = open(dir.path()).unwrap();
+        let [0, first_end, .., end] = bounds(&manifest(dir.path()))[..] else { panic!("no two changes") };
+        for key in ["key", "later"] {
+            put(&db, key);
+            db.flush_cf(db.cf_handle("rows").unwrap()).unwrap();
+        }
+        drop(db);
+        let whole = fs::read(manifest(dir.path())).unwrap();
+        let changed = [&whole[..end], &whole[..first_end], &whole[end..]].concat();
+        fs::write(manifest(dir.path()), &changed).unwrap();
+        assert!(matches!(open(dir.path()), Err(DatabaseError::Unflushed(UnflushedError::Damaged { .. }))));
         assert_eq!(fs::read(manifest(dir.path())).unwrap(), changed, "it is as it was");
     }
 
