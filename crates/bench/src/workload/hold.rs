@@ -31,6 +31,10 @@ pub(crate) const SERVICE_INSTANCES: u32 = 100;
 /// Enough for a few hundred lookups per second that take some milliseconds each.
 const LOOKUP_SESSIONS: u16 = 16;
 
+/// Blocks may become due faster than the cluster or the last few sessions renew them. The registrations must end even
+/// then, so that the run can report the overload.
+const RENEWALS_PER_REGISTRATION_MAX: usize = 16;
+
 const METADATA_BYTES: usize = 300;
 
 #[derive(clap::Args, Clone, Debug)]
@@ -200,9 +204,9 @@ impl Ledger {
         }
     }
 
-    /// Returns the leases of a block that was due at `by`. The caller must renew them now.
-    fn take_due(&mut self, by: Instant, now: Instant) -> Option<Vec<u64>> {
-        let (_, block) = *self.due.front().filter(|(due, _)| *due <= by)?;
+    /// Returns the leases of a due block. The caller must renew them now.
+    fn take_due(&mut self, now: Instant) -> Option<Vec<u64>> {
+        let (_, block) = *self.due.front().filter(|(due, _)| *due <= now)?;
         self.due.pop_front();
         self.due.push_back((now + self.every, block));
         self.renewed_at[block] = now;
@@ -219,6 +223,11 @@ impl Ledger {
         let blocks = order.into_iter().map(|place| std::mem::take(&mut blocks[place])).collect();
         Plan { blocks, lapsed: Mutex::new(BTreeSet::new()) }
     }
+}
+
+/// Takes each block only when the session is ready for it, so that other sessions can take the next ones.
+fn due_before_registration(ledger: &Mutex<Ledger>) -> impl Iterator<Item = Vec<u64>> {
+    std::iter::from_fn(move || locked(ledger).take_due(Instant::now())).take(RENEWALS_PER_REGISTRATION_MAX)
 }
 
 /// The blocks in the order of their renewals, which repeats.
@@ -255,11 +264,7 @@ impl Session for FillSession {
     type Error = RequestError;
 
     async fn operate(&mut self, number: u64) -> Result<Done, RequestError> {
-        // The last few sessions may renew more slowly than blocks become due, and would otherwise never register.
-        let began = Instant::now();
-        loop {
-            let due = locked(&self.ledger).take_due(began, Instant::now());
-            let Some(leases) = due else { break };
+        for leases in due_before_registration(&self.ledger) {
             let (_, lapsed) = renew(&mut self.connection, leases).await?;
             if !lapsed.is_empty() {
                 return Err(expired_error(lapsed.len()));
@@ -295,11 +300,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_session_ends_its_renewals() {
-        let (every, start) = (Duration::from_secs(1), Instant::now());
-        let mut ledger = Ledger::new(3, 1, every);
-        (0..3).for_each(|lease| ledger.add(lease, start));
-        let renewed = (1..100).map_while(|step| ledger.take_due(start + every, start + every * step));
-        assert_eq!(renewed.collect::<Vec<_>>(), [[0], [1], [2]]);
+    fn registration_does_not_wait_for_all_due_renewals() {
+        let ledger = Mutex::new(Ledger::new(100, 1, Duration::ZERO));
+        (0..100).for_each(|lease| locked(&ledger).add(lease, Instant::now()));
+        for leases in [0..16, 16..32] {
+            let renewed: Vec<_> = due_before_registration(&ledger).take(100).flatten().collect();
+            assert_eq!(renewed, Vec::from_iter(leases));
+        }
     }
 }
