@@ -70,6 +70,21 @@ async fn workloads_run_without_errors() {
     plan_is_calibrated_and_checked(&cluster).await;
 }
 
+/// No machine keeps up with these rates.
+#[tokio::test]
+async fn overload_ends_the_run_with_its_cause() {
+    let cluster = Cluster::start(1).await;
+    for (work, line, cause) in [
+        ("hold", "--sessions 1 --instances 100000 --batch 1 --every 1ms --ttl 10s", "late for a whole TTL"),
+        ("plan", "--check --duration 1s --instances 800 --every 1ms --lookups 1", "heartbeats were not sent"),
+        ("plan", "--check --duration 1s --instances 400 --lookups 2M", "lookups were not sent"),
+    ] {
+        let Output { status, stdout, stderr } = run(&cluster, work, &Vec::from_iter(line.split(' '))).await;
+        let error = String::from_utf8_lossy(&stderr);
+        assert!(!status.success() && stdout.is_empty() && error.contains(cause), "{line}: {status}: {error}");
+    }
+}
+
 /// The last workload kills the leader.
 #[tokio::test]
 async fn workloads_measure_changes_of_the_leader() {

@@ -18,8 +18,12 @@ pub enum Error {
         #[source]
         source: RequestError,
     },
-    #[error("{failed} of {count} registrations failed: {example}")]
-    SetUp { count: u64, failed: u64, example: String },
+    #[error("register {count} instances: {example}")]
+    SetUp { count: u64, example: String },
+    #[error(
+        "overloaded with {instances} instances: {not_begun} of {planned} {what} were not sent; check a smaller load"
+    )]
+    Overloaded { instances: u64, what: &'static str, planned: u64, not_begun: u64 },
     #[error("`rollcall bench {line}` had {failed} errors: {example}")]
     Workload { line: String, failed: u64, example: String },
     #[error("{action} {path}")]
@@ -71,6 +75,11 @@ pub enum RequestError {
     /// A change was acknowledged, but not all watchers saw it.
     #[error(transparent)]
     NotSeen(#[from] NotSeen),
+    #[error(
+        "overloaded with {instances} instances: heartbeats have been late for a whole TTL; \
+         use fewer --instances, more --sessions, a larger --batch or a longer --every"
+    )]
+    Overloaded { instances: usize },
     /// The request succeeded, but its response is not what the workload needs.
     #[error("{what}")]
     Unexpected { what: String },

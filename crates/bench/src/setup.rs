@@ -1,6 +1,7 @@
 //! Registers the instances that a workload needs, before the measurement.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use hyper::{StatusCode, Uri};
 use serde::Deserialize;
@@ -79,16 +80,36 @@ pub(crate) async fn register_all(
     Ok((leases, connections))
 }
 
+/// Skips its operations once any session has failed. The first error decides the result, and the rest could take hours.
+struct UntilError<S> {
+    session: S,
+    has_failed: Arc<AtomicBool>,
+}
+
+impl<S: Session> Session for UntilError<S> {
+    type Error = S::Error;
+
+    async fn operate(&mut self, number: u64) -> Result<Done, S::Error> {
+        if self.has_failed.load(Ordering::Relaxed) {
+            return Ok(Done::items(0));
+        }
+        self.session.operate(number).await.inspect_err(|_| self.has_failed.store(true, Ordering::Relaxed))
+    }
+}
+
 /// Runs `count` registrations.
 ///
 /// # Errors
 /// If one of them fails.
 pub(crate) async fn run_setup<S: Session>(sessions: Vec<S>, count: u64) -> Result<Vec<S>, Error> {
     let load = Load { title: "set up", kinds: &["register"], span: Span::Count(count), rate_per_s: None };
+    let has_failed = Arc::new(AtomicBool::new(false));
+    let sessions =
+        sessions.into_iter().map(|session| UntilError { session, has_failed: has_failed.clone() }).collect();
     let (measured, sessions) = engine::run(&load, sessions, &Processes::default()).await;
     if measured.errors > 0 {
         let example = measured.error_examples.into_iter().next().unwrap_or_default();
-        return Err(Error::SetUp { count, failed: measured.errors, example });
+        return Err(Error::SetUp { count, example });
     }
-    Ok(sessions)
+    Ok(sessions.into_iter().map(|ended| ended.session).collect())
 }

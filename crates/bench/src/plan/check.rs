@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::costs::Costs;
 use super::load::Load;
@@ -21,6 +21,9 @@ use crate::workload::SERVICE_INSTANCES;
 
 /// The largest share by which a measurement may differ from the plan.
 const DIFFERENCE_MAX: f64 = 0.25;
+
+/// The largest share of the planned requests that may be left unsent.
+const NOT_BEGUN_MAX: f64 = 0.1;
 
 /// The workload has so many connections: 64 for heartbeats, and 16 for lookups.
 const CONNECTIONS: u64 = 80;
@@ -60,6 +63,7 @@ pub(super) async fn run(access: &Access, load: &Load, costs: &Costs, duration: D
         }
         let held = held(&load.times(part), expired);
         let report = bench(&command(&held, duration), access).await?;
+        check_pace(held.instances, &report)?;
         expired += held.instances;
         comparisons.push(compare(held, &report, costs).ok_or_else(no_processes)?);
     }
@@ -92,6 +96,20 @@ fn command(load: &Load, duration: Duration) -> String {
         load.lookups,
         duration.as_millis()
     )
+}
+
+/// An overloaded cluster does less work than planned, so its CPU time could match the plan by chance.
+fn check_pace(instances: u64, report: &Report) -> Result<(), Error> {
+    let count = |name: &str| report.extra.get(name).and_then(Value::as_u64).unwrap_or_default();
+    let heartbeats = ("heartbeats", report.operations, count("not_begun_operations"));
+    for (what, sent, not_begun) in [heartbeats, ("lookups", count("lookups"), count("not_begun_lookups"))] {
+        let planned = sent + not_begun;
+        // In a small load, the few requests that were just due at the end are a large share.
+        if not_begun > CONNECTIONS && not_begun as f64 > planned as f64 * NOT_BEGUN_MAX {
+            return Err(Error::Overloaded { instances, what, planned, not_begun });
+        }
+    }
+    Ok(())
 }
 
 fn compare(load: Load, report: &Report, costs: &Costs) -> Option<Comparison> {

@@ -31,8 +31,7 @@ pub(crate) const SERVICE_INSTANCES: u32 = 100;
 /// Enough for a few hundred lookups per second that take some milliseconds each.
 const LOOKUP_SESSIONS: u16 = 16;
 
-/// Blocks may become due faster than the cluster or the last few sessions renew them. The registrations must end even
-/// then, so that the run can report the overload.
+/// Blocks may become due faster than the last few sessions renew them. The registrations must end even then.
 const RENEWALS_PER_REGISTRATION_MAX: usize = 16;
 
 const METADATA_BYTES: usize = 300;
@@ -118,6 +117,7 @@ impl Work for Args {
             "present_at_end": present,
             "lookups": lookup.len(),
             "lookups_per_s": per(lookup.len() as f64, lookup_results.seconds),
+            "not_begun_lookups": lookup_results.not_begun,
             "lookup_errors": lookup_results.errors,
             "lookup_latency_us": percentiles(lookup),
         }));
@@ -138,7 +138,12 @@ impl Args {
         held: &HeldInstances,
     ) -> Result<(Plan, Vec<Connection>), Error> {
         let ledger = Arc::new(Mutex::new(Ledger::new(self.instances, self.batch, self.every)));
-        let fill = |connection| FillSession { connection, documents: held.documents.clone(), ledger: ledger.clone() };
+        let fill = |connection| FillSession {
+            connection,
+            documents: held.documents.clone(),
+            ledger: ledger.clone(),
+            ttl: self.ttl,
+        };
         let sessions = run_setup(connections.into_iter().map(fill).collect(), self.instances.into()).await?;
         let connections = sessions.into_iter().map(|session| session.connection).collect();
         let plan = locked(&ledger).plan();
@@ -188,12 +193,21 @@ struct Ledger {
     renewed_at: Vec<Instant>,
     /// Sorted by time.
     due: VecDeque<(Instant, usize)>,
+    /// Since when some block has always been due.
+    behind_since: Option<Instant>,
 }
 
 impl Ledger {
     fn new(instances: u32, batch: u32, every: Duration) -> Self {
         let leases = Vec::with_capacity(instances as usize);
-        Self { leases, batch: batch as usize, every, renewed_at: Vec::new(), due: VecDeque::new() }
+        Self {
+            leases,
+            batch: batch as usize,
+            every,
+            renewed_at: Vec::new(),
+            due: VecDeque::new(),
+            behind_since: None,
+        }
     }
 
     fn add(&mut self, lease: u64, now: Instant) {
@@ -206,11 +220,21 @@ impl Ledger {
 
     /// Returns the leases of a due block. The caller must renew them now.
     fn take_due(&mut self, now: Instant) -> Option<Vec<u64>> {
-        let (_, block) = *self.due.front().filter(|(due, _)| *due <= now)?;
+        let due = self.due.front().filter(|(due, _)| *due <= now).copied();
+        self.behind_since = due.map(|_| self.behind_since.unwrap_or(now));
+        let (_, block) = due?;
         self.due.pop_front();
         self.due.push_back((now + self.every, block));
         self.renewed_at[block] = now;
         Some(self.leases.chunks(self.batch).nth(block)?.to_vec())
+    }
+
+    /// Renewals that never catch up leave almost no time for registrations, and each registration makes that worse.
+    fn check_pace(&self, ttl: Duration, now: Instant) -> Result<(), RequestError> {
+        match self.behind_since {
+            Some(since) if now - since >= ttl => Err(RequestError::Overloaded { instances: self.leases.len() }),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the blocks, the one with the oldest renewal first.
@@ -258,6 +282,7 @@ struct FillSession {
     connection: Connection,
     documents: Arc<Documents>,
     ledger: Arc<Mutex<Ledger>>,
+    ttl: Duration,
 }
 
 impl Session for FillSession {
@@ -271,6 +296,7 @@ impl Session for FillSession {
             }
         }
         let started = Instant::now();
+        locked(&self.ledger).check_pace(self.ttl, started)?;
         let lease = register(&mut self.connection, &self.documents, number).await?;
         locked(&self.ledger).add(lease, started);
         Ok(Done::items(1))
@@ -298,6 +324,18 @@ impl Operation for Renew {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn renewals_that_catch_up_are_no_overload() {
+        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let mut ledger = Ledger::new(1, 1, second);
+        ledger.add(7, start);
+        assert_eq!(ledger.take_due(start + second), Some(vec![7]));
+        assert!(ledger.check_pace(3 * second, start + 3 * second).is_ok());
+        assert!(ledger.check_pace(3 * second, start + 4 * second).is_err());
+        assert_eq!(ledger.take_due(start + second), None);
+        assert!(ledger.check_pace(3 * second, start + 4 * second).is_ok());
+    }
 
     #[test]
     fn registration_does_not_wait_for_all_due_renewals() {
