@@ -145,7 +145,10 @@ fn may_expire(prober: &mut Prober, now: Ms, Overdue { instance, setting, .. }: &
         wanted.is_urgent = true;
         Some(Target::new(check.key.clone(), wanted, now))
     };
-    let target = match prober.targets.find(&check) {
+    // A check that has just moved here waits for its phase, so a guest has the first result sooner.
+    let has_guest = prober.targets.has_guest(instance.lease);
+    let is_ahead = |own: &&Target| own.last.is_some() || (own.due <= now && !has_guest);
+    let target = match prober.targets.find(&check).filter(is_ahead) {
         Some(own) => Some(own),
         // A result that is too late for this deadline counts for the next.
         None => prober.targets.guest(instance.lease, now + Ms::from(instance.registration.ttl_ms()), new),

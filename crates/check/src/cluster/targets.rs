@@ -161,6 +161,10 @@ impl Targets {
         Some(target)
     }
 
+    pub(super) fn has_guest(&self, lease: LeaseId) -> bool {
+        self.guests.contains_key(&lease)
+    }
+
     pub fn remove_guest(&mut self, lease: LeaseId) {
         if let Some(id) = self.guests.remove(&lease) {
             self.drop_target(id);

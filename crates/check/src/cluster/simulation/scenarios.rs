@@ -1,6 +1,7 @@
 //! What the simulated clusters must do.
 
 use rand::seq::IndexedRandom;
+use rollcall_registry::LeaseSet;
 use rollcall_registry::checks::SOURCE_CHECK;
 
 use super::NodeFault::{CutOff, Frozen, Mute, Network};
@@ -204,12 +205,27 @@ fn confirmations_overlap_until_silence_is_the_verdict() {
     cluster.set(&ids, Meets::Silence);
     // Heartbeats keep the leases, so that three failures decide.
     for _ in 0..4 {
-        let leases =
-            rollcall_registry::LeaseSet::new(ids.iter().map(|id| cluster.instance(id).unwrap().lease).collect());
+        let leases = LeaseSet::new(ids.iter().map(|id| cluster.instance(id).unwrap().lease).collect());
         cluster.apply(vec![Command::Renew { tenant: tenant("a"), leases, by: None }]);
         cluster.run(7_000, |_| ());
     }
     assert_eq!((cluster.listed(&ids), cluster.active(&ids)), (6, 0));
+}
+
+/// A restarted node has no results, and spreads the first rounds of its share over the interval.
+#[test]
+fn p4_restarted_leader_checks_overdue_leases_of_its_own_share_at_once() {
+    let mut cluster = Cluster::new(1, &[true; 3]);
+    let ids = cluster.register_all("a", 60, true, 10_000, QUICK);
+    cluster.run(15_000, |_| ());
+    let leases = ids.iter().map(|id| cluster.instance(id).unwrap().lease).collect();
+    cluster.apply(vec![Command::Renew { tenant: tenant("a"), leases: LeaseSet::new(leases), by: None }]);
+    cluster.set(&ids, Meets::Silence);
+    cluster.run(22_000, |_| ());
+    assert_eq!(cluster.listed(&ids), 60);
+    cluster.nodes[0] = Cluster::new(1, &[true; 3]).nodes.remove(0);
+    cluster.run(9_000, |_| ());
+    assert_eq!(cluster.listed(&ids), 0);
 }
 
 #[test]
