@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use super::faults::Target;
 use super::{Kind, Observer, Scene};
 
 pub const NODES: usize = 3;
@@ -35,6 +36,17 @@ pub struct Play {
     pub scene: Scene,
     pub nodes: BTreeSet<usize>,
     pub span: Span,
+    /// When the second fault of a pair was active.
+    pub inner_span: Option<Span>,
+}
+
+impl Play {
+    /// When each of its faults that affect nodes was active.
+    pub(super) fn spans_at_nodes(&self) -> impl Iterator<Item = &Span> {
+        let faults =
+            [(self.scene.outer, &self.span)].into_iter().chain(self.scene.inner.zip(self.inner_span.as_ref()));
+        faults.filter(|(fault, _)| fault.target != Target::NoNode).map(|(_, span)| span)
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -151,15 +151,16 @@ impl Drill {
 
     async fn play(&mut self, scene: Scene, nodes: &[Vec<usize>; 2], progress: &mut impl Write) {
         let (world, start) = (&self.world, self.world.now());
-        let play = Play { scene, nodes: nodes.concat().into_iter().collect(), span: start..start };
+        let play = Play { scene, nodes: nodes.concat().into_iter().collect(), span: start..start, inner_span: None };
         // The drill can go on without its output.
         let _ = writeln!(progress, "{} {}", clock(start), heading(&play));
         world.record().plays.push(play);
         let hold = async |stage: &mut Stage| {
             let Some(inner) = scene.inner else { return wait_for(millis(scene.outer.lasts_ms)).await };
             wait_for(millis(PAIR_GAP_MS)).await;
-            let inner_ms = inner.lasts_ms.min(PAIR_MS_MAX);
+            let (inner_start, inner_ms) = (world.now(), inner.lasts_ms.min(PAIR_MS_MAX));
             inner.during(stage, &nodes[1], async |_| wait_for(millis(inner_ms)).await).await;
+            world.record().plays.last_mut().expect("this play").inner_span = Some(inner_start..world.now());
             wait_for(millis((scene.outer.lasts_ms.min(PAIR_MS_MAX) - PAIR_GAP_MS - inner_ms).max(0))).await;
         };
         scene.outer.during(&mut self.stage, &nodes[0], hold).await;

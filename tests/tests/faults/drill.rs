@@ -44,6 +44,7 @@ mod rules {
             scene: scene.parse().expect("a scene"),
             nodes: nodes.iter().copied().collect(),
             span: ms(100..130),
+            inner_span: None,
         };
         let pulses = std::array::from_fn(|_| (0..END).map(|at| Pulse { at: at * 1_000, staleness_ms: 0 }).collect());
         Case(Record { plays: vec![play], pulses, end: END * 1_000, ..Record::default() }).offered("Eureka", 0)
@@ -178,6 +179,22 @@ mod rules {
             .dies(101)
             .becomes(State::Hidden, 105)
             .violates(&[Harm::DeadListed]);
+    }
+
+    /// The restarts are too short for a gap between pulses.
+    #[test]
+    fn p4_lease_waits_for_a_check_that_has_moved() {
+        let leaves = |kind, died, at| {
+            let mut case = case("issuer-down+rolling-restart", ALL);
+            case.0.plays[0].inner_span = Some(ms(103..106));
+            case.0.plays.push(Play { span: ms(135..150), ..self::case("kill", &[0]).0.plays.remove(0) });
+            case.offered(kind, 0).dies(died).becomes(State::Removed, at)
+        };
+        let late = &[Harm::DeadOffered, Harm::DeadListed];
+        leaves("renews", 100, 138).holds();
+        leaves("renews", 100, 139).violates(late);
+        leaves("renews", 50, 74).violates(late);
+        leaves("JWT", 100, 124).violates(late);
     }
 
     fn outdated(observer: &str, at: i64) -> Case {
