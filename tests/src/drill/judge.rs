@@ -146,12 +146,11 @@ impl Judge<'_> {
     /// `last` is when the cluster last had the instance.
     fn deadline(&self, instance: &Instance, since: Ms, allowed_ms: Ms, last: &Span) -> Ms {
         let mut pauses = self.outages.clone();
-        let mut moves = Vec::new();
         if instance.kind.checker == Checker::Nodes {
             // A check can move whenever a node leaves or returns, and then counts its failures from zero.
             let faults = self.record.plays.iter().flat_map(Play::spans_at_nodes);
-            moves.extend(self.stale.iter().flatten().chain(faults).flat_map(|span| [span.start, span.end]));
-            pauses.extend(moves.iter().map(|at| *at..*at));
+            let moves = self.stale.iter().flatten().chain(faults).flat_map(|span| [span.start, span.end]);
+            pauses.extend(moves.map(|at| at..at));
         }
         for Play { scene, span, .. } in &self.record.plays {
             if scene.has(Effect::Protects)
@@ -172,11 +171,6 @@ impl Judge<'_> {
             if pause.start < deadline {
                 deadline = deadline.max(pause.end + allowed_ms);
             }
-        }
-        // Only once, or it would join the pauses of many faults.
-        let spared_ms = instance.kind.spared_after_move_ms;
-        if moves.iter().any(|at| (since - spared_ms..deadline).contains(at)) {
-            deadline += spared_ms;
         }
         deadline + overlap(&self.stalls, &(since..deadline))
     }

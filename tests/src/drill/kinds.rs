@@ -37,8 +37,6 @@ pub struct Kind {
     pub offered_ms_max: Ms,
     /// How long it may list an instance that is gone.
     pub listed_ms_max: Ms,
-    /// How much longer it may stay if its check has moved: until the first result, the leader renews its lease.
-    pub(super) spared_after_move_ms: Ms,
     pub(super) checker: Checker,
     /// How many instances live through the whole run.
     pub(super) steady: usize,
@@ -63,7 +61,6 @@ const fn kind(name: &'static str, keep: fn(Agent) -> BoxFuture<'static, ()>) -> 
         name,
         offered_ms_max: TTL_MS,
         listed_ms_max: TTL_MS,
-        spared_after_move_ms: 0,
         checker: Checker::None,
         steady: 1,
         life_ms: 20_000..70_000,
@@ -101,7 +98,7 @@ pub static KINDS: &[Kind] = &[
         listed_ms_max: FAILED_CHECK_MS + REAP_MS,
         ..checked("Consul HTTP", |agent| agent.consul_http().boxed())
     },
-    Kind { spared_after_move_ms: TAKEOVER_MS, ..checked("renews", |agent| agent.renews().boxed()) },
+    checked("renews", |agent| agent.renews().boxed()),
     // Two reads must fail, and each may take 10 s.
     Kind {
         offered_ms_max: TAKEOVER_MS + 2 * (TTL_MS / 3 + 10_000),

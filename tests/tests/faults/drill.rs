@@ -191,8 +191,8 @@ mod rules {
             case.offered(kind, 0).dies(died).becomes(State::Removed, at)
         };
         let late = &[Harm::DeadOffered, Harm::DeadListed];
-        leaves("renews", 100, 138).holds();
-        leaves("renews", 100, 139).violates(late);
+        leaves("renews", 100, 129).holds();
+        leaves("renews", 100, 130).violates(late);
         leaves("renews", 50, 74).violates(late);
         leaves("JWT", 100, 124).violates(late);
     }
