@@ -109,8 +109,7 @@ impl Args {
 
     async fn measure_costs(&self, path: &Path, access: &Access, quick_builds: &[String]) -> Result<Costs, Error> {
         let failed = || file_error("write costs to", path);
-        // Finds a wrong path before the measurement.
-        fs::File::options().create(true).append(true).open(path).map_err(failed())?;
+        check_writable(path).map_err(failed())?;
         let mut costs = calibrate::measure(access, self.duration, &self.load).await?;
         // Every plan from the file shows this text.
         if !quick_builds.is_empty() {
@@ -125,6 +124,14 @@ impl Args {
 async fn quick_builds_at(access: &Access) -> Vec<String> {
     let Ok(target) = Target::find(access.clone()).await else { return Vec::new() };
     quick_builds(&target).await
+}
+
+/// Finds a wrong path before the measurement. It leaves no empty file, because the measurement may never end.
+fn check_writable(path: &Path) -> io::Result<()> {
+    let existed = path.try_exists()?;
+    fs::File::options().create(true).append(true).open(path)?;
+    // If the path is a link, the new file is its target.
+    if existed { Ok(()) } else { fs::remove_file(path.canonicalize()?) }
 }
 
 fn read_costs(path: &Path) -> io::Result<Costs> {

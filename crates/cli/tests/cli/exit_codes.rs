@@ -214,6 +214,30 @@ fn bench_plan_needs_only_a_load_and_takes_costs_from_a_file() {
 }
 
 #[test]
+fn failed_calibration_leaves_the_files_as_they_were() {
+    let (endpoint, _reserved) = reserve();
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| directory.path().join(name);
+    let calibrate = |name: &str| {
+        let file = format!("--calibrate={}", path(name).display());
+        run(&mut rollcall(&["bench", "plan", "--instances", "100", &file, "--endpoint", &endpoint]))
+    };
+    std::fs::write(path("old.json"), "earlier costs").expect("a file");
+    std::os::unix::fs::symlink("target.json", path("link.json")).expect("a link");
+
+    for name in ["new.json", "old.json", "link.json"] {
+        let (code, _, err) = calibrate(name);
+        assert_eq!(code, Some(6), "{name}: {err}");
+    }
+    assert!(!path("new.json").exists());
+    assert_eq!(std::fs::read_to_string(path("old.json")).expect("the file"), "earlier costs");
+    assert!(path("link.json").is_symlink() && !path("target.json").exists());
+
+    let (code, _, err) = calibrate("missing/costs.json");
+    assert!(code == Some(1) && err.contains("missing/costs.json"), "the path is checked first: {err}");
+}
+
+#[test]
 fn bench_needs_a_node_and_failover_needs_consent() {
     let (endpoint, _reserved) = reserve();
     for work in ["register", "heartbeat", "lookup", "query", "mixed", "fill", "hold", "expiry"] {
