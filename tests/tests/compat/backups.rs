@@ -11,6 +11,7 @@ use crate::answers::Rules;
 use crate::command_line::run;
 use crate::release::Release;
 use crate::releases::RELEASES;
+use crate::upgrade::assert_cannot_go_back;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -46,6 +47,11 @@ async fn all_releases_take_backups_before_and_after_the_upgrade(release: Release
     for program in &programs {
         assert_eq!(assert_takes_backup(clean_command(program), node, &file)["instances"], 1);
     }
+
+    // Now only a backup leads back. An attempt without one does no harm.
+    node.api.register("later", 600_000).await;
+    assert_cannot_go_back(node, &old).await;
+    assert_eq!(node.api.ids("consistency=linearizable").await.expect("a list"), ["kept", "later"]);
 }
 
 /// Lets a program take a backup, and returns its summary. The current program must build that state from the file.

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::answers::Rules;
 use crate::release::Release;
-use crate::releases::{LAST_RELEASE, V0_3};
+use crate::releases::{LAST_RELEASE, SINCE_0_3, V0_3, V0_4};
 
 /// Commands whose JSON output programs may read.
 const READING_COMMANDS: &[&str] = &[
@@ -46,6 +46,8 @@ const READING_COMMANDS_SINCE_0_3: &[&str] = &[
     "discover --task worker",
 ];
 
+const READING_COMMANDS_SINCE_0_4: &[&str] = &["services", "sync status", "discover --tenant a-carried"];
+
 fn output(command: &mut Command) -> Output {
     command.output().expect("the program starts")
 }
@@ -75,7 +77,8 @@ async fn commands_accept_the_arguments_of_the_release(release: Release) {
 /// also understand the answers.
 pub(crate) fn assert_same_output(node: &Node, token: &str, release: Release, old: &Path) {
     let later = if release.level >= V0_3.level { READING_COMMANDS_SINCE_0_3 } else { &[] };
-    for command in READING_COMMANDS.iter().chain(later) {
+    let latest = if release.level >= V0_4.level { READING_COMMANDS_SINCE_0_4 } else { &[] };
+    for command in READING_COMMANDS.iter().chain(later).chain(latest) {
         let [before, now] = [clean_command(old), rollcall()].map(|mut program| {
             let program = program.args(command.split(' ')).args(["-o", "json", "--endpoint", &node.client_address()]);
             shape(&serde_json::from_str(&run(program.env("ROLLCALL_TOKEN", token))).expect("output of JSON"))
@@ -153,12 +156,13 @@ async fn settings_of_the_release_still_work(release: Release) {
 
 /// A command refuses a file with an unknown key. Both files name the tenant `acme`.
 #[tokio::test]
-async fn client_configurations_of_0_3_can_be_read() {
+async fn client_configurations_of_the_releases_can_be_read() {
     let cluster = Cluster::start(1).await;
     cluster.apis("acme")[0].register("web-1", 600_000).await;
     let endpoint = format!("http://{}", cluster.nodes[0].client_address());
-    for file in ["config/client.toml", "config/client-token.toml"] {
-        run(rollcall().args(["get", "web-1", "--endpoint", &endpoint, "--client-config"]).arg(V0_3.path(file)));
+    let names = ["config/client.toml", "config/client-token.toml"];
+    for file in SINCE_0_3.iter().flat_map(|release| names.map(|name| release.path(name))) {
+        run(rollcall().args(["get", "web-1", "--endpoint", &endpoint, "--client-config"]).arg(file));
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rollcall_tests::{Cluster, Missing, Node, skip, wait_until};
 
 use crate::release::{Release, ReleaseData};
-use crate::releases::V0_3;
+use crate::releases::{SINCE_0_3, V0_3};
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
@@ -54,9 +54,15 @@ async fn p17_node_of_the_release_never_counts_as_empty(release: Release) {
 
 /// The `founding` nodes were killed while only some had stored their agreement, and the `founded` ones just after that.
 #[tokio::test]
-async fn p17_interrupted_founders_of_0_3_become_the_cluster_that_they_agreed_on() {
-    let data = ReleaseData::unpack(V0_3).await;
-    V0_3.unpack("founders.tar.gz", &data.path(""));
+async fn p17_interrupted_founders_of_a_release_become_the_cluster_that_they_agreed_on() {
+    for &release in SINCE_0_3 {
+        resume_founders(release).await;
+    }
+}
+
+async fn resume_founders(release: Release) {
+    let data = ReleaseData::unpack(release).await;
+    release.unpack("founders.tar.gz", &data.path(""));
     let addresses = [1, 2, 3].map(|number| data.stored_addresses(&format!("trio-{number}")));
     let join = format!("--join={}", addresses.clone().map(|(_, peers)| peers).join(","));
     for stage in ["founding", "founded"] {
@@ -70,7 +76,7 @@ async fn p17_interrupted_founders_of_0_3_become_the_cluster_that_they_agreed_on(
         for (number, node) in (1..).zip(&cluster.nodes) {
             let status = node.api.status().await.expect("a status");
             assert_eq!(status["cluster_id"], data.expected["founders"][stage], "{stage}");
-            assert_eq!([&status["node_id"], &status["feature_level"]], [number, V0_3.level].each_ref(), "{stage}");
+            assert_eq!([&status["node_id"], &status["feature_level"]], [number, release.level].each_ref(), "{stage}");
         }
         cluster.nodes[0].api.register("first", 600_000).await;
         cluster.assert_equal_digests().await;
@@ -78,8 +84,14 @@ async fn p17_interrupted_founders_of_0_3_become_the_cluster_that_they_agreed_on(
 }
 
 #[tokio::test]
-async fn founders_of_both_versions_found_a_cluster_at_the_level_of_0_3() {
-    let program = match V0_3.program() {
+async fn founders_of_both_versions_found_a_cluster_at_the_level_of_the_release() {
+    for &release in SINCE_0_3 {
+        found_with_both_versions(release).await;
+    }
+}
+
+async fn found_with_both_versions(release: Release) {
+    let program = match release.program() {
         Ok(program) => program,
         Err(why) => return skip("founding with a release", Missing::Release(why)),
     };
@@ -89,6 +101,6 @@ async fn founders_of_both_versions_found_a_cluster_at_the_level_of_0_3() {
     nodes.iter_mut().for_each(|node| node.add_argument(&join));
     nodes[1].set_program(Some(&program));
     let cluster = Cluster::resume(directory, nodes.into()).await;
-    assert_eq!(cluster.nodes[0].api.status().await.expect("a status")["feature_level"], V0_3.level);
+    assert_eq!(cluster.nodes[0].api.status().await.expect("a status")["feature_level"], release.level);
     cluster.assert_equal_digests().await;
 }

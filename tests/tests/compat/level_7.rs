@@ -126,15 +126,15 @@ async fn assert_writes_are_accepted(node: &Node, token: &str, mock: &Mock) {
 }
 
 /// The checked servers, issuers, A2A agents and MCP servers at `place.mock`.
-struct Mock {
-    url: String,
+pub(crate) struct Mock {
+    pub(crate) url: String,
     keys: String,
     /// The request line and the headers of each request.
     heads: Mutex<Vec<String>>,
 }
 
 impl Mock {
-    fn serve(listener: TcpListener, expected: &Value) -> (Arc<Self>, AbortOnDropHandle<()>) {
+    pub(crate) fn serve(listener: TcpListener, expected: &Value) -> (Arc<Self>, AbortOnDropHandle<()>) {
         // All issuers have the same key.
         let answers = expected["clusters"]["trio"]["answers"].as_array().expect("a list");
         let keys = answers.iter().find_map(|answer| answer["body"]["issuers"]["a-stored"]["jwks"].as_str());
@@ -164,6 +164,7 @@ impl Mock {
                 (200, result(json!({"protocolVersion": "2025-06-18", "capabilities": offers, "serverInfo": server})))
             }
             ("tools", Some("tools/list")) => (200, result(json!({"tools": [{"name": "lower", "inputSchema": {}}]}))),
+            ("hang", _) => return stream.read_u8().await.ok().map(drop),
             ("sick", _) => (500, String::new()),
             _ => (200, String::new()),
         };
@@ -172,7 +173,7 @@ impl Mock {
         stream.write_all((answer + &body).as_bytes()).await.ok()
     }
 
-    async fn wait_for_request(&self, path: &str, name: &str, value: &str) {
+    pub(crate) async fn wait_for_request(&self, path: &str, name: &str, value: &str) {
         let head = wait_until(&format!("a node asks for {path}"), DEADLINE, || async {
             let heads = self.heads.lock().expect("no panic while locked");
             heads.iter().find(|head| head.split(' ').nth(1) == Some(path)).cloned()

@@ -22,6 +22,7 @@ mod consul;
 mod data;
 mod founding;
 mod level_7;
+mod level_8;
 mod members;
 mod metrics;
 mod openapi;

@@ -25,12 +25,17 @@ releases! {
     v0_1: "0.1.0", commit "6e6da21", level 5;
     v0_2: "0.2.0", commit "bacd0dd4", level 6;
     v0_3: "0.3.0", commit "c0a7fbf0", level 7;
+    v0_4: "0.4.0", commit "1da849ce", level 8;
 }
 
 pub(crate) const V0_2: Release = RELEASES[1];
 pub(crate) const V0_3: Release = RELEASES[2];
+pub(crate) const V0_4: Release = RELEASES[3];
 
 /// The releases whose SDKs and chart values are kept.
 pub(crate) const SINCE_0_2: &[Release] = RELEASES.split_at(1).1;
+
+/// The releases that have founders and client configurations.
+pub(crate) const SINCE_0_3: &[Release] = RELEASES.split_at(2).1;
 
 pub(crate) const LAST_RELEASE: Release = RELEASES[RELEASES.len() - 1];

@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use rollcall_tests::{Answer, Api, Cluster, Missing, Node, clean_command, rollcall, skip, wait_for, wait_until};
+use rollcall_tests::{
+    Answer, Api, Cluster, Missing, Node, clean_command, rollcall, skip, wait_for, wait_until, workspace,
+};
 use serde_json::{Value, json};
 
 use crate::answers;
@@ -17,7 +19,7 @@ use crate::clients::{Clients, TENANT};
 use crate::command_line;
 use crate::metrics;
 use crate::release::{Release, ReleaseData};
-use crate::releases::V0_3;
+use crate::releases::{V0_3, V0_4};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -47,7 +49,10 @@ async fn p1_p2_p3_p4_p9_nodes_of_the_release_are_upgraded_one_after_the_other(re
     }
     if let Ok(old) = &old {
         upgrade(&mut cluster, &data, old).await;
-        let expected = with_machines_and_secrets_counted(data.expected.clone());
+        let mut expected = data.expected.clone();
+        if release.level < V0_4.level {
+            expected = with_machines_and_secrets_counted(expected);
+        }
         for node in &cluster.nodes {
             answers::assert_unchanged(&node.api, &expected, "trio").await;
         }
@@ -157,7 +162,8 @@ async fn upgrade(cluster: &mut Cluster, data: &ReleaseData, old: &Path) {
     renew_checked_leases(&apis[0], data).await;
     assert_federation_works(cluster, data, old).await;
     renew_checked_leases(&apis[0], data).await;
-    assert_cannot_go_back(cluster, release, old).await;
+    assert_cannot_go_back(&mut cluster.nodes[2], old).await;
+    cluster.ready().await;
 }
 
 /// Only health checks renew the published MCP servers. A node of a release delays its checks at each restart, so these
@@ -178,19 +184,19 @@ async fn renew_checked_leases(api: &Api, data: &ReleaseData) {
     }
 }
 
-/// After the end of the upgrade, the release refuses to start. The reason is the level, or a record that it cannot
-/// read.
-async fn assert_cannot_go_back(cluster: &mut Cluster, release: Release, old: &Path) {
-    let node = &mut cluster.nodes[2];
+/// After the end of the upgrade, the release refuses to start. Its message can look like a damaged disk, so the manual
+/// must list it.
+pub(crate) async fn assert_cannot_go_back(node: &mut Node, old: &Path) {
     restart(node, Some(old)).await;
     assert!(!node.wait_for_exit(DEADLINE).await.success());
+    let page = std::fs::read_to_string(workspace().join("docs/operate/upgrade.md")).expect("the page");
+    let cells = page.lines().filter_map(|row| row.split('|').nth(1)).filter(|cell| cell.contains("starting a node"));
+    let mut listed = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));
     let log = node.log_tail();
-    let too_old = format!("this program has feature level {}, but its cluster is at", release.level);
-    let reasons = [too_old.as_str(), "open the store in"];
-    assert!(reasons.iter().any(|reason| log.contains(reason)), "{log}");
+    assert!(listed.any(|message| message.split('…').all(|part| log.contains(part))), "not in upgrade.md: {log}");
     node.set_program(None);
     node.start();
-    cluster.ready().await;
+    node.ready(DEADLINE).await;
 }
 
 /// Checks the federation with a cluster of the release, because clusters are not upgraded at the same time.
@@ -267,10 +273,13 @@ async fn assert_can_go_back(apis: &[Api], release: Release) {
             (status["unfinished_upgrade"]["waits_for"] == json!([])).then_some(())
         })
         .await;
-        let checked = json!({"name": "checked", "url": "urn:a", "checks": []});
-        assert_eq!(api.post("/api/services/register", &checked).await.refused(409), "feature_level_too_low");
-        let with_password = json!({"card_url": "http://ann:secret@127.0.0.1:9"});
-        assert_eq!(api.post("/a2a/agents", &with_password).await.refused(409), "feature_level_too_low");
+        // `level_8` has the other case.
+        if release.level < V0_4.level {
+            let checked = json!({"name": "checked", "url": "urn:a", "checks": []});
+            assert_eq!(api.post("/api/services/register", &checked).await.refused(409), "feature_level_too_low");
+            let with_password = json!({"card_url": "http://ann:secret@127.0.0.1:9"});
+            assert_eq!(api.post("/a2a/agents", &with_password).await.refused(409), "feature_level_too_low");
+        }
         // `level_7` has the other case. Here a new token would change the recorded answers.
         if release.level < V0_3.level {
             let for_backups = json!({"role": "operator", "tenant": "*", "verbs": ["backup"]});

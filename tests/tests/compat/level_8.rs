@@ -1,0 +1,92 @@
+//! A cluster of 0.4 keeps all that feature level 8 brought while its upgrade is not finished. That includes stored data
+//! that no recorded answer shows: used graces, held failures, secrets, and the mark of a disk that lost data.
+
+use std::time::{Duration, Instant};
+
+use reqwest::Method;
+use rollcall_tests::{Api, Cluster, Node, rollcall, wait_until};
+use serde_json::{Value, json};
+
+use crate::command_line::run;
+use crate::level_7::Mock;
+use crate::release::ReleaseData;
+use crate::releases::V0_4;
+
+const DEADLINE: Duration = Duration::from_secs(60);
+
+/// The claims share a node, because only one test can answer at the stored addresses.
+#[tokio::test]
+async fn graces_held_failures_secrets_and_writes_need_no_finished_upgrade() {
+    let (data, listener) = ReleaseData::unpack_without_agents(V0_4).await;
+    let (mock, _serving) = Mock::serve(listener, &data.expected);
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (node, started) = (data.node("solo", directory.path()), Instant::now());
+    let cluster = Cluster::resume(directory, vec![node]).await;
+    let (api, solo) = (&cluster.nodes[0].api, &data.expected["clusters"]["solo"]);
+    assert_writes_are_accepted(api, &mock).await;
+    p5_lease_gets_no_fourth_grace(api, &solo["spent"], started).await;
+    for half in ["a", "b"] {
+        assert_failures_stay_held(api, half).await;
+        assert_secrets_are_sent(&mock, &solo["notes"]["secrets"], half).await;
+    }
+    assert_eq!(api.status().await.expect("a status")["feature_level"], V0_4.level);
+}
+
+async fn p5_lease_gets_no_fourth_grace(api: &Api, spent: &Value, started: Instant) {
+    let found = api.clone().with_tenant("mortal").get("/api/services/spent").await.ok();
+    let [before, now] = [&spent["left_ms"], &found["lease"]["expires_in_ms"]]
+        .map(|ms| Duration::from_millis(ms.as_u64().expect("a number")));
+    // A grace would add a minute.
+    let margin = Duration::from_secs(10);
+    assert!(now < before + margin && before < now + started.elapsed() + margin, "{before:?} became {now:?}");
+}
+
+async fn assert_failures_stay_held(api: &Api, half: &str) {
+    let [held, waiting] = ["held", "waiting"].map(|name| api.clone().with_tenant(&format!("{half}-{name}-moving")));
+    let last = held.get(&format!("/api/services/{half}-held-29")).await.ok();
+    assert!(last["status"] == "active" && last["suspect"] == true, "{last}");
+
+    let path = format!("/api/services/{half}-named");
+    let state = async || waiting.get(&path).await.ok()["checks"][0]["state"].clone();
+    assert_eq!(state().await, "unchecked");
+    waiting.delete("/api/protection").await.ok();
+    wait_until("the failure shows without protection", DEADLINE, || async {
+        (state().await == "critical").then_some(())
+    })
+    .await;
+}
+
+async fn assert_secrets_are_sent(mock: &Mock, secrets: &Value, half: &str) {
+    for name in ["check-carried", "source-mcp", "source-a2a"] {
+        let text = |field: &str| secrets[format!("{half}-{name}")][field].as_str().expect("a text");
+        mock.wait_for_request(text("checked"), text("header"), text("secret")).await;
+    }
+}
+
+async fn assert_writes_are_accepted(api: &Api, mock: &Mock) {
+    let (api, url) = (api.clone().with_tenant("new"), &mock.url);
+    let checked = json!({"name": "checked", "url": url, "checks": [{"id": "health", "path": "/well"}]});
+    api.post("/api/services/register", &checked).await.ok();
+    let with_password = format!("{url}/agent/new.json").replace("//", "//ann:secret@");
+    api.post("/a2a/agents", &json!({"card_url": with_password})).await.ok();
+    let issuer = json!({"url": "https://issuer.invalid", "jwks_url": format!("{url}/keys/new")});
+    let rule = json!({"issuer": "new", "audience": "a", "audience_claim": "azp", "tenant": "new", "role": "agent"});
+    for (path, body) in [("/api/issuers/new", issuer), ("/api/binding-rules/new", rule)] {
+        api.send(api.request(Method::PUT, path).json(&body)).await.expect("an answer").ok();
+    }
+}
+
+#[tokio::test]
+async fn p12_node_whose_disk_lost_data_starts_only_after_a_recovery() {
+    let [unpacked, directory] = [(); 2].map(|()| tempfile::tempdir().expect("a temporary directory"));
+    V0_4.unpack("lost.tar.gz", unpacked.path());
+    let mut node = Node::new(directory.path(), "node", Vec::new());
+    std::fs::rename(unpacked.path().join("lost"), node.data_dir()).expect("a directory in the same file system");
+    node.start();
+    assert_eq!(node.wait_for_exit(DEADLINE).await.code(), Some(1));
+    assert!(node.log().contains("the disk lost data"), "{}", node.log_tail());
+
+    run(rollcall().args(["cluster", "recover", "--yes", "--data-dir"]).arg(node.data_dir()));
+    let cluster = Cluster::resume(directory, vec![node]).await;
+    cluster.nodes[0].api.get("/api/services/first").await.ok();
+}
