@@ -93,6 +93,10 @@ impl ClientStream {
         self.0.lock().upgrade = Some(request);
     }
 
+    pub(crate) fn is_upgraded(&self) -> bool {
+        self.0.lock().upgrade.is_some()
+    }
+
     /// Whether the kernel has bytes of the client. The runtime learns that later.
     pub(crate) fn has_unread(&self) -> bool {
         let inner = self.0.lock();

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use hyper::body::{Body, Incoming};
-use hyper::header::{CONNECTION, HeaderValue};
+use hyper::header::{CONNECTION, EXPECT, HeaderValue};
 use hyper::rt::{Sleep, Timer};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -27,10 +27,10 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::bodies::{RequestBody, ResponseBody};
+use crate::bodies::{BodyTracker, RequestBody, ResponseBody};
 use crate::client_stream::ClientStream;
 use crate::connections::Slot;
-use crate::limits::{ANSWER_BYTES_PER_S_MIN, ANSWER_SMALL_BYTES_MAX, HEADER_BYTES_MAX, WRITE_TIMEOUT};
+use crate::limits::{ANSWER_BYTES_PER_S_MIN, ANSWER_SMALL_BYTES_MAX, HEADER_BYTES_MAX, HTTP1_DISCARD, WRITE_TIMEOUT};
 
 /// A client whose requests follow within this time keeps the state. A new one for each would cost 3 % more CPU time.
 const KEEP_TIME: Duration = Duration::from_millis(50);
@@ -98,10 +98,10 @@ where
     F: Future<Output = Response<B>>,
     B: Body<Error: Into<Box<dyn Error + Send + Sync>>> + Unpin + 'static,
 {
-    let progress = Progress::default();
+    let (progress, bodies) = (Progress::default(), BodyTracker::default());
     let service = service_fn(|request| {
         progress.enter(Stage::Serving);
-        respond(request, stream, slot, &handler)
+        respond(request, stream, slot, &bodies, &handler)
     });
     let mut http = http1::Builder::new();
     http.timer(progress.clone())
@@ -165,13 +165,21 @@ where
     if let Some(Err(error)) = &ended {
         tracing::debug!(%error, "a client connection failed");
     }
-    if ended.is_some() { Ending::ByProtocol } else { Ending::CutOff }
+    match ended {
+        None => Ending::CutOff,
+        Some(Ok(())) if bodies.is_abandoned() && !stream.is_upgraded() => Ending::WithinRequest,
+        // hyper itself has refused the headers.
+        Some(Err(error)) if error.is_parse() => Ending::WithinRequest,
+        Some(_) => Ending::ByProtocol,
+    }
 }
 
 #[derive(PartialEq, Eq)]
 pub(crate) enum Ending {
     /// The client may not have read the last response yet.
     ByProtocol,
+    /// The same, and the client may still be sending the request.
+    WithinRequest,
     /// The connection must free its place now.
     CutOff,
 }
@@ -180,6 +188,7 @@ fn respond<F: Future<Output = Response<B>>, B: Body>(
     mut request: Request<Incoming>,
     stream: &ClientStream,
     slot: &Slot,
+    bodies: &BodyTracker,
     handler: impl Fn(Request<RequestBody>) -> F,
 ) -> impl Future<Output = Result<Response<ResponseBody<B>>, Infallible>> {
     // HTTP/1.0 has no chunked responses.
@@ -187,16 +196,20 @@ fn respond<F: Future<Output = Response<B>>, B: Body>(
         request.extensions_mut().insert(stream.clone());
     }
     let busy = slot.busy();
-    let response =
-        handler(request.map(|body| RequestBody { slot: (!body.is_end_stream()).then(|| slot.clone()), body }));
+    let (version, has_body) = (request.version(), !request.body().is_end_stream());
+    let asks_first = has_body && request.headers().contains_key(EXPECT);
+    let response = handler(request.map(|body| bodies.track(body, Some(slot))));
     async move {
         let mut response = response.await;
+        let is_reusable = !has_body || bodies.finish(asks_first, &HTTP1_DISCARD).await;
         if let Some(read_deadline) = read_deadline(&response) {
             stream.set_deadline(read_deadline);
         }
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             stream.keep_until_closed(slot.busy());
-        } else if slot.must_yield() {
+        } else if !is_reusable || slot.must_yield() {
+            // A response that hyper must convert to HTTP/1.0 would get `keep-alive`.
+            *response.version_mut() = version;
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(response.map(|body| ResponseBody { body, stream: stream.clone(), busy: Some(busy) }))

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Buf;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::header::EXPECT;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
@@ -26,8 +27,9 @@ use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 use crate::authority::AuthorityFilter;
+use crate::bodies::{BodyTracker, RequestBody};
 use crate::connections::{Busy, Slot};
-use crate::limits::{FIRST_HEADER_TIMEOUT, HEADER_BYTES_MAX, WRITE_TIMEOUT};
+use crate::limits::{FIRST_HEADER_TIMEOUT, HEADER_BYTES_MAX, HTTP2_DISCARD, WRITE_TIMEOUT};
 use crate::tls::{self, Stream};
 
 /// The first bytes of an HTTP/2 connection. No HTTP/1.1 request starts with them.
@@ -75,17 +77,28 @@ pub(crate) async fn serve<H, F, B>(
     (stop, abort): (CancellationToken, CancellationToken),
     handler: H,
 ) where
-    H: Fn(Request<Incoming>) -> F + Send + Sync + 'static,
+    H: Fn(Request<RequestBody>) -> F + Send + Sync + 'static,
     F: Future<Output = Response<B>> + Send + 'static,
     B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
 {
     let responses = Responses::new();
     let service = {
         let (responses, slot) = (responses.clone(), slot.clone());
-        service_fn(move |request| {
+        service_fn(move |request: Request<Incoming>| {
+            // A body without a length may never end, like that of a gRPC stream.
+            let tracker = (request.body().size_hint().lower() > 0).then(BodyTracker::default);
+            let asks_first = tracker.is_some() && request.headers().contains_key(EXPECT);
+            let request = request.map(|body| match &tracker {
+                Some(tracker) => tracker.track(body, None),
+                None => RequestBody::untracked(body),
+            });
             let (response, guard, busy) = (handler(request), responses.begin(), Arc::new(slot.busy()));
             async move {
-                Ok::<_, Infallible>(response.await.map(|body| TrackedBody { body: Box::pin(body), guard, busy }))
+                let response = response.await;
+                if let Some(tracker) = tracker {
+                    tracker.finish(asks_first, &HTTP2_DISCARD).await;
+                }
+                Ok::<_, Infallible>(response.map(|body| TrackedBody { body: Box::pin(body), guard, busy }))
             }
         })
     };

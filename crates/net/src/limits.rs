@@ -23,6 +23,20 @@ pub(crate) const PEER_BODIES_KIB_MAX: usize = 65_536;
 /// How much of an oversized body is read and discarded, so that its sender gets to read the response.
 pub const DISCARDED_BYTES_MAX: usize = 16 << 20;
 
+/// How much of a body that no handler wants is read before the response, and for how long.
+pub(crate) struct DiscardLimit {
+    pub(crate) bytes: u64,
+    pub(crate) time: Duration,
+}
+
+/// Heartbeats and registrations fit, so refusing them under overload causes no new handshakes. Many clients send a body
+/// apart from its headers, up to a round trip later.
+pub(crate) const HTTP1_DISCARD: DiscardLimit = DiscardLimit { bytes: 64 << 10, time: Duration::from_millis(250) };
+
+/// As much as HTTP/1.1 discards after a response that ends the connection.
+pub(crate) const HTTP2_DISCARD: DiscardLimit =
+    DiscardLimit { bytes: DISCARDED_BYTES_MAX as u64, time: Duration::from_secs(2) };
+
 /// Maximum size of a request line with its headers.
 pub(crate) const HEADER_BYTES_MAX: usize = 64 << 10;
 

@@ -10,7 +10,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use hyper::body::{Body, Incoming};
+use hyper::body::Body;
 use hyper::{Request, Response};
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpStream};
@@ -225,9 +225,7 @@ async fn http_connection<B>(
     match speaks_http2 {
         Ok(Ok(false)) => {}
         Ok(Ok(true)) => {
-            let handler = move |request: Request<Incoming>| {
-                handler(request.map(|body| RequestBody { body, slot: None }), status)
-            };
+            let handler = move |request| handler(request, status);
             return Box::pin(http2::serve(stream, &slot, idle_timeout.unwrap_or_default(), (stop, abort), handler))
                 .await;
         }
@@ -235,10 +233,16 @@ async fn http_connection<B>(
         Ok(Err(_)) | Err(_) => return,
     }
     let (client_stream, times) = (ClientStream::new(stream, slot.clone()), (first_header_by, idle_timeout));
-    let ending = http1::serve(&client_stream, &slot, times, (stop, abort), |request| handler(request, status)).await;
-    if status == ConnectionStatus::NoCertificate && ending == Ending::ByProtocol {
+    let tokens = (stop, abort.clone());
+    let ending = http1::serve(&client_stream, &slot, times, tokens, |request| handler(request, status)).await;
+    if ending == Ending::WithinRequest || (status == ConnectionStatus::NoCertificate && ending != Ending::CutOff) {
         // The client may still be sending its refused request. Closing now would discard the response that says why.
-        let _ = tls::close_gracefully(client_stream.clone()).await;
+        tokio::select! {
+            biased;
+            _ = tls::close_gracefully(client_stream.clone()) => {}
+            () = slot.evicted() => {}
+            () = abort.cancelled() => {}
+        }
     }
 }
 

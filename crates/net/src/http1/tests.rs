@@ -61,7 +61,7 @@ async fn body_that_follows_its_response_is_no_request() {
     let (mut client, body) = (connect(LONG).await.unwrap(), "GET /body HTTP/1.1\r\n\r\n");
     let head = format!("POST /a HTTP/1.1\r\nContent-Length: {}\r\n\r\n", body.len());
     assert_eq!(exchange(&mut client, &head).await.unwrap(), "/a");
-    assert_eq!(exchange(&mut client, &format!("{body}GET /b HTTP/1.1\r\n\r\n")).await.unwrap(), "/b");
+    assert_eq!(exchange(&mut client, body).await.unwrap(), "", "the connection ends");
 }
 
 #[tokio::test]

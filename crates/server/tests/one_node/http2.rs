@@ -1,7 +1,7 @@
 //! HTTP/2 on the client port: by TLS, or without TLS for clients that start with it.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use h2::RecvStream;
@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
@@ -140,6 +141,22 @@ async fn http2_authority_can_list_several_nodes() {
     assert_eq!((kind, header), (1, 0x88), "the answer begins with the known header `:status: 200`");
 }
 
+/// Some clients drop a response whose stream is reset while they send.
+#[tokio::test]
+async fn p11_http2_refusal_waits_a_limited_time_for_the_unread_body() {
+    let node = Node::start().await;
+    let connection = Connection::to(&node).await;
+    let request = |bytes: usize| Request::post(format!("{}/nowhere", node.base)).header("content-length", bytes);
+    let mut requests = connection.requests.clone().ready().await.unwrap();
+    let sent = Instant::now();
+    let (answer, _never_sent) = requests.send_request(request(2).body(()).unwrap(), false).unwrap();
+    assert_eq!(tokio::time::timeout(TIMEOUT, answer).await.unwrap().unwrap().status(), 404);
+    assert!(sent.elapsed() >= Duration::from_secs(2), "the node did not wait for the body");
+    for body in [json!("x".repeat(2 << 20)), json!({})] {
+        assert_eq!(json(connection.ask(request(body.to_string().len()), &body).await).await["status"], 404);
+    }
+}
+
 #[tokio::test]
 async fn idle_http2_connection_is_closed() {
     let node = Node::start_with(Settings { idle_timeout_ms: Some(1_000), ..Node::founder() }).await;
@@ -153,9 +170,8 @@ async fn idle_http2_connection_is_closed() {
         .expect("an end");
 }
 
-#[tokio::test]
-async fn tls_port_offers_http2() {
-    let secured = Secured::start(false).await;
+/// Connects by TLS, and offers these protocols.
+pub(crate) async fn handshake(secured: &Secured, protocols: &[&str]) -> TlsStream<TcpStream> {
     let mut roots = RootCertStore::empty();
     for authority in CertificateDer::pem_file_iter(&secured.made.client_ca).expect("an authority") {
         roots.add(authority.expect("PEM")).expect("an authority");
@@ -163,10 +179,16 @@ async fn tls_port_offers_http2() {
     let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
     let config = config.with_safe_default_protocol_versions().expect("versions").with_root_certificates(roots);
     let mut config = config.with_no_client_auth();
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     let stream = TcpStream::connect(secured.address()).await.expect("the node listens");
     let host = ServerName::try_from("127.0.0.1").expect("a host");
-    let stream = TlsConnector::from(Arc::new(config)).connect(host, stream).await.expect("a handshake");
+    TlsConnector::from(Arc::new(config)).connect(host, stream).await.expect("a handshake")
+}
+
+#[tokio::test]
+async fn tls_port_offers_http2() {
+    let secured = Secured::start(false).await;
+    let stream = handshake(&secured, &["h2", "http/1.1"]).await;
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
     let connection = Connection::over(stream).await;
     let answer = connection.ask(Request::get(format!("{}/api/services", secured.node.base)), &Value::Null).await;

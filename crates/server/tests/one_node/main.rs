@@ -86,5 +86,6 @@ mod task_discovery;
 mod teams;
 mod tls;
 mod tokens;
+mod unread_bodies;
 mod visibility;
 mod watch;
