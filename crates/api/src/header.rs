@@ -24,6 +24,10 @@ pub const NODE: &str = "rollcall-node";
 /// something else in another. On requests: the cluster that may answer. A node of another one refuses the request.
 pub const CLUSTER: &str = "rollcall-cluster";
 
+/// On requests: the [version](crate::MemberList::version) of the client's list of members, or `none`. On responses to
+/// these: the node's [list](crate::MemberList) as JSON, if that is another one.
+pub const MEMBERS: &str = "rollcall-members";
+
 /// On requests and responses: identifies the request in logs, at most 128 visible ASCII characters. Default:
 /// generated.
 pub const REQUEST_ID: &str = "x-request-id";

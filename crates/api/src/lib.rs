@@ -33,6 +33,7 @@ mod instance;
 pub mod join_token;
 pub mod json;
 pub mod lease;
+pub mod member_list;
 pub mod node_name;
 pub mod operator;
 pub mod problem;
@@ -84,6 +85,7 @@ pub use lease::{
     DeregistrationsRequest, DeregistrationsResponse, HeartbeatRequest, HeartbeatResponse, HeartbeatsRequest,
     HeartbeatsResponse, LeaseGrant, LeaseInfo, LeaseReport, RefusedLease, RenewedLease,
 };
+pub use member_list::MemberList;
 pub use operator::{
     HealthInfo, InstanceOrder, OrderAuthor, OrderList, OrderOutcome, OrderRequest, Orders, OrdersEntry, Verdict,
 };

@@ -5,13 +5,14 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::{BoxFuture, FutureExt};
 use http::HeaderMap;
+use rollcall_api::MemberList;
 use rollcall_check::addresses::Network;
 use rollcall_net::Warning;
 use rollcall_net::files::FileBudget;
 use rollcall_net::tls::{ClientCertificate, Tls};
 use rollcall_registry::{Epoch, Scopes, SignatureMode, State, TenantId, Viewer, WallTime};
 use rollcall_replica::{Check, NodeId, PendingNode, Replica, SubmitError};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -32,6 +33,7 @@ use crate::environment;
 use crate::error::Error;
 use crate::groups::GroupCache;
 use crate::limits::BACKUPS_MAX;
+use crate::member_list;
 use crate::metrics::Counters;
 use crate::pick::RoundRobin;
 use crate::quotas::{Quotas, RequestKind};
@@ -114,6 +116,7 @@ struct Shared {
     catalogs: Catalogs,
     text_indexes: TextIndexes,
     service_lists: ServiceLists,
+    member_lists: watch::Sender<Option<MemberList>>,
     embeddings: Option<Embeddings>,
     backups: Backups,
     backup_permits: Arc<Semaphore>,
@@ -179,6 +182,7 @@ impl Node {
             catalogs: Catalogs::default(),
             text_indexes: TextIndexes::default(),
             service_lists: ServiceLists::default(),
+            member_lists: watch::Sender::default(),
             backup_permits: Arc::new(Semaphore::new(BACKUPS_MAX)),
             pending: OnceLock::new(),
             refresh: OnceLock::new(),
@@ -231,8 +235,10 @@ impl Node {
         };
         let (backups, permits) = (self.0.backups.clone(), self.0.backup_permits.clone());
         let (webhook_client, alert_counters) = (webhook_client.clone(), counters.alerts.clone());
+        let member_lists = member_list::publish(replica.clone(), self.0.member_lists.clone());
         // Of one type, because tokio generates the code of a task for each type of future.
-        let background_tasks: [BoxFuture<'static, ()>; 9] = [
+        let background_tasks: [BoxFuture<'static, ()>; 10] = [
+            Box::pin(ending.clone().run_until_cancelled_owned(member_lists).map(drop)),
             Box::pin(self.clone().keep_key_sets(replica.clone())),
             Box::pin(self.clone().end_streams_without_leader()),
             Box::pin(self.clone().keep_text_indexes(replica.clone())),
@@ -285,6 +291,11 @@ impl Node {
     /// Cancelled if a bug ends the task that serves watchers.
     pub fn broken(&self) -> &CancellationToken {
         &self.0.broken
+    }
+
+    /// The members' client addresses, and their changes. None until this node knows a committed membership.
+    pub fn member_lists(&self) -> watch::Receiver<Option<MemberList>> {
+        self.0.member_lists.subscribe()
     }
 
     pub fn cluster_name(&self) -> Option<&str> {

@@ -82,6 +82,11 @@ impl Node {
         self.try_running().ok()?.replica.leaderless_for().filter(|time| *time > STALE_AFTER)
     }
 
+    /// How old this node's state may be. None until it has caught up.
+    pub fn staleness(&self) -> Option<Duration> {
+        self.try_running().ok()?.replica.staleness()
+    }
+
     /// Like [`Self::wait_for`], but ends when the node shuts down. For callers that may wait long.
     pub(crate) async fn wait_for_unless_draining(
         &self,

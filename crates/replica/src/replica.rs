@@ -266,6 +266,11 @@ impl Replica {
         !self.has_caught_up() || self.leaderless_for().is_some()
     }
 
+    /// How long ago this node was last current. None until it has caught up.
+    pub fn staleness(&self) -> Option<Duration> {
+        self.core.staleness()
+    }
+
     /// How long ago this node was last current, if that is longer than a failover takes. None until it has caught up.
     pub fn leaderless_for(&self) -> Option<Duration> {
         self.core.staleness().filter(|staleness| *staleness > self.core.silence_max() / 2)
@@ -311,6 +316,17 @@ impl Replica {
         let metrics = self.core.metrics();
         let members = metrics.membership_config.membership().nodes();
         members.map(|(id, member)| (*id, member.api_address.clone())).collect()
+    }
+
+    /// The log index of the committed membership and its client addresses, those of voters first. None unless the index
+    /// is higher than `known`.
+    pub fn client_addresses_after(&self, known: Option<u64>) -> Option<(u64, Vec<String>)> {
+        let committed = self.core.raft.metrics().borrow_watched().committed_membership_config.clone();
+        let index = committed.log_id().as_ref().map(|id| id.index()).filter(|index| Some(*index) > known)?;
+        let membership = committed.membership();
+        let members =
+            membership.voter_ids().chain(membership.non_write_voter_ids()).filter_map(|id| membership.get_node(&id));
+        Some((index, members.map(|member| member.api_address.clone()).collect()))
     }
 
     /// An estimate of cluster time, for showing how long a lease still lasts. No decision depends on it.

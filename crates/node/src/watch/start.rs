@@ -81,6 +81,11 @@ impl Watch {
         self.watcher.next().await
     }
 
+    /// Lets a bookmark follow as soon as the watcher has all changes.
+    pub fn request_bookmark(&mut self) {
+        self.watcher.request_bookmark();
+    }
+
     /// The epoch of the revisions.
     pub fn epoch(&self) -> Epoch {
         self.watcher.epoch()

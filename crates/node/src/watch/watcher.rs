@@ -285,7 +285,7 @@ impl Watcher {
             None if resumed => Some(WatchEvent::Bookmark(self.position)),
             Some(_) if resumed => {
                 // The bookmark follows when there are no more changes.
-                self.bookmark_timer.as_mut().reset(Instant::now());
+                self.request_bookmark();
                 event
             }
             _ => event,
@@ -344,6 +344,10 @@ impl Watcher {
                 }
             }
         }
+    }
+
+    pub(super) fn request_bookmark(&mut self) {
+        self.bookmark_timer.as_mut().reset(Instant::now());
     }
 
     fn bookmark(&mut self) -> WatchEvent {

@@ -183,11 +183,16 @@ refusals! {
 const TENANT: &str = "tenant";
 
 /// The headers of requests that need a token.
-const HEADERS: [(&str, Type, &str); 5] = [
+const HEADERS: [(&str, Type, &str); 6] = [
     ("X-Tenant-ID", Type::String, "The tenant. Default: the token's tenant, otherwise `default`"),
     ("X-Request-Timeout-Ms", Type::Integer, "How long the response may take, 1 to 60000. Default: 8000"),
     ("X-Request-ID", Type::String, "Names the request in logs. If absent, the node makes an id"),
     ("Rollcall-Cluster", Type::String, "The cluster that may answer, as a response named it. Default: any"),
+    (
+        "Rollcall-Members",
+        Type::String,
+        "Asks for the members' addresses: `none`, or `CLUSTER-INDEX` of the last list",
+    ),
     ("traceparent", Type::String, "W3C trace context"),
 ];
 

@@ -15,7 +15,7 @@ use percent_encoding::percent_decode_str;
 use rollcall_net::listener::ConnectionStatus;
 use rollcall_net::log_limit::LogLimiter;
 use rollcall_net::tls::ClientCertificate;
-use rollcall_node::{Identity, Load, Need, Node, RequestTrace, WorkKind};
+use rollcall_node::{Identity, Load, Need, Node, RequestTrace, WorkKind, short_cluster_id};
 use rollcall_registry::TenantId;
 use rollcall_replica::{BatchTimings, ClusterId, NodeId};
 use tracing::Instrument;
@@ -30,6 +30,7 @@ use super::endpoint_table::{EndpointMatch, EndpointTable, Namespace, Route};
 use super::event_source::{is_event_source, retry_response};
 use super::grpc;
 use super::header_names as names;
+use super::member_news::MemberNews;
 use super::metrics::{QuotaLabel, RefusalLabel};
 use super::reply::{self, Failure};
 use super::request;
@@ -47,10 +48,6 @@ pub(crate) const API_KEY: &str = "x-api-key";
 const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
 
 const READYZ: &str = "/readyz";
-
-/// How many digits of the cluster's id responses have. They distinguish clusters. The peer port expects the whole id,
-/// so clients without a token must not learn it.
-const CLUSTER_DIGITS: usize = 8;
 
 /// How much of a client's text one log line shows.
 const LOGGED_CHARS_MAX: usize = 256;
@@ -98,8 +95,7 @@ impl Edge {
 
     /// Opens all endpoints. Call this once, when the node is a member.
     pub(crate) fn open(&self, node_id: NodeId, cluster: ClusterId) {
-        let cluster: String = cluster.to_string().chars().take(CLUSTER_DIGITS).collect();
-        let cluster = HeaderValue::try_from(cluster).expect("digits are a header value");
+        let cluster = HeaderValue::try_from(short_cluster_id(cluster)).expect("digits are a header value");
         let member = [(&names::NODE, HeaderValue::from(node_id)), (&names::CLUSTER, cluster)];
         assert!(self.member.set(member).is_ok(), "the edge was opened twice");
     }
@@ -187,10 +183,13 @@ impl Edge {
                     );
                 }
                 let retry = if from_event_source { retry_response(&failure) } else { None };
+                // A client whose lookups find nothing needs the members too.
+                let members = response.headers_mut().remove(&names::MEMBERS);
                 response = retry.unwrap_or_else(|| {
                     let body = (protocol.refuse)(&failure);
                     failure.or_body(body).render(request_id, write)
                 });
+                response.headers_mut().extend(members.map(|members| (names::MEMBERS.clone(), members)));
             }
             let state = active.finish();
             let course = named.timings();
@@ -217,7 +216,12 @@ impl Edge {
         for (name, value) in self.member.get().into_iter().flatten() {
             headers.insert(*name, value.clone());
         }
-        if headers.contains_key(&names::REVISION)
+        // By these two, clients without credentials decide whether to leave their cluster for another.
+        let staleness = if route == READYZ { self.node.staleness() } else { None };
+        if let Some(staleness) = staleness {
+            headers.insert(&names::STALENESS_MS, u64::try_from(staleness.as_millis()).unwrap_or(u64::MAX).into());
+        }
+        if (staleness.is_some() || headers.contains_key(&names::REVISION))
             && let Some(epoch) = self.epoch()
         {
             headers.insert(&names::EPOCH, epoch);
@@ -406,9 +410,17 @@ impl Edge {
         let named =
             request.headers().get(&names::TENANT_ID).and_then(|named| TenantId::parse(named.to_str().ok()?).ok());
         let share = || self.node.share(&identity, active.tenant().or_else(|| named.clone()));
+        // Only callers that were identified may learn the addresses.
+        let members = MemberNews::asked_by(&self.node, request.headers());
+        let members = members.filter(|_| matches!(endpoint.access, Access::Token(_)));
         let handling = self.node.run(kind, urgency, share, handler.call(request, &self.node));
         match AssertUnwindSafe(handling).catch_unwind().await {
-            Ok(Ok(response)) => response,
+            Ok(Ok(mut response)) => {
+                if let Some(members) = members {
+                    members.add_to(response.headers_mut());
+                }
+                response
+            }
             Ok(Err(refused)) => Failure::from(refused).into_response(),
             Err(panic) => {
                 let message = panic

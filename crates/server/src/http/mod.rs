@@ -26,6 +26,7 @@ mod filters;
 mod grpc;
 mod header_names;
 mod json;
+mod member_news;
 mod metrics;
 mod node_url;
 mod path_params;
@@ -63,6 +64,7 @@ pub(crate) use filters::{Filters, Params, canonical_name, filters, parameter};
 pub use grpc::fuzz as grpc_fuzz;
 pub(crate) use grpc::{grpc_messages, grpc_prefix, grpc_response, grpc_status};
 pub(crate) use json::{LEVELS_MAX, READABLE_LEVELS_MAX, parse as parse_strict_json, strip_bom};
+pub(crate) use member_news::MemberNews;
 pub(crate) use node_url::NodeUrl;
 pub(crate) use path_params::{FromPathParam, Path, PathParam, PathTexts, path_param};
 pub(crate) use reply::{

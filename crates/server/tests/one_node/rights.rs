@@ -2,7 +2,7 @@
 
 use reqwest::Method;
 use rollcall_client::Client;
-use rollcall_client::api::{AccessRole, Verb};
+use rollcall_client::api::{AccessRole, MemberList, Verb};
 use serde_json::json;
 
 use crate::auth::{ask, make_token, post, start_with_auth};
@@ -35,6 +35,28 @@ async fn every_token_learns_its_rights() {
     // Without verbs of its own, a token has all that its role allows.
     let reader = make_token(&node, &admin, json!({"role": "reader", "tenant": "red"})).await;
     assert_eq!(ask(&node, &reader, Method::GET, "/api/whoami").await.body["verbs"], json!(["read", "watch"]));
+}
+
+#[tokio::test]
+async fn p20_only_a_caller_with_a_token_learns_the_members_and_only_once() {
+    let (node, admin) = start_with_auth().await;
+    let reader = make_token(&node, &admin, json!({"role": "reader", "tenant": "red"})).await;
+    let members = async |path: &str, token: &str, known: &str| {
+        let request = node.request(Method::GET, path).bearer_auth(token).header("rollcall-members", known);
+        serde_json::from_str::<MemberList>(answer(request).await.header("rollcall-members")).ok()
+    };
+    node.until("the node has a list", async || members("/api/services", &reader, "none").await.is_some()).await;
+    let list = members("/ns/red/api/services/missing", &reader, "none").await.expect("also with a refusal");
+    assert_eq!(list.addresses, [node.base.trim_start_matches("http://")]);
+    assert_eq!(list.tenant.as_deref(), Some("red"));
+    assert_ne!(members("/api/services", &reader, &list.version()).await.map(|it| it.index), Some(list.index));
+    assert_eq!(members("/api/services", "wrong", "none").await, None);
+    assert_eq!(members("/readyz", "wrong", "none").await, None);
+    assert_eq!(ask(&node, &reader, Method::GET, "/api/services").await.header("rollcall-members"), "");
+
+    let probe = node.get("/readyz").await;
+    assert_eq!((probe.header("rollcall-cluster"), probe.header("rollcall-epoch")), (&*list.cluster, "0"));
+    assert!(probe.header("rollcall-staleness-ms").parse::<u64>().is_ok(), "{probe:?}");
 }
 
 #[tokio::test]

@@ -95,6 +95,12 @@ pub(super) fn write_bookmark(frames: &mut Vec<u8>, epoch: Epoch, revision: Revis
     frames.extend_from_slice(format!(r#"data: {{"revision":{revision}{staleness}}}{END}"#).as_bytes());
 }
 
+/// Appends a list of the members, which is JSON.
+pub(super) fn write_member_list(frames: &mut Vec<u8>, list: &str) {
+    write_head(frames, "members", None);
+    frames.extend_from_slice(format!("data: {list}{END}").as_bytes());
+}
+
 /// Appends the end of the stream of a slow watcher. It has no `id`, so the last one stays the point to resume after.
 pub(super) fn write_resync(frames: &mut Vec<u8>, revision: Revision) {
     write_progress(frames, "resync", None, revision);

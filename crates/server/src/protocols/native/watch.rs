@@ -17,7 +17,7 @@ use rollcall_replica::{BarrierError, Consistency};
 
 use super::{Native, frame, params};
 use crate::http::{
-    ActiveRequest, Failure, Filters, ReadRefusals, RequestCaller, is_event_source, last_event_id, with_read_headers,
+    ActiveRequest, Failure, Filters, MemberNews, ReadRefusals, RequestCaller, is_event_source, last_event_id, with_read_headers,
 };
 
 const EVENT_STREAM: HeaderValue = HeaderValue::from_static("text/event-stream");
@@ -38,6 +38,8 @@ static EVENTS: WorkKind = WorkKind::new();
 /// `event: bookmark` comes at least every 8 s. `event: resync` ends the stream of a watcher that is too slow. It can
 /// resume after the last `id` that it got, or start again without one. `change`, `synced` and `bookmark` have an
 /// `id`. A node without a leader says so in its bookmarks, and ends the stream after 10 s: resume at another node.
+///
+/// If the request has the header `Rollcall-Members`, `event: members` has each new list of the members' addresses.
 #[utoipa::path(
     get, path = "/api/services/watch", tag = "services", operation_id = "watch",
     params(
@@ -92,9 +94,10 @@ pub(super) async fn watch(
     };
     let shown = ReadPoint { revision: watch.start_revision(), freshness: watch.freshness };
 
+    let members = MemberNews::asked_by(&native.node, &headers);
     let share = native.node.share_of(&by);
     let sender = (native.node.clone(), share, connection);
-    let events = stream::unfold((Box::new(Events { native, watch }), sender), |(mut events, sender)| async {
+    let events = stream::unfold((Box::new(Events { native, watch, members }), sender), |(mut events, sender)| async {
         let (node, share, connection) = &sender;
         let next = Box::pin(async { Some((events.next().await?, events)) });
         let next = node.run_stream(&EVENTS, share, next).await;
@@ -140,13 +143,14 @@ pub(super) fn start(after: Option<(Option<u64>, u64)>) -> Start {
 struct Events {
     native: Native,
     watch: Watch,
+    members: Option<MemberNews>,
 }
 
 impl Events {
     async fn next(&mut self) -> Option<Bytes> {
         let epoch = self.watch.epoch();
         let mut frames = Vec::new();
-        match self.watch.next().await? {
+        match self.next_event().await? {
             WatchEvent::Snapshot { found, revision, moment } => {
                 let mut rendering = self.native.renderer.at(moment);
                 found
@@ -155,6 +159,9 @@ impl Events {
             }
             WatchEvent::Synced(revision) => frame::write_synced(&mut frames, epoch, revision),
             WatchEvent::Bookmark(revision) => {
+                if let Some(list) = self.members.as_mut().and_then(MemberNews::take) {
+                    frame::write_member_list(&mut frames, &list);
+                }
                 frame::write_bookmark(&mut frames, epoch, revision, self.native.node.stale_for());
             }
             WatchEvent::Resync(revision) => frame::write_resync(&mut frames, revision),
@@ -165,5 +172,17 @@ impl Events {
             },
         }
         Some(frames.into())
+    }
+
+    /// New members go out with a bookmark, because between two events the feed may be writing to the connection.
+    async fn next_event(&mut self) -> Option<WatchEvent> {
+        let Some(members) = &mut self.members else { return self.watch.next().await };
+        loop {
+            tokio::select! {
+                biased;
+                event = self.watch.next() => return event,
+                () = members.changed() => self.watch.request_bookmark(),
+            }
+        }
     }
 }
