@@ -55,6 +55,7 @@ pub(crate) use variables::{parse, unknown_variables};
 /// For paths that a command creates, and for those in variables. It refuses a path that begins with a quote, `~` or `$`.
 const PATH: ArgParser<PathBuf> = ArgParser::NEW;
 const TEXT: ArgParser<String> = ArgParser::NEW;
+const SWITCH: ArgParser<bool> = ArgParser::NEW;
 const LIST: ArgParser<List> = ArgParser::NEW;
 
 pub(crate) const ENDPOINT_DEFAULT: &str = "127.0.0.1:7900";
@@ -91,6 +92,19 @@ pub(crate) struct Global {
     /// Whether a flag or a variable gave the endpoints.
     #[arg(skip)]
     pub(crate) has_endpoints: bool,
+    /// Use only the given endpoints, in their order. Without it, a command that keeps running shuffles them, and uses the
+    /// other members of the cluster while none of them answers
+    #[arg(
+        long,
+        global = true,
+        value_name = "BOOL",
+        env = "ROLLCALL_FIXED_ENDPOINTS",
+        value_parser = SWITCH,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub(crate) fixed_endpoints: Option<bool>,
     /// File with endpoints, authority and token, as `cluster init` writes it. Flags and variables override it [default:
     /// ~/.config/rollcall/client.toml, else /etc/rollcall/client.toml]
     #[arg(long, global = true, value_name = "FILE", env = "ROLLCALL_CLIENT_CONFIG", value_parser = PATH)]
@@ -240,6 +254,17 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    /// Whether it is a client that runs until a signal, and so must outlast its nodes.
+    pub(crate) fn keeps_running(&self) -> bool {
+        match self {
+            Self::Register(args) => args.keep_alive,
+            Self::Template(args) => !args.once,
+            Self::Sync(sync::SyncCommand::Copy(source)) => source.keeps_running(),
+            Self::Watch(_) | Self::Mdns(Mdns::Import(_)) => true,
+            _ => false,
+        }
+    }
+
     /// Whether it needs no cluster, and so works whatever the client configuration and the token's file say.
     pub(crate) fn is_local(&self) -> bool {
         matches!(

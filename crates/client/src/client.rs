@@ -1,53 +1,47 @@
 //! The client, with one method for each route.
 
-use std::path::PathBuf;
-use std::sync::Arc;
+mod builder;
+
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use reqwest::header::{HeaderMap, HeaderValue};
-use reqwest::{Method, Url};
-use rollcall_api::header::TENANT_ID;
+use reqwest::Method;
+use reqwest::header::HeaderValue;
 use rollcall_api::{
     AccessTokens, Cluster, ClusterChangeResponse, CreateJoinTokenRequest, CreatedJoinToken, DigestResponse, Instance,
     InstancePage, IssuedToken, JoinTokensResponse, Registered, RevokeJoinTokenResponse, RevokeTokenResponse,
     RotateTokenRequest,
 };
-use rollcall_names::Resolver;
-use rollcall_signature::{SigningKey, SigningKeyError};
+use rollcall_signature::SigningKey;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::backup::Backup;
 use crate::cluster::{ChangeTerms, ClusterChange};
-use crate::connecting;
 use crate::departures::Departures;
 use crate::endpoints::Endpoints;
-use crate::error::{BuildError, Error};
+use crate::error::Error;
+use crate::fallback::Returning;
 use crate::granting_cluster::GrantingCluster;
 use crate::node_search::NodeSearch;
 use crate::own_writes::OwnWrites;
+use crate::pools::Pools;
 use crate::query::{Consistency, DiscoverQuery, Federated, WatchQuery};
 use crate::request::{Repeat, Request};
 use crate::shared_heartbeats::WaitingLeases;
-use crate::staleness::{Listener, Staleness};
-use crate::tls;
-use crate::token::{GivenToken, Token};
+use crate::staleness::Staleness;
+use crate::token::Token;
 use crate::turns::Turns;
 use crate::watch::{Floor, InstanceWatch};
 
-/// How long to keep a connection without requests. Many load balancers close it after 60 s, perhaps while the next
-/// request is on its way.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+pub use builder::Builder;
 
 const TOKENS: [&str; 2] = ["api", "tokens"];
 
 const JOIN_TOKENS: [&str; 3] = ["api", "cluster", "tokens"];
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-
-/// Nodes send at least every 8 s, and a watch must leave a frozen one within 15 s (P19).
-const WATCH_SILENCE_MAX_DEFAULT: Duration = Duration::from_secs(10);
 
 /// A client of a cluster. It sends each request to any of its endpoints. Cheap to clone; clones share their
 /// connections.
@@ -63,9 +57,12 @@ pub struct Client {
 
 #[derive(Debug)]
 struct Shared {
-    http: reqwest::Client,
-    resolver: Resolver,
-    endpoints: Endpoints,
+    pools: Pools,
+    endpoints: Arc<Mutex<Endpoints>>,
+    /// None if the program gave the endpoints.
+    search: Option<NodeSearch>,
+    returning: Returning,
+    knows_node: AtomicBool,
     token: Option<Token>,
     tenant: Option<String>,
     watch_silence_max: Duration,
@@ -77,171 +74,6 @@ struct Shared {
     turns: Turns,
     staleness: Staleness,
     is_probe_due: AtomicBool,
-}
-
-/// Settings for a [`Client`].
-#[derive(Clone, Debug, Default)]
-#[must_use]
-pub struct Builder {
-    endpoints: Vec<String>,
-    token: Option<GivenToken>,
-    tenant: Option<String>,
-    ca: Option<Vec<u8>>,
-    identity: Option<Vec<u8>>,
-    signing_key: Option<Result<SigningKey, SigningKeyError>>,
-    timeout: Option<Duration>,
-    watch_silence_max: Option<Duration>,
-    on_staleness: Listener,
-    probes: bool,
-    pub(crate) resolver: Resolver,
-}
-
-impl Builder {
-    /// Adds the client port of a node, as `https://10.0.0.1:7900`, `http://10.0.0.1:7900` or
-    /// `10.0.0.1:7900`. Without a scheme it is `https` if a [`ca`](Self::ca) is set, else `http`. Add several, so
-    /// that requests can go to another node if one is down.
-    ///
-    /// `mdns:` as the only endpoint stands for all nodes that announce themselves on the local network. If they belong
-    /// to several clusters, add the id of one, or its beginning: `mdns:44137345`. A client with a token then needs a
-    /// [`ca`](Self::ca) that signs only nodes, because any host on the network can claim to be a node.
-    pub fn endpoint(mut self, endpoint: impl Into<String>) -> Self {
-        self.endpoints.push(endpoint.into());
-        self
-    }
-
-    pub fn endpoints(mut self, endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        self.endpoints.extend(endpoints.into_iter().map(Into::into));
-        self
-    }
-
-    /// Replaces all endpoints by this one.
-    pub fn only_endpoint(mut self, endpoint: impl Into<String>) -> Self {
-        self.endpoints = vec![endpoint.into()];
-        self
-    }
-
-    /// The bearer token that authenticates this client.
-    pub fn token(mut self, token: impl Into<String>) -> Self {
-        self.token = Some(GivenToken::Token(Token::fixed(&token.into())));
-        self
-    }
-
-    /// A file with the token, which another program may renew: see [`Token::from_file`]. Once a node has accepted a
-    /// token from it, a refusal is [transient](Error::is_transient): leases and watches wait for the next token.
-    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.token = Some(GivenToken::File(path.into()));
-        self
-    }
-
-    /// As [`token`](Self::token) or [`token_file`](Self::token_file), with a token that the program has made.
-    pub fn token_source(mut self, token: Token) -> Self {
-        self.token = Some(GivenToken::Token(token));
-        self
-    }
-
-    /// The tenant. Default: the tenant of the token, or else `default`.
-    pub fn tenant(mut self, tenant: impl Into<String>) -> Self {
-        self.tenant = Some(tenant.into());
-        self
-    }
-
-    /// Trusts only certificates from these authorities (PEM). Without this call, the client trusts the machine's
-    /// authorities. With it, plain http is refused.
-    pub fn ca(mut self, pem: impl Into<Vec<u8>>) -> Self {
-        self.ca = Some(pem.into());
-        self
-    }
-
-    /// The client certificate with its chain, and its key (both PEM). Nodes may require one.
-    pub fn client_certificate(mut self, cert_pem: impl AsRef<[u8]>, key_pem: impl AsRef<[u8]>) -> Self {
-        self.identity = Some([cert_pem.as_ref(), b"\n", key_pem.as_ref()].concat());
-        self
-    }
-
-    /// Signs registrations and deregistrations with the owner's Ed25519 key (PKCS #8, PEM). The node then refuses
-    /// registrations without an owner.
-    pub fn signing_key(mut self, pem: &str) -> Self {
-        self.signing_key = Some(SigningKey::from_pem(pem));
-        self
-    }
-
-    /// How long a request may take in total, over all endpoints. Default: 10 s. Nodes hold a request for at most 60
-    /// s.
-    pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = Some(timeout);
-        self
-    }
-
-    /// How long a watch may be silent before its connection counts as dead. Default: 10 s. Nodes send something at
-    /// least every 8 s.
-    pub fn watch_silence_max(mut self, silence_max: Duration) -> Self {
-        self.watch_silence_max = Some(silence_max);
-        self
-    }
-
-    /// Calls a function with the age of the data when only stale nodes answer, and with none when that ends. Without
-    /// one, the client logs both. A lookup waits until the function returns.
-    pub fn on_staleness(mut self, on_staleness: impl Fn(Option<Duration>) + Send + Sync + 'static) -> Self {
-        self.on_staleness = Listener(Arc::new(on_staleness));
-        self
-    }
-
-    /// Looks for a ready node if the first request is a write. For programs that end after one: at a node that is
-    /// frozen or cut off, the outcome of their write would be unknown each time.
-    pub fn probe_before_first_write(mut self) -> Self {
-        self.probes = true;
-        self
-    }
-
-    /// # Errors
-    /// If there is no endpoint, an endpoint is not the URL of a node, the token or tenant does not fit into a header,
-    /// the token file or the certificates cannot be used, or a token is given with `mdns:` but without an authority.
-    pub fn build(self) -> Result<Client, BuildError> {
-        let secure = self.ca.is_some();
-        let search = NodeSearch::parse(&self.endpoints, secure)?;
-        if search.is_some() && self.token.is_some() && !secure {
-            return Err(BuildError::TokenWithoutAuthority);
-        }
-        let resolver = search.as_ref().map_or(self.resolver, NodeSearch::resolver);
-        let endpoints = match search {
-            Some(search) => Endpoints::found_by(search),
-            None => Endpoints::parse(&self.endpoints, secure)?,
-        };
-        let mut headers = HeaderMap::new();
-        if let Some(tenant) = &self.tenant {
-            let value = HeaderValue::from_str(tenant)
-                .map_err(|_| BuildError::Header { what: "tenant", header: "X-Tenant-ID" })?;
-            headers.insert(TENANT_ID, value);
-        }
-        let http = connecting::configure(reqwest::Client::builder(), resolver.clone());
-        let http = tls::configure(http, self.ca, self.identity, &endpoints.urls())?
-            .default_headers(headers)
-            .user_agent(concat!("rollcall-client/", env!("CARGO_PKG_VERSION")))
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            .redirect(reqwest::redirect::Policy::none())
-            .no_proxy()
-            .build()
-            .map_err(|source| BuildError::Http { source })?;
-        let watch_silence_max = self.watch_silence_max.unwrap_or(WATCH_SILENCE_MAX_DEFAULT);
-        let signing_key = self.signing_key.transpose().map_err(|source| BuildError::SigningKey { source })?;
-        let shared = Shared {
-            http,
-            resolver,
-            endpoints,
-            token: self.token.map(GivenToken::open).transpose()?,
-            tenant: self.tenant,
-            watch_silence_max,
-            signing_key,
-            own_writes: OwnWrites::default(),
-            waiting_leases: WaitingLeases::default(),
-            departures: Departures::default(),
-            turns: Turns::default(),
-            staleness: Staleness::new(self.on_staleness),
-            is_probe_due: self.probes.into(),
-        };
-        let timeout = self.timeout.unwrap_or(TIMEOUT_DEFAULT);
-        Ok(Client { shared: Arc::new(shared), timeout, cluster: None, floor: None })
-    }
 }
 
 /// A condition for a registration. If it does not hold, the node responds with 412 `precondition_failed` and the
@@ -257,6 +89,10 @@ pub enum Condition {
 impl Client {
     pub fn builder() -> Builder {
         Builder::default()
+    }
+
+    fn new(shared: Arc<Shared>, timeout: Option<Duration>) -> Self {
+        Self { shared, timeout: timeout.unwrap_or(TIMEOUT_DEFAULT), cluster: None, floor: None }
     }
 
     /// Returns the same client with another timeout.
@@ -464,7 +300,8 @@ impl Client {
     /// 410 if the node has passed that index and no longer has the digest.
     pub async fn digest(&self, index: Option<u64>) -> Result<DigestResponse, Error> {
         let parameters = index.map(|index| ("index", index.to_string())).into_iter().collect();
-        self.send(&Request::new(Method::GET, &["api", "cluster", "digest"], Repeat::Safe).query(parameters)).await
+        let request = Request::new(Method::GET, &["api", "cluster", "digest"], Repeat::Safe);
+        self.send(&request.query(parameters).only_at_given()).await
     }
 
     /// Downloads a backup of the whole registry, with all tenants, from one node while it keeps serving. If a node
@@ -475,15 +312,11 @@ impl Client {
     pub async fn backup(&self) -> Result<Backup, Error> {
         let request = Request::new(Method::GET, &["api", "cluster", "backup"], Repeat::Safe);
         let (at, response) = self.open(&request).await?;
-        Ok(Backup { endpoint: self.endpoint(at).to_string(), response })
+        Ok(Backup { endpoint: at.to_string(), response })
     }
 
-    pub(crate) fn resolver(&self) -> &Resolver {
-        &self.shared.resolver
-    }
-
-    pub(crate) fn http(&self) -> &reqwest::Client {
-        &self.shared.http
+    pub(crate) fn pools(&self) -> &Pools {
+        &self.shared.pools
     }
 
     /// How long a request may take in total.
@@ -543,19 +376,36 @@ impl Client {
         self.shared.watch_silence_max
     }
 
-    pub(crate) fn endpoints(&self) -> &Endpoints {
-        &self.shared.endpoints
+    pub(crate) fn endpoints(&self) -> MutexGuard<'_, Endpoints> {
+        self.shared.endpoints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The endpoint with this number.
-    pub(crate) fn endpoint(&self, number: usize) -> Url {
-        self.shared.endpoints.get(number)
+    /// For errors that concern no particular endpoint.
+    pub(crate) fn first_url(&self) -> String {
+        self.endpoints().urls()[0].to_string()
     }
 
-    /// Searches for nodes if the endpoint is `mdns:` and the client can reach no node that it knows. Returns whether a
-    /// later call can find others.
-    pub(crate) async fn find_nodes(&self, time_limit: Duration) -> Result<bool, Error> {
-        self.shared.endpoints.refresh(time_limit).await.map_err(|source| Error::Search { source })
+    pub(crate) fn node_search(&self) -> Option<&NodeSearch> {
+        self.shared.search.as_ref()
+    }
+
+    pub(crate) fn returning(&self) -> &Returning {
+        &self.shared.returning
+    }
+
+    /// Whether a node has ever answered. Until then, a foreign answer probably means a wrong address.
+    pub(crate) fn knows_node(&self) -> bool {
+        self.shared.knows_node.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_node(&self) {
+        self.shared.knows_node.store(true, Ordering::Relaxed);
+    }
+
+    /// For a task that must not keep the client alive. The function returns none once the program has dropped it.
+    pub(crate) fn downgrade(&self) -> impl Fn() -> Option<Self> + Send + Sync + use<> {
+        let shared = Arc::downgrade(&self.shared);
+        move || Some(Self::new(shared.upgrade()?, None))
     }
 }
 
@@ -586,47 +436,6 @@ pub(crate) fn addressable(id: &str) -> Result<&str, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn builder_accepts_http_urls_and_host_and_port() {
-        let build = |endpoint: &str| Client::builder().endpoint(endpoint).build();
-        assert!(build("http://127.0.0.1:7900").is_ok());
-        assert!(build("[::1]:7900").is_ok());
-        let client = build("node-1:7900").expect("an endpoint without a scheme");
-        assert_eq!(client.endpoint(0).as_str(), "http://node-1:7900/");
-        assert_eq!(build("https://node-1:7900").expect("https").endpoint(0).as_str(), "https://node-1:7900/");
-        for endpoint in ["ftp://a", "http://", "http://a?b", ""] {
-            assert!(matches!(build(endpoint), Err(BuildError::Endpoint { .. })), "{endpoint}");
-        }
-        assert!(matches!(Client::builder().build(), Err(BuildError::NoEndpoint)));
-    }
-
-    #[test]
-    fn builder_refuses_malformed_certificates() {
-        let builder = || Client::builder().endpoint("https://a");
-        for ca in ["", "no PEM"] {
-            assert!(matches!(builder().ca(ca).build(), Err(BuildError::NoAuthority)), "{ca}");
-        }
-        let broken = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-        assert!(matches!(builder().ca(broken).build(), Err(BuildError::Http { .. })));
-        let built = builder().client_certificate("no PEM", "no PEM").build();
-        assert!(matches!(built, Err(BuildError::ClientCertificate { .. })), "{built:?}");
-    }
-
-    #[test]
-    fn builder_refuses_a_token_that_does_not_fit_into_a_header() {
-        let build = Client::builder().endpoint("http://a").token("a\nb").build();
-        assert!(matches!(build, Err(BuildError::Header { what: "token", .. })));
-    }
-
-    #[test]
-    fn builder_refuses_a_token_for_found_nodes_without_an_authority() {
-        let build = |builder: Builder| builder.endpoint("mdns:").token("secret").build();
-        let refused = build(Client::builder());
-        assert!(matches!(refused, Err(BuildError::TokenWithoutAuthority)), "{refused:?}");
-        let mixed = build(Client::builder().endpoint("https://a"));
-        assert!(matches!(mixed, Err(BuildError::Endpoint { .. })), "{mixed:?}");
-    }
 
     #[tokio::test]
     async fn client_refuses_ids_that_would_name_another_route() {

@@ -1,107 +1,50 @@
-//! Waits for a slow connection without waiting for a machine that is gone.
+//! Waits for a slow node without waiting for one that is gone.
 //!
 //! Both look the same at first. So an attempt that has no connection after a while goes on, and the next one begins
-//! beside it (as in RFC 8305). Only the first that connects sends its request. This holds for the endpoints of a
-//! client, and for the addresses of one host.
+//! beside it (as in RFC 8305). Only the first that connects sends its request. If the request may be repeated and its
+//! answer is overdue, the next one is sent too, and the first answer counts.
 
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::{ClientBuilder, RequestBuilder, Response, Url};
-use rollcall_names::Resolver;
+use reqwest::{ClientBuilder, RequestBuilder, Response};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tower::BoxError;
 use tower::util::MapFutureLayer;
 
-use crate::client::Client;
+use crate::endpoint::Endpoint;
 
 /// How long an endpoint may connect before the next one is tried too.
 pub(crate) const ENDPOINT_HEAD_START: Duration = Duration::from_secs(1);
 
-/// The same for the addresses of one host.
-const ADDRESS_HEAD_START: Duration = Duration::from_millis(250);
+/// The same for the addresses of one name, and for learned endpoints.
+pub(crate) const ADDRESS_HEAD_START: Duration = Duration::from_millis(250);
 
 // The HTTP library has no other way between a request and its connector.
 tokio::task_local! {
     /// Whether the future that is being polled waits for a connection. It then sends nothing until its next poll.
     static IS_CONNECTING: Cell<bool>;
-    static DIAL: Dial;
+    /// When the request stops waiting for its connection.
+    static DEADLINE: Instant;
 }
 
-/// How a request connects.
-#[derive(Clone)]
-struct Dial {
-    deadline: Instant,
-    /// Index of the host's address to try first.
-    first_address: usize,
-    /// How many the host has, once that is known.
-    addresses: Arc<AtomicUsize>,
-}
-
-pub(crate) fn configure(http: ClientBuilder, resolver: Resolver) -> ClientBuilder {
-    http.dns_resolver(Arc::new(Rotating(resolver))).connector_layer(MapFutureLayer::new(connect))
+pub(crate) fn configure(http: ClientBuilder) -> ClientBuilder {
+    http.connector_layer(MapFutureLayer::new(connect))
 }
 
 async fn connect<C>(connection: impl Future<Output = Result<C, BoxError>>) -> Result<C, BoxError> {
-    let Ok(deadline) = DIAL.try_with(|dial| dial.deadline) else { return connection.await };
+    let Ok(deadline) = DEADLINE.try_with(|deadline| *deadline) else { return connection.await };
     as_connecting(timeout_at(deadline, connection)).await.map_err(io::Error::from)?
 }
 
-/// Puts the address first that the request wants to try.
-struct Rotating(Resolver);
-
-impl Resolve for Rotating {
-    fn resolve(&self, name: Name) -> Resolving {
-        let found = self.0.resolve(name);
-        Box::pin(async move {
-            let mut found: Vec<_> = found.await?.collect();
-            if let Ok(dial) = DIAL.try_with(Dial::clone) {
-                let count = found.len();
-                dial.addresses.store(count, Ordering::Relaxed);
-                found.rotate_left(dial.first_address.min(count));
-            }
-            Ok(Box::new(found.into_iter()) as Addrs)
-        })
-    }
-}
-
-impl Client {
-    /// Waits for the first successful lookup of an endpoint's host name, or for a failed one. While a name server is
-    /// dead, that can take seconds. The hosts of the other endpoints are looked up meanwhile.
-    pub(crate) async fn find_host(&self, endpoint: &Url) {
-        let host = endpoint.host_str().unwrap_or_default();
-        if !self.resolver().is_known(host) {
-            let endpoints = self.endpoints().urls();
-            endpoints.iter().filter_map(Url::host_str).for_each(|host| self.resolver().prefetch(host));
-            // If the lookup fails, the request that follows reports the error.
-            let _ = self.resolver().lookup(host).await;
-        }
-    }
-}
-
-/// Sends a request once. Fails as unsent if no address of its host connects until the deadline.
+/// Sends a request once. Fails as unsent if it has no connection at the deadline.
 pub(crate) async fn send(request: RequestBuilder, deadline: Instant) -> reqwest::Result<Response> {
-    let (addresses, mut race) = (Arc::new(AtomicUsize::new(1)), Race::new(ADDRESS_HEAD_START));
-    loop {
-        for first_address in 0..addresses.load(Ordering::Relaxed) {
-            // Only a malformed request has no copy. Sending it returns the reason.
-            let Some(copy) = request.try_clone() else { return request.send().await };
-            let dial = Dial { deadline, first_address, addresses: Arc::clone(&addresses) };
-            race.add(first_address, DIAL.scope(dial, async { copy.send().await }));
-        }
-        match race.next().await {
-            Some(response) => return response,
-            None => race.pause(ADDRESS_HEAD_START),
-        }
-    }
+    DEADLINE.scope(deadline, async { request.send().await }).await
 }
 
 /// Counts the wait for this future as a wait for a connection.
@@ -149,25 +92,45 @@ fn connecting<T>() -> Poll<T> {
     Poll::Pending
 }
 
-/// Attempts at one request. Several may connect at a time, but while one has sent the request, the others stand still.
-pub(crate) struct Race<'a, K, T> {
-    attempts: Vec<(K, BoxFuture<'a, T>)>,
-    /// How many attempts have begun. They come first.
-    begun: usize,
-    head_start: Duration,
-    /// When the next attempt begins. None for at once.
-    next_at: Option<Instant>,
+/// How long a [`Race`] waits for an attempt before it wants another one.
+pub(crate) trait Pace {
+    /// While the last attempt connects.
+    fn head_start(&self) -> Duration;
+    /// Once an attempt has sent the request. None if it must end first.
+    fn patience(&self) -> Option<Duration>;
 }
 
-impl<'a, K: PartialEq, T> Race<'a, K, T> {
-    pub(crate) fn new(head_start: Duration) -> Self {
-        Self { attempts: Vec::new(), begun: 0, head_start, next_at: None }
+/// Attempts at one request. Several may connect at a time. While one has sent the request and is not overdue, those
+/// that have not sent it stand still.
+pub(crate) struct Race<'a, T> {
+    /// Those that have sent the request come first.
+    attempts: Vec<(Endpoint, BoxFuture<'a, T>)>,
+    /// How many have sent it.
+    sent: usize,
+    next: Next,
+}
+
+/// When the next attempt is due.
+#[derive(Clone, Copy)]
+enum Next {
+    Now,
+    At(Instant),
+    /// When the head start is over that began at this time.
+    AfterHeadStart(Instant),
+    /// When the last attempt that has sent the request ends, or is overdue at this time.
+    AfterAnswer(Option<Instant>),
+}
+
+impl<'a, T> Race<'a, T> {
+    pub(crate) fn new() -> Self {
+        Self { attempts: Vec::new(), sent: 0, next: Next::Now }
     }
 
-    /// Adds an attempt, unless an earlier one with this key has not ended.
-    pub(crate) fn add(&mut self, key: K, attempt: impl Future<Output = T> + Send + 'a) {
-        if self.attempts.iter().all(|(known, _)| *known != key) {
-            self.attempts.push((key, Box::pin(attempt)));
+    /// Begins an attempt, unless an earlier one at this endpoint has not ended.
+    pub(crate) fn begin(&mut self, endpoint: Endpoint, attempt: impl Future<Output = T> + Send + 'a) {
+        if self.attempts.iter().all(|(known, _)| *known != endpoint) {
+            self.attempts.push((endpoint, Box::pin(attempt)));
+            self.next = Next::AfterHeadStart(Instant::now());
         }
     }
 
@@ -176,42 +139,62 @@ impl<'a, K: PartialEq, T> Race<'a, K, T> {
         self.attempts.len()
     }
 
-    /// Delays the next attempt. Those that have begun go on.
-    pub(crate) fn pause(&mut self, pause: Duration) {
-        self.next_at = Some(Instant::now() + pause);
+    /// Whether one of these has sent the request.
+    pub(crate) fn has_sent(&self) -> bool {
+        self.sent > 0
     }
 
-    /// The result of the next attempt that ends. None if another attempt is due, and there is none.
-    pub(crate) async fn next(&mut self) -> Option<T> {
-        loop {
-            let mut due = pin!(self.next_at.map(sleep_until));
-            let ended = poll_fn(|context| {
-                for at in 0..self.begun {
-                    match step(self.attempts[at].1.as_mut(), context) {
-                        Step::Connecting => {}
-                        Step::Sent => {
-                            // At the front, it keeps the others from being polled.
-                            self.attempts.swap(0, at);
-                            return Poll::Pending;
-                        }
-                        Step::Done(result) => return Poll::Ready(Some((at, result))),
+    /// Delays the next attempt. Those that have begun go on.
+    pub(crate) fn pause(&mut self, pause: Duration) {
+        self.next = Next::At(Instant::now() + pause);
+    }
+
+    /// The result of the next attempt that ends. None if another attempt is due.
+    pub(crate) async fn next(&mut self, pace: &impl Pace) -> Option<T> {
+        let mut timer = pin!(sleep_until(Instant::now()));
+        poll_fn(|context| {
+            loop {
+                if let Some(result) = self.poll_attempts(context, pace) {
+                    return Poll::Ready(Some(result));
+                }
+                let due_at = match self.next {
+                    Next::Now => return Poll::Ready(None),
+                    Next::AfterAnswer(None) => return Poll::Pending,
+                    Next::At(at) | Next::AfterAnswer(Some(at)) => at,
+                    Next::AfterHeadStart(begun_at) => begun_at + pace.head_start(),
+                };
+                timer.as_mut().reset(due_at);
+                std::task::ready!(timer.as_mut().poll(context));
+                self.next = Next::Now;
+            }
+        })
+        .await
+    }
+
+    fn poll_attempts(&mut self, context: &mut Context<'_>, pace: &impl Pace) -> Option<T> {
+        for at in 0..self.attempts.len() {
+            let (has_sent, awaits_answer) = (at < self.sent, matches!(self.next, Next::AfterAnswer(_)));
+            if awaits_answer && !has_sent {
+                break;
+            }
+            match step(self.attempts[at].1.as_mut(), context) {
+                Step::Sent if !has_sent => {
+                    self.attempts.swap(self.sent, at);
+                    self.sent += 1;
+                    self.next = Next::AfterAnswer(pace.patience().map(|patience| Instant::now() + patience));
+                }
+                Step::Sent | Step::Connecting => {}
+                Step::Done(result) => {
+                    drop(self.attempts.remove(at));
+                    self.sent -= usize::from(has_sent);
+                    // The end of an overdue attempt takes no time from a later one.
+                    if !awaits_answer || at == self.sent {
+                        self.next = Next::Now;
                     }
+                    return Some(result);
                 }
-                match due.as_mut().as_pin_mut().map(|due| due.poll(context)) {
-                    Some(Poll::Pending) => connecting(),
-                    _ => Poll::Ready(None),
-                }
-            });
-            if let Some((at, result)) = ended.await {
-                drop(self.attempts.remove(at));
-                (self.begun, self.next_at) = (self.begun - 1, None);
-                return Some(result);
             }
-            if self.begun == self.attempts.len() {
-                return None;
-            }
-            self.begun += 1;
-            self.pause(self.head_start);
         }
+        None
     }
 }

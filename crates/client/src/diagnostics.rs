@@ -1,17 +1,16 @@
 //! What one node says about itself and its cluster, for operators.
 
 use bytes::Bytes;
-use reqwest::{Method, Url};
+use futures_util::future::join_all;
+use reqwest::{Method, StatusCode};
 use rollcall_api::{Cluster, ConnectionsResponse, ReadinessCheck};
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use crate::client::{Client, Readiness};
 use crate::error::{Error, with_sources};
-use crate::request::{Repeat, Request};
-use crate::response::unready;
+use crate::request::{NOT_FROM_NODE, Repeat, Request};
 use crate::staleness::Shown;
-use crate::{connecting, tls};
 
 /// Whether a node is well.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -40,14 +39,14 @@ impl Client {
     /// # Errors
     /// As [`Self::cluster_view`].
     pub async fn current_cluster_view(&self) -> Result<Cluster, Error> {
-        let request = Request::new(Method::GET, &["api", "cluster", "status"], Repeat::Safe);
+        let request = Request::new(Method::GET, &["api", "cluster", "status"], Repeat::Safe).expecting::<Cluster>();
         let deadline = Instant::now() + self.timeout();
         let mut reply = self.fetch(&request).await?;
         // A node that was cut off since its start has a status too, but cannot say how old that is.
         if reply.shown().is_none() {
             reply = self.compare(&request, reply, &Shown::default(), deadline).await;
         }
-        self.parse(reply)
+        reply.parse()
     }
 
     /// Has the members open new connections to each other. A node before version 0.3 has none of them `checked`.
@@ -61,14 +60,13 @@ impl Client {
         }
     }
 
-    /// Returns the checks and warnings of one node: the one that responded last, or else the first endpoint. Does not
-    /// ask another one if that fails.
+    /// Returns the checks and warnings of one node: that of the given endpoint which responded last, or else which the
+    /// client tries first. Does not ask another one if that fails.
     ///
     /// # Errors
     /// Only if the node does not respond. A node that is not ready has a health too.
     pub async fn health(&self) -> Result<Health, Error> {
-        let request = Request::new(Method::GET, &["readyz"], Repeat::Safe);
-        match self.ask_one(&request.query(vec![("verbose", "true".to_owned())])).await {
+        match self.ask_one(&Request::probe().query(vec![("verbose", "true".to_owned())])).await {
             Ok((endpoint, body)) => {
                 serde_json::from_slice(&body).map_err(|source| Error::Answer { endpoint, status: 200, source })
             }
@@ -88,51 +86,27 @@ impl Client {
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
-    /// Asks every endpoint once, all at the same time, whether it is ready. The results are in the order of the
+    /// Asks every given endpoint once, all at the same time, whether it is ready. The results are in the order of the
     /// endpoints.
     pub async fn ready(&self) -> Vec<Readiness> {
-        let searched = self.find_nodes(self.timeout()).await;
-        let endpoints = self.endpoints().urls();
-        if let Err(error) = searched {
-            return vec![Readiness { endpoint: endpoints[0].to_string(), fault: Some(with_sources(&error)) }];
+        if let Err(error) = self.find_nodes(self.timeout()).await {
+            return vec![Readiness { endpoint: self.first_url(), fault: Some(with_sources(&error)) }];
         }
-        let mut asked = tokio::task::JoinSet::new();
-        for (at, endpoint) in endpoints.iter().enumerate() {
-            let mut url = endpoint.clone();
-            url.path_segments_mut()
-                .expect("the builder accepts only http URLs, and those have a path")
-                .pop_if_empty()
-                .push("readyz");
-            let mut get = self.http().get(url).timeout(self.timeout());
-            let deadline = Instant::now() + self.timeout();
-            if let Some(token) = self.token() {
-                get = get.bearer_auth(token.current());
-            }
-            asked.spawn(async move {
-                let fault = match connecting::send(get, deadline).await {
-                    Ok(response) if response.status().is_success() => None,
-                    Ok(response) => Some(unready(response).await),
-                    Err(error) => Some(match tls::find_trouble(&error) {
-                        Some(trouble) => trouble.to_string(),
-                        None if error.is_connect() => "nothing listens there".to_owned(),
-                        None => "does not answer".to_owned(),
-                    }),
-                };
-                (at, fault)
-            });
-        }
-        let mut answers = asked.join_all().await;
-        answers.sort_by_key(|(at, _)| *at);
-        answers.iter().for_each(|(_, fault)| self.endpoints().count_connection(fault.is_none()));
-        let endpoints = endpoints.iter().map(Url::to_string);
-        endpoints.zip(answers).map(|(endpoint, (_, fault))| Readiness { endpoint, fault }).collect()
+        let (urls, probe) = (self.endpoints().urls().to_vec(), &Request::probe());
+        // Readiness does not depend on the cluster that granted a lease.
+        let client = &self.for_one_cluster();
+        let asked = urls.into_iter().map(|url| async move {
+            Readiness { fault: client.open_at(&url, probe).await.err().map(unready), endpoint: url.into() }
+        });
+        join_all(asked).await
     }
 
-    /// Sends a request to one endpoint, once. Returns the endpoint and the whole body.
+    /// Sends a request to one given endpoint, once. Returns the endpoint and the whole body.
     async fn ask_one(&self, request: &Request) -> Result<(String, Bytes), Error> {
-        let at = self.endpoints().in_order()[0];
-        let response = self.open_at(at, request, self.timeout()).await?;
-        let endpoint = self.endpoint(at).to_string();
+        self.find_nodes(self.timeout()).await?;
+        let url = self.endpoints().given()[0].url().clone();
+        let response = self.open_at(&url, request).await?;
+        let endpoint = url.to_string();
         match tokio::time::timeout(self.timeout(), response.bytes()).await {
             Ok(Ok(body)) => Ok((endpoint, body)),
             Ok(Err(source)) => {
@@ -140,5 +114,25 @@ impl Client {
             }
             Err(_) => Err(Error::Timeout { endpoint, timeout_ms: self.timeout_ms(), may_have_been_applied: false }),
         }
+    }
+}
+
+/// Why an endpoint is not ready: the failed checks, if a node lists them.
+fn unready(error: Error) -> String {
+    match (error.tls_trouble(), error) {
+        (_, Error::Refused { status, problem }) => {
+            let status = StatusCode::from_u16(status).map_or_else(|_| status.to_string(), |known| known.to_string());
+            let failed: Vec<_> = problem.errors.into_iter().map(|check| check.message).collect();
+            match if problem.code == NOT_FROM_NODE { problem.detail } else { failed.join("; ") } {
+                reason if reason.is_empty() => format!("answers {status}"),
+                reason => format!("answers {status}: {reason}"),
+            }
+        }
+        (Some(trouble), _) => trouble.to_string(),
+        (None, Error::Answer { .. }) => "does not answer like a node".to_owned(),
+        (None, Error::Unreachable { source, .. }) if source.is_connect() && !source.is_timeout() => {
+            "nothing listens there".to_owned()
+        }
+        (None, _) => "does not answer".to_owned(),
     }
 }

@@ -1,163 +1,222 @@
-//! The nodes that a client knows: the endpoints that the program gave, or the nodes that the client finds itself.
+//! The endpoints that a client was given or has learned, and the order in which it tries them (rules 1 to 3).
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
-use std::time::Duration;
+use std::net::IpAddr;
 
+use rand::seq::SliceRandom;
 use reqwest::Url;
-use tokio::sync::Mutex;
-use tokio::time::Instant;
+use reqwest::header::HeaderValue;
+use rollcall_api::MemberList;
+use rollcall_api::member_list::NO_VERSION;
 
-use crate::error::BuildError;
-use crate::node_search::{self, NodeSearch, SearchError};
+use crate::endpoint::{Endpoint, parse_url};
 
-/// With `secure`, plain http is refused.
-fn parse_endpoint(text: &str, secure: bool) -> Result<Url, BuildError> {
-    let invalid = |reason| BuildError::Endpoint { endpoint: text.to_owned(), reason };
-    let scheme = if secure { "https" } else { "http" };
-    let full = if text.contains("://") { text.to_owned() } else { format!("{scheme}://{text}") };
-    let url = Url::parse(&full).map_err(|_| invalid("it cannot be parsed"))?;
-    match url.scheme() {
-        "https" => {}
-        // Otherwise a missing `s` would send the token in clear text.
-        "http" if secure => return Err(invalid("it is plain http, but a certificate authority is given: use https")),
-        "http" => {}
-        _ => return Err(invalid("the scheme is neither https nor http")),
-    }
-    if url.query().is_some() || url.fragment().is_some() {
-        return Err(invalid("it has a query or a fragment"));
-    }
-    Ok(url)
+#[derive(Debug, Default)]
+pub(crate) struct Endpoints {
+    is_fixed: bool,
+    /// As the program gave them, or as a search found them. Never empty.
+    urls: Vec<Url>,
+    /// Never empty. In both lists, the one that answered last comes first.
+    given: Vec<Endpoint>,
+    learned: Vec<Endpoint>,
+    /// Whether the one that answered last is learned.
+    is_on_fallback: bool,
+    members: Option<Members>,
 }
 
-/// Endpoints have numbers. A search can shorten the list, so a number counts modulo the length.
+/// Which list the learned endpoints are from.
 #[derive(Debug)]
-pub(crate) struct Endpoints {
-    /// Never empty. Before the first search it contains only `mdns:`.
-    urls: RwLock<Arc<[Url]>>,
-    /// The endpoint that responded last.
-    preferred: AtomicUsize,
-    /// None if the program gave the endpoints.
-    search: Option<NodeSearch>,
-    /// Failed connections since the last response or search.
-    connect_failures: AtomicUsize,
-    /// When and why a search failed last. Locked during a search, so that requests share one.
-    search_failure: Mutex<Option<(Instant, SearchError)>>,
+struct Members {
+    cluster: HeaderValue,
+    index: u64,
+    version: HeaderValue,
 }
 
 impl Endpoints {
-    /// # Errors
-    /// If there is none, or one is not the URL of a node.
-    pub(crate) fn parse(endpoints: &[String], secure: bool) -> Result<Self, BuildError> {
-        let urls = endpoints.iter().map(|text| parse_endpoint(text, secure)).collect::<Result<Vec<_>, _>>()?;
-        if urls.is_empty() { Err(BuildError::NoEndpoint) } else { Ok(Self::new(urls, None)) }
+    pub(crate) fn new(urls: Vec<Url>, is_fixed: bool) -> Self {
+        let mut endpoints = Self { is_fixed, ..Self::default() };
+        endpoints.replace_given(urls);
+        endpoints
     }
 
-    pub(crate) fn found_by(search: NodeSearch) -> Self {
-        Self::new(vec![Url::parse(node_search::ENDPOINT).expect("this is a URL")], Some(search))
+    pub(crate) fn replace_given(&mut self, urls: Vec<Url>) {
+        assert!(!urls.is_empty(), "a client has an endpoint");
+        let given = distinct(urls.iter()).into_iter().map(|url| Endpoint::new(url.clone(), None));
+        (self.given, self.is_on_fallback) = (self.shuffled(given.collect()), false);
+        self.urls = urls;
     }
 
-    fn new(urls: Vec<Url>, search: Option<NodeSearch>) -> Self {
-        Self {
-            urls: RwLock::new(urls.into()),
-            preferred: AtomicUsize::new(0),
-            search,
-            connect_failures: AtomicUsize::new(usize::MAX / 2),
-            search_failure: Mutex::default(),
+    fn shuffled<T>(&self, mut items: Vec<T>) -> Vec<T> {
+        if !self.is_fixed {
+            items.shuffle(&mut rand::rng());
+        }
+        items
+    }
+
+    pub(crate) fn urls(&self) -> &[Url] {
+        &self.urls
+    }
+
+    pub(crate) fn given(&self) -> Vec<Endpoint> {
+        self.given.clone()
+    }
+
+    /// All endpoints, beginning with the one that answered last. On the fallback the given ones come last: they have
+    /// failed, and probes notice when they are back.
+    pub(crate) fn in_order(&self) -> Vec<Endpoint> {
+        let is_given = |learned| self.given.iter().any(|it| it.has_host_of(learned) || it.has_address_of(learned));
+        let learned = self.learned.iter().filter(|learned| !is_given(learned));
+        match self.is_on_fallback {
+            true => learned.chain(&self.given).cloned().collect(),
+            false => self.given.iter().chain(learned).cloned().collect(),
         }
     }
 
-    pub(crate) fn urls(&self) -> Arc<[Url]> {
-        self.urls.read().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(crate) fn except(&self, endpoint: &Endpoint) -> Vec<Endpoint> {
+        self.in_order().into_iter().filter(|other| other != endpoint).collect()
     }
 
-    /// The endpoint with this number.
-    pub(crate) fn get(&self, number: usize) -> Url {
-        let urls = self.urls();
-        urls[number % urls.len()].clone()
+    pub(crate) fn is_on_fallback(&self) -> bool {
+        self.is_on_fallback
     }
 
-    /// Numbers of the endpoints, beginning with the one that responded last.
-    pub(crate) fn in_order(&self) -> Vec<usize> {
-        let (count, first) = (self.urls().len(), self.preferred());
-        (0..count).map(|step| (first + step) % count).collect()
+    /// Whether a stream at this endpoint should move, because the client has gone back to a given one since.
+    pub(crate) fn has_left(&self, endpoint: &Endpoint) -> bool {
+        endpoint.is_learned() && !(self.is_on_fallback && self.learned.contains(endpoint))
     }
 
-    /// Numbers of all other endpoints.
-    pub(crate) fn except(&self, endpoint: usize) -> Vec<usize> {
-        let count = self.urls().len();
-        (1..count).map(|step| (endpoint + step) % count).collect()
+    fn list_of(&mut self, endpoint: &Endpoint) -> &mut Vec<Endpoint> {
+        if endpoint.is_learned() { &mut self.learned } else { &mut self.given }
     }
 
-    pub(crate) fn preferred(&self) -> usize {
-        self.preferred.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn prefer(&self, endpoint: usize) {
-        self.preferred.store(endpoint, Ordering::Relaxed);
-    }
-
-    /// Whether the client searches for the nodes itself.
-    pub(crate) fn are_searched(&self) -> bool {
-        self.search.is_some()
-    }
-
-    /// Counts whether a connection to an endpoint succeeded.
-    pub(crate) fn count_connection(&self, connected: bool) {
-        let Some(search) = &self.search else { return };
-        if connected {
-            self.connect_failures.store(0, Ordering::Relaxed);
-            search.confirm();
-        } else {
-            self.connect_failures.fetch_add(1, Ordering::Relaxed);
+    /// Lets the next requests begin at this endpoint, unless it was forgotten meanwhile.
+    pub(crate) fn prefer(&mut self, endpoint: &Endpoint) {
+        let list = self.list_of(endpoint);
+        if let Some(at) = list.iter().position(|known| known == endpoint) {
+            list.rotate_left(at);
+            self.is_on_fallback = endpoint.is_learned();
         }
     }
 
-    /// Searches for nodes if the client can reach none that it knows. Returns whether a later call can find others.
-    pub(crate) async fn refresh(&self, time_limit: Duration) -> Result<bool, SearchError> {
-        let Some(search) = &self.search else { return Ok(false) };
-        let is_due = || self.connect_failures.load(Ordering::Relaxed) >= self.urls().len();
-        if !is_due() {
-            return Ok(true);
+    /// Lets the next requests begin at another endpoint of the same kind.
+    pub(crate) fn avoid(&mut self, endpoint: &Endpoint) {
+        endpoint.note_attempt(false);
+        let list = self.list_of(endpoint);
+        if list.first() == Some(endpoint) {
+            list.rotate_left(1);
         }
-        let asked_at = Instant::now();
-        let mut failure = self.search_failure.lock().await;
-        if let Some((failed_at, error)) = &*failure
-            && *failed_at >= asked_at
-        {
-            return Err(error.clone());
-        }
-        if is_due() {
-            let found = search.run(time_limit).await;
-            let found = found.inspect_err(|error| *failure = Some((Instant::now(), error.clone())))?;
-            *self.urls.write().unwrap_or_else(PoisonError::into_inner) = found.into();
-            self.connect_failures.store(0, Ordering::Relaxed);
-        }
-        Ok(false)
     }
+
+    /// Takes the current addresses of a URL's name. Those that stay keep their place and their connections.
+    pub(crate) fn resolved(&mut self, url: &Url, addresses: impl Iterator<Item = IpAddr>) {
+        let addresses = self.shuffled(distinct(addresses));
+        assert!(!addresses.is_empty(), "a lookup without addresses fails");
+        for list in [&mut self.given, &mut self.learned] {
+            let Some(first) = list.iter().position(|known| known.url() == url) else { continue };
+            let is_known = |address| list.iter().any(|it| it.url() == url && it.address() == Some(address));
+            let new = addresses.iter().filter(|address| !is_known(**address)).map(|address| list[first].at(*address));
+            let new: Vec<_> = new.filter(|new| *new != list[first]).collect();
+            list.splice(first + 1..first + 1, new);
+            list.retain(|it| it.url() != url || it.address().is_some_and(|address| addresses.contains(&address)));
+        }
+        // Not by name: a member's name that leads to another address may have been given to another cluster on purpose.
+        self.note_members(Endpoint::has_address_of);
+    }
+
+    fn note_members(&self, is_same: fn(&Endpoint, &Endpoint) -> bool) {
+        let is_member = |given: &&Endpoint| self.learned.iter().any(|member| is_same(given, member));
+        self.given.iter().filter(is_member).for_each(Endpoint::note_member);
+    }
+
+    /// The cluster whose members the client knows.
+    pub(crate) fn cluster(&self) -> Option<HeaderValue> {
+        self.members.as_ref().map(|members| members.cluster.clone())
+    }
+
+    /// What requests send to get a newer list of members. None if the client wants none.
+    pub(crate) fn version(&self) -> Option<HeaderValue> {
+        let version = self.members.as_ref().map(|members| members.version.clone());
+        (!self.is_fixed).then(|| version.unwrap_or(HeaderValue::from_static(NO_VERSION)))
+    }
+
+    /// Takes the first list from a given endpoint, and then each newer one of the same cluster.
+    pub(crate) fn learn(&mut self, from: &Endpoint, list: &MemberList) {
+        let is_news = match &self.members {
+            Some(known) => known.cluster == list.cluster && known.index < list.index,
+            None => !self.is_fixed && self.given.contains(from),
+        };
+        let (cluster, version) = (HeaderValue::try_from(&list.cluster), HeaderValue::try_from(list.version()));
+        let (true, Ok(cluster), Ok(version)) = (is_news, cluster, version) else { return };
+        let is_secure = self.urls.iter().any(|url| url.scheme() == "https");
+        let urls = distinct(list.addresses.iter().filter_map(|address| parse_url(address, is_secure).ok()));
+        self.learned.retain(|known| urls.contains(known.url()));
+        for url in urls {
+            if self.learned.iter().all(|known| *known.url() != url) {
+                // Anywhere but before the one in use.
+                let first = usize::from(self.is_on_fallback).min(self.learned.len());
+                let at = rand::random_range(first..=self.learned.len());
+                self.learned.insert(at, Endpoint::new(url, Some(cluster.clone())));
+            }
+        }
+        self.members = Some(Members { cluster, index: list.index, version });
+        self.note_members(|given, member| given.has_host_of(member) || given.has_address_of(member));
+    }
+
+    /// Forgets the members if a given endpoint has led the client to another cluster.
+    pub(crate) fn follow(&mut self, from: &Endpoint, cluster: &HeaderValue) {
+        if self.given.contains(from) && self.members.take_if(|known| known.cluster != cluster).is_some() {
+            (self.learned, self.is_on_fallback) = (Vec::new(), false);
+        }
+    }
+}
+
+fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut distinct = Vec::new();
+    for item in items {
+        if !distinct.contains(&item) {
+            distinct.push(item);
+        }
+    }
+    distinct
 }
 
 #[cfg(test)]
 mod tests {
+    use rollcall_api::build;
+
     use super::*;
 
-    #[test]
-    fn builder_refuses_plain_http_if_an_authority_is_given() {
-        let endpoint = |text: &str| parse_endpoint(text, true).map(|url| url.to_string());
-        assert_eq!(endpoint("node-1:7900").expect("a short one"), "https://node-1:7900/");
-        let refused = endpoint("http://node-1:7900").expect_err("plain http");
-        assert!(refused.to_string().contains("use https"), "{refused}");
+    fn endpoints(url: &str, is_fixed: bool) -> (Endpoints, Endpoint) {
+        let endpoints = Endpoints::new(vec![parse_url(url, false).unwrap()], is_fixed);
+        let given = endpoints.given[0].clone();
+        (endpoints, given)
+    }
+
+    fn list(cluster: &str, index: u64, address: &str) -> MemberList {
+        build!(MemberList { cluster: cluster.to_owned(), index, addresses: vec![address.to_owned()] })
     }
 
     #[test]
-    fn number_of_an_endpoint_stays_valid_if_the_list_gets_shorter() {
-        let urls = |hosts: &[&str]| -> Vec<Url> {
-            hosts.iter().map(|host| parse_endpoint(host, false).expect("a URL")).collect()
-        };
-        let endpoints = Endpoints::new(urls(&["a", "b", "c"]), None);
-        endpoints.prefer(2);
-        assert_eq!(endpoints.in_order(), [2, 0, 1]);
-        *endpoints.urls.write().expect("no panic") = urls(&["d"]).into();
-        assert_eq!((endpoints.in_order(), endpoints.get(2).as_str()), (vec![0], "http://d/"));
+    fn addresses_of_a_name_keep_their_order_when_others_come_and_go() {
+        let (mut endpoints, name) = endpoints("rollcall:7900", true);
+        let address = |last: &u8| IpAddr::from([10, 0, 0, *last]);
+        for (found, expected) in [(&[1, 2, 2][..], &[1, 2][..]), (&[3, 2, 1], &[1, 3, 2]), (&[4], &[4])] {
+            endpoints.resolved(name.url(), found.iter().map(address));
+            assert!(endpoints.in_order().iter().filter_map(Endpoint::address).eq(expected.iter().map(address)));
+        }
+    }
+
+    #[test]
+    fn late_answers_bring_back_neither_an_older_list_nor_the_last_cluster() {
+        let (mut endpoints, given) = endpoints("https://given", false);
+        endpoints.learn(&given, &list("a", 5, "newer:1"));
+        endpoints.learn(&given, &list("a", 4, "older:1"));
+        endpoints.learn(&given, &list("b", 9, "other:1"));
+        let learned = endpoints.in_order()[1].clone();
+        assert_eq!(learned.to_string(), "https://newer:1/");
+
+        endpoints.follow(&given, &HeaderValue::from_static("b"));
+        endpoints.learn(&learned, &list("a", 6, "newer:1"));
+        endpoints.prefer(&learned);
+        assert_eq!((endpoints.in_order(), endpoints.is_on_fallback()), (vec![given], false));
     }
 }

@@ -171,7 +171,7 @@ impl Registration {
             }
         };
         tokio::time::timeout(client.timeout(), withdrawn).await.unwrap_or_else(|_| {
-            let (endpoint, timeout_ms) = (client.endpoint(0).to_string(), client.timeout_ms());
+            let (endpoint, timeout_ms) = (client.first_url(), client.timeout_ms());
             Err(Error::Timeout { endpoint, timeout_ms, may_have_been_applied: true })
         })
     }

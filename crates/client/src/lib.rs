@@ -1,6 +1,7 @@
 //! The Rust SDK of Rollcall: register instances, renew their leases, and discover other instances.
 //!
-//! - A [`Client`] knows several nodes. If one does not respond, it tries the next. Every node serves every request.
+//! - A [`Client`] needs one node that answers, and learns the other members from it. If one does not respond, it tries
+//!   the next. Every node serves every request.
 //! - A write with an unknown outcome is repeated only if a second execution does no harm. No request waits longer
 //!   than its timeout.
 //! - A client finds its own writes at any node.
@@ -16,7 +17,8 @@
 //! - Only the cluster that granted a lease may renew or end it. If the endpoints lead to another one, the client
 //!   registers its instances there, and watches start again.
 //! - The client enforces no rules of the registry. The node decides.
-//! - Only a [`Directory`] has a cache and a lasting background task, which ends when the directory is dropped.
+//! - Only a [`Directory`] has a cache. Its background task ends when the directory is dropped. A client that had to
+//!   fall back on other members has such a task too, which probes the given endpoints.
 //!
 //! [`KeepAlive`] keeps an instance registered while the program runs:
 //!
@@ -92,10 +94,12 @@
 //! # }
 //! ```
 //!
-//! Read in this order: [`Client`], `request` (how a request finds a node), `connecting`, `staleness`, `own_writes`,
+//! The numbers of rules mean those of `docs/reference/client-rules.md`. Read in this order: [`Client`], `endpoints`,
+//! `rounds` (how a request finds a node), `connecting`, `attempt`, `fallback`, `pools`, `staleness`, `own_writes`,
 //! `leases`, [`KeepAlive`], `granting_cluster`, `shared_heartbeats`, `departures`, [`InstanceWatch`],
 //! [`Directory`], [`Error`]. `released` has the earlier calls whose results lack members.
 
+mod attempt;
 mod backup;
 mod bindings;
 mod client;
@@ -105,8 +109,10 @@ mod connecting;
 mod departures;
 mod diagnostics;
 mod directory;
+mod endpoint;
 mod endpoints;
 mod error;
+mod fallback;
 mod federation;
 mod granting_cluster;
 mod keep_alive;
@@ -117,11 +123,13 @@ mod operator;
 mod overview;
 mod own_writes;
 mod pick;
+mod pools;
 mod query;
 mod released;
 mod reporter;
 mod request;
 mod response;
+mod rounds;
 mod search;
 mod shared_heartbeats;
 mod signature;

@@ -6,14 +6,17 @@
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use reqwest::Url;
 use rollcall_mdns::{FoundNode, MdnsError, NodeAddress, WaitFor, find_nodes};
 use rollcall_names::Resolver;
+use tokio::time::Instant;
 
-use crate::error::BuildError;
+use crate::client::Client;
+use crate::error::{BuildError, Error};
 
 /// The endpoint that stands for all nodes on the local network. A cluster's id can follow, or the beginning of one.
 pub(crate) const ENDPOINT: &str = "mdns:";
@@ -57,6 +60,47 @@ pub(crate) struct NodeSearch {
     /// Whether only nodes with TLS count.
     is_secure: bool,
     hosts: Arc<Mutex<Hosts>>,
+    /// Failed connections since the last response or search.
+    connect_failures: AtomicUsize,
+    /// When and why a search failed last. Locked during a search, so that requests share one.
+    failure: tokio::sync::Mutex<Option<(Instant, SearchError)>>,
+}
+
+impl Client {
+    /// Counts whether a connection to an endpoint succeeded.
+    pub(crate) fn count_connection(&self, connected: bool) {
+        let Some(search) = self.node_search() else { return };
+        if connected {
+            search.connect_failures.store(0, Ordering::Relaxed);
+            search.confirm();
+        } else {
+            search.connect_failures.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Searches for nodes if the endpoint is `mdns:` and the client can reach no node that it knows. Returns whether a
+    /// later call can find others.
+    pub(crate) async fn find_nodes(&self, time_limit: Duration) -> Result<bool, Error> {
+        let Some(search) = self.node_search() else { return Ok(false) };
+        let is_due = || search.connect_failures.load(Ordering::Relaxed) >= self.endpoints().in_order().len();
+        if !is_due() {
+            return Ok(true);
+        }
+        let asked_at = Instant::now();
+        let mut failure = search.failure.lock().await;
+        if let Some((failed_at, error)) = &*failure
+            && *failed_at >= asked_at
+        {
+            return Err(Error::Search { source: error.clone() });
+        }
+        if is_due() {
+            let found = search.run(time_limit).await;
+            let found = found.inspect_err(|error| *failure = Some((Instant::now(), error.clone())));
+            self.endpoints().replace_given(found.map_err(|source| Error::Search { source })?);
+            search.connect_failures.store(0, Ordering::Relaxed);
+        }
+        Ok(false)
+    }
 }
 
 impl NodeSearch {
@@ -77,7 +121,9 @@ impl NodeSearch {
         if !wanted.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
             return invalid("only the id of a cluster can follow `mdns:`");
         }
-        Ok(Some(Self { wanted: Mutex::new(wanted), is_secure, ..Self::default() }))
+        // The first request searches.
+        let connect_failures = AtomicUsize::new(usize::MAX / 2);
+        Ok(Some(Self { wanted: Mutex::new(wanted), is_secure, connect_failures, ..Self::default() }))
     }
 
     /// Resolves only the hosts of the nodes that were found last, to the addresses that they announced. The names may
@@ -91,7 +137,7 @@ impl NodeSearch {
     }
 
     /// Returns the URLs of the nodes. Never an empty list.
-    pub(crate) async fn run(&self, time_limit: Duration) -> Result<Vec<Url>, SearchError> {
+    async fn run(&self, time_limit: Duration) -> Result<Vec<Url>, SearchError> {
         let (time_limit, wanted) = (time_limit.min(TIME_LIMIT), lock(&self.wanted).clone());
         let is_wanted = |found: &FoundNode| is_wanted(&found.node, &wanted, self.is_secure);
         // Only all nodes show whether the network has a second cluster.
@@ -113,7 +159,7 @@ impl NodeSearch {
     }
 
     /// A node that was found has answered: from now on, only its cluster counts.
-    pub(crate) fn confirm(&self) {
+    fn confirm(&self) {
         let found = lock(&self.found);
         let mut wanted = lock(&self.wanted);
         if *wanted != *found {

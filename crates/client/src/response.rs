@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
+use reqwest::header::{CONTENT_TYPE, HeaderValue};
 use reqwest::{Method, Response, StatusCode, Url};
-use rollcall_api::Problem;
-use rollcall_api::header::CLUSTER;
+use rollcall_api::header::{CLUSTER, NODE};
+use rollcall_api::{Problem, WriteOutcome};
+use serde::de::DeserializeOwned;
 
 use crate::client::Client;
 use crate::compression;
+use crate::endpoint::Endpoint;
 use crate::error::{Error, WatchFault};
 use crate::request::{EVENT_STREAM, NOT_FROM_NODE, Request};
 use crate::staleness::Shown;
@@ -19,9 +21,11 @@ const PEER_PORT: &[u8] = b"This is the peer port";
 
 /// The result of one attempt.
 pub(crate) struct Reply<A> {
-    /// Index of the endpoint.
-    pub(crate) at: usize,
+    pub(crate) at: Endpoint,
     pub(crate) took: Duration,
+    /// The cluster that the response named, and its list of members.
+    pub(crate) cluster: Option<HeaderValue>,
+    pub(crate) members: Option<HeaderValue>,
     pub(crate) result: Result<A, Failure>,
 }
 
@@ -36,8 +40,21 @@ impl<A: ResponseKind> Reply<A> {
         self.result.as_ref().err()?.error.code()
     }
 
-    pub(crate) fn into_result(self) -> Result<(usize, A), Error> {
+    /// Marks a refusal if another attempt at the same write may have been applied.
+    pub(crate) fn after_unknown_outcome(self, is_unknown: bool) -> Self {
+        let mark = |failure: Failure| Failure { error: failure.error.after_unknown_outcome(is_unknown), ..failure };
+        Self { result: self.result.map_err(mark), ..self }
+    }
+
+    pub(crate) fn into_result(self) -> Result<(Endpoint, A), Error> {
         self.result.map(|answer| (self.at, answer)).map_err(|failure| failure.error)
+    }
+}
+
+impl Reply<WholeBody> {
+    pub(crate) fn parse<T: DeserializeOwned>(self) -> Result<T, Error> {
+        let (at, WholeBody { status, body, .. }) = self.into_result()?;
+        serde_json::from_slice(&body).map_err(|source| unreadable(at.url(), status, source))
     }
 }
 
@@ -46,13 +63,47 @@ pub(crate) struct Failure {
     pub(crate) error: Error,
     /// Whether no node can have received the request.
     pub(crate) unsent: bool,
+    /// Whether the response is from a proxy, another program or another cluster. The next endpoint may answer, but this
+    /// one is not worth another round.
+    pub(crate) is_foreign: bool,
     /// The state in which a read found nothing.
     shown: Option<Box<Shown>>,
 }
 
 impl Failure {
     fn sent(error: Error) -> Self {
-        Self { error, unsent: false, shown: None }
+        Self { error, unsent: false, is_foreign: false, shown: None }
+    }
+
+    /// A refusal that this client words itself.
+    fn worded(status: StatusCode, code: &str, detail: String, outcome: WriteOutcome) -> Self {
+        let problem = Problem { code: code.to_owned(), detail, outcome: Some(outcome), ..problem(status, &[]) };
+        Self::sent(Error::Refused { status: status.as_u16(), problem: Box::new(problem) })
+    }
+
+    pub(crate) fn foreign(self) -> Self {
+        Self { is_foreign: true, shown: None, ..self }
+    }
+
+    /// A member's address that is of no use to this client.
+    pub(crate) fn stranger(endpoint: &Endpoint, reason: &str) -> Self {
+        let detail = format!("{endpoint} {reason}");
+        Self::worded(StatusCode::BAD_GATEWAY, NOT_FROM_NODE, detail, WriteOutcome::NotApplied).foreign()
+    }
+
+    /// A resume point of one cluster means nothing in another.
+    pub(crate) fn other_history(endpoint: &Endpoint) -> Self {
+        let detail = format!("{endpoint} leads to another cluster");
+        Self::worded(StatusCode::GONE, "revision_compacted", detail, WriteOutcome::NotApplied)
+    }
+
+    /// What a proxy without a node should have answered. No caller then takes its 404 or 403 for that of the registry.
+    pub(crate) fn into_bad_gateway(self, endpoint: &Endpoint) -> Self {
+        let (Error::Refused { status, .. } | Error::Answer { status, .. }) = self.error else { return self };
+        let outcome =
+            if self.error.may_have_been_applied() { WriteOutcome::Unknown } else { WriteOutcome::NotApplied };
+        let detail = format!("{endpoint} answers with status {status}, but not like a node of Rollcall");
+        Self::worded(StatusCode::BAD_GATEWAY, NOT_FROM_NODE, detail, outcome)
     }
 }
 
@@ -71,8 +122,8 @@ pub(crate) trait ResponseKind: Sized + Send + 'static {
 
 /// A response that is read completely.
 pub(crate) struct WholeBody {
-    pub(crate) status: StatusCode,
-    pub(crate) body: Bytes,
+    status: StatusCode,
+    body: Bytes,
     shown: Option<Shown>,
 }
 
@@ -81,15 +132,22 @@ impl ResponseKind for WholeBody {
         let (status, shown) = (response.status(), Shown::of(response.headers()));
         client.own_writes().note(response.headers(), request.is_write && status.is_success());
         let cluster = response.headers().get(CLUSTER).cloned();
+        let names_node = response.headers().contains_key(NODE);
         let is_compressed = compression::is_compressed(response.headers());
         let body = response.bytes().await.map_err(|source| transport_failure(endpoint, source))?;
         let body = if is_compressed { compression::decompress(&body) } else { Ok(body) };
         if !status.is_success() {
-            let shown = shown.filter(|_| status == StatusCode::NOT_FOUND).map(Box::new);
             // The status says enough to try another node.
-            return Err(Failure { shown, ..refused(status, &body.unwrap_or_default()) });
+            let failure = refused(status, &body.unwrap_or_default());
+            let shown = shown.filter(|_| status == StatusCode::NOT_FOUND && !failure.is_foreign).map(Box::new);
+            return Err(Failure { shown, ..failure });
         }
         let body = body.map_err(|source| undecodable(endpoint, status, &source))?;
+        // A node's header spares parsing the body twice. Its absence says nothing, because a proxy may drop it.
+        if !(names_node && body.starts_with(b"{")) {
+            (request.check_body)(&body)
+                .map_err(|source| Failure::sent(unreadable(endpoint, status, source)).foreign())?;
+        }
         // Reads grant no lease.
         if let Some(granting) = client.granting_cluster().filter(|_| request.method != Method::GET) {
             granting.learn(cluster.as_ref());
@@ -111,10 +169,13 @@ impl ResponseKind for Response {
             return Err(refused(status, &body));
         }
         let fault = |source| Failure::sent(Error::Watch { endpoint: endpoint.to_string(), source });
-        let events_wanted = request.headers.get(ACCEPT).is_some_and(|wanted| wanted == EVENT_STREAM);
         let media_type = response.headers().get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
-        if events_wanted && !media_type.starts_with(EVENT_STREAM.as_bytes()) {
+        if request.wants_events() && !media_type.starts_with(EVENT_STREAM.as_bytes()) {
             return Err(fault(WatchFault::NoStream));
+        }
+        if media_type.starts_with(b"text/html") {
+            let source = serde::de::Error::custom("it is a web page");
+            return Err(Failure::sent(unreadable(endpoint, status, source)).foreign());
         }
         if response.shown().zip(request.floor.as_ref()).is_some_and(|(shown, floor)| shown.is_behind(floor)) {
             return Err(fault(WatchFault::Behind));
@@ -128,26 +189,39 @@ impl ResponseKind for Response {
 }
 
 pub(crate) fn transport_failure(endpoint: &Url, source: reqwest::Error) -> Failure {
-    let (unsent, source) = (source.is_connect(), source.without_url());
-    let error = Error::Unreachable { endpoint: endpoint.to_string(), may_have_been_applied: !unsent, source };
-    Failure { error, unsent, shown: None }
+    unreached(endpoint, source.is_connect(), source)
+}
+
+/// For what fails before the request itself is sent.
+pub(crate) fn unsent(endpoint: &Url, source: reqwest::Error) -> Failure {
+    unreached(endpoint, true, source)
+}
+
+fn unreached(endpoint: &Url, unsent: bool, source: reqwest::Error) -> Failure {
+    let (endpoint, source) = (endpoint.to_string(), source.without_url());
+    Failure { unsent, ..Failure::sent(Error::Unreachable { endpoint, may_have_been_applied: !unsent, source }) }
 }
 
 pub(crate) fn timed_out(endpoint: &Url, timeout: Duration, may_have_been_applied: bool) -> Failure {
     let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
     let error = Error::Timeout { endpoint: endpoint.to_string(), timeout_ms, may_have_been_applied };
-    Failure { error, unsent: !may_have_been_applied, shown: None }
+    Failure { unsent: !may_have_been_applied, ..Failure::sent(error) }
 }
 
 fn undecodable(endpoint: &Url, status: StatusCode, source: &std::io::Error) -> Failure {
     let source = serde::de::Error::custom(format_args!("decompress the body: {source}"));
-    let error = Error::Answer { endpoint: endpoint.to_string(), status: status.as_u16(), source };
-    Failure::sent(error)
+    Failure::sent(unreadable(endpoint, status, source))
+}
+
+fn unreadable(endpoint: &Url, status: StatusCode, source: serde_json::Error) -> Error {
+    Error::Answer { endpoint: endpoint.to_string(), status: status.as_u16(), source }
 }
 
 fn refused(status: StatusCode, body: &[u8]) -> Failure {
     let error = Error::Refused { status: status.as_u16(), problem: Box::new(problem(status, body)) };
-    Failure::sent(error)
+    // With these, a proxy says what a node would: the request is too large, or it should be repeated.
+    let is_foreign = error.code() == Some(NOT_FROM_NODE) && !matches!(status.as_u16(), 413 | 502..=504);
+    Failure { is_foreign, ..Failure::sent(error) }
 }
 
 /// The problem in a node's response. If something else responded, a problem that describes the status.
@@ -159,17 +233,4 @@ fn problem(status: StatusCode, body: &[u8]) -> Problem {
         code: NOT_FROM_NODE.to_owned(),
         ..Problem::default()
     })
-}
-
-/// Returns why a node is not ready: the failed checks, if the response lists them.
-pub(crate) async fn unready(response: Response) -> String {
-    let status = response.status();
-    let body = response.bytes().await.unwrap_or_default();
-    let Problem { errors, detail, .. } = problem(status, &body);
-    let failed: Vec<_> = errors.into_iter().map(|check| check.message).collect();
-    match failed.is_empty() {
-        true if body.starts_with(PEER_PORT) => format!("answers {status}: {detail}"),
-        true => format!("answers {status}"),
-        false => format!("answers {status}: {}", failed.join("; ")),
-    }
 }

@@ -14,14 +14,20 @@ use reqwest::header::{HeaderMap, HeaderValue};
 use rollcall_api::header::{CLUSTER, EPOCH, REVISION, STALE_AFTER_MS, STALENESS_MS};
 use tokio::time::Instant;
 
+use crate::attempt::Times;
 use crate::client::Client;
-use crate::request::{Request, Times};
+use crate::connecting::ADDRESS_HEAD_START;
+use crate::endpoint::Endpoint;
+use crate::request::Request;
 use crate::response::{Reply, ResponseKind};
 
 pub(crate) const STALE_AFTER: Duration = Duration::from_millis(STALE_AFTER_MS);
 
 /// How much longer than the stale node the others may take, unless a sixth of the timeout is more.
 pub(crate) const COMPARE_TIME: Duration = Duration::from_millis(1_500);
+
+/// A node that has not answered after this time has missed the comparison, even if it began late.
+const SLOW_AFTER: Duration = COMPARE_TIME.saturating_sub(ADDRESS_HEAD_START);
 
 /// How long lookups stay with a stale node after no other was better.
 const COMPARE_PAUSE: Duration = Duration::from_secs(5);
@@ -125,20 +131,22 @@ pub(crate) struct Staleness {
     fallback: Mutex<Option<Fallback>>,
     /// When the listener last heard of stale data, and whether it has not heard of the end yet.
     warned: Mutex<(Option<Instant>, bool)>,
+    /// The endpoints that did not answer in time during this outage. No further lookup waits for them.
+    slow: Mutex<Vec<Endpoint>>,
     listener: Listener,
 }
 
 /// The best of the stale nodes.
 #[derive(Debug)]
 struct Fallback {
-    endpoint: usize,
+    endpoint: Endpoint,
     age: Age,
     compared_at: Instant,
 }
 
 impl Staleness {
     pub(crate) fn new(listener: Listener) -> Self {
-        Self { fallback: Mutex::default(), warned: Mutex::default(), listener }
+        Self { fallback: Mutex::default(), warned: Mutex::default(), slow: Mutex::default(), listener }
     }
 
     /// Whether the listener must hear that the data has become stale, or current.
@@ -155,10 +163,14 @@ impl Staleness {
         self.fallback.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn slow(&self) -> MutexGuard<'_, Vec<Endpoint>> {
+        self.slow.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Whether a lookup with a stale answer of this endpoint must ask the others. In a known outage, one does so for all.
-    pub(crate) fn take_comparison(&self, endpoint: usize) -> bool {
+    pub(crate) fn take_comparison(&self, endpoint: &Endpoint) -> bool {
         let mut fallback = self.lock();
-        let Some(fallback) = fallback.as_mut().filter(|fallback| fallback.endpoint == endpoint) else { return true };
+        let Some(fallback) = fallback.as_mut().filter(|fallback| fallback.endpoint == *endpoint) else { return true };
         let is_due = fallback.compared_at.elapsed() >= COMPARE_PAUSE;
         if is_due {
             fallback.compared_at = Instant::now();
@@ -174,18 +186,21 @@ impl Client {
         self.known_staleness().lock().as_ref().map(|fallback| fallback.age.get())
     }
 
-    /// Uses this endpoint from now on, because it is current or no other is better.
-    pub(crate) fn settle_at(&self, endpoint: usize, staleness: Duration) {
-        self.endpoints().prefer(endpoint);
+    /// Notes that this endpoint is current, or that no other is better.
+    pub(crate) fn settle_at(&self, endpoint: &Endpoint, staleness: Duration) {
+        let endpoint = endpoint.clone();
         let (known, staleness) = (self.known_staleness(), Some(staleness).filter(|age| *age > STALE_AFTER));
         let fallback = staleness.map(|age| Fallback { endpoint, age: Age::new(age), compared_at: Instant::now() });
         *known.lock() = fallback;
+        if staleness.is_none() {
+            known.slow().clear();
+        }
         if known.take_news(staleness.is_some()) {
             (known.listener.0)(staleness);
         }
     }
 
-    /// Asks the other endpoints after a stale reply, and returns the best of all.
+    /// Asks the other endpoints after a stale reply, and returns the best of all. Later requests go there.
     pub(crate) async fn compare<A: ResponseKind>(
         &self,
         request: &Request,
@@ -195,36 +210,54 @@ impl Client {
     ) -> Reply<A> {
         let timeout = reply.took + COMPARE_TIME.max(self.timeout() / 6);
         let times = Times::new(timeout, deadline.min(Instant::now() + timeout));
-        let replies = self.ask_all(&self.endpoints().except(reply.at), request, stale, times).await;
-        let slow = replies.iter().filter(|other| other.shown().is_none() && other.took >= COMPARE_TIME);
-        let slow: Vec<_> = slow.map(|other| other.at).collect();
+        let (known, own) = (self.known_staleness(), reply.at.clone());
+        let others = self.endpoints().except(&own);
+        let (mut slow, quick): (Vec<_>, Vec<_>) = others.into_iter().partition(|other| known.slow().contains(other));
+        let replies = self.ask_all(&quick, request, stale, times).await;
+        let late = replies.iter().filter(|other| other.shown().is_none() && other.took >= SLOW_AFTER);
+        slow.extend(late.map(|other| other.at.clone()));
         let best = best(replies, stale).filter(|other| rank(other, stale) > rank(&reply, stale)).unwrap_or(reply);
+        if best.at != own {
+            self.prefer(&best.at);
+        }
         if !slow.is_empty() && best.shown().is_some_and(|shown| shown.is_stale()) {
+            known.slow().clone_from(&slow);
             tokio::spawn(self.clone().ask_slow::<A>(slow, request.clone(), stale.clone()));
         }
         best
     }
 
     /// Gives endpoints the whole timeout, while no caller waits. If one is current, the next lookup goes there.
-    async fn ask_slow<A: ResponseKind>(self, endpoints: Vec<usize>, request: Request, stale: Shown) {
+    async fn ask_slow<A: ResponseKind>(self, endpoints: Vec<Endpoint>, request: Request, stale: Shown) {
         let times = Times::new(self.timeout(), Instant::now() + self.timeout());
-        let last = self.ask_all::<A>(&endpoints, &request, &stale, times).await.pop();
-        if let Some(reply) = last.filter(|reply| reply.shown().is_some_and(|shown| shown.is_current_for(&stale))) {
-            self.endpoints().prefer(reply.at);
+        for reply in self.ask_all::<A>(&endpoints, &request, &stale, times).await {
+            if reply.took < SLOW_AFTER {
+                self.known_staleness().slow().retain(|slow| *slow != reply.at);
+            }
+            if reply.shown().is_some_and(|shown| shown.is_current_for(&stale)) {
+                self.prefer(&reply.at);
+            }
         }
     }
 
-    /// Sends a read to these endpoints at the same time. Returns their replies up to the first current one.
+    /// Sends a read to these endpoints at about the same time: given ones have a head start. Returns their replies up to
+    /// the first current one.
     pub(crate) async fn ask_all<A: ResponseKind>(
         &self,
-        endpoints: &[usize],
+        endpoints: &[Endpoint],
         request: &Request,
         stale: &Shown,
         times: Times,
     ) -> Vec<Reply<A>> {
         let (own_write, mut replies) = (self.own_write_for(request), Vec::new());
-        let mut asked: FuturesUnordered<_> =
-            endpoints.iter().map(|at| self.attempt::<A>(*at, request, own_write, times)).collect();
+        let has_given = endpoints.iter().any(|endpoint| !endpoint.is_learned());
+        let ask = |at: Endpoint| async move {
+            if at.is_learned() && has_given {
+                tokio::time::sleep(ADDRESS_HEAD_START).await;
+            }
+            self.attempt::<A>(at, request, own_write, times).await
+        };
+        let mut asked: FuturesUnordered<_> = endpoints.iter().cloned().map(ask).collect();
         while let Some(reply) = asked.next().await {
             let is_current = reply.shown().is_some_and(|shown| shown.is_current_for(stale));
             replies.push(reply);

@@ -54,32 +54,31 @@ impl fmt::Display for TlsTrouble {
     }
 }
 
-pub(crate) fn configure(
-    http: ClientBuilder,
-    ca: Option<Vec<u8>>,
-    identity: Option<Vec<u8>>,
-    endpoints: &[Url],
-) -> Result<ClientBuilder, BuildError> {
-    let http = match ca {
-        Some(pem) => {
-            let authorities =
-                Certificate::from_pem_bundle(&pem).map_err(|source| BuildError::Authority { source })?;
-            if authorities.is_empty() {
-                return Err(BuildError::NoAuthority);
-            }
-            http.tls_certs_only(authorities)
-        }
-        // Loading the machine's authorities takes time, and a slim container has none. For nodes that the client
-        // finds itself they prove nothing: any host can have a certificate for its own name.
-        None if endpoints.iter().all(|endpoint| endpoint.scheme() != "https") => http.tls_certs_only([]),
-        None => http,
-    };
-    match identity {
-        None => Ok(http),
-        Some(pem) => {
-            let identity = Identity::from_pem(&pem).map_err(|source| BuildError::ClientCertificate { source })?;
-            Ok(http.identity(identity))
-        }
+/// Whom a client trusts, and what it shows.
+#[derive(Debug)]
+pub(crate) struct Tls {
+    /// None for those of the machine.
+    authorities: Option<Vec<Certificate>>,
+    identity: Option<Identity>,
+}
+
+impl Tls {
+    pub(crate) fn new(ca: Option<Vec<u8>>, identity: Option<Vec<u8>>, endpoints: &[Url]) -> Result<Self, BuildError> {
+        let authorities = ca.map(|pem| Certificate::from_pem_bundle(&pem)).transpose();
+        let authorities = match authorities.map_err(|source| BuildError::Authority { source })? {
+            Some(authorities) if authorities.is_empty() => return Err(BuildError::NoAuthority),
+            // Loading the machine's authorities takes time, and a slim container has none. For nodes that the client
+            // finds itself they prove nothing: any host can have a certificate for its own name.
+            None if endpoints.iter().all(|endpoint| endpoint.scheme() != "https") => Some(Vec::new()),
+            authorities => authorities,
+        };
+        let identity = identity.map(|pem| Identity::from_pem(&pem)).transpose();
+        Ok(Self { authorities, identity: identity.map_err(|source| BuildError::ClientCertificate { source })? })
+    }
+
+    pub(crate) fn configure(&self, http: ClientBuilder) -> ClientBuilder {
+        let http = self.authorities.clone().into_iter().fold(http, ClientBuilder::tls_certs_only);
+        self.identity.clone().into_iter().fold(http, ClientBuilder::identity)
     }
 }
 

@@ -18,6 +18,7 @@ fn command(cluster: &Cluster, first: usize, line: &str) -> Command {
     let endpoints: Vec<_> = (0..3).map(|step| cluster.nodes[(first + step) % 3].client_address()).collect();
     let mut command = rollcall();
     command.current_dir(cluster.directory()).env("ROLLCALL_ENDPOINTS", endpoints.join(",")).args(line.split(' '));
+    command.env("ROLLCALL_FIXED_ENDPOINTS", "true");
     command
 }
 

@@ -27,6 +27,7 @@ async fn template_follows_its_registry_through_bursts_failovers_and_outages() {
     let endpoints: Vec<_> = cluster.nodes.iter().map(|node| node.client_address()).collect();
     let mut command = rollcall();
     command.current_dir(folder.path()).env("ROLLCALL_ENDPOINTS", endpoints.join(","));
+    command.arg("--fixed-endpoints");
     command.args(["template", "--settle", SETTLE, "--exec", "wc -l < web >> reloads", "web.j2:web"]);
     let mut program = Process::default();
     program.start(command, &path("log"));

@@ -32,6 +32,16 @@ pub(crate) enum SyncSource {
     Files(FilesSync),
 }
 
+impl SyncSource {
+    pub(super) fn keeps_running(&self) -> bool {
+        let (Self::Consul(ConsulSync { mode, .. })
+        | Self::Kubernetes(KubernetesSync { mode, .. })
+        | Self::Docker(DockerSync { mode, .. })
+        | Self::Files(FilesSync { mode, .. })) = self;
+        !mode.dry_run && !mode.remove
+    }
+}
+
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct SyncMode {
     /// Print what would change, and change nothing

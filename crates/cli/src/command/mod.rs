@@ -68,6 +68,10 @@ pub(crate) fn run(cli: Cli) -> Result<u8, Failure> {
     if !command.is_local() {
         client_config::complete(&mut global)?;
     }
+    if !command.keeps_running() {
+        // One endpoint then shows one node's view.
+        global.fixed_endpoints = Some(true);
+    }
     let done = |()| 0;
     match command {
         Command::Serve(args) => serve::run(args.settings).map(done),
@@ -152,8 +156,11 @@ fn build(builder: Builder) -> Result<Client, Failure> {
 }
 
 fn builder(global: &Global, tenant: Option<&str>) -> Result<Builder, Failure> {
-    let mut builder =
-        Client::builder().endpoints(global.endpoints()).on_staleness(tell_staleness).probe_before_first_write();
+    let mut builder = Client::builder()
+        .endpoints(global.endpoints())
+        .fixed_endpoints(global.fixed_endpoints.unwrap_or_default())
+        .on_staleness(tell_staleness)
+        .probe_before_first_write();
     if let Some(ca) = &global.ca {
         builder = builder.ca(read_pem(ca)?);
     }

@@ -18,6 +18,7 @@ use super::progress::{DataAge, Floor};
 use super::sse::{Decoder, EVENT_SIZE_MAX, Frame, TooLarge};
 use super::{InitCause, InstanceEvent};
 use crate::client::Client;
+use crate::endpoint::Endpoint;
 use crate::error::{Error, WatchFault, with_sources};
 use crate::query::{Consistency, WatchQuery, WatchStart};
 use crate::request::{EVENT_STREAM, NOT_FROM_NODE, Repeat, Request};
@@ -44,8 +45,8 @@ pub(super) struct Session {
     start: WatchStart,
     /// The reason for the next snapshot.
     init_cause: InitCause,
-    /// Index of the connected endpoint, or of the one to try next.
-    endpoint: usize,
+    /// The endpoint of the last connection.
+    endpoint: Endpoint,
     connection: Option<Connection>,
     /// Runs beside the connection to a stale node.
     search: Option<BoxFuture<'static, Option<Better>>>,
@@ -85,12 +86,13 @@ struct Connection {
 
 impl Session {
     pub(super) fn new(client: Client, query: &WatchQuery, age: DataAge) -> Self {
+        let endpoint = client.endpoints().in_order().swap_remove(0);
         Self {
             parameters: query.parameters(),
             federated: query.federated.then(FederatedInstances::default),
             start: query.start,
             init_cause: InitCause::Start,
-            endpoint: client.endpoints().in_order()[0],
+            endpoint,
             delivered: client.floor().get(),
             floor: client.floor(),
             age,
@@ -174,6 +176,12 @@ impl Session {
                     self.delivered = Some(self.shown(point));
                     self.floor.raise(self.shown(point));
                 }
+                // At a bookmark, no snapshot is under way.
+                let may_move = matches!(event, Some(InstanceEvent::Bookmark(_)));
+                if may_move && self.client.endpoints().has_left(&self.endpoint) {
+                    (self.connection, self.search) = (None, None);
+                    self.age.lose_node(Duration::ZERO);
+                }
                 Ok(event)
             }
             Some(better) = OptionFuture::from(self.search.as_mut()) => {
@@ -185,8 +193,11 @@ impl Session {
 
     async fn connect(&mut self) -> Result<(), Error> {
         tokio::time::sleep_until(self.retry_at).await;
-        let (endpoint, response) = self.client.open_from(self.endpoint, &self.request(self.start)).await?;
-        self.endpoint = endpoint;
+        let (endpoint, response) = self.client.open_in_one_round(&self.request(self.start)).await?;
+        let last = std::mem::replace(&mut self.endpoint, endpoint);
+        if last.is_learned() && last != self.endpoint && !self.interrupted {
+            self.queued.push_back(InstanceEvent::Resumed { endpoint: self.endpoint_name() });
+        }
         let clusters = self.cluster.as_ref().zip(response.headers().get(CLUSTER));
         if clusters.is_some_and(|(last, now)| last != now) && self.start != WatchStart::Snapshot {
             // Revisions of the last cluster mean nothing here. The next connection starts with a snapshot.
@@ -221,7 +232,7 @@ impl Session {
             Some(Connection { endpoint, response, decoder, staleness, has_stale_bookmarks: false, silent_steps: 0 });
         // A snapshot was compared with those of other nodes, and counts only once it is complete.
         if self.start != WatchStart::Snapshot {
-            self.judge_node(self.client.endpoints().except(self.endpoint));
+            self.judge_node(false);
         }
     }
 
@@ -230,20 +241,22 @@ impl Session {
         let Some(connection) = &mut self.connection else { return };
         if staleness.is_some() || connection.has_stale_bookmarks {
             (connection.staleness, connection.has_stale_bookmarks) = (staleness.map(Age::new), staleness.is_some());
-            self.judge_node(self.client.endpoints().except(self.endpoint));
+            self.judge_node(false);
         } else if connection.staleness.is_some() {
             // The node is current again, or of an older version. Only a new stream tells which.
-            self.judge_node(self.client.endpoints().in_order());
+            self.judge_node(true);
         }
     }
 
-    /// Stays at a current node. At a stale one, looks for a better one among these endpoints.
-    fn judge_node(&mut self, endpoints: Vec<usize>) {
+    /// Stays at a current node. At a stale one, looks for a better one, and with `asks_own` also asks that one again.
+    fn judge_node(&mut self, asks_own: bool) {
         self.age.set(self.staleness());
         if self.staleness().is_none() {
             self.search = None;
-            self.client.settle_at(self.endpoint, Duration::ZERO);
+            self.client.settle_at(&self.endpoint, Duration::ZERO);
         } else if self.search.is_none() {
+            let mut endpoints = self.client.endpoints().except(&self.endpoint);
+            endpoints.extend(asks_own.then(|| self.endpoint.clone()));
             let opened = || Shown::of(self.connection.as_ref()?.response.headers());
             let stale = self.resume_point().map(|point| self.shown(point)).or_else(opened).unwrap_or_default();
             let (resume, snapshot) = (self.request(self.start), self.request(WatchStart::Snapshot));
@@ -260,14 +273,14 @@ impl Session {
             if is_snapshot {
                 self.start_over();
             }
-            if std::mem::replace(&mut self.endpoint, endpoint) != endpoint {
+            if std::mem::replace(&mut self.endpoint, endpoint) != self.endpoint {
                 self.queued.push_back(InstanceEvent::Resumed { endpoint: self.endpoint_name() });
             }
             self.connected(response);
             // All others were just asked.
             self.search = None;
         }
-        self.client.settle_at(self.endpoint, self.staleness().map_or(Duration::ZERO, Age::get));
+        self.client.settle_at(&self.endpoint, self.staleness().map_or(Duration::ZERO, Age::get));
     }
 
     /// None unless the watch is connected to a stale node.
@@ -284,7 +297,7 @@ impl Session {
     /// Handles a lost connection. Returns the final error, or the start of an interruption, or none if that was
     /// reported already.
     fn lost(&mut self, error: Error) -> Option<Result<InstanceEvent, Error>> {
-        let was_stale = self.staleness().is_some();
+        let (was_connected, was_stale) = (self.connection.is_some(), self.staleness().is_some());
         (self.connection, self.search) = (None, None);
         let was_silent = matches!(error, Error::Watch { source: WatchFault::Silent { .. }, .. });
         self.age.lose_node(if was_silent { self.client.watch_silence_max() } else { Duration::ZERO });
@@ -304,7 +317,9 @@ impl Session {
         let pause = self.pause_max.mul_f64(rand::random_range(0.0..=1.0));
         self.pause_max = (self.pause_max * 2).min(PAUSE_MAX);
         self.retry_at = Instant::now() + pause.max(error.retry_after());
-        self.endpoint = self.endpoint.wrapping_add(1);
+        if was_connected {
+            self.client.endpoints().avoid(&self.endpoint);
+        }
         // A stream ends with its token, and only the next attempt shows that reason.
         let has_new_reason = error.awaits_token() && !std::mem::replace(&mut self.awaits_token, true);
         if std::mem::replace(&mut self.interrupted, true) && !has_new_reason {
@@ -361,6 +376,10 @@ impl Session {
                 let bookmark = self.advance(point);
                 self.note_staleness(staleness_ms.map(Duration::from_millis).filter(|age| *age > STALE_AFTER));
                 Ok(bookmark)
+            }
+            "members" => {
+                self.client.learn_members(&self.endpoint, &frame.data);
+                Ok(None)
             }
             "resync" => Err(self.fault(WatchFault::TooSlow)),
             "snapshot" | "synced" | "change" => Err(self.out_of_place(frame)),
@@ -420,7 +439,7 @@ impl Session {
             }
             WatchStart::After(point) => {
                 let point = HeaderValue::from_str(&point.to_string()).expect("digits and a dash are a header value");
-                request.header(LAST_EVENT_ID, point).without_comparison()
+                request.header(LAST_EVENT_ID, point).resuming_in(self.cluster.clone()).without_comparison()
             }
         }
     }
@@ -444,7 +463,7 @@ impl Session {
     }
 
     fn endpoint_name(&self) -> String {
-        self.client.endpoint(self.endpoint).to_string()
+        self.endpoint.to_string()
     }
 }
 

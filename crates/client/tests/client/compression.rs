@@ -24,7 +24,11 @@ async fn discover(responses: Vec<(u16, Vec<u8>)>) -> Result<Vec<String>, Error> 
     for (status, body) in responses {
         stubs.push(Stub::start(move |_, _| Reaction::Compressed(status, body.clone())).await);
     }
-    let client = Client::builder().endpoints(stubs.iter().map(|stub| &stub.endpoint)).build().expect("a client");
+    let client = Client::builder()
+        .fixed_endpoints(true)
+        .endpoints(stubs.iter().map(|stub| &stub.endpoint))
+        .build()
+        .expect("a client");
     let found = client.discover(&DiscoverQuery::default()).await;
     assert_eq!(stubs[0].seen()[0].header("accept-encoding"), Some("zstd"));
     Ok(found?.services.into_iter().map(|service| service.id).collect())

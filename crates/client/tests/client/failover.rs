@@ -7,7 +7,12 @@ use crate::stub::{Reaction, Stub, closed_endpoint, problem, registered};
 
 fn client(endpoints: &[&str]) -> Client {
     let endpoints = endpoints.iter().map(|endpoint| (*endpoint).to_owned());
-    Client::builder().endpoints(endpoints).timeout(Duration::from_secs(60)).build().expect("a client")
+    Client::builder()
+        .fixed_endpoints(true)
+        .endpoints(endpoints)
+        .timeout(Duration::from_secs(60))
+        .build()
+        .expect("a client")
 }
 
 fn empty_registry() -> Value {
@@ -190,13 +195,13 @@ async fn response_that_is_not_from_a_node_is_reported_by_its_status() {
 
 #[tokio::test]
 async fn ready_asks_every_endpoint() {
-    let (ready, busy) = (Stub::answering(200, json!({})).await, Stub::answering(503, json!({})).await);
+    let (ready, busy) = (Stub::probed(200, json!({})).await, Stub::probed(503, json!({})).await);
     let mut lacks = problem(503, "not_ready", None);
     lacks["errors"] = json!([
         {"field": "leader", "message": "no leader is known"},
         {"field": "caught_up", "message": "not current since it started"},
     ]);
-    let (alone, closed_endpoint) = (Stub::answering(503, lacks).await, closed_endpoint());
+    let (alone, closed_endpoint) = (Stub::probed(503, lacks).await, closed_endpoint());
     let answers = client(&[&ready.endpoint, &busy.endpoint, &alone.endpoint, &closed_endpoint]).ready().await;
     let faults: Vec<_> = answers.iter().map(|node| node.fault.as_deref()).collect();
     let expected = [

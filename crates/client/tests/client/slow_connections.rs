@@ -28,7 +28,7 @@ async fn client(stub: &Stub, delays: &[Duration]) -> Client {
     let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
     let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
     let config = Arc::new(config.with_single_cert(vec![made.cert.der().clone()], key).expect("its own key"));
-    let mut builder = Client::builder().ca(made.cert.pem()).timeout(Duration::from_secs(60));
+    let mut builder = Client::builder().fixed_endpoints(true).ca(made.cert.pem()).timeout(Duration::from_secs(60));
     for &delay in delays {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         builder = builder.endpoint(listener.local_addr().expect("an address").to_string());

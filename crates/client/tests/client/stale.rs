@@ -68,7 +68,11 @@ async fn p19_lookup_finds_the_current_node_behind_a_frozen_one_and_stays_there()
 async fn p19_node_that_was_too_slow_for_a_comparison_gets_more_time_afterwards() {
     let stale = answering("old", [1, 0, 7, STALE]).await;
     let slow = Stub::start(|_, before| if before == 0 { Reaction::Hang } else { answer("new", [1, 0, 9, 0]) }).await;
-    let client = Client::builder().endpoints([&stale.endpoint, &slow.endpoint]).build().expect("a client");
+    let client = Client::builder()
+        .fixed_endpoints(true)
+        .endpoints([&stale.endpoint, &slow.endpoint])
+        .build()
+        .expect("a client");
     assert_eq!(get(&client).await, "old");
     slow.until(|seen| seen.len() == 2).await;
     let moved = async { while get(&client).await != "new" {} };
@@ -80,7 +84,7 @@ async fn alternating_answers_of_a_load_balancer_warn_rarely() {
     let (told, started) = (Arc::new(AtomicU64::new(0)), Instant::now());
     let (balancer, tell) =
         (Stub::start(|_, before| answer("a", [1, 0, 7, before as u64 % 2 * STALE])).await, told.clone());
-    let builder = Client::builder().endpoints([&balancer.endpoint]);
+    let builder = Client::builder().fixed_endpoints(true).endpoints([&balancer.endpoint]);
     let client = builder.on_staleness(move |_| _ = tell.fetch_add(1, Ordering::SeqCst)).build().expect("a client");
     for _ in 0..20 {
         get(&client).await;
@@ -113,7 +117,8 @@ async fn p19_client_with_only_stale_nodes_says_so_once_and_compares_rarely() {
     let (shown, tell) = (staleness.clone(), told.clone());
     let (first, frozen) = (answering("first", [1, 0, 7, STALE]).await, node([]).await);
     let other = Stub::start(move |_, _| answer("other", [1, 0, 7, shown.load(Ordering::SeqCst)])).await;
-    let builder = Client::builder().endpoints([&first.endpoint, &frozen.endpoint, &other.endpoint]);
+    let builder =
+        Client::builder().fixed_endpoints(true).endpoints([&first.endpoint, &frozen.endpoint, &other.endpoint]);
     let client = builder.on_staleness(move |age| tell.lock().unwrap().push(age)).build().expect("a client");
     let (started, age) = (Instant::now(), Some(Duration::from_millis(STALE)));
     for _ in 0..10 {

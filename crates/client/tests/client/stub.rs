@@ -121,8 +121,21 @@ pub(crate) struct Stub {
 }
 
 impl Stub {
-    /// Starts a stub. `react` gets each request and the number of requests before it.
+    /// Starts a stub. `react` gets each request and the number of requests before it. Probes do not count: they find a
+    /// ready node.
     pub(crate) async fn start(react: impl Fn(&ReceivedRequest, usize) -> Reaction + Send + Sync + 'static) -> Self {
+        Self::serve(true, react).await
+    }
+
+    /// A node with this response to probes.
+    pub(crate) async fn probed(status: u16, body: Value) -> Self {
+        Self::serve(false, move |_, _| Reaction::Answer(status, body.clone())).await
+    }
+
+    async fn serve(
+        passes_probes: bool,
+        react: impl Fn(&ReceivedRequest, usize) -> Reaction + Send + Sync + 'static,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
         let (seen, arrived) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Notify::new()));
@@ -133,6 +146,10 @@ impl Stub {
             loop {
                 let Ok((mut stream, _)) = listener.accept().await else { return };
                 let Some(request) = read_request(&mut stream).await else { continue };
+                if passes_probes && request.line == "GET /readyz" {
+                    answer(stream, 200, &json!({"ready": true})).await;
+                    continue;
+                }
                 let before = all_seen.lock().expect("no test panics while it holds this").len();
                 let reaction = react(&request, before);
                 all_seen.lock().expect("no test panics while it holds this").push(request);

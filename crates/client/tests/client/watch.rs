@@ -12,7 +12,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 
 pub(crate) fn client(endpoints: &[&str]) -> Client {
     let endpoints = endpoints.iter().map(|endpoint| (*endpoint).to_owned());
-    let builder = Client::builder().endpoints(endpoints).timeout(DEADLINE);
+    let builder = Client::builder().fixed_endpoints(true).endpoints(endpoints).timeout(DEADLINE);
     builder.watch_silence_max(DEADLINE).build().expect("a client")
 }
 
@@ -288,7 +288,7 @@ async fn watch_leaves_a_silent_connection() {
     let feed = Feed::new(&[reached("synced", "0-7"), ": a proxy lives\n".to_owned()]);
     let silent = node([Reaction::Events(feed.clone())]).await;
     let other = node([events(&[reached("bookmark", "0-7")])]).await;
-    let builder = Client::builder().endpoint(&silent.endpoint).endpoint(&other.endpoint);
+    let builder = Client::builder().fixed_endpoints(true).endpoint(&silent.endpoint).endpoint(&other.endpoint);
     let client = builder.watch_silence_max(Duration::from_secs(3)).build().expect("a client");
     let mut watch = client.watch(&WatchQuery::default()).await.expect("a node accepts the watch");
     let expected =
