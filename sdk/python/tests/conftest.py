@@ -59,6 +59,9 @@ def _clean_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in os.environ:
         if name.startswith("ROLLCALL_") and name != "ROLLCALL_BIN":
             monkeypatch.delenv(name)
+    # Tests put a faulty node first, or expect one client to see another's write at once. The scenarios in
+    # `tests/contract` of the repository test how a client chooses its node.
+    monkeypatch.setenv("ROLLCALL_FIXED_ENDPOINTS", "true")
 
 
 @pytest.fixture(scope="session")

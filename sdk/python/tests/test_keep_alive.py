@@ -31,7 +31,7 @@ def node(request: Received, before: int) -> Reaction:
     """Accepts everything. The lease is the number of the request."""
     if request.line == "POST /api/services/register":
         return registered(request, before + 1, 600)
-    return 200, {"renewed": 1, "not_found": [], "superseded": []}
+    return 200, {"renewed": 1, "deregistered": 1, "service_id": "web", "not_found": [], "superseded": []}
 
 
 def test_one_request_renews_all_leases(stub: Start) -> None:

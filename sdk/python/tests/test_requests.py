@@ -24,7 +24,7 @@ from rollcall_client import (
     UnavailableError,
 )
 
-EMPTY = (200, {"services": [], "total_count": 0, "revision": 7})
+EMPTY = (200, {"services": [], "deregistered": True, "total_count": 0, "revision": 7})
 
 
 def found(_request: Received, _before: int) -> Reaction:
@@ -231,7 +231,7 @@ def reads(stub: Start, react: Callable[[Received, bool], Reaction]) -> list[str]
 def test_read_includes_own_writes_until_the_registry_is_restored(stub: Start) -> None:
     def react(request: Received, is_restored: bool) -> Reaction:
         if request.line.startswith("DELETE"):
-            return 200, {"revision": 41, "epoch": 0}
+            return 200, {"deregistered": True, "revision": 41, "epoch": 0}
         if is_restored and "epoch=0" in request.line:
             return 410, problem(410, "revision_compacted")
         return 200, {**EMPTY[1], "revision": 50, "epoch": int(is_restored)}
@@ -243,7 +243,7 @@ def test_read_includes_own_writes_until_the_registry_is_restored(stub: Start) ->
 def test_read_at_an_older_node_waits_for_own_writes_without_an_epoch(stub: Start) -> None:
     def react(request: Received, is_restored: bool) -> Reaction:
         if request.line.startswith("DELETE"):
-            return 200, {"revision": 41, "epoch": 0}  # from a newer node
+            return 200, {"deregistered": True, "revision": 41, "epoch": 0}  # from a newer node
         if "epoch" in request.line:
             faults = [{"field": "epoch", "message": "unknown parameter"}]
             return 400, problem(400, "invalid_request", errors=faults)

@@ -72,7 +72,7 @@ class Node:
             return head + self.resume() if self.resume else (410, problem(410, "revision_compacted"))
         if "/watch" in request.line:
             return head + event_stream(service(self.id), f"{self.epoch}-{self.revision}")
-        status, body = 200, {**service(self.id), "services": [service(self.id)]}
+        status, body = 200, {**service(self.id), "services": [service(self.id)], "deregistered": True}
         if request.line.startswith("GET /api/services/") and self.id not in request.line:
             status, body = 404, problem(404, "not_found")
         head += "content-type: application/json\r\nconnection: close\r\n"

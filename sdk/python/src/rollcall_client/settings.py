@@ -21,6 +21,10 @@ Token = str | Callable[[], str]
 
 DEFAULT_ENDPOINT = "http://127.0.0.1:7900"
 
+# The words that the command line takes.
+TRUE_WORDS = ("true", "yes", "on", "1", "t", "y", "enabled")
+FALSE_WORDS = ("false", "no", "off", "0", "f", "n", "disabled")
+
 
 @dataclass(frozen=True)
 class Settings:
@@ -36,6 +40,8 @@ class Settings:
     client_key: Path | None
     signing_key: Path | None
     timeout: float
+    fixed_endpoints: bool = False
+    """Whether to use only the given endpoints, in their order."""
 
     @classmethod
     def read(
@@ -49,6 +55,7 @@ class Settings:
         signing_key: StrPath | None,
         timeout: float,
         token_file: StrPath | None = None,
+        fixed_endpoints: bool | None = None,
     ) -> "Settings":
         """Completes the arguments of a client from the environment, and checks them."""
         authority = _path(ca, "ROLLCALL_CA")
@@ -74,6 +81,7 @@ class Settings:
             client_key=key,
             signing_key=_path(signing_key, "ROLLCALL_SIGN_KEY"),
             timeout=check_timeout(timeout),
+            fixed_endpoints=_switch(fixed_endpoints, "ROLLCALL_FIXED_ENDPOINTS"),
         )
 
     def tls(self) -> ssl.SSLContext | None:
@@ -106,7 +114,8 @@ def parse_endpoint(text: str, secure: bool) -> str:
     try:
         parts = urlsplit(url)
         host, _port = parts.hostname, parts.port
-    except ValueError as error:
+        httpx2.URL(url).raw_host.decode("ascii")
+    except (ValueError, httpx2.InvalidURL) as error:
         raise invalid(str(error)) from error
     if parts.scheme not in ("http", "https"):
         raise invalid("the scheme is neither https nor http")
@@ -154,6 +163,17 @@ def _endpoints(given: str | Sequence[str] | None) -> list[str]:
 def _path(given: StrPath | None, variable: str) -> Path | None:
     path = given or _variable(variable)
     return Path(path) if path else None
+
+
+def _switch(given: object, variable: str) -> bool:
+    if isinstance(given, bool):
+        return given
+    if given is not None:
+        raise TypeError(f"{variable.removeprefix('ROLLCALL_').lower()} is True or False, not {given!r}")
+    text = _variable(variable) or "false"
+    if text.lower() not in (*TRUE_WORDS, *FALSE_WORDS):
+        raise SettingsError(f"{variable} must be true or false, not {text!r}")
+    return text.lower() in TRUE_WORDS
 
 
 def _variable(name: str) -> str | None:

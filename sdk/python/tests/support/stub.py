@@ -1,4 +1,7 @@
-"""A stub node on loopback. It accepts one request per connection, and reacts as the test says."""
+"""A stub node on loopback. It accepts one request per connection, and reacts as the test says.
+
+Probes do not count: they find a ready node.
+"""
 
 import atexit
 import json
@@ -79,8 +82,10 @@ class Stub:
             if request is None:
                 connection.close()
                 continue
-            self.seen.append(request)
-            reaction = self._react(request, len(self.seen) - 1)
+            reaction: Reaction = 200, {"ready": True}
+            if request.line != "GET /readyz":
+                self.seen.append(request)
+                reaction = self._react(request, len(self.seen) - 1)
             if reaction == "hang":
                 self._open.append(connection)
             elif reaction == "disconnect":

@@ -1,11 +1,15 @@
 """What both clients share. All traffic runs here, in one event loop in its own thread.
 
+The numbers of rules mean those of `docs/reference/client-rules.md`.
+
 | read in this order | what it does |
 |---|---|
 | `thread`, `lookup` | run the event loop; find the addresses of hosts |
-| `transport` | sends one request to one node |
+| `request`, `endpoints` | what to send; where to send it, and in which order |
+| `transport`, `pools` | exchange one request and its response; keep the connections to each address |
+| `sender`, `fallback` | decide whether a response is an answer; probe learned and given endpoints |
 | `nodes` | finds a node that can answer: other nodes, pauses, deadlines |
-| `race`, `tasks` | connect to further nodes while one is slow; end the attempts that lost |
+| `race`, `tasks` | try further nodes while one is slow; end the attempts that lost |
 | `staleness`, `comparison` | notice a stale node; find a better one |
 | `calls` | one function for each call of the HTTP API |
 | `lease`, `registrar`, `leases` | keep instances registered |

@@ -12,6 +12,7 @@ import httpx2
 from .. import errors
 from ..errors import RefusedError, RollcallError
 from ..settings import is_number
+from .request import Request
 
 NOT_FROM_NODE = "not_a_rollcall_answer"
 """The code for an answer that came from a proxy or another program."""
@@ -45,7 +46,7 @@ def parse(response: httpx2.Response, *members: str) -> Any:
     """Parses an answer that must be an object with these members."""
     answer = _json(response)
     if not isinstance(answer, dict) or any(member not in answer for member in members):
-        raise _foreign(response)
+        raise foreign_error(response)
     return cast(Any, answer)
 
 
@@ -53,10 +54,31 @@ def _json(response: httpx2.Response) -> Any:
     try:
         return json.loads(response.content)
     except ValueError as error:
-        raise _foreign(response) from error
+        raise foreign_error(response) from error
 
 
-def _foreign(response: httpx2.Response) -> RefusedError:
+def is_foreign(request: Request, response: httpx2.Response) -> bool:
+    """Whether a proxy or another program has answered. The body tells, because a proxy may drop a node's headers."""
+    if request.method == "HEAD" or (request.members is None and not request.path.startswith("/api/")):
+        # The other protocols of a node answer in many forms.
+        return False
+    if not response.is_success:
+        # With these, a proxy says what a node would: the request is too large, or it should be repeated.
+        return response.status_code not in (413, 502, 503, 504) and not Refusal.read(response).problem
+    media_type: str = response.headers.get("content-type", "")
+    if request.members is None:
+        return not media_type.startswith("text/event-stream") if request.is_stream else "html" in media_type
+    try:
+        # A node's header spares parsing the body twice.
+        if not ("rollcall-node" in response.headers and response.content.startswith(b"{")):
+            parse(response, *request.members)
+    except RefusedError:
+        return True
+    return False
+
+
+def foreign_error(response: httpx2.Response) -> RefusedError:
+    """The error for a success that is not from a node."""
     detail = f"{response.request.url} does not answer like a node of Rollcall"
     return RefusedError(response.status_code, NOT_FROM_NODE, detail)
 
@@ -124,7 +146,7 @@ def _is_from_node(problem: object) -> TypeGuard[Mapping[str, Any]]:
         return False
     members: dict[str, Any] = cast(Any, problem)
     return (
-        isinstance(members.get("code"), str)
+        all(isinstance(members.get(name), str) for name in ("code", "detail", "request_id"))
         and isinstance(members.get("errors"), (list, NoneType))
         and all(map(_is_fault, members.get("errors") or ()))
         and isinstance(members.get("quota"), (dict, NoneType))

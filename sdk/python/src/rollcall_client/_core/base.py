@@ -34,9 +34,10 @@ class BaseClient:
         client_key: StrPath | None = None,
         signing_key: StrPath | None = None,
         timeout: float = 10.0,
+        fixed_endpoints: bool | None = None,
     ) -> None:
         self._settings = Settings.read(
-            endpoints, token, tenant, ca, client_cert, client_key, signing_key, timeout, token_file
+            endpoints, token, tenant, ca, client_cert, client_key, signing_key, timeout, token_file, fixed_endpoints
         )
         self._core = Core(self._settings)
         self._core.belong_to(self)

@@ -14,7 +14,8 @@ from ..identity import Identity
 from ..service import SearchResult, Service
 from . import answers
 from .granting_cluster import GrantingCluster
-from .nodes import Nodes, Request
+from .nodes import Nodes
+from .request import Request
 from .transport import compression_headers
 
 SERVICES = "/api/services"
@@ -56,10 +57,15 @@ def read_request(path: str, params: Params = (), consistency: str | None = None)
     return Request("GET", path, params, can_repeat=True, after_own_writes=consistency != "linearizable")
 
 
+async def _ask(nodes: Nodes, request: Request, timeout: float | None, *members: str) -> Any:
+    """Returns the first answer that is an object with these members."""
+    return answers.parse(await nodes.send(replace(request, members=members), timeout), *members)
+
+
 async def whoami(nodes: Nodes, timeout: float | None) -> Identity:
     """Returns who the client is."""
-    response = await nodes.send(Request("GET", "/api/whoami", can_repeat=True), timeout)
-    return Identity.from_raw(answers.parse(response, "tenant", "role", "verbs", "services"))
+    request = Request("GET", "/api/whoami", can_repeat=True)
+    return Identity.from_raw(await _ask(nodes, request, timeout, "tenant", "role", "verbs", "services"))
 
 
 async def find(
@@ -94,7 +100,7 @@ async def _all_pages(
 
 async def _page(nodes: Nodes, params: Params, consistency: str | None, timeout: float | None) -> Any:
     request = replace(read_request(SERVICES, params, consistency), headers=compression_headers())
-    return answers.parse(await nodes.send(request, timeout), "services", *_search_members(params))
+    return await _ask(nodes, request, timeout, "services", *_search_members(params))
 
 
 def _search_members(params: Params) -> tuple[str, ...]:
@@ -114,23 +120,22 @@ async def search(
 
 async def get(nodes: Nodes, id: str, timeout: float | None) -> Service:
     """Returns one instance."""
-    return Service.from_raw(answers.parse(await nodes.send(read_request(service_path(id)), timeout), "id", "lease"))
+    return Service.from_raw(await _ask(nodes, read_request(service_path(id)), timeout, "id", "lease"))
 
 
 async def pick(nodes: Nodes, filters: Params, strategy: str | None, timeout: float | None) -> Service:
     """Lets the cluster choose one of the matching instances."""
     if strategy is not None:
         filters = (*filters, ("strategy", strategy))
-    answer = await nodes.send(read_request(f"{SERVICES}/pick", filters), timeout)
     members = _search_members(filters)
-    picked = answers.parse(answer, "service", *members)
+    picked = await _ask(nodes, read_request(f"{SERVICES}/pick", filters), timeout, "service", *members)
     return Service.from_raw(picked["service"] | {member: picked[member] for member in members})
 
 
 async def register_by_address(nodes: Nodes, source: Mapping[str, Any], timeout: float | None) -> Service:
     """Lets the nodes read and follow an address. One node gets all the time, because it waits for that address."""
-    answer = await nodes.send(Request("POST", SOURCES, body=encode(source), lane="other_routes"), timeout)
-    return Service.from_raw(answers.parse(answer, "service")["service"])
+    request = Request("POST", SOURCES, body=encode(source), lane="other_routes")
+    return Service.from_raw((await _ask(nodes, request, timeout, "service"))["service"])
 
 
 async def register(
@@ -140,7 +145,7 @@ async def register(
     request = Request(
         "POST", f"{SERVICES}/register", body=encode(document), can_repeat=True, cluster=cluster, lane="registrations"
     )
-    return answers.parse(await nodes.send(request, timeout), "service", "lease")
+    return await _ask(nodes, request, timeout, "service", "lease")
 
 
 async def renew(
@@ -173,7 +178,7 @@ async def _heartbeats(nodes: Nodes, cluster: GrantingCluster, body: Mapping[str,
     request = Request(
         "POST", HEARTBEATS, body=content, can_repeat=True, only_renews=only_renews, cluster=cluster, lane="heartbeats"
     )
-    return answers.parse(await nodes.send(request, timeout), "not_found", "superseded")
+    return await _ask(nodes, request, timeout, "not_found", "superseded")
 
 
 async def report(
@@ -182,7 +187,7 @@ async def report(
     """Renews one lease, and reports status and metadata."""
     path, body = service_path(id, "heartbeat"), encode({"lease_id": lease_id, **values})
     request = Request("POST", path, body=body, can_repeat=True, cluster=cluster, lane="registrations")
-    return answers.parse(await nodes.send(request, timeout))
+    return await _ask(nodes, request, timeout, "service_id")
 
 
 async def deregister(
@@ -200,14 +205,14 @@ async def deregister(
     request = Request(
         "DELETE", service_path(id), params, body, can_repeat=can_repeat, cluster=cluster, lane="registrations"
     )
-    await nodes.send(request, timeout)
+    await _ask(nodes, request, timeout, "deregistered")
 
 
 async def deregister_all(nodes: Nodes, cluster: GrantingCluster, leases: Sequence[int], timeout: float) -> set[int]:
     """Deregisters the instances with these leases of a cluster. Returns the leases that a node refused to end."""
     body = encode({"leases": list(leases)})
     request = Request("POST", DEREGISTRATIONS, body=body, can_repeat=True, cluster=cluster, lane="registrations")
-    answer = answers.parse(await nodes.send(request, timeout), "not_found", "superseded")
+    answer = await _ask(nodes, request, timeout, "not_found", "superseded")
     return {refused["lease_id"] for refused in answer.get("refused", ())}
 
 

@@ -8,34 +8,36 @@ and watches of a client share the probes, which go on in the background if a nod
 import asyncio
 import math
 import random
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from time import monotonic
 
+from .endpoints import Endpoint, Endpoints
+from .race import SHORT_HEAD_START
 from .staleness import Answer, Position, is_same_cluster
 from .tasks import discard
 
 PROBE_EVERY = 4.0
 """Without a quorum every answer is stale, and lookups must stay cheap."""
 
-PROBE_WAIT = 1.0
+PROBE_WAIT = 2.0
 """How long a lookup waits for probes. It does not wait for a node that took longer the last time."""
 
-Probe = Callable[[str], Awaitable[Answer | None]]
+Probe = Callable[[Endpoint], Awaitable[Answer | None]]
 
 
 class Comparison:
     """What the nodes answered to their last probes. Belongs to the client's loop."""
 
-    def __init__(self, endpoints: Sequence[str]) -> None:
-        self._endpoints = endpoints if len(endpoints) > 1 else ()
-        self._probes: dict[str, asyncio.Task[None]] = {}
+    def __init__(self, endpoints: Endpoints) -> None:
+        self._endpoints = endpoints
+        self._probes: dict[Endpoint, asyncio.Task[None]] = {}
         self._probed_at = -math.inf
-        self._found: dict[str, Answer] = {}
-        self._slow: set[str] = set()
+        self._found: dict[Endpoint, Answer] = {}
+        self._slow: set[Endpoint] = set()
 
-    async def better_than(self, own: Answer, probe: Probe, deadline: float) -> list[str]:
+    async def better_than(self, own: Answer, probe: Probe, deadline: float) -> list[Endpoint]:
         """Returns the endpoints that are worth asking instead: the current ones, and then the newest."""
-        if monotonic() >= self._probed_at + PROBE_EVERY:
+        if monotonic() >= self._probed_at + PROBE_EVERY and self._endpoints.in_order() != [own.endpoint]:
             self._start(probe)
         deadline = min(deadline, self._probed_at + PROBE_WAIT)
         while not self._current(own) and monotonic() < deadline:
@@ -51,7 +53,7 @@ class Comparison:
         if found is not None and found.is_current and answer.stale_since is not None:
             self._found[answer.endpoint] = answer
 
-    def forget(self, endpoint: str) -> None:
+    def forget(self, endpoint: Endpoint) -> None:
         """The node has failed, so it is not worth asking before its next probe."""
         self._found.pop(endpoint, None)
 
@@ -61,15 +63,19 @@ class Comparison:
 
     def _start(self, probe: Probe) -> None:
         self._probed_at = monotonic()
-        self._slow.update(self._probes)
+        endpoints = self._endpoints.in_order()
+        self._slow = self._slow.union(self._probes).intersection(endpoints)
         self._found = {endpoint: found for endpoint, found in self._found.items() if endpoint in self._slow}
-        for endpoint in self._endpoints:
+        for endpoint in endpoints:
             if endpoint not in self._probes:
                 self._probes[endpoint] = asyncio.create_task(self._ask(endpoint, probe))
 
-    async def _ask(self, endpoint: str, probe: Probe) -> None:
+    async def _ask(self, endpoint: Endpoint, probe: Probe) -> None:
         began = monotonic()
         try:
+            if endpoint.is_learned and len(self._endpoints.given) > 1:
+                # Another given endpoint comes first.
+                await asyncio.sleep(SHORT_HEAD_START)
             answer = await probe(endpoint)
         finally:
             del self._probes[endpoint]
@@ -83,7 +89,8 @@ class Comparison:
             found for found in self._found.values() if found.is_current_for(own) and found.endpoint != own.endpoint
         ]
         # Random, so that the clients of a stale node do not all move to the same one.
-        return sorted(current, key=lambda found: (not is_same_cluster(found.cluster, own.cluster), random.random()))
+        random.shuffle(current)
+        return sorted(current, key=lambda it: (it.endpoint.is_learned, not is_same_cluster(it.cluster, own.cluster)))
 
     def _newer(self, own: Answer) -> list[Answer]:
         if own.stale_since is None:

@@ -17,7 +17,8 @@ from ..arguments import Params
 from ..errors import HistoryGoneError, RollcallError, UnavailableError
 from ..service import Change, Service
 from . import answers, fork
-from .nodes import Nodes, Request
+from .nodes import Nodes
+from .request import Request
 from .staleness import Answer, Position, age, is_same_cluster, stale_since
 from .tasks import discard
 from .transport import first_cause
@@ -63,7 +64,8 @@ class Feed:
         self._known: dict[str, Service] | None = None
         """The delivered instances. None before the first snapshot, and if the program began after a point."""
         self._began_after_point = after is not None
-        self._endpoint = ""
+        self._endpoint = nodes.endpoints.given[0]
+        """That of the last connection."""
         self._cluster: str | None = None
         """The cluster of the last connection, if its node named one."""
         self._reached: tuple[str | None, Position] | None = None
@@ -126,7 +128,7 @@ class Feed:
 
     async def _stay(self, stream: Answer, receiver: Receiver) -> Answer | None:
         """Reads one stream until it ends, or until that of a better node is open. Returns that one."""
-        if self._endpoint not in ("", stream.endpoint):
+        if self._reached is not None and self._endpoint is not stream.endpoint:
             log.info("a watch continues at %s", stream.endpoint)
         self._endpoint, self._stale_since, self._silence = stream.endpoint, stream.stale_since, 0.0
         work = self._read(stream, receiver), self._open_better(stream), self._count_silence()
@@ -157,6 +159,11 @@ class Feed:
                 if not _is_repeated(event, resumed):
                     await self._deliver(event, snapshot, receiver)
                     has_delivered = True
+                # At a bookmark, no snapshot is under way.
+                if event.event == "bookmark" and self._nodes.endpoints.has_left(stream.endpoint):
+                    return
+            elif event.event == "members":
+                self._nodes.endpoints.learn(stream.endpoint, event.data)
             elif event.event == "resync":
                 raise _LostError("this client read too slowly")
             self._silence = 0.0
@@ -171,7 +178,7 @@ class Feed:
             self._stale_since = stale_since(event_data(event).get("staleness_ms"))
             # Only then, because the bookmarks of older versions look current at any node.
             if was_stale and self._stale_since is None:
-                self._nodes.staleness.note(self._endpoint, None)
+                self._nodes.staleness.note(self._endpoint.url, None)
         # The wait for the program is no silence of the node.
         self._silence = -math.inf
         await receiver.wait_for_room()
@@ -189,7 +196,7 @@ class Feed:
             own = replace(stream, position=_position(self._point), is_current=False, stale_since=self._stale_since)
             if better := await self._nodes.find_better(self._request(), own):
                 return better
-            self._nodes.staleness.note(self._endpoint, self._stale_since)
+            self._nodes.staleness.note(self._endpoint.url, self._stale_since)
 
     async def _count_silence(self) -> NoReturn:
         """Counts ticks instead of reading a clock, so that a pause of this process is only one of them."""
@@ -234,6 +241,7 @@ class Feed:
             after_own_writes=self._point is None,
             is_stream=True,
             lane="streams",
+            resumes_in=self._point and self._cluster,
         )
 
     def _changes(self, event: httpx2.ServerSentEvent, snapshot: dict[str, Service]) -> list[Change]:

@@ -1,10 +1,8 @@
-"""Lets only the cluster that granted a lease renew or end it.
+"""Lets only the cluster that granted a lease renew or end it (rule 11).
 
 Each cluster numbers its leases itself. If operators restore the registry or move the tenant, the endpoints lead to
 another cluster, where the same lease can belong to another instance. So each request about a lease names the cluster
 that granted it, and nodes of other clusters refuse the request.
-
-The Rust SDK has the same rules (`crates/client/src/granting_cluster.rs`).
 """
 
 HEADER = "rollcall-cluster"

@@ -8,6 +8,9 @@ from typing import Any
 Addresses = list[tuple[Any, ...]]
 """As `socket.getaddrinfo` returns them."""
 
+LOOKUP_WAIT = 0.2
+"""How long a connection waits for name servers if earlier addresses are known."""
+
 
 def look_up(host: str, port: Any) -> Future[Addresses]:
     """Finds the TCP addresses of a host, in a thread of its own.

@@ -1,47 +1,31 @@
-"""Sends a request to a node that can answer it.
-
-The client tries its endpoints in the given order, beginning with the one that answered last. It goes on to the next
-
-- if it cannot connect or that takes long (see `race`), or the node cannot process the request now (502, 503, 504);
-- if the connection breaks or the node does not answer in its share of the time, but only if the request may be
-  repeated.
-
-After a round without an answer the client pauses, a little longer each time, until the timeout has passed. If every
-endpoint refused the connection in a round, the request fails at once.
+"""Sends a request to one endpoint after the other, until a node answers it (rules 5, 6 and 8).
 
 If the answer to a read is stale, the client asks a better node, if there is one (see `comparison`).
-
-The Rust SDK has the same rules (`crates/client/src/request.rs`). Tests with the same names keep both equal.
 """
 
-import asyncio
 import logging
-import math
 import random
-import re
-from collections.abc import Iterator, Mapping
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from time import monotonic
-from urllib.parse import urlencode
 
 import httpx2
 
-from .._version import __version__
-from ..arguments import Params
-from ..errors import DeadlineError, LimitError, RollcallError, UnavailableError
+from ..errors import DeadlineError, LimitError, RefusedError, RollcallError, UnavailableError
 from ..settings import Settings, check_timeout
 from . import transport
-from .answers import Refusal, refuses_token
 from .comparison import Comparison
-from .granting_cluster import HEADER, GrantingCluster
-from .own_writes import REVISION_WAIT, OwnWrite, OwnWrites
-from .race import Race
+from .endpoints import MEMBERS_HEADER, Endpoint, Endpoints
+from .fallback import PROBE_TIME, Fallback
+from .own_writes import REVISION_NOT_REACHED, REVISION_WAIT, OwnWrite
+from .pools import Pools
+from .race import SHORT_HEAD_START, Race, Round
+from .request import PROBE, Request
+from .sender import Attempt, ForeignError, Sender
 from .staleness import Answer, Staleness
-from .token import RENEWAL_PAUSE, TokenSource
 from .transport import AttemptError, Budget, Gate
-from .turns import Lane, Turns
+from .turns import Turns
 
 log = logging.getLogger("rollcall_client")
 
@@ -51,55 +35,8 @@ PAUSE_MAX = 1.0
 PROBE_TIMEOUT = 10.0
 """Long enough for a slow connection, and short enough to notice that a vanished node is back."""
 
-ABOUT_ONE_NODE = re.compile(
-    r"(/ns/[^/]+)?/(api/cluster/(status|connections|digest|backup)|metrics|livez|readyz|healthz?)(\?|$)"
-)
-"""At another node, these paths would answer another question."""
-
-NODE_TIMEOUT_MS_MAX = 60_000
-"""The longest timeout that a node accepts."""
-
-USER_AGENT = f"rollcall-client-python/{__version__}"
-
-
-@dataclass(frozen=True)
-class Request:
-    """What to send. It does not depend on the node."""
-
-    method: str
-    path: str
-    """Percent-encoded."""
-    params: Params = ()
-    body: bytes | None = None
-    headers: Mapping[str, str] = field(default_factory=dict[str, str])
-    can_repeat: bool = False
-    """Whether the client may send it again after a node may have received it."""
-    only_renews: bool = False
-    """Whether it renews leases and changes nothing else."""
-    after_own_writes: bool = False
-    """Whether the answer must include what this client wrote last."""
-    is_stream: bool = False
-    lane: Lane = "calls"
-    cluster: GrantingCluster | None = None
-    """The only cluster that may answer. If it is not known yet, the first that accepts the request. None for any."""
-    node_timeout: float = math.inf
-    """How long a node may wait, if that is less than the client does."""
-
-    @property
-    def is_read(self) -> bool:
-        """Whether it changes nothing."""
-        return self.method in ("GET", "HEAD")
-
-    @property
-    def is_lookup(self) -> bool:
-        """Whether it reads the registry, which every node can show."""
-        return self.is_read and not ABOUT_ONE_NODE.match(self.path)
-
-    @property
-    def awaits_revision(self) -> bool:
-        """Whether a node that is behind lets it wait."""
-        names = ("min_revision", "after_revision", "cursor")
-        return "Last-Event-ID" in self.headers or any(name in names for name, _ in self.params)
+RESPONSE_TIME = 0.1
+"""What a response takes on its way from a busy node."""
 
 
 @dataclass
@@ -116,21 +53,31 @@ class _Failures:
     """Whether a node of the present round has not reached the revision that the client wrote last."""
     limits: dict[str, LimitError] = field(default_factory=dict)
     """The endpoints whose nodes have reached a limit of their own."""
+    foreign: RefusedError | None = None
+    """The last refusal that was not from the client's cluster."""
 
     def begin_round(self) -> None:
         self.reached = self.behind = False
 
-    def add(self, endpoint: str, error: AttemptError) -> None:
-        self.reasons[endpoint] = error.reason
+    def add(self, endpoint: Endpoint, error: AttemptError) -> None:
+        if endpoint.is_learned and not error.reached and error.not_applied:
+            # The user has not named this address, and it may never have been reachable from here.
+            return
+        if error.reached or endpoint.url not in self.reasons:
+            self.reasons[endpoint.url] = error.reason
+        if isinstance(error, ForeignError):
+            self.foreign = error.refusal
+        elif not error.not_applied:
+            self.foreign = None
         self.answered |= bool(error.code)
         self.timed_out |= error.timed_out
         self.may_have_been_applied |= not error.not_applied
         self.reached |= error.reached
-        self.behind |= error.code == "revision_not_reached"
+        self.behind |= error.code == REVISION_NOT_REACHED
         if isinstance(error.__cause__, LimitError):
-            self.limits[endpoint] = error.__cause__
+            self.limits[endpoint.url] = error.__cause__
         elif error.code:
-            self.limits.pop(endpoint, None)
+            self.limits.pop(endpoint.url, None)
 
     def error(self, timeout: float) -> RollcallError:
         if self.limits and self.limits.keys() == self.reasons.keys():
@@ -138,6 +85,8 @@ class _Failures:
         reasons = "; ".join(f"{endpoint}: {reason}" for endpoint, reason in self.reasons.items())
         if self.answered:
             return UnavailableError(f"no node can process the request at {reasons}", self.may_have_been_applied)
+        if self.foreign is not None:
+            return self.foreign
         if self.timed_out or not reasons:
             where = f" at {reasons}" if reasons else ""
             return DeadlineError(f"no node answers within {round(timeout, 2):g} s{where}", self.may_have_been_applied)
@@ -149,42 +98,39 @@ class Nodes:
 
     def __init__(self, settings: Settings) -> None:
         self.timeout = settings.timeout
-        self._endpoints = settings.endpoints
-        self._tenant = settings.tenant
         self.is_in_memory = transport.is_in_memory()
         """Whether the cluster is a `FakeCluster`, which needs no network."""
-        self.token = TokenSource(settings.token, None if self.is_in_memory else settings.token_file)
-        self._create_transport = transport.factory(settings)
-        self._transport: httpx2.AsyncBaseTransport | None = None
-        self._preferred = 0
-        self._own_writes = OwnWrites()
+        self.endpoints = Endpoints(settings)
+        self._pools = Pools(settings, self.endpoints)
+        self._fallback = Fallback(self.endpoints, self._pools)
+        self._sender = Sender(settings, self.endpoints, self._pools, self._fallback)
+        self.token = self._sender.token
+        self._own_writes = self._sender.own_writes
         self._turns = Turns()
-        self._comparison = Comparison(self._endpoints)
+        self._comparison = Comparison(self.endpoints)
         self.staleness = Staleness()
 
     def leave_to_parent(self) -> object:
         """Forgets the connections in a forked child, and returns them."""
-        parents = self._transport, self._turns, self._comparison
-        self._transport, self._turns, self._comparison = None, Turns(), Comparison(self._endpoints)
+        parents = self._pools.leave_to_parent(), self._fallback.leave_to_parent(), self._turns, self._comparison
+        self._turns, self._comparison = Turns(), Comparison(self.endpoints)
         self.token.unlock()
         return parents
 
     async def close(self) -> None:
         """Closes all connections."""
         await self._comparison.close()
-        if self._transport is not None:
-            await self._transport.aclose()
-            self._transport = None
+        await self._fallback.close()
+        await self._pools.close()
 
     def limit(self, timeout: float | None) -> float:
         """Returns how long a call may take, in seconds."""
         return self.timeout if timeout is None else check_timeout(timeout)
 
-    def avoid(self, endpoint: str) -> None:
+    def avoid(self, endpoint: Endpoint) -> None:
         """Lets the next request begin at another endpoint than this one."""
         self._comparison.forget(endpoint)
-        if self._endpoints[self._preferred] == endpoint:
-            self._preferred = (self._preferred + 1) % len(self._endpoints)
+        self.endpoints.avoid(endpoint)
 
     async def send(self, request: Request, timeout: float | None = None) -> httpx2.Response:
         """Returns the answer of the first node that processes the request."""
@@ -195,6 +141,8 @@ class Nodes:
         timeout = self.limit(timeout)
         deadline = monotonic() + timeout
         async with self._turns.take(request.lane, timeout):
+            if not request.can_repeat:
+                await self._find_ready_node(min(PROBE_TIME, timeout / 4))
             async with aclosing(Race()) as race:
                 answer = await self._rounds(request, timeout, deadline, race)
             # A stale node of an earlier epoch refuses a resume point, and does not say that it is stale.
@@ -210,13 +158,15 @@ class Nodes:
 
     def _accept(self, request: Request, answer: Answer) -> Answer:
         """Learns from the answer that the program gets. Raises it if it is a refusal."""
+        self.endpoints.follow(answer.endpoint, answer.cluster)
+        self.endpoints.learn(answer.endpoint, answer.response.headers.get(MEMBERS_HEADER))
+        self._fallback.keep_returning()
         if request.is_lookup and answer.shows_registry:
-            self.staleness.note(answer.endpoint, answer.stale_since)
+            self.staleness.note(answer.endpoint.url, answer.stale_since)
         if not answer.response.is_success:
-            error = Refusal.read(answer.response).error()
-            if refuses_token(error) and self.token.may_be_renewed:
-                error.retry_after = RENEWAL_PAUSE
-            raise error
+            raise self._sender.error_for(answer.response)
+        if request.cluster is not None:
+            request.cluster.learn(answer.cluster)
         self._own_writes.note(answer.response, is_write=not (request.is_read or request.only_renews))
         return answer
 
@@ -241,13 +191,13 @@ class Nodes:
             if answer is not None:
                 is_as_new = answer.stale_since is not None and answer.position >= own.position
                 if answer.is_current_for(own) or is_as_new or answer.response.status_code == 410:
-                    self._preferred = self._endpoints.index(endpoint)
+                    self.endpoints.prefer(endpoint)
                     return answer
                 await answer.response.aclose()
             self._comparison.forget(endpoint)
         return None
 
-    async def _probe(self, like: Request, endpoint: str) -> Answer | None:
+    async def _probe(self, like: Request, endpoint: Endpoint) -> Answer | None:
         """Asks for next to nothing, to get the headers. A token may allow only lookups, or only watches."""
         path = like.path if like.is_stream else "/api/services"
         request = Request("GET", path, (("name", "rollcall-probe"),), is_stream=like.is_stream)
@@ -256,7 +206,7 @@ class Nodes:
             await answer.response.aclose()
         return answer
 
-    async def _try(self, endpoint: str, request: Request, deadline: float, share: float) -> Answer | None:
+    async def _try(self, endpoint: Endpoint, request: Request, deadline: float, share: float) -> Answer | None:
         """Makes an attempt whose failure does not concern the program."""
         own_write = self._own_writes.last if request.after_own_writes else None
         try:
@@ -265,118 +215,78 @@ class Nodes:
             log.debug("%s %s failed at %s: %s", request.method, request.path, endpoint, error)
             return None
 
+    async def _find_ready_node(self, timeout: float) -> None:
+        """Leaves a node that is frozen or cut off, because the outcome of a write would be unknown there."""
+        first, now = self.endpoints.in_order()[0], monotonic()
+        # If the name cannot be resolved, or no node is ready, the write itself finds out why.
+        with suppress(AttemptError):
+            await self._pools.find_host(first, now + min(SHORT_HEAD_START, timeout))
+        if not first.has_just_answered and len(self.endpoints.in_order()) > 1:
+            with suppress(RollcallError):
+                async with aclosing(Race()) as race:
+                    await self._rounds(PROBE, timeout, now + timeout, race)
+
     async def _rounds(self, request: Request, timeout: float, deadline: float, race: Race) -> Answer:
-        pause, failures, first = PAUSE_MIN, _Failures(), self._endpoints[self._preferred]
+        pause, failures, first = PAUSE_MIN, _Failures(), self.endpoints.in_order()[0]
         own_write = self._own_writes.last if request.after_own_writes else None
         # In the first round, a node that is cut off must not hold the request while another has the revision.
         asked = replace(request, node_timeout=REVISION_WAIT) if request.awaits_revision else request
-        while True:
-            failures.begin_round()
-            for entered, share in self._shares(request, deadline):
-                race.enter(entered, partial(self._attempt, entered, asked, own_write, deadline, share))
-                while entered in race.endpoints and (endpoint := await race.ready(share)):
-                    try:
-                        answer = await race.finish(endpoint)
-                    except AttemptError as error:
-                        log.debug("%s %s failed at %s: %s", request.method, request.path, endpoint, error)
-                        failures.add(endpoint, error)
-                        self._comparison.forget(endpoint)
-                        if not (request.can_repeat or error.not_applied):
-                            self.avoid(endpoint)
-                            raise failures.error(timeout) from error
-                    else:
-                        # A late answer of the first node must not undo a move that another request has made.
-                        if endpoint != first and (answer.response.is_success or answer.shows_registry):
-                            self._preferred = self._endpoints.index(endpoint)
-                        return answer
+        while (answer := await self._round(asked, own_write, timeout, deadline, race, failures)) is None:
             asked = request
             if own_write is not None and failures.behind:
                 self._own_writes.forget(own_write)
                 own_write = None
                 continue
             left = deadline - monotonic()
-            if left < PAUSE_MIN or not (failures.reached or race.endpoints):
-                late = AttemptError("no connection in time", reached=False, not_applied=True, timed_out=True)
-                for endpoint in race.endpoints:
-                    failures.add(endpoint, late)
+            # Unfinished attempts end by themselves at the deadline.
+            if race.is_empty and (left < PAUSE_MIN or not failures.reached or request is PROBE):
                 raise failures.error(timeout)
-            if not race.endpoints:
-                # Otherwise the wait for those connections is the pause.
-                await asyncio.sleep(min(pause * random.uniform(0.5, 1), left / 2))
+            race.pause(min(pause * random.uniform(0.5, 1), max(left, PAUSE_MIN) / 2))
             pause = min(pause * 2, PAUSE_MAX)
+        # A late answer of the first node must not undo a move that another request has made.
+        if answer.endpoint is not first:
+            self.endpoints.prefer(answer.endpoint)
+        return answer
 
-    def _shares(self, request: Request, deadline: float) -> Iterator[tuple[str, float]]:
-        """The endpoints of one round, and how long each may take."""
-        order = self._endpoints[self._preferred :] + self._endpoints[: self._preferred]
-        for step, endpoint in enumerate(order):
-            left = deadline - monotonic()
-            if left > 0:
-                # If the request may be repeated, a node that hangs uses up only its share of the time.
-                yield endpoint, left / (len(order) - step) if request.can_repeat else left
+    async def _round(
+        self,
+        request: Request,
+        own_write: OwnWrite | None,
+        timeout: float,
+        deadline: float,
+        race: Race,
+        failures: _Failures,
+    ) -> Answer | None:
+        """Tries each endpoint once. Slow attempts go on in the next round."""
+        failures.begin_round()
+        this_round = Round(self.endpoints, request, deadline)
+        while True:
+            while ended := await race.next(this_round):
+                endpoint, attempt = ended
+                try:
+                    return attempt.result()
+                except AttemptError as error:
+                    log.debug("%s %s failed at %s: %s", request.method, request.path, endpoint, error)
+                    failures.add(endpoint, error)
+                    self._comparison.forget(endpoint)
+                    if not (request.can_repeat or error.not_applied):
+                        self.avoid(endpoint)
+                        raise failures.error(timeout) from error
+            if (entered := this_round.begin_next()) is None:
+                return None
+            # A node could not answer a later attempt in time. So a known outcome would become unknown.
+            if deadline - monotonic() > (min(RESPONSE_TIME, timeout / 10) if failures.reasons else 0):
+                race.enter(entered, partial(self._attempt, entered, request, own_write, deadline, timeout))
 
     async def _attempt(
         self,
-        endpoint: str,
+        endpoint: Endpoint,
         request: Request,
         own_write: OwnWrite | None,
         deadline: float,
         share: float,
         gate: Gate | None = None,
     ) -> Answer:
-        """Sends the request to one node. If the node refuses the token, tries once more with a new one."""
-        budget = Budget(deadline, share, gate)
-
-        async def exchange(token: str | None) -> httpx2.Response:
-            built = self._build(endpoint, request, budget.left, own_write, token)
-            return await transport.exchange(self._connections(), built, budget, request.is_stream)
-
-        token = await self.token.current(deadline - monotonic())
-        response = await exchange(token)
-        self.token.is_refused |= response.status_code == 401 and refuses_token(Refusal.read(response).error())
-        if response.status_code == 401 and (newer := await self.token.after(token, deadline - monotonic())):
-            response = await exchange(newer)
-        answer = Answer.read(endpoint, response)
+        answer = await self._sender.send(Attempt(endpoint, request, own_write, Budget(deadline, share, gate)))
         self._comparison.note(answer)
-        if response.is_success:
-            self.token.was_accepted, self.token.is_refused = True, False
-            if request.cluster is not None:
-                request.cluster.learn(answer.cluster)
-            return answer
-        refusal = Refusal.read(response)
-        if own_write is not None and (instead := self._own_writes.after_refusal(own_write, refusal)) != own_write:
-            return await self._attempt(endpoint, request, instead, deadline, share, gate)
-        if not refusal.may_succeed_elsewhere:
-            return answer
-        error = refusal.error()
-        not_applied = request.is_read or not refusal.may_have_been_applied
-        raise AttemptError(str(error), reached=True, not_applied=not_applied, code=refusal.code) from error
-
-    def _connections(self) -> httpx2.AsyncBaseTransport:
-        if self._transport is None:
-            self._transport = self._create_transport()
-        return self._transport
-
-    def _build(
-        self, endpoint: str, request: Request, timeout: float, own_write: OwnWrite | None, token: str | None
-    ) -> httpx2.Request:
-        # The node gets a little less time, so that its own answer arrives before the client gives up.
-        node_timeout = min(timeout * 0.9, request.node_timeout)
-        params = request.params
-        if own_write is not None:
-            params = (*params, *own_write.params)
-            node_timeout = min(node_timeout, REVISION_WAIT / len(self._endpoints))
-        headers = {
-            "User-Agent": USER_AGENT,
-            "X-Request-Timeout-Ms": str(min(max(int(node_timeout * 1000), 1), NODE_TIMEOUT_MS_MAX)),
-            **request.headers,
-        }
-        if request.body is not None:
-            headers["Content-Type"] = "application/json"
-        if token is not None:
-            headers["Authorization"] = f"Bearer {token}"
-        if self._tenant is not None:
-            headers["X-Tenant-ID"] = self._tenant
-        if request.cluster is not None and request.cluster.name is not None:
-            headers[HEADER] = request.cluster.name
-        url = f"{endpoint}{request.path}" + (f"?{urlencode(params)}" if params else "")
-        return httpx2.Request(request.method, url, headers=headers, content=request.body)
+        return answer

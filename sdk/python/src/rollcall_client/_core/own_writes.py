@@ -1,10 +1,8 @@
-"""A client finds its own writes at any node.
+"""A client finds its own writes at any node (rule 9).
 
 Each answer to a write names a revision and its epoch. The client sends both with its next reads, so that a node which
 has not applied the write yet waits for it. If the registry was restored since, the node says so at once. Nodes of
 older versions name no epoch, and refuse one. They wait for the revision instead, at most `REVISION_WAIT`.
-
-The Rust SDK has the same rules (`crates/client/src/own_writes.rs`).
 """
 
 from dataclasses import dataclass, replace
@@ -13,6 +11,8 @@ import httpx2
 
 from ..arguments import Params
 from .answers import Refusal
+
+REVISION_NOT_REACHED = "revision_not_reached"
 
 REVISION_WAIT = 1.0
 """If no node reaches the revision in this time, the registry was restored from a backup."""

@@ -1,20 +1,73 @@
-"""Connects to several nodes if the first is slow, but sends a request to only one at a time.
+"""Waits for a slow node without waiting for one that is gone (rules 6 and 8).
 
-A slow node and a vanished one look alike. So after a head start the client also connects to the next, and the first
-connection that is ready gets the request.
+Both look alike. So after a head start the client also connects to the next, and the first connection that is ready
+gets the request. If the request may be repeated and its answer is overdue, the next one gets it too.
 """
 
 import asyncio
+import math
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
+from time import monotonic
 from typing import Any
 
+from .endpoints import Endpoint, Endpoints
+from .request import Request
 from .staleness import Answer
 from .tasks import discard
 from .transport import Gate
 
 HEAD_START = 1.0
 """Nodes share a network, and a vanished one must not use up the whole time of a request."""
+
+SHORT_HEAD_START = 0.25
+"""Between the addresses of one name, and for learned endpoints."""
+
+WATCH_SHARE_MAX = 2.0
+"""A watch notices a frozen node after 10 s, may ask it once more, and must have left it after 15 s (P19)."""
+
+
+class Round:
+    """One attempt at each endpoint. The endpoints can change meanwhile, as when a name has more addresses."""
+
+    def __init__(self, endpoints: Endpoints, request: Request, deadline: float) -> None:
+        self._endpoints = endpoints
+        self._request = request
+        self._deadline = deadline
+        self._begun: list[Endpoint] = []
+        self._begun_at = monotonic()
+
+    def begin_next(self) -> Endpoint | None:
+        """Returns the next endpoint. None at the end of the round."""
+        if not (rest := self._rest()):
+            return None
+        self._begun.append(rest[0])
+        self._begun_at = monotonic()
+        return rest[0]
+
+    def head_start_ends_at(self) -> float:
+        """Until when the last endpoint may connect alone."""
+        last = self._begun[-1]
+        is_short = last.is_learned or any(each.url == last.url for each in self._rest()[:1])
+        return self._begun_at + min(self._share(), SHORT_HEAD_START if is_short else HEAD_START)
+
+    def patience(self) -> float:
+        """How long a node may have the request alone."""
+        if not self._request.can_repeat:
+            return math.inf
+        return min(self._share(), WATCH_SHARE_MAX) if self._request.is_stream else self._share()
+
+    def _rest(self) -> list[Endpoint]:
+        endpoints = self._endpoints.given if self._request.is_for_given_node else self._endpoints.in_order()
+        return [endpoint for endpoint in endpoints if endpoint not in self._begun]
+
+    def _share(self) -> float:
+        """The last endpoint's share of the time that is left. For a given one, all learned ones count as one."""
+        rest = self._rest()
+        others, learned = len(rest), sum(endpoint.is_learned for endpoint in rest)
+        if learned and self._begun and not self._begun[-1].is_learned:
+            others -= learned - 1
+        return (self._deadline - self._begun_at) / (others + 1)
 
 
 @dataclass(frozen=True)
@@ -25,18 +78,22 @@ class _Entry:
 
 
 class Race:
-    """The attempts of one request that have not been sent yet."""
+    """The attempts of one request that have not ended."""
 
     def __init__(self) -> None:
-        self._entries: dict[str, _Entry] = {}
+        self._entries: dict[Endpoint, _Entry] = {}
+        self._awaited: _Entry | None = None
+        """The attempt that has sent the request and is not overdue. No other may send it meanwhile."""
+        self._due_at: float | None = -math.inf
+        """When the next attempt is due. None for the end of the last one's head start."""
 
     @property
-    def endpoints(self) -> tuple[str, ...]:
-        """Where the client still connects."""
-        return tuple(self._entries)
+    def is_empty(self) -> bool:
+        """Whether all attempts have ended."""
+        return not self._entries
 
-    def enter(self, endpoint: str, attempt: Callable[[Gate], Coroutine[Any, Any, Answer]]) -> None:
-        """Begins an attempt, unless that of an earlier round still connects."""
+    def enter(self, endpoint: Endpoint, attempt: Callable[[Gate], Coroutine[Any, Any, Answer]]) -> None:
+        """Begins an attempt, unless that of an earlier round has not ended."""
         if endpoint in self._entries:
             return
         connected: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -48,21 +105,47 @@ class Race:
             await may_send.wait()
 
         self._entries[endpoint] = _Entry(asyncio.create_task(attempt(gate)), connected, may_send)
+        self._due_at = None
 
-    async def ready(self, timeout: float) -> str | None:
-        """Waits for an attempt that has a connection or has failed, and returns its endpoint."""
-        entries = self._entries.items()
-        events: list[asyncio.Future[Any]] = [each for _, entry in entries for each in (entry.task, entry.connected)]
-        await asyncio.wait(events, timeout=min(timeout, HEAD_START), return_when=asyncio.FIRST_COMPLETED)
-        return next((endpoint for endpoint, entry in entries if entry.task.done() or entry.connected.done()), None)
+    def pause(self, seconds: float) -> None:
+        """Delays the next attempt. Those that have begun go on."""
+        self._due_at = monotonic() + seconds
 
-    async def finish(self, endpoint: str) -> Answer:
-        """Lets this attempt send the request, and returns its outcome."""
-        entry = self._entries[endpoint]
-        entry.may_send.set()
-        await asyncio.wait([entry.task])
-        return self._entries.pop(endpoint).task.result()
+    async def next(self, this_round: Round) -> tuple[Endpoint, asyncio.Task[Answer]] | None:
+        """Returns the next attempt that ends. None if another attempt is due."""
+        while (ended := self._take_ended()) is None:
+            if self._due_at is not None and self._due_at <= monotonic():
+                self._awaited = None
+            unsent = [] if self._awaited else [each for each in self._entries.values() if not each.may_send.is_set()]
+            if ready := next((each for each in unsent if each.connected.done()), None):
+                ready.may_send.set()
+                self._awaited, self._due_at, unsent = ready, monotonic() + this_round.patience(), []
+            if self._due_at is None:
+                # The head start gets shorter if a name turns out to have more addresses.
+                wait = min(this_round.head_start_ends_at() - monotonic(), SHORT_HEAD_START)
+            else:
+                wait = self._due_at - monotonic()
+            if wait <= 0:
+                self._awaited, self._due_at = None, -math.inf
+                return None
+            await _wait([*(each.task for each in self._entries.values()), *(each.connected for each in unsent)], wait)
+        return ended
+
+    def _take_ended(self) -> tuple[Endpoint, asyncio.Task[Answer]] | None:
+        for endpoint, entry in self._entries.items():
+            if entry.task.done():
+                if self._awaited in (None, entry):
+                    self._awaited, self._due_at = None, -math.inf
+                return endpoint, self._entries.pop(endpoint).task
+        return None
 
     async def aclose(self) -> None:
         """Ends the other attempts."""
         await discard(entry.task for entry in self._entries.values())
+
+
+async def _wait(events: list[asyncio.Future[Any]], timeout: float) -> None:
+    if events:
+        await asyncio.wait(events, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+    else:
+        await asyncio.sleep(timeout)

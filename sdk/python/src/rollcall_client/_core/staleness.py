@@ -8,6 +8,7 @@ from time import monotonic
 import httpx2
 
 from . import granting_cluster
+from .endpoints import Endpoint
 
 log = logging.getLogger("rollcall_client")
 
@@ -25,7 +26,7 @@ Position = tuple[int, int]
 class Answer:
     """The final response of one node, which may be a refusal."""
 
-    endpoint: str
+    endpoint: Endpoint
     response: httpx2.Response
     cluster: str | None
     position: Position
@@ -36,7 +37,7 @@ class Answer:
     """If the node is stale: when it last was current, by the monotonic clock."""
 
     @classmethod
-    def read(cls, endpoint: str, response: httpx2.Response) -> "Answer":
+    def read(cls, endpoint: Endpoint, response: httpx2.Response) -> "Answer":
         """Reads the headers of a response that has just arrived."""
         texts = (response.headers.get(f"rollcall-{name}", "") for name in ("epoch", "revision", "staleness-ms"))
         epoch, revision, staleness_ms = (int(text) if text.isdecimal() else None for text in texts)

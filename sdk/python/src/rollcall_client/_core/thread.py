@@ -5,15 +5,19 @@ import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
+from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, TypeVar
 
-from .lookup import Addresses, look_up
+from .lookup import LOOKUP_WAIT, Addresses, look_up
 
 T = TypeVar("T")
 
-LOOKUP_KEPT = 5.0
+LOOKUP_KEPT = 1.0
 """How long an address is used again without another lookup, in seconds."""
+
+SLOW_LOOKUP_KEPT = 5.0
+"""The same if the request has probably stopped waiting. The next one must still find the result."""
 
 INTERRUPTIBLE_EVERY = 0.2
 """The longest wait, in seconds. A signal does not end a wait on Windows, or if it comes as the wait begins."""
@@ -35,15 +39,16 @@ class _Loop(asyncio.SelectorEventLoop):
         lookup = self._lookups.get(key)
         if lookup is None:
             lookup = self._lookups[key] = self.create_task(self._look_up(*key))
-            lookup.add_done_callback(lambda done: self._keep(key, done))
+            lookup.add_done_callback(partial(self._keep, key, self.time()))
         return await asyncio.shield(lookup)
 
     async def _look_up(self, host: str, port: Any) -> Addresses:
         return await asyncio.wrap_future(look_up(host, port))
 
-    def _keep(self, key: tuple[str, Any], lookup: asyncio.Task[Addresses]) -> None:
+    def _keep(self, key: tuple[str, Any], began: float, lookup: asyncio.Task[Addresses]) -> None:
         failed = lookup.cancelled() or lookup.exception() is not None
-        self.call_later(0 if failed else LOOKUP_KEPT, self._lookups.pop, key, None)
+        kept = LOOKUP_KEPT if self.time() - began < LOOKUP_WAIT else SLOW_LOOKUP_KEPT
+        self.call_later(0 if failed else kept, self._lookups.pop, key, None)
 
 
 class LoopThread:

@@ -1,11 +1,11 @@
 """Sends one request to one node."""
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Generator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cache
-from ipaddress import ip_address
 from time import monotonic
 from typing import Any
 
@@ -52,7 +52,7 @@ def factory(settings: Settings) -> Factory:
         max_connections=None, max_keepalive_connections=CONNECTIONS_KEPT, keepalive_expiry=IDLE_MAX
     )
     # Plain http needs no certificates, and reading those of the system takes time.
-    return lambda: _Network(verify=False if tls is None else tls, limits=limits)
+    return lambda: httpx2.AsyncHTTPTransport(verify=False if tls is None else tls, limits=limits)
 
 
 @cache
@@ -60,26 +60,6 @@ def compression_headers() -> Mapping[str, str]:
     """Asks for a compressed answer if httpx2 can read zstd. That depends on Python and on the installed packages."""
     with httpx2.Client(transport=httpx2.BaseTransport(), trust_env=False) as client:
         return {"Accept-Encoding": "zstd"} if "zstd" in client.headers["Accept-Encoding"] else {}
-
-
-class _Network(httpx2.AsyncHTTPTransport):
-    """Waits for the lookup of a host name first, so that it does not use up the time for the connection."""
-
-    async def handle_async_request(self, request: httpx2.Request) -> httpx2.Response:
-        host = request.url.raw_host.decode("ascii")
-        if not _is_address(host):
-            # The connection looks up the same pair, with the port of the scheme.
-            port = request.url.port or (443 if request.url.scheme == "https" else 80)
-            await asyncio.get_running_loop().getaddrinfo(host, port)
-        return await super().handle_async_request(request)
-
-
-def _is_address(host: str) -> bool:
-    try:
-        ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 class AttemptError(Exception):
@@ -104,9 +84,11 @@ class Budget:
     """The time of one attempt. Its connection may take until the deadline."""
 
     deadline: float
-    share: float
+    share: float = math.inf
     """How long the node may take once it has the request."""
     gate: Gate | None = None
+    before_connecting: Callable[[], Awaitable[None]] | None = None
+    """Called if the request needs a new connection."""
 
     @property
     def left(self) -> float:
@@ -123,7 +105,9 @@ async def exchange(
 
     async def trace(event: str, info: Mapping[str, Any]) -> None:
         nonlocal sent, connection
-        if event.endswith("connect_tcp.complete"):
+        if event.endswith("connect_tcp.started") and budget.before_connecting is not None:
+            await budget.before_connecting()
+        elif event.endswith("connect_tcp.complete"):
             connection = info["return_value"]
         elif event.endswith("start_tls.failed"):
             # httpcore2 leaves the socket open if a handshake is cancelled.
@@ -136,7 +120,7 @@ async def exchange(
             sent = True
             limit.reschedule(monotonic() + budget.left)
 
-    request.extensions = {"trace": trace}
+    request.extensions = {**request.extensions, "trace": trace}
     response = None
     try:
         async with limit:

@@ -1,0 +1,119 @@
+"""Decides by probes whether a member's address may get a request, and when a given one is back (rules 3 and 4)."""
+
+import asyncio
+import random
+from collections.abc import Coroutine, Iterable
+from contextlib import suppress
+from time import monotonic
+from typing import Any, TypeVar
+
+import httpx2
+
+from .answers import is_foreign
+from .endpoints import Endpoint, Endpoints
+from .pools import Pools
+from .request import PROBE, USER_AGENT
+from .staleness import Answer
+from .tasks import discard
+from .transport import AttemptError, Budget
+
+T = TypeVar("T")
+
+PROBE_TIME = 2.0
+"""The longest wait for probes whose silence decides something."""
+
+RETURN_PAUSE = 3.0
+"""The longest pause between two probes of the given endpoints. Each is shortened at random by up to a half."""
+
+ROUNDS_BEFORE_TRIAL = 10
+"""A proxy may pass on requests but no probes. So after this many rounds of probes, a request tries it anyway."""
+
+TRIAL_TIME = 10.0
+"""A trial also gives a slow connection its time."""
+
+
+class Fallback:
+    """Belongs to the client's loop."""
+
+    def __init__(self, endpoints: Endpoints, pools: Pools) -> None:
+        self._endpoints = endpoints
+        self._pools = pools
+        self._returning: asyncio.Task[None] | None = None
+
+    def leave_to_parent(self) -> object:
+        """Forgets the task in a forked child, and returns it."""
+        parents, self._returning = self._returning, None
+        return parents
+
+    async def close(self) -> None:
+        """Ends the probes."""
+        if self._returning is not None:
+            await discard([self._returning])
+
+    def keep_returning(self) -> None:
+        """On the fallback, makes sure that a task probes the given endpoints."""
+        if self._endpoints.is_on_fallback and (self._returning is None or self._returning.done()):
+            self._returning = asyncio.create_task(self._return())
+
+    async def probe(self, endpoint: Endpoint, deadline: float) -> Answer:
+        """Asks an endpoint about itself, without token and tenant."""
+        request = httpx2.Request("GET", f"{endpoint}{PROBE.path}", headers={"User-Agent": USER_AGENT})
+        await self._pools.find_host(endpoint, deadline)
+        try:
+            return Answer.read(endpoint, await self._pools.exchange(endpoint, request, Budget(deadline), False))
+        except AttemptError as error:
+            # The request that waits for this probe was not sent.
+            error.reached, error.not_applied = False, True
+            raise
+
+    async def may_leave(self, own: str, other: Endpoint, timeout: float) -> bool:
+        """Whether to leave the cluster `own` for another one at a member's address.
+
+        A node there may have founded an empty cluster by mistake. A restored or recovered one has a higher epoch.
+        """
+        deadline = monotonic() + timeout
+
+        async def if_current(endpoint: Endpoint) -> Answer | None:
+            answer = await self.probe(endpoint, deadline)
+            return answer if answer.is_current and answer.cluster == own else None
+
+        members = (if_current(endpoint) for endpoint in self._endpoints.in_order() if endpoint is not other)
+        if (current := await _first(members)) is None:
+            return True
+        offered = await _first([self.probe(other, deadline)])
+        return offered is not None and offered.position[0] > current.position[0]
+
+    async def _return(self) -> None:
+        rounds = 0
+        while self._endpoints.is_on_fallback:
+            await asyncio.sleep(RETURN_PAUSE * random.uniform(0.5, 1))
+            rounds += 1
+            is_trial = rounds % ROUNDS_BEFORE_TRIAL == 0
+            back = await _first(self._if_back(endpoint, is_trial) for endpoint in self._endpoints.given)
+            if back is not None and self._endpoints.is_on_fallback:
+                self._endpoints.prefer(back)
+
+    async def _if_back(self, endpoint: Endpoint, is_trial: bool) -> Endpoint | None:
+        if await self._pools.has_lost_address(endpoint):
+            return None
+        answer = await self.probe(endpoint, monotonic() + (TRIAL_TIME if is_trial else PROBE_TIME))
+        is_ready = answer.response.is_success and not is_foreign(PROBE, answer.response)
+        if not (is_ready or (is_trial and not answer.response.is_server_error)):
+            return None
+        own = self._endpoints.cluster
+        if own is None or own == answer.cluster or not endpoint.was_member:
+            return endpoint
+        return endpoint if answer.cluster and await self.may_leave(own, endpoint, PROBE_TIME) else None
+
+
+async def _first(probes: Iterable[Coroutine[Any, Any, T | None]]) -> T | None:
+    """Runs all at once, and returns the first result."""
+    tasks = [asyncio.create_task(probe) for probe in probes]
+    try:
+        for ended in asyncio.as_completed(tasks):
+            with suppress(AttemptError):
+                if (result := await ended) is not None:
+                    return result
+        return None
+    finally:
+        await discard(tasks)

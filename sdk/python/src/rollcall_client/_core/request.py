@@ -1,0 +1,73 @@
+"""What to send, whichever endpoint gets it."""
+
+import math
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from .._version import __version__
+from ..arguments import Params
+from .granting_cluster import GrantingCluster
+from .turns import Lane
+
+ABOUT_ONE_NODE = re.compile(
+    r"(/ns/[^/]+)?/(api/cluster/(status|connections|digest|backup)|metrics|livez|readyz|healthz?)(\?|$)"
+)
+"""At another node, these paths would answer another question."""
+
+FOR_GIVEN_NODE = re.compile(r"/(api/cluster/digest|metrics|livez|readyz|healthz?)(\?|$)")
+"""The answers to these do not say which node they are about."""
+
+USER_AGENT = f"rollcall-client-python/{__version__}"
+
+
+@dataclass(frozen=True)
+class Request:
+    """What to send. It does not depend on the node."""
+
+    method: str
+    path: str
+    """Percent-encoded."""
+    params: Params = ()
+    body: bytes | None = None
+    headers: Mapping[str, str] = field(default_factory=dict[str, str])
+    can_repeat: bool = False
+    """Whether the client may send it again after a node may have received it."""
+    only_renews: bool = False
+    """Whether it renews leases and changes nothing else."""
+    after_own_writes: bool = False
+    """Whether the answer must include what this client wrote last."""
+    is_stream: bool = False
+    lane: Lane = "calls"
+    cluster: GrantingCluster | None = None
+    """The only cluster that may answer. If it is not known yet, the first that accepts the request. None for any."""
+    node_timeout: float = math.inf
+    """How long a node may wait, if that is less than the client does."""
+    members: tuple[str, ...] | None = None
+    """A node answers with a JSON object that has these. None if it may answer anything."""
+    resumes_in: str | None = None
+    """The cluster that its resume point is from."""
+
+    @property
+    def is_read(self) -> bool:
+        """Whether it changes nothing."""
+        return self.method in ("GET", "HEAD")
+
+    @property
+    def is_lookup(self) -> bool:
+        """Whether it reads the registry, which every node can show."""
+        return self.is_read and not ABOUT_ONE_NODE.match(self.path)
+
+    @property
+    def is_for_given_node(self) -> bool:
+        """Whether the program asks about a node that it has named."""
+        return self is not PROBE and FOR_GIVEN_NODE.match(self.path) is not None
+
+    @property
+    def awaits_revision(self) -> bool:
+        """Whether a node that is behind lets it wait."""
+        names = ("min_revision", "after_revision", "cursor")
+        return "Last-Event-ID" in self.headers or any(name in names for name, _ in self.params)
+
+
+PROBE = Request("GET", "/readyz", can_repeat=True, members=("ready",))
