@@ -128,6 +128,15 @@ impl Node {
         self.arguments.push(argument.to_owned());
     }
 
+    /// Joins the node at this peer address at all later starts, whichever way this one came into its cluster.
+    pub fn set_join(&mut self, peer_address: &str) {
+        self.arguments.retain(|argument| argument != "--bootstrap");
+        if let Some(at) = self.arguments.iter().position(|argument| argument == "--join") {
+            self.arguments.drain(at..at + 2);
+        }
+        self.arguments.extend(["--join", peer_address].map(str::to_owned));
+    }
+
     /// Sets or removes an environment variable for all later starts.
     pub fn set_variable(&mut self, name: &str, value: Option<&str>) {
         self.environment.retain(|(known, _)| known != name);

@@ -84,6 +84,7 @@ pub static FAULTS: &[Fault] = &[
     fault("kill-at-step", Any, 5, &[], How::Storm(Storm::KillAtStep)),
     fault("hand-over", Leader, 8, &[TakesOut], How::Storm(Storm::HandOver)),
     fault("rolling-restart", All, 0, &[], How::Switch(|it, _, on| it.restart_each(on).boxed_local())),
+    fault("replace-node", Any, 18, &[TakesOut, NeedsPeers], How::Switch(|it, node, on| it.replace(node, on).boxed_local())),
     fault("no-quorum", Two, 25, &[TakesOut], How::Storm(Storm::Kill)),
     fault("freeze", Follower, 30, &[TakesOut, HoldsRequests], How::Storm(Storm::Freeze)),
     fault("freeze-leader", Leader, 30, &[TakesOut, HoldsRequests], How::Storm(Storm::FreezeLeader)),
@@ -160,6 +161,26 @@ impl Stage {
         for node in (0..NODES).filter(|_| on) {
             let active = self.injector.begin(&mut self.testbed, Storm::HandOver, vec![node]).await;
             self.injector.repair(&mut self.testbed, active).await;
+            self.testbed.cluster.ready().await;
+        }
+    }
+
+    /// The machine is lost with its disk, and an operator removes its node. Later an empty node joins at its address.
+    async fn replace(&mut self, node: usize, on: bool) {
+        let nodes = &mut self.testbed.cluster.nodes;
+        if on {
+            let status = wait_until("the node names itself", DEADLINE, || nodes[node].api.status()).await;
+            nodes[node].kill9();
+            self.testbed.disks[node].erase();
+            let removal = (Method::DELETE, format!("/api/cluster/members/{}", status["node_id"]), Value::Null);
+            let apis = self.testbed.apis();
+            // An attempt without an answer may have removed it.
+            let remove = || async { try_each(&apis, &removal).await.filter(|status| matches!(status, 200 | 404)) };
+            wait_until("the lost node is removed", DEADLINE, remove).await;
+        } else {
+            let member = nodes[(node + 1) % NODES].peer_address();
+            nodes[node].set_join(&member);
+            nodes[node].start();
             self.testbed.cluster.ready().await;
         }
     }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::record::{Ms, Port, State};
-use super::world::{INSTANCES, TOKEN, World, api, millis};
+use super::world::{Given, INSTANCES, TOKEN, World, api, millis};
 use crate::{Api, Process, wait_for};
 
 /// These times leave a busy machine several seconds for each heartbeat and check.
@@ -75,9 +75,11 @@ const fn checked(name: &'static str, keep: fn(Agent) -> BoxFuture<'static, ()>) 
 }
 
 pub static KINDS: &[Kind] = &[
-    kind("Rust SDK", |agent| agent.keep_alive(TOKEN.to_owned()).boxed()),
-    kind("Python SDK", |agent| agent.python().boxed()),
-    kind("JWT", |agent| agent.clone().keep_alive(agent.world.jwt.clone()).boxed()),
+    kind("Rust SDK", |agent| agent.keep_alive(Given::AllFrom, TOKEN.to_owned()).boxed()),
+    kind("Python SDK", |agent| agent.python(Given::AllFrom).boxed()),
+    kind("Rust SDK, one address", |agent| agent.keep_alive(Given::Only, TOKEN.to_owned()).boxed()),
+    kind("Python SDK, one address", |agent| agent.python(Given::Only).boxed()),
+    kind("JWT", |agent| agent.clone().keep_alive(Given::AllFrom, agent.world.jwt.clone()).boxed()),
     // The rhythm of Spring Cloud Consul: one lost heartbeat is one too many. One is due in any outage of 3 s.
     Kind {
         offered_ms_max: 30_000,
@@ -140,9 +142,9 @@ impl Agent {
         self.world.record().instances[&self.port].state() == State::Removed
     }
 
-    async fn keep_alive(self, token: String) {
+    async fn keep_alive(self, given: fn(usize) -> Given, token: String) {
         self.supervise(|| {
-            let mut command = self.world.rollcall(self.first);
+            let mut command = self.world.rollcall(given(self.first));
             command.args(["register", "--keep-alive", "--visibility", "internal", "--ttl-ms", &TTL_MS.to_string()]);
             command.args(["--id", &self.id(), "--name", &self.service, "--url", &self.url()]);
             command.env("ROLLCALL_TOKEN", &token);
@@ -151,9 +153,9 @@ impl Agent {
         .await;
     }
 
-    async fn python(self) {
+    async fn python(self, given: fn(usize) -> Given) {
         self.supervise(|| {
-            let mut command = self.world.python("agent.py", self.first);
+            let mut command = self.world.python("agent.py", given(self.first));
             command.args([self.id(), self.service.clone(), self.url(), TTL_MS.to_string()]);
             command
         })
@@ -166,7 +168,7 @@ impl Agent {
         let service = json!({"service": self.consul_service(self.http_check())});
         fs::write(&file, service.to_string()).expect("a writable file");
         self.supervise(|| {
-            let mut command = self.world.rollcall(self.first);
+            let mut command = self.world.rollcall(Given::Only(self.first));
             command.args(["sync", "files", "--source", &self.id(), "--keep", &format!("{TTL_MS}ms")]).arg(&file);
             command
         })

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::judge::LAG_MS_MAX;
 use super::record::{Call, Caller, Instance, Look, Ms, Offer, Port, State};
-use super::world::{PROXIES, SERVICE, World, api, dns_address, millis, port_of, tree};
+use super::world::{Given, PROXIES, SERVICE, World, api, dns_address, millis, port_of, tree};
 use super::xds;
 use crate::faults::Namespace;
 use crate::{Process, dns_query, pace, wait_for};
@@ -53,8 +53,16 @@ const fn ours(name: &'static str, watch: fn(Lookout) -> BoxFuture<'static, ()>) 
 }
 
 pub static OBSERVERS: &[Observer] = &[
-    Observer { keeps_state: true, ..ours("Rust directory", |it| it.rust_directory().boxed()) },
-    Observer { keeps_state: true, ..ours("Python directory", |it| it.python_directory().boxed()) },
+    Observer { keeps_state: true, ..ours("Rust directory", |it| it.rust_directory(Given::AllFrom).boxed()) },
+    Observer { keeps_state: true, ..ours("Python directory", |it| it.python_directory(Given::AllFrom).boxed()) },
+    Observer {
+        keeps_state: true,
+        ..ours("Rust directory, one address", |it| it.rust_directory(Given::Only).boxed())
+    },
+    Observer {
+        keeps_state: true,
+        ..ours("Python directory, one address", |it| it.python_directory(Given::Only).boxed())
+    },
     ours("command line", |it| it.command_line().boxed()),
     theirs("DNS", |it| it.dns(|_| Some(SERVICE.to_owned())).boxed()),
     theirs("DNS for a new service", |it| it.dns(new_service).boxed()),
@@ -98,12 +106,12 @@ impl Lookout {
     }
 
     /// `rollcall template` writes what a `Directory` holds.
-    async fn rust_directory(self) {
+    async fn rust_directory(self, given: fn(usize) -> Given) {
         let [source, file, log] =
             ["j2", "txt", "log"].map(|end| self.world.directory.join(format!("caller-{}.{end}", self.caller)));
         fs::write(&source, format!("ports {{{{ services('{SERVICE}') | map(attribute='port') | join(' ') }}}}"))
             .expect("a writable file");
-        let (mut command, mut process) = (self.world.rollcall(self.first), Process::default());
+        let (mut command, mut process) = (self.world.rollcall(given(self.first)), Process::default());
         command.args(["template", "--settle", "50ms", &format!("{}:{}", source.display(), file.display())]);
         process.start(command, &log);
         while process.exit_status().is_none() {
@@ -116,9 +124,9 @@ impl Lookout {
         panic!("`rollcall template` has ended: {:?}", fs::read_to_string(log));
     }
 
-    async fn python_directory(self) {
+    async fn python_directory(self, given: fn(usize) -> Given) {
         let log = format!("caller-{}.log", self.caller);
-        follow_python(&self.world, "directory.py", self.first, &log, |line| {
+        follow_python(&self.world, "directory.py", given(self.first), &log, |line| {
             let line: Value = serde_json::from_str(&line).expect("a line of JSON");
             self.note(SERVICE, self.world.now(), Ok(Offer { says_stale: line["stale"].as_bool(), ..native(&line) }));
         })
@@ -127,7 +135,7 @@ impl Lookout {
 
     async fn command_line(self) {
         self.poll(|| async {
-            let mut command = tokio::process::Command::from(self.world.rollcall(self.first));
+            let mut command = tokio::process::Command::from(self.world.rollcall(Given::AllFrom(self.first)));
             command.args(["discover", "--name", SERVICE, "--status", "active", "--limit", "1000", "-o", "json"]);
             let output = command.kill_on_drop(true).output().await.expect("the program starts");
             let errors = String::from_utf8_lossy(&output.stderr);
@@ -173,15 +181,15 @@ impl Lookout {
 
 /// Records calls until the future is dropped.
 pub(super) async fn call_instances(world: Arc<World>) {
-    follow_python(&world, "calls.py", 0, "calls.log", |line| {
+    follow_python(&world, "calls.py", Given::All, "calls.log", |line| {
         let call = Call { ended: world.now(), failure: Some(line).filter(|line| line != "ok") };
         world.record().calls.push(call);
     })
     .await;
 }
 
-async fn follow_python(world: &World, script: &str, first: usize, log: &str, each_line: impl Fn(String)) {
-    let (log, mut command) = (world.directory.join(log), tokio::process::Command::from(world.python(script, first)));
+async fn follow_python(world: &World, script: &str, given: Given, log: &str, each_line: impl Fn(String)) {
+    let (log, mut command) = (world.directory.join(log), tokio::process::Command::from(world.python(script, given)));
     command.arg(SERVICE).stdout(Stdio::piped()).stderr(fs::File::create(&log).expect("a log file"));
     let mut child = command.kill_on_drop(true).spawn().expect("Python starts");
     let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();

@@ -21,6 +21,15 @@ pub(super) const DNS_PORT: u16 = 8653;
 pub(super) const TOKEN: &str =
     "rctoken-1111111111111111-2222222222222222222222222222222222222222222222222222222222222222";
 
+/// What an SDK or a command is given. The number is that of a node.
+#[derive(Clone, Copy)]
+pub(super) enum Given {
+    /// All nodes in a fixed order, so that the client meets the fault of this one.
+    AllFrom(usize),
+    All,
+    Only(usize),
+}
+
 pub(super) struct World {
     /// The client address of each node.
     pub(super) nodes: Vec<String>,
@@ -47,23 +56,31 @@ impl World {
         (first..first + NODES).map(|node| self.nodes[node % NODES].as_str()).collect()
     }
 
-    pub(super) fn rollcall(&self, first: usize) -> Command {
-        self.client(rollcall(), first)
+    pub(super) fn rollcall(&self, given: Given) -> Command {
+        self.client(rollcall(), given)
     }
 
     /// A program in `tests/drill`.
-    pub(super) fn python(&self, script: &str, first: usize) -> Command {
+    pub(super) fn python(&self, script: &str, given: Given) -> Command {
         let mut command = python_command(&self.python);
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("ROLLCALL_")) {
             command.env_remove(name);
         }
         command.env("XDG_CONFIG_HOME", "/nonexistent").env("PYTHONPATH", tree().join("sdk/python/src"));
         command.arg(workspace().join("tests/drill").join(script));
-        self.client(command, first)
+        self.client(command, given)
     }
 
-    fn client(&self, mut command: Command, first: usize) -> Command {
-        command.env("ROLLCALL_ENDPOINTS", self.nodes_from(first).join(",")).env("ROLLCALL_TOKEN", TOKEN);
+    fn client(&self, mut command: Command, given: Given) -> Command {
+        let endpoints = match given {
+            Given::AllFrom(first) => {
+                command.env("ROLLCALL_FIXED_ENDPOINTS", "true");
+                self.nodes_from(first).join(",")
+            }
+            Given::All => self.nodes.join(","),
+            Given::Only(node) => self.nodes[node % NODES].clone(),
+        };
+        command.env("ROLLCALL_ENDPOINTS", endpoints).env("ROLLCALL_TOKEN", TOKEN);
         command.env("NO_PROXY", "*");
         command
     }

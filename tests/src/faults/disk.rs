@@ -121,6 +121,14 @@ impl Disk {
         file.write_all(&seconds.to_ne_bytes()).expect("a writable file");
     }
 
+    /// Makes this a new, empty disk, after the process was killed.
+    pub fn erase(&self) {
+        for directory in [&self.root, &self.shadow] {
+            fs::remove_dir_all(directory).expect("remove the files of the disk");
+        }
+        fs::create_dir(&self.root).expect("a data directory");
+    }
+
     /// Simulates a power loss, after the process was killed. Unflushed data is lost. In half of the cases, a part of
     /// it remains. Returns how many bytes were unflushed, and how many of them remain.
     pub fn lose_power(&self, random: &mut SmallRng) -> (u64, u64) {

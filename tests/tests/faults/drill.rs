@@ -4,8 +4,9 @@ use rollcall_tests::drill::{self, Plan};
 use rollcall_tests::skip;
 
 #[test]
-fn p5_p14_p18_p19_callers_get_the_truth() {
-    let scenes = ["cut-from-peers", "issuer-down+kill-all", "no-quorum"].map(|scene| scene.parse().unwrap());
+fn p5_p14_p18_p19_p20_callers_get_the_truth() {
+    let scenes =
+        ["cut-from-peers", "issuer-down+kill-all", "replace-node", "no-quorum"].map(|scene| scene.parse().unwrap());
     match drill::run(&Plan::Only(scenes.to_vec()), crate::seed(1), &mut std::io::stdout()) {
         Ok(record) => {
             let verdict = drill::judge(&record);
