@@ -20,6 +20,9 @@ is_gone_everywhere() {
   done
 }
 
+# An agent that expired and registered again between two lookups has another one.
+leases() { "$bin" discover --tag demo -o json | tr -d ' \n' | grep -o '"lease":{"id":[0-9]*' | sort; }
+
 check_discovery() {
   local node
   for node in "${endpoints[@]}"; do
@@ -41,9 +44,9 @@ check_expiry() {
 }
 
 check_leader_killed() {
-  local leader number started took until
-  leader=$(leader_address)
-  [[ "$leader" != none ]] || fail "a leader is known"
+  local number started took until before
+  [[ "$(leader_address)" == "$leader" ]] || "$bin" cluster transfer "$leader" >/dev/null || fail "$leader leads again"
+  before=$(leases)
   number=$(((${leader##*:} - base) / 10 + 1))
   survivors=()
   for node in "${endpoints[@]}"; do [[ "$node" == "http://$leader" ]] || survivors+=("$node"); done
@@ -62,7 +65,8 @@ check_leader_killed() {
     all_present "${survivors[@]}" || fail "the other nodes still list every agent"
     pause 0.2
   done
-  saw "no agent expired in the $((agent_ttl_ms + 2000)) ms after that"
+  [[ -n "$before" && "$(leases)" == "$before" ]] || fail "every agent keeps its lease"
+  saw "no agent expired in the $((agent_ttl_ms + 2000)) ms after that, although each had only the leader's address"
 
   started=$(now_ms)
   start_node "$number"
@@ -84,7 +88,9 @@ check_deregistration() {
 check() {
   mkdir -p data
   start_cluster "$(mktemp -d data/check.XXXXXX)"
-  start_agents 3000
+  leader=$(leader_address)
+  [[ "$leader" != none ]] || fail "a leader is known"
+  ROLLCALL_ENDPOINTS=$leader start_agents 3000
   check_discovery
   check_expiry
   check_leader_killed
