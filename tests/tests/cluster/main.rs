@@ -10,6 +10,7 @@ mod binding_rules;
 mod check_secrets;
 mod checked_leases;
 mod checks;
+mod contract;
 mod diagnosis;
 mod explanations;
 mod failover;

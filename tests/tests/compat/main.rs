@@ -25,6 +25,7 @@ mod level_7;
 mod level_8;
 mod members;
 mod metrics;
+mod new_clients;
 mod openapi;
 mod python_sdk;
 mod release;

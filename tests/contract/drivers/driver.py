@@ -1,0 +1,80 @@
+"""Lets the scenarios drive the Python SDK. ../README.md describes the orders."""
+
+import json
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from rollcall_client import Client, RollcallError, Watch
+
+
+class Driver:
+    """One client, with the instance that it keeps alive and the service that it follows."""
+
+    def __init__(self, order: dict[str, Any]) -> None:
+        settings = {name: order[name] for name in ("token", "tenant", "ca")}
+        if order["fixed"]:
+            settings["fixed_endpoints"] = True
+        if order["timeout_ms"]:
+            settings["timeout"] = order["timeout_ms"] / 1000
+        self.client = Client(order["endpoints"], **settings)
+        self.watched: set[str] = set()
+        self.changes: list[str] = []
+
+    def obey(self, order: dict[str, Any]) -> dict[str, Any]:
+        """Returns the answer."""
+        match order["do"]:
+            case "find":
+                ids = [found.id for found in self.client.find(name=order["name"])]
+                return {"ids": ids, "stale": self.client.staleness is not None}
+            case "register":
+                self.client.register_once(order["name"], order["url"], id=order["id"], ttl=3600)
+            case "deregister":
+                self.client.deregister(order["id"])
+            case "keep":
+                self.kept = self.client.register(order["name"], order["url"], id=order["id"])
+            case "report":
+                self.kept.report(status=order["status"])
+            case "state":
+                return {"state": self.kept.state}
+            case "end":
+                self.kept.close()
+            case "watch":
+                self.directory = self.client.directory(name=order["name"])
+                self.watching = ThreadPoolExecutor().submit(self._follow, self.client.watch(name=order["name"]))
+            case "view":
+                if self.watching.done():
+                    return {"error": f"the watch has ended: {self.watching.exception()}"}
+                return {"views": [list(self.watched), [found.id for found in self.directory.services]]}
+            case "changes":
+                return {"changes": self.changes}
+            case "staleness":
+                return {"stale": self.directory.staleness is not None}
+            case unknown:
+                raise ValueError(f"unknown order {unknown}")
+        return {}
+
+    def _follow(self, watch: Watch) -> None:
+        for change in watch:
+            if change.kind != "present":
+                self.changes.append(f"{change.kind} {change.service.id}")
+            (self.watched.discard if change.is_gone else self.watched.add)(change.service.id)
+
+
+def main() -> None:
+    """Answers each line of the input by one line."""
+    for order in map(json.loads, sys.stdin):
+        answer: dict[str, Any] = {}
+        try:
+            if order["do"] == "connect":
+                driver = Driver(order)
+            else:
+                answer = driver.obey(order)
+        except RollcallError as error:
+            applied = getattr(error, "may_have_been_applied", False)
+            answer = {"error": repr(error), "code": getattr(error, "code", None), "may_have_been_applied": applied}
+        print(json.dumps(answer), flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,163 @@
+//! Lets the scenarios drive the Rust SDK. `../README.md` describes the orders.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rollcall_client::{
+    Client, Directory, Error, Filters, InstanceEvent, InstanceWatch, KeepAlive, KeepAliveError, LeaseState, Reporter,
+    UpdateType, with_sources,
+};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+/// One client, with the instance that it keeps alive and the service that it follows.
+struct Driver {
+    client: Client,
+    kept: Option<Kept>,
+    directory: Option<Directory>,
+    watched: watch::Sender<Watched>,
+}
+
+struct Kept {
+    reporter: Reporter,
+    state: watch::Receiver<LeaseState>,
+    stop: CancellationToken,
+    task: JoinHandle<Result<(), KeepAliveError>>,
+}
+
+#[derive(Default)]
+struct Watched {
+    ids: BTreeSet<String>,
+    changes: Vec<String>,
+    error: Option<String>,
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().expect("a text")
+}
+
+impl Driver {
+    fn connect(order: &Value) -> Self {
+        // This SDK leaves all variables to its program.
+        let is_fixed = order["fixed"] == true || std::env::var_os("ROLLCALL_FIXED_ENDPOINTS").is_some();
+        let mut builder = Client::builder()
+            .endpoints(order["endpoints"].as_array().expect("a list").iter().map(text))
+            .token(text(&order["token"]))
+            .tenant(text(&order["tenant"]));
+        if is_fixed {
+            builder = builder.fixed_endpoints(true);
+        }
+        if let Some(path) = order["ca"].as_str() {
+            builder = builder.ca(std::fs::read(path).expect("the authority's file"));
+        }
+        if let Some(timeout_ms) = order["timeout_ms"].as_u64() {
+            builder = builder.timeout(Duration::from_millis(timeout_ms));
+        }
+        let client = builder.build().expect("valid settings");
+        Self { client, kept: None, directory: None, watched: watch::Sender::default() }
+    }
+
+    async fn obey(&mut self, order: &Value) -> Result<Value, Error> {
+        let filters = || Filters { names: vec![text(&order["name"]).to_owned()], ..Filters::default() };
+        let mut instance = json!({"name": order["name"], "url": order["url"]});
+        if let Some(id) = order["id"].as_str() {
+            instance["id"] = id.into();
+        }
+        match text(&order["do"]) {
+            "find" => {
+                let page = self.client.instances(&filters().into()).await?;
+                let ids: Vec<_> = page.services.iter().map(|found| &found.id).collect();
+                return Ok(json!({"ids": ids, "stale": self.client.staleness().is_some()}));
+            }
+            "register" => {
+                instance["ttl_ms"] = 3_600_000.into();
+                self.client.register_instance(&instance).await?;
+            }
+            "deregister" => _ = self.client.deregister(text(&order["id"]), None).await?,
+            "keep" => self.kept = Some(keep(self.client.keep_alive(&instance).await?)),
+            "report" => {
+                self.kept().reporter.set_status(serde_json::from_value(order["status"].clone()).expect("a status"));
+            }
+            "state" => return Ok(json!({"state": self.kept().state.borrow().as_str()})),
+            "end" => {
+                self.kept().stop.cancel();
+                // The scenario asks the cluster what became of the instance.
+                _ = (&mut self.kept().task).await.expect("no panic");
+            }
+            "watch" => {
+                self.directory = Some(Directory::start(&self.client, filters()));
+                tokio::spawn(follow(self.client.watch_instances(&filters().into()).await?, self.watched.clone()));
+            }
+            "view" => {
+                let (watched, services) = (self.watched.borrow(), self.directory().services());
+                let ids: Vec<_> = services.iter().map(|found| &found.id).collect();
+                return Ok(match &watched.error {
+                    Some(error) => json!({"error": error}),
+                    None => json!({"views": [watched.ids, ids]}),
+                });
+            }
+            "changes" => return Ok(json!({"changes": self.watched.borrow().changes})),
+            "staleness" => return Ok(json!({"stale": self.directory().staleness().is_some()})),
+            unknown => panic!("unknown order {unknown}"),
+        }
+        Ok(json!({}))
+    }
+
+    fn kept(&mut self) -> &mut Kept {
+        self.kept.as_mut().expect("`keep` came first")
+    }
+
+    fn directory(&self) -> &Directory {
+        self.directory.as_ref().expect("`watch` came first")
+    }
+}
+
+fn keep(instance: KeepAlive) -> Kept {
+    let ((states, state), stop) = (watch::channel(LeaseState::Held), CancellationToken::new());
+    let instance = instance.on_state(move |state, _| _ = states.send(state));
+    let reporter = instance.reporter();
+    Kept { reporter, state, task: tokio::spawn(instance.run(stop.clone().cancelled_owned())), stop }
+}
+
+async fn follow(mut events: InstanceWatch, watched: watch::Sender<Watched>) {
+    let mut snapshot = BTreeSet::new();
+    while let Some(event) = events.next().await {
+        watched.send_modify(|watched| match event {
+            Ok(InstanceEvent::Init { .. }) => snapshot.clear(),
+            Ok(InstanceEvent::Present(instance)) => _ = snapshot.insert(instance.id),
+            Ok(InstanceEvent::Synced(_)) => watched.ids.clone_from(&snapshot),
+            Ok(InstanceEvent::Changed(change)) => {
+                let id = change.service.id;
+                watched.changes.push(format!("{} {id}", change.update_type));
+                match change.update_type {
+                    UpdateType::Deregistered | UpdateType::Expired | UpdateType::Left => watched.ids.remove(&id),
+                    _ => watched.ids.insert(id),
+                };
+            }
+            Ok(_) => {}
+            Err(error) => watched.error = Some(with_sources(&error)),
+        });
+    }
+}
+
+#[tokio::main]
+#[expect(clippy::print_stdout, reason = "the runner reads the answers there")]
+async fn main() {
+    let (mut lines, mut driver) = (BufReader::new(tokio::io::stdin()).lines(), None);
+    while let Some(line) = lines.next_line().await.expect("readable input") {
+        let order: Value = serde_json::from_str(&line).expect("an order is JSON");
+        let answer = if order["do"] == "connect" {
+            driver = Some(Driver::connect(&order));
+            json!({})
+        } else {
+            driver.as_mut().expect("`connect` came first").obey(&order).await.unwrap_or_else(|error| {
+                let applied = error.may_have_been_applied();
+                json!({"error": with_sources(&error), "code": error.code(), "may_have_been_applied": applied})
+            })
+        };
+        println!("{answer}");
+    }
+}
