@@ -94,17 +94,6 @@ def test_client_renews_fewer_leases_at_once_if_a_node_refuses_so_many(stub: Star
         until("all are held", lambda: {me.state for me in leases} == {"held"})
 
 
-def test_keep_alive_repeats_a_registration_with_an_unknown_outcome(stub: Start) -> None:
-    stubbed = stub(lambda request, before: node(request, before) if before else "disconnect")
-    with Client(stubbed.endpoint) as client:
-        me = client.register("web", URL)
-        assert me.service is not None
-        assert me.service.lease_id == 2
-    first, second = (request for request in stubbed.seen if request.line == "POST /api/services/register")
-    assert first.body == second.body
-    assert f"DELETE /api/services/{me.id}?lease_id=2" in stubbed.lines
-
-
 def test_keep_alive_withdraws_a_registration_whose_response_never_came(stub: Start) -> None:
     stubbed = stub(lambda request, before: node(request, before) if before else "hang")
     with Client(stubbed.endpoint) as client, pytest.raises(UnavailableError) as error:

@@ -64,20 +64,6 @@ def test_killed_leader_interrupts_nothing(fragile: Nodes, real: Cluster) -> None
     assert client.get(me.id).lease_id == lease
 
 
-def test_lease_survives_the_loss_of_all_nodes(fragile: Nodes, real: Cluster) -> None:
-    client = real.client()
-    me = client.register("web", URL, ttl=6)
-    lease = client.get(me.id).lease_id
-    for node in fragile.nodes:
-        node.kill()
-    until("the state tells it", lambda: me.state == "lapsed")
-    for node in fragile.nodes:
-        node.start()
-    until("a node accepts heartbeats again", lambda: me.state == "held")
-    # Cluster time stood still, so the lease is the same one.
-    assert client.get(me.id).lease_id == lease
-
-
 @pytest.fixture
 def secured(tmp_path: Path) -> Iterator[Node]:
     """A node with TLS that requires a token."""

@@ -1,9 +1,8 @@
-"""How a request finds a node. Most tests have the names of those in `crates/client/tests/client/failover.rs`."""
+"""What a request carries, and which errors it raises. The scenarios in `tests/contract` test how it finds a node."""
 
 import pickle
 import signal
 import threading
-import time
 from collections.abc import Callable
 
 import pytest
@@ -35,40 +34,8 @@ def hang(_request: Received, _before: int) -> Reaction:
     return "hang"
 
 
-def disconnect(_request: Received, _before: int) -> Reaction:
-    return "disconnect"
-
-
 def answering(status: int, code: str, **more: object) -> Callable[[Received, int], Reaction]:
     return lambda _request, _before: (status, problem(status, code, **more))
-
-
-def test_client_skips_an_endpoint_without_a_listener_and_then_prefers_the_other(stub: Start) -> None:
-    node = stub(found)
-    with Client([closed_endpoint(), node.endpoint]) as client:
-        assert client.find() == client.find() == []
-    assert len(node.seen) == 2
-
-
-def test_client_tries_the_next_node_if_one_cannot_answer_now(stub: Start) -> None:
-    busy, node = stub(answering(503, "not_ready")), stub(found)
-    with Client([busy.endpoint, node.endpoint]) as client:
-        assert client.find() == client.find() == []
-    assert (len(busy.seen), len(node.seen)) == (1, 2), "the node that answered is preferred afterwards"
-
-
-def test_client_retries_a_single_busy_node(stub: Start) -> None:
-    node = stub(lambda request, before: (503, problem(503, "no_leader")) if before < 2 else EMPTY)
-    with Client(node.endpoint) as client:
-        assert client.find() == []
-    assert len(node.seen) >= 3
-
-
-def test_client_gives_a_hanging_node_only_its_share_of_the_timeout(stub: Start) -> None:
-    hung, node, began = stub(hang), stub(found), time.monotonic()
-    with Client([hung.endpoint, node.endpoint], timeout=4) as client:
-        assert client.find() == []
-    assert time.monotonic() - began >= 1.9, "the first node got half of the timeout"
 
 
 def test_timeout_error_states_the_whole_timeout_if_every_node_hangs(stub: Start) -> None:
@@ -101,22 +68,6 @@ def test_refusal_is_final_and_keeps_its_details(stub: Start) -> None:
     assert str(error.value) == "ttl_ms: must be 1000 to 86400000 (400 invalid_request)"
     assert (error.value.faults, error.value.request_id) == ({"ttl_ms": "must be 1000 to 86400000"}, "r-1")
     assert other.seen == []
-
-
-def test_deregistration_is_not_repeated_if_it_may_have_been_applied(stub: Start) -> None:
-    other = stub(found)
-    for react in (disconnect, answering(503, "no_leader", outcome="unknown")):
-        with Client([stub(react).endpoint, other.endpoint]) as client, pytest.raises(UnavailableError) as error:
-            client.deregister("web-1")
-        assert error.value.may_have_been_applied
-    assert other.seen == []
-
-
-def test_deregistration_is_repeated_if_it_was_not_applied(stub: Start) -> None:
-    busy, other = stub(answering(503, "no_leader", outcome="not_applied")), stub(found)
-    with Client([closed_endpoint(), busy.endpoint, other.endpoint]) as client:
-        client.deregister("web-1")
-    assert other.lines == ["DELETE /api/services/web-1"]
 
 
 def test_request_carries_token_tenant_and_timeout(stub: Start) -> None:
@@ -226,18 +177,6 @@ def reads(stub: Start, react: Callable[[Received, bool], Reaction]) -> list[str]
         client.find()
     queries = [line.partition("?")[2] for line in node.lines if line.startswith("GET")]
     return [query.partition("&")[2] for query in queries]
-
-
-def test_read_includes_own_writes_until_the_registry_is_restored(stub: Start) -> None:
-    def react(request: Received, is_restored: bool) -> Reaction:
-        if request.line.startswith("DELETE"):
-            return 200, {"deregistered": True, "revision": 41, "epoch": 0}
-        if is_restored and "epoch=0" in request.line:
-            return 410, problem(410, "revision_compacted")
-        return 200, {**EMPTY[1], "revision": 50, "epoch": int(is_restored)}
-
-    after_write = "min_revision=41&epoch=0"
-    assert reads(stub, react) == ["", after_write, after_write, "", ""]
 
 
 def test_read_at_an_older_node_waits_for_own_writes_without_an_epoch(stub: Start) -> None:

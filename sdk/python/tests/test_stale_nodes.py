@@ -3,7 +3,6 @@
 import asyncio
 import json
 import logging
-import signal
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -11,8 +10,6 @@ from functools import partial
 from typing import Any
 
 import pytest
-from conftest import Cluster
-from support.nodes import Nodes
 from support.stub import Reaction, Received, Start, closed_endpoint, event_stream, problem, service
 from support.until import DEADLINE, until
 
@@ -105,17 +102,6 @@ def levels(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [record.levelname for record in caplog.records]
 
 
-def test_p19_lookup_passes_a_stale_and_a_frozen_node_and_writes_follow(
-    node: Make, caplog: pytest.LogCaptureFixture
-) -> None:
-    stale, good = node("old", 7, STALE), node("new", 9, 3000)
-    with client_of(stale, node("old", is_frozen=True), good) as client:
-        assert ids(client) == ids(client) == ["new"]
-        client.deregister("new")
-        assert client.staleness is None
-    assert (len(stale.requests), len(good.requests), levels(caplog)) == (1, 3, [])
-
-
 def test_p19_lookups_at_the_same_time_all_move_and_share_one_probe(node: Make) -> None:
     stale, good = node("old", 7, STALE), node("new", 9)
 
@@ -124,12 +110,6 @@ def test_p19_lookups_at_the_same_time_all_move_and_share_one_probe(node: Make) -
             return {found[0].id for found in await asyncio.gather(*(client.find() for _ in range(10)))}
 
     assert (asyncio.run(program()), good.probes) == ({"new"}, 1)
-
-
-@pytest.mark.parametrize(("epoch", "expected"), [(0, "own"), (1, "other")], ids=["founded by mistake", "restored"])
-def test_p14_only_a_restored_cluster_replaces_a_stale_one(node: Make, epoch: int, expected: str) -> None:
-    with client_of(node("own", 7, STALE), node("other", 9, epoch=epoch, cluster="c2")) as client:
-        assert ids(client) == [expected]
 
 
 def test_p19_stale_not_found_is_not_final(node: Make) -> None:
@@ -202,12 +182,6 @@ def test_stale_answer_stands_if_the_better_node_then_fails(node: Make, stub: Sta
     with Client([node("old", 7, STALE).stub.endpoint, other.endpoint]) as client:
         assert ids(client) == ids(client) == ["old"]
     assert len(other.seen) == 2
-
-
-def test_p19_new_directory_skips_a_stale_snapshot(node: Make) -> None:
-    with client_of(node("old", 7, STALE), node("new", 9)) as client, client.directory() as directory:
-        assert ids(directory) == ["new"]
-        assert directory.staleness is None
 
 
 @pytest.mark.parametrize("staleness_ms", [0, STALE], ids=["current", "newer"])
@@ -302,22 +276,3 @@ def test_p19_silence_ends_a_stream_but_a_pause_of_the_client_does_not(
         client._core.wait(pause())
         until("it leaves the silent node", lambda: "c" in ids(directory))
         assert other.requests[0].headers["last-event-id"] == "0-8"
-
-
-def test_p18_heartbeats_leave_a_frozen_node_in_time(nodes: Nodes, real: Cluster) -> None:
-    me = real.client().register("web", "http://10.0.0.7:8080", ttl=5)
-    with Client(nodes.endpoints[1:], tenant=real.tenant) as observer:
-        lease, heartbeats = observer.find(consistency="linearizable")[0].lease_id, set[str]()
-
-        def outlasts_its_ttl() -> bool:
-            found = observer.get(me.id)
-            assert found.lease_id == lease
-            heartbeats.add(found.raw["heartbeat"])
-            return len(heartbeats) > 4
-
-        nodes.nodes[0].signal(signal.SIGSTOP)
-        try:
-            until("heartbeats arrive at other nodes", outlasts_its_ttl)
-        finally:
-            nodes.nodes[0].signal(signal.SIGCONT)
-            nodes.wait_until_ready()

@@ -5,10 +5,9 @@ import threading
 
 import pytest
 from conftest import Cluster
-from support.stub import Start, event_stream, service
 from support.until import until
 
-from rollcall_client import Change, Client, HistoryGoneError, InvalidRequestError
+from rollcall_client import Change, HistoryGoneError, InvalidRequestError
 from rollcall_client.testing import FakeCluster
 
 URL = "http://10.0.0.7:8080"
@@ -134,19 +133,6 @@ def test_watch_after_a_point_says_that_the_history_is_gone(fake: FakeCluster, fa
     fake._registry.forget_history()
     with pytest.raises(HistoryGoneError), faked.client().watch(after="0-0") as changes:
         next(changes)
-
-
-def test_watch_does_not_continue_at_another_cluster(stub: Start) -> None:
-    streams = [
-        "rollcall-cluster: 1\r\n" + event_stream(service("a")) + "event: resync\ndata: {}\n\n",
-        "rollcall-cluster: 2\r\n",
-        "rollcall-cluster: 2\r\n" + event_stream(service("b"), "0-90"),
-    ]
-    stubbed = stub(lambda _request, before: streams[before])
-    with Client(stubbed.endpoint) as client, client.watch() as changes:
-        seen = [told(next(changes)) for _ in range(3)]
-    assert seen == [("present", "a"), ("left", "a"), ("registered", "b")]
-    assert [request.headers.get("last-event-id") for request in stubbed.seen] == [None, "0-7", None]
 
 
 def test_dropped_watch_closes_its_connection(fake: FakeCluster, faked: Cluster) -> None:

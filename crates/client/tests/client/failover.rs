@@ -1,4 +1,4 @@
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rollcall_client::{Client, Condition, Consistency, DiscoverQuery, Error};
 use serde_json::{Value, json};
@@ -20,50 +20,6 @@ fn empty_registry() -> Value {
         "services": [], "total_count": 0, "search_time_ms": 0.1, "federated_results": false, "local_count": 0,
         "federated_count": 0, "revision": 7,
     })
-}
-
-fn deregistered() -> Value {
-    json!({"service_id": "web-1", "deregistered": true, "revision": 8})
-}
-
-#[tokio::test]
-async fn client_skips_an_endpoint_without_a_listener_and_then_prefers_the_other() {
-    let stub = Stub::answering(200, empty_registry()).await;
-    let client = client(&[&closed_endpoint(), &stub.endpoint]);
-    assert_eq!(client.discover(&DiscoverQuery::default()).await.expect("an answer").revision, 7);
-    client.discover(&DiscoverQuery::default()).await.expect("an answer");
-    assert_eq!(stub.seen().len(), 2);
-}
-
-#[tokio::test]
-async fn client_tries_the_next_node_if_one_cannot_answer_now() {
-    let busy = Stub::answering(503, problem(503, "not_ready", None)).await;
-    let stub = Stub::answering(200, empty_registry()).await;
-    let client = client(&[&busy.endpoint, &stub.endpoint]);
-    client.discover(&DiscoverQuery::default()).await.expect("an answer");
-    client.discover(&DiscoverQuery::default()).await.expect("an answer");
-    assert_eq!((busy.seen().len(), stub.seen().len()), (1, 2), "the node that answered is preferred afterwards");
-}
-
-#[tokio::test]
-async fn client_retries_a_single_busy_node() {
-    let stub = Stub::start(|_, before| match before {
-        0 | 1 => Reaction::Answer(503, problem(503, "no_leader", None)),
-        _ => Reaction::Answer(200, empty_registry()),
-    })
-    .await;
-    client(&[&stub.endpoint]).discover(&DiscoverQuery::default()).await.expect("an answer");
-    assert_eq!(stub.seen().len(), 3);
-}
-
-#[tokio::test]
-async fn client_gives_a_hanging_node_only_its_share_of_the_timeout() {
-    let hung = Stub::start(|_, _| Reaction::Hang).await;
-    let stub = Stub::answering(200, empty_registry()).await;
-    let client = client(&[&hung.endpoint, &stub.endpoint]).with_timeout(Duration::from_secs(4));
-    let started = Instant::now();
-    client.discover(&DiscoverQuery::default()).await.expect("an answer");
-    assert!(started.elapsed() >= Duration::from_millis(1_900), "the first node got half of the timeout");
 }
 
 #[tokio::test]
@@ -104,28 +60,6 @@ async fn refusal_is_final_and_keeps_its_details() {
 }
 
 #[tokio::test]
-async fn deregistration_is_not_repeated_if_it_may_have_been_applied() {
-    let disconnecting = Stub::start(|_, _| Reaction::Disconnect).await;
-    let unknown = Stub::answering(503, problem(503, "no_leader", Some("unknown"))).await;
-    let other = Stub::answering(200, deregistered()).await;
-    for first in [&disconnecting, &unknown] {
-        let client = client(&[&first.endpoint, &other.endpoint]);
-        let error = client.deregister("web-1", None).await.expect_err("the outcome is unknown");
-        assert!(error.may_have_been_applied(), "{error:?}");
-    }
-    assert!(other.seen().is_empty());
-}
-
-#[tokio::test]
-async fn deregistration_is_repeated_if_it_was_not_applied() {
-    let busy = Stub::answering(503, problem(503, "no_leader", Some("not_applied"))).await;
-    let other = Stub::answering(200, deregistered()).await;
-    let client = client(&[&closed_endpoint(), &busy.endpoint, &other.endpoint]);
-    client.deregister("web-1", Some(3)).await.expect("an answer");
-    assert_eq!(other.lines(), ["DELETE /api/services/web-1?lease_id=3"]);
-}
-
-#[tokio::test]
 async fn deregistration_is_not_repeated_if_its_outcome_would_be_unknown() {
     let busy = Stub::answering(503, problem(503, "no_leader", Some("not_applied"))).await;
     let client = client(&[&busy.endpoint]).with_timeout(Duration::from_secs(3));
@@ -147,6 +81,7 @@ async fn registration_is_repeated_with_the_same_id_unless_it_has_a_condition() {
     assert!(error.expect_err("the second would be refused").may_have_been_applied());
     assert!(other.seen().is_empty());
 
+    let client = self::client(&[&disconnecting.endpoint, &other.endpoint]);
     client.register(&json!({"name": "web", "url": "http://a"})).await.expect("the client repeats it");
     let ids = [&disconnecting, &other].map(|stub| stub.seen().pop().expect("a registration").body["id"].clone());
     assert!(ids[0].is_string() && ids[0] == ids[1], "{ids:?}");

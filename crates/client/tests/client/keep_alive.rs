@@ -72,26 +72,6 @@ async fn keep_alive_renews_its_lease_and_deregisters_at_shutdown() {
 }
 
 #[tokio::test]
-async fn keep_alive_registers_again_with_the_same_id_if_the_lease_is_lost() {
-    let stub = node(|registrations| match registrations {
-        1 => Reaction::Answer(404, problem(404, "lease_not_found", None)),
-        _ => renewed(),
-    })
-    .await;
-    let presence = client(&stub).keep_alive(&web()).await.expect("registered");
-    let (stop, stopped) = oneshot::channel::<()>();
-    let running = tokio::spawn(presence.run(async {
-        let _ = stopped.await;
-    }));
-    let seen = stub.until(|seen| seen.last().is_some_and(|r| r.line == HEARTBEAT && r.body["lease_id"] == 2)).await;
-    let registrations: Vec<_> = seen.iter().filter(|request| request.line == REGISTER).collect();
-    assert_eq!(registrations[1].body["id"], "web-1");
-    stop.send(()).expect("it still runs");
-    running.await.expect("no panic").expect("deregistered");
-    assert_eq!(stub.lines().last().map(String::as_str), Some("DELETE /api/services/web-1?lease_id=2"));
-}
-
-#[tokio::test]
 async fn keep_alive_ends_without_a_request_if_a_newer_registration_exists() {
     let stub = node(|_| Reaction::Answer(409, problem(409, "lease_superseded", None))).await;
     let presence = client(&stub).keep_alive(&web()).await.expect("registered");

@@ -1,4 +1,4 @@
-//! A client finds its own writes at any node, and notices when the registry is restored.
+//! A client finds its own writes at a node that is too old to know epochs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,19 +39,6 @@ async fn reads(react: impl Fn(&ReceivedRequest, bool) -> Reaction + Send + Sync 
     read().await;
     read().await;
     stub.lines().into_iter().filter(|line| line.starts_with(READ)).collect()
-}
-
-#[tokio::test]
-async fn read_includes_own_writes_until_the_registry_is_restored() {
-    let lines = reads(|request, is_restored| match (is_restored, request.line.contains("epoch=0")) {
-        _ if request.line.starts_with("DELETE") => {
-            deregistered(json!({"rollcall-revision": 41, "rollcall-epoch": 0}))
-        }
-        (true, true) => Reaction::Answer(410, problem(410, "revision_compacted", None)),
-        _ => empty_registry(json!({"rollcall-revision": 50, "rollcall-epoch": u8::from(is_restored)})),
-    });
-    let after_write = "GET /api/services?min_revision=41&epoch=0";
-    assert_eq!(lines.await, [READ, after_write, after_write, READ, READ]);
 }
 
 #[tokio::test]

@@ -182,15 +182,6 @@ async fn p19_directory_moves_to_a_newer_node_with_or_without_history() {
 }
 
 #[tokio::test]
-async fn p19_new_directory_skips_a_stale_snapshot() {
-    let stale = node([Reaction::Events(state("old", "0-7", STALE))]).await;
-    let current = node([Reaction::Events(state("new", "0-9", 0))]).await;
-    let directory = Directory::start(&client(&[&stale.endpoint, &current.endpoint]), Filters::default());
-    directory.ready().await.expect("a state");
-    assert_eq!(ids(&directory), ["new"]);
-}
-
-#[tokio::test]
 async fn p19_directory_ages_rather_than_going_back() {
     let older: [fn() -> Feed; 3] = [
         || state("old", "1-6", 0),

@@ -70,11 +70,6 @@ impl Feed {
         feed
     }
 
-    /// The same stream, from a node that names its cluster.
-    pub(crate) fn of_cluster(self, cluster: u64) -> Self {
-        Self { headers: format!("rollcall-cluster: {cluster}\r\n"), ..self }
-    }
-
     /// The same stream, from a node that says where it starts and how old that may be.
     pub(crate) fn showing(mut self, point: &str, staleness_ms: u64) -> Self {
         let (epoch, revision) = point.split_once('-').expect("a resume point");

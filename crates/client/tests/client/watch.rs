@@ -223,28 +223,6 @@ async fn p9_watch_does_not_continue_across_epochs() {
     assert_eq!(resumed_after(&stub, 2), None);
 }
 
-/// Both clusters have a change after the last revision, but not the same one.
-#[tokio::test]
-async fn p9_watch_does_not_continue_at_another_cluster() {
-    let first = Feed::ending(&[snapshot("a", 7), reached("synced", "0-7")]);
-    let other = [vec![change("updated", "x", "0-8")], vec![snapshot("b", 90), reached("synced", "0-90")]];
-    let feeds = [first.of_cluster(1)].into_iter().chain(other.map(|events| Feed::new(&events).of_cluster(2)));
-    let stub = node(feeds.map(Reaction::Events)).await;
-    let mut watch = client(&[&stub.endpoint]).watch(&WatchQuery::default()).await.expect("a node accepts the watch");
-    let expected = [
-        "init Start",
-        "present a",
-        "synced 0-7",
-        "interrupted: the stream ended",
-        "resumed",
-        "init HistoryGone",
-        "present b",
-        "synced 0-90",
-    ];
-    assert_eq!(next_events(&mut watch, expected.len()).await, expected);
-    assert_eq!([1, 2].map(|at| resumed_after(&stub, at)), [Some("0-7".to_owned()), None]);
-}
-
 #[tokio::test]
 async fn watch_starts_after_a_resume_point_or_a_revision() {
     let starts = [
@@ -299,15 +277,6 @@ async fn watch_leaves_a_silent_connection() {
 }
 
 #[tokio::test]
-async fn watch_skips_a_node_with_too_many_watchers() {
-    let busy = Stub::answering(429, problem(429, "too_many_watchers", None)).await;
-    let other = node([events(&[reached("synced", "0-7")])]).await;
-    let client = client(&[&busy.endpoint, &other.endpoint]);
-    let mut watch = client.watch(&WatchQuery::default()).await.expect("the other node accepts the watch");
-    assert_eq!(next_events(&mut watch, 2).await, ["init Start", "synced 0-7"]);
-}
-
-#[tokio::test]
 async fn watch_respects_the_retry_time_of_a_node() {
     let mut full = problem(429, "too_many_watchers", None);
     full["retry_after_ms"] = json!(300);
@@ -346,17 +315,6 @@ async fn watch_ends_with_the_first_refusal() {
     for _ in 0..2 {
         assert!(next(&mut watch).await.is_none());
     }
-}
-
-#[tokio::test]
-async fn watch_skips_a_response_that_is_not_an_event_stream() {
-    let other = node([events(&[reached("synced", "0-7")])]).await;
-    let page = Stub::answering(200, json!("welcome")).await;
-    let mut watch = client(&[&page.endpoint, &other.endpoint])
-        .watch(&WatchQuery::default())
-        .await
-        .expect("the other node accepts the watch");
-    assert_eq!(next_events(&mut watch, 2).await, ["init Start", "synced 0-7"]);
 }
 
 #[tokio::test]

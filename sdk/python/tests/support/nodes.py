@@ -1,7 +1,6 @@
 """A cluster of three real nodes: processes of the program that `ROLLCALL_BIN` names, on loopback."""
 
 import os
-import signal
 import socket
 import subprocess
 import tempfile
@@ -44,11 +43,6 @@ class Node:
                 return bool(answer.status == 200)
         except (urllib.error.URLError, ConnectionError, TimeoutError):
             return False
-
-    def signal(self, number: signal.Signals) -> None:
-        """Signals the process that this object started."""
-        assert self._process is not None
-        self._process.send_signal(number)
 
     def is_running(self) -> bool:
         return self._process is not None and self._process.poll() is None
