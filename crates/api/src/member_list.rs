@@ -11,6 +11,8 @@ pub const NO_VERSION: &str = "none";
 pub struct MemberList {
     /// As in the header `Rollcall-Cluster`.
     pub cluster: String,
+    /// As in the header `Rollcall-Epoch`.
+    pub epoch: u64,
     /// Of two lists of one cluster, the newer one has the higher index.
     pub index: u64,
     /// `host:port`, as the members advertise them.

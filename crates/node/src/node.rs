@@ -5,14 +5,13 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::{BoxFuture, FutureExt};
 use http::HeaderMap;
-use rollcall_api::MemberList;
 use rollcall_check::addresses::Network;
 use rollcall_net::Warning;
 use rollcall_net::files::FileBudget;
 use rollcall_net::tls::{ClientCertificate, Tls};
 use rollcall_registry::{Epoch, Scopes, SignatureMode, State, TenantId, Viewer, WallTime};
 use rollcall_replica::{Check, NodeId, PendingNode, Replica, SubmitError};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -33,7 +32,7 @@ use crate::environment;
 use crate::error::Error;
 use crate::groups::GroupCache;
 use crate::limits::BACKUPS_MAX;
-use crate::member_list;
+use crate::member_list::MemberLists;
 use crate::metrics::Counters;
 use crate::pick::RoundRobin;
 use crate::quotas::{Quotas, RequestKind};
@@ -116,7 +115,7 @@ struct Shared {
     catalogs: Catalogs,
     text_indexes: TextIndexes,
     service_lists: ServiceLists,
-    member_lists: watch::Sender<Option<MemberList>>,
+    member_lists: MemberLists,
     embeddings: Option<Embeddings>,
     backups: Backups,
     backup_permits: Arc<Semaphore>,
@@ -182,7 +181,7 @@ impl Node {
             catalogs: Catalogs::default(),
             text_indexes: TextIndexes::default(),
             service_lists: ServiceLists::default(),
-            member_lists: watch::Sender::default(),
+            member_lists: MemberLists::default(),
             backup_permits: Arc::new(Semaphore::new(BACKUPS_MAX)),
             pending: OnceLock::new(),
             refresh: OnceLock::new(),
@@ -235,7 +234,7 @@ impl Node {
         };
         let (backups, permits) = (self.0.backups.clone(), self.0.backup_permits.clone());
         let (webhook_client, alert_counters) = (webhook_client.clone(), counters.alerts.clone());
-        let member_lists = member_list::publish(replica.clone(), self.0.member_lists.clone());
+        let member_lists = self.clone().publish_members(replica.clone());
         // Of one type, because tokio generates the code of a task for each type of future.
         let background_tasks: [BoxFuture<'static, ()>; 10] = [
             Box::pin(ending.clone().run_until_cancelled_owned(member_lists).map(drop)),
@@ -293,9 +292,8 @@ impl Node {
         &self.0.broken
     }
 
-    /// The members' client addresses, and their changes. None until this node knows a committed membership.
-    pub fn member_lists(&self) -> watch::Receiver<Option<MemberList>> {
-        self.0.member_lists.subscribe()
+    pub(crate) fn own_member_lists(&self) -> &MemberLists {
+        &self.0.member_lists
     }
 
     pub fn cluster_name(&self) -> Option<&str> {

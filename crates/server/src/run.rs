@@ -370,6 +370,11 @@ impl Server {
             node.drain();
             if ended.is_ok() {
                 wait_for_proxies(Duration::from_millis(self.config.drain_ms), &connections).await;
+            } else if matches!(ended, Err(RunError::Replica(Failure::Removed { .. }))) {
+                tokio::select! {
+                    () = node.wait_until_successors_are_known() => {}
+                    () = shutdown.as_mut() => {}
+                }
             }
             stop_clients.cancel();
             clients_gone.cancelled().await;
