@@ -90,13 +90,17 @@ impl Client {
         self.count_connection(!result.as_ref().is_err_and(|failure| failure.unsent));
         let reply = Reply { at, took: started.elapsed(), cluster, members, result };
         let shown = reply.shown();
-        reply.at.note_attempt(shown.as_ref().map_or(reply.result.is_ok(), |shown| !shown.is_stale()));
-        if reply.result.is_ok() || shown.is_some() {
-            self.note_node();
+        let is_current = shown.as_ref().map_or(reply.result.is_ok(), |shown| !shown.is_stale());
+        reply.at.note_attempt(is_current);
+        if is_current && let Some(cluster) = &reply.cluster {
+            self.endpoints().note_current(cluster);
         }
         // A node without a leader knows where the others are too. One that lacks a revision may be of another cluster.
         if !matches!(reply.code(), Some(REVISION_NOT_REACHED | "revision_compacted")) {
             reply.members.iter().for_each(|list| self.learn_members(&reply.at, list.as_bytes()));
+        }
+        if reply.result.is_ok() || shown.is_some() {
+            self.note_node(reply.at.was_member() && !request.is_probe());
         }
         reply
     }
@@ -152,8 +156,10 @@ impl Attempt<'_> {
     fn judge(&self, failure: Failure, own: Option<&HeaderValue>) -> Failure {
         let Self { client, endpoint, request, .. } = *self;
         match (failure.error.status(), failure.error.code(), &self.cluster) {
-            // A proxy at the given endpoint has the credentials.
-            (_, Some("token_missing" | "certificate_missing"), _) if endpoint.is_learned() => {
+            // A proxy at the given endpoint may add credentials, or exchange them.
+            (Some(401), ..) | (_, Some("certificate_missing"), _)
+                if endpoint.is_learned() && !client.is_admitted() =>
+            {
                 Failure::stranger(endpoint, "wants credentials that this client does not have")
             }
             (Some(401 | 403), ..) if self.is_from_other_than(own) => failure.foreign(),

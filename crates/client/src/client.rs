@@ -63,6 +63,7 @@ struct Shared {
     search: Option<NodeSearch>,
     returning: Returning,
     knows_node: AtomicBool,
+    is_admitted: AtomicBool,
     token: Option<Token>,
     tenant: Option<String>,
     watch_silence_max: Duration,
@@ -398,7 +399,13 @@ impl Client {
         self.shared.knows_node.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn note_node(&self) {
+    /// Whether a member has ever accepted this client's credentials at its own address, where no proxy helps.
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.shared.is_admitted.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_node(&self, has_admitted: bool) {
+        self.shared.is_admitted.fetch_or(has_admitted, Ordering::Relaxed);
         self.shared.knows_node.store(true, Ordering::Relaxed);
     }
 

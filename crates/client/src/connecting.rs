@@ -139,6 +139,11 @@ impl<'a, T> Race<'a, T> {
         self.attempts.len()
     }
 
+    /// Whether only attempts are left that will probably never get a connection.
+    pub(crate) fn is_hopeless(&self) -> bool {
+        !self.has_sent() && self.attempts.iter().all(|(endpoint, _)| endpoint.hangs())
+    }
+
     /// Whether one of these has sent the request.
     pub(crate) fn has_sent(&self) -> bool {
         self.sent > 0

@@ -16,6 +16,9 @@ use crate::error::BuildError;
 /// sends one request after the other pays for no probes.
 const ANSWER_LASTS: Duration = Duration::from_millis(250);
 
+/// After this time, a lookup waits again for an endpoint that hung. It may be back, behind a slow connection.
+const HANG_LASTS: Duration = Duration::from_secs(60);
+
 /// With `secure`, plain http is refused.
 pub(crate) fn parse_url(text: &str, secure: bool) -> Result<Url, BuildError> {
     let invalid = |reason| BuildError::Endpoint { endpoint: text.to_owned(), reason };
@@ -46,6 +49,7 @@ struct Inner {
     address: OnceLock<IpAddr>,
     connections: OnceLock<reqwest::Client>,
     answered_at: Mutex<Option<Instant>>,
+    hung_at: Mutex<Option<Instant>>,
     was_member: AtomicBool,
 }
 
@@ -59,6 +63,7 @@ impl Endpoint {
             address: address.map_or_else(OnceLock::new, OnceLock::from),
             connections: OnceLock::new(),
             answered_at: Mutex::default(),
+            hung_at: Mutex::default(),
         }))
     }
 
@@ -101,6 +106,11 @@ impl Endpoint {
         self.has_port_of(other) && self.address().is_some() && self.address() == other.address()
     }
 
+    /// Whether trying the other one too would gain nothing. A certificate may be valid for only one of two names.
+    pub(crate) fn stands_for(&self, other: &Self) -> bool {
+        self.has_host_of(other) || self.url().scheme() == "http" && self.has_address_of(other)
+    }
+
     fn has_port_of(&self, other: &Self) -> bool {
         self.url().port_or_known_default() == other.url().port_or_known_default()
     }
@@ -118,6 +128,16 @@ impl Endpoint {
     pub(crate) fn has_just_answered(&self) -> bool {
         let answered_at = *self.0.answered_at.lock().unwrap_or_else(PoisonError::into_inner);
         answered_at.is_some_and(|at| at.elapsed() < ANSWER_LASTS)
+    }
+
+    /// Whether it is a learned endpoint whose last probe, not long ago, has waited in vain.
+    pub(crate) fn hangs(&self) -> bool {
+        let hung_at = *self.0.hung_at.lock().unwrap_or_else(PoisonError::into_inner);
+        self.is_learned() && hung_at.is_some_and(|at| at.elapsed() < HANG_LASTS)
+    }
+
+    pub(crate) fn note_probe(&self, has_hung: bool) {
+        *self.0.hung_at.lock().unwrap_or_else(PoisonError::into_inner) = has_hung.then(Instant::now);
     }
 
     pub(crate) fn note_attempt(&self, has_answered: bool) {

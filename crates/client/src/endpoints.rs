@@ -1,12 +1,14 @@
 //! The endpoints that a client was given or has learned, and the order in which it tries them (rules 1 to 3).
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use rand::seq::SliceRandom;
 use reqwest::Url;
 use reqwest::header::HeaderValue;
 use rollcall_api::MemberList;
 use rollcall_api::member_list::NO_VERSION;
+use tokio::time::Instant;
 
 use crate::endpoint::{Endpoint, parse_url};
 
@@ -21,14 +23,19 @@ pub(crate) struct Endpoints {
     /// Whether the one that answered last is learned.
     is_on_fallback: bool,
     members: Option<Members>,
+    /// Whether the members or the given addresses have changed since the members' names were looked up.
+    has_changed: bool,
 }
 
 /// Which list the learned endpoints are from.
 #[derive(Debug)]
 struct Members {
     cluster: HeaderValue,
+    epoch: u64,
     index: u64,
     version: HeaderValue,
+    /// Since when probes have found none of them current.
+    missed_since: Option<Instant>,
 }
 
 impl Endpoints {
@@ -63,7 +70,7 @@ impl Endpoints {
     /// All endpoints, beginning with the one that answered last. On the fallback the given ones come last: they have
     /// failed, and probes notice when they are back.
     pub(crate) fn in_order(&self) -> Vec<Endpoint> {
-        let is_given = |learned| self.given.iter().any(|it| it.has_host_of(learned) || it.has_address_of(learned));
+        let is_given = |learned| self.given.iter().any(|given| given.stands_for(learned));
         let learned = self.learned.iter().filter(|learned| !is_given(learned));
         match self.is_on_fallback {
             true => learned.chain(&self.given).cloned().collect(),
@@ -115,11 +122,22 @@ impl Endpoints {
             let is_known = |address| list.iter().any(|it| it.url() == url && it.address() == Some(address));
             let new = addresses.iter().filter(|address| !is_known(**address)).map(|address| list[first].at(*address));
             let new: Vec<_> = new.filter(|new| *new != list[first]).collect();
+            self.has_changed |= new.iter().any(|new| !new.is_learned());
             list.splice(first + 1..first + 1, new);
             list.retain(|it| it.url() != url || it.address().is_some_and(|address| addresses.contains(&address)));
         }
         // Not by name: a member's name that leads to another address may have been given to another cluster on purpose.
-        self.note_members(Endpoint::has_address_of);
+        self.note_members(|given, member| given.has_address_of(member) && !given.has_host_of(member));
+    }
+
+    /// The names to look up after a change. Only their addresses tell which given endpoints are members.
+    pub(crate) fn take_names(&mut self) -> Vec<Endpoint> {
+        if self.members.is_none() || !std::mem::take(&mut self.has_changed) {
+            return Vec::new();
+        }
+        let is_given = |learned| self.given.iter().any(|given| given.has_host_of(learned));
+        let learned = self.learned.iter().filter(|it| it.url().domain().is_some() && !is_given(it));
+        self.given.iter().filter(|given| given.address().is_none()).chain(learned).cloned().collect()
     }
 
     fn note_members(&self, is_same: fn(&Endpoint, &Endpoint) -> bool) {
@@ -130,6 +148,23 @@ impl Endpoints {
     /// The cluster whose members the client knows.
     pub(crate) fn cluster(&self) -> Option<HeaderValue> {
         self.members.as_ref().map(|members| members.cluster.clone())
+    }
+
+    pub(crate) fn epoch(&self) -> Option<u64> {
+        self.members.as_ref().map(|members| members.epoch)
+    }
+
+    /// A current node of this cluster has answered.
+    pub(crate) fn note_current(&mut self, cluster: &HeaderValue) {
+        if let Some(members) = self.members.as_mut().filter(|members| members.cluster == cluster) {
+            members.missed_since = None;
+        }
+    }
+
+    /// Probes have found no current member. Returns for how long that has been so.
+    pub(crate) fn note_missed(&mut self) -> Duration {
+        let since = self.members.as_mut().map(|members| *members.missed_since.get_or_insert_with(Instant::now));
+        since.map_or(Duration::MAX, |since| since.elapsed())
     }
 
     /// What requests send to get a newer list of members. None if the client wants none.
@@ -157,7 +192,8 @@ impl Endpoints {
                 self.learned.insert(at, Endpoint::new(url, Some(cluster.clone())));
             }
         }
-        self.members = Some(Members { cluster, index: list.index, version });
+        self.has_changed = true;
+        self.members = Some(Members { cluster, epoch: list.epoch, index: list.index, version, missed_since: None });
         self.note_members(|given, member| given.has_host_of(member) || given.has_address_of(member));
     }
 

@@ -32,6 +32,9 @@ const RETURN_PAUSE: Duration = Duration::from_secs(3);
 /// A proxy may pass on requests but no probes. So after this many rounds of probes, a request tries it anyway.
 const ROUNDS_BEFORE_TRIAL: u64 = 10;
 
+/// How long a client waits for its own cluster before it takes another. That outlasts an election or a restart.
+const OWN_CLUSTER_WAIT: Duration = Duration::from_secs(10);
+
 /// The task that leads a client back to its given endpoints. It ends with the client.
 #[derive(Debug, Default)]
 pub(crate) struct Returning(Mutex<Option<JoinHandle<()>>>);
@@ -57,6 +60,13 @@ impl Client {
             Ok(list) if list.tenant.as_deref() == self.tenant() => self.endpoints().learn(from, &list),
             _ => tracing::debug!(%from, "ignoring a list of members"),
         }
+        self.find_members();
+    }
+
+    /// Resolves the members' names, if something has changed. Once a member is gone, its name may be gone too.
+    pub(crate) fn find_members(&self) {
+        let names = self.endpoints().take_names();
+        names.into_iter().for_each(|endpoint| self.pools().resolve_soon(endpoint));
     }
 
     /// Lets the next requests begin at this endpoint.
@@ -65,7 +75,7 @@ impl Client {
         self.endpoints().prefer(endpoint);
         match (was_on_fallback, self.is_on_fallback()) {
             (false, true) => tracing::info!(%endpoint, "no given endpoint answers; using another member"),
-            (true, false) => tracing::info!(%endpoint, "going back to a given endpoint"),
+            (true, false) => tracing::info!(%endpoint, "trying a given endpoint again"),
             _ => {}
         }
         self.keep_returning();
@@ -128,18 +138,26 @@ impl Client {
     /// cluster by mistake. A restored or recovered cluster has a higher epoch.
     pub(crate) async fn may_leave(&self, own: &HeaderValue, other: &Endpoint, time_limit: Duration) -> bool {
         let deadline = Instant::now() + time_limit;
-        let shown = async |endpoint: Endpoint| self.probe(&endpoint, deadline).await.ok()?.shown;
-        let current = async {
-            let mut probes: FuturesUnordered<_> = self.endpoints().except(other).into_iter().map(shown).collect();
-            loop {
-                match probes.next().await? {
-                    Some(shown) if shown.cluster.as_ref() == Some(own) && !shown.is_stale() => return Some(shown),
-                    _ => {}
-                }
+        let Ok(offered) = self.probe(other, deadline).await else { return false };
+        let epochs = offered.shown.and_then(|shown| shown.epoch).zip(self.endpoints().epoch());
+        if epochs.is_some_and(|(offered, own)| offered > own) {
+            return true;
+        }
+        // An earlier cluster that is back must not win while its successor restarts.
+        let mut may_return = epochs.is_some_and(|(offered, own)| offered < own);
+        let members = self.endpoints().except(other);
+        let mut probes: FuturesUnordered<_> = members.iter().map(|member| self.probe(member, deadline)).collect();
+        while let Some(probed) = probes.next().await {
+            // A node that starts names no cluster yet.
+            let member = probed.ok().filter(|probed| probed.cluster.as_ref().is_none_or(|cluster| cluster == own));
+            may_return |= member.is_some() || Instant::now() >= deadline;
+            let member = member.filter(|member| member.cluster.is_some());
+            if member.is_some_and(|member| member.shown.map_or(member.is_ready, |shown| !shown.is_stale())) {
+                self.endpoints().note_current(own);
+                return false;
             }
-        };
-        let (current, other) = tokio::join!(current, shown(other.clone()));
-        current.is_none_or(|current| other.is_some_and(|other| other.epoch > current.epoch))
+        }
+        !may_return || self.endpoints().note_missed() >= OWN_CLUSTER_WAIT
     }
 
     /// Asks an endpoint about itself, without token and tenant.
@@ -161,7 +179,12 @@ impl Client {
                 status.is_success() && matches!(serde_json::from_slice(&body), Ok(ProbeBody { ready: true }));
             Ok(Probed { status, is_ready, cluster, shown })
         });
-        let probed = timeout_at(deadline, probed).await.map_err(|_| timed_out(url, time_limit, false))?;
-        probed.map_err(|source| unsent(url, source))
+        let probed = timeout_at(deadline, probed).await;
+        let is_late = Instant::now() >= deadline;
+        // A short wait proves nothing.
+        if !is_late || time_limit >= PROBE_TIME {
+            endpoint.note_probe(is_late);
+        }
+        probed.map_err(|_| timed_out(url, time_limit, false))?.map_err(|source| unsent(url, source))
     }
 }

@@ -54,6 +54,12 @@ impl Pools {
         let _ = self.names.lookup(endpoint.url()).await;
     }
 
+    /// The same in the background.
+    pub(crate) fn resolve_soon(&self, endpoint: Endpoint) {
+        let names = self.names.clone();
+        tokio::spawn(async move { names.lookup(endpoint.url()).await });
+    }
+
     /// Begins to look up these names, so that a dead name server does not delay one after the other.
     pub(crate) fn prefetch(&self, endpoints: &[Endpoint]) {
         let names = endpoints.iter().filter(|it| it.address().is_none()).filter_map(|it| it.url().domain());

@@ -132,7 +132,8 @@ impl Request {
     }
 
     pub(crate) fn only_at(self, url: &Url) -> Self {
-        Self { reach: Reach::One(url.clone()), ..self }
+        // Only the first address that connects gets it.
+        Self { reach: Reach::One(url.clone()), repeat: Repeat::IfNotApplied, ..self }
     }
 
     pub(crate) fn may_go_to(&self, endpoint: &Endpoint) -> bool {
@@ -141,6 +142,10 @@ impl Request {
             Reach::Given => !endpoint.is_learned(),
             Reach::One(url) => endpoint.url() == url,
         }
+    }
+
+    pub(crate) fn is_probe(&self) -> bool {
+        self.path == ["readyz"]
     }
 
     pub(crate) fn wants_events(&self) -> bool {

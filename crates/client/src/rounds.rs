@@ -55,6 +55,9 @@ enum Weight {
     UselessMember,
     Silence,
     ForeignAnswer,
+    /// A node may have got the request, which a proxy's 404 would deny.
+    UnknownOutcome,
+    OtherCluster,
     Refusal,
 }
 
@@ -62,8 +65,9 @@ impl Weight {
     fn of(endpoint: &Endpoint, failure: &Failure) -> Self {
         match failure.error.code() {
             _ if endpoint.is_learned() && (failure.unsent || failure.is_foreign) => Self::UselessMember,
-            _ if failure.is_foreign => Self::ForeignAnswer,
+            None | Some(NOT_FROM_NODE) if failure.error.may_have_been_applied() => Self::UnknownOutcome,
             Some(NOT_FROM_NODE) => Self::ForeignAnswer,
+            Some(_) if failure.is_foreign => Self::OtherCluster,
             Some(_) => Self::Refusal,
             None => Self::Silence,
         }
@@ -220,6 +224,7 @@ impl Client {
     pub(crate) fn accept<A>(&self, reply: Reply<A>) -> Reply<A> {
         reply.cluster.iter().for_each(|cluster| self.endpoints().follow(&reply.at, cluster));
         reply.members.iter().for_each(|list| self.learn_members(&reply.at, list.as_bytes()));
+        self.find_members();
         self.keep_returning();
         reply
     }
@@ -310,8 +315,10 @@ impl Client {
                 (0..unfinished).for_each(|_| self.count_connection(false));
             }
             let may_retry = rounds == Rounds::UntilTimeout && (reached_any || can_find_others);
-            // Unfinished attempts end by themselves at the deadline.
-            if unfinished == 0 && (left() < PAUSE_MIN || !may_retry) {
+            // Unfinished attempts end by themselves at the deadline. Behind a tunnel that is down, each lookup would wait
+            // that long for members that it can never reach.
+            let is_lookup = matches!(request.lane, Lane::Reads) && !request.wants_events();
+            if (unfinished == 0 || is_lookup && race.is_hopeless()) && (left() < PAUSE_MIN || !may_retry) {
                 return Err(failures.into_error(self));
             }
             race.pause(pause.mul_f64(rand::random_range(0.5..=1.0)).min(left().max(PAUSE_MIN) / 2));

@@ -107,13 +107,14 @@ class Processes:
         await process.communicate()
         assert process.returncode == 0, f"`{' '.join(command)}` failed"
 
-    async def resolve(self, hosts: list[str]) -> None:
-        """Lets the DNS name lead to these hosts, for all processes that start after the first call."""
+    async def resolve(self, hosts: list[str], servers: dict[str, str]) -> None:
+        """Lets the DNS name lead to these hosts, and each server's name to its own, for all later processes."""
+        names = [*((DNS_NAME, host) for host in hosts), *servers.items()]
         path = self.directory / "hosts"
         path.touch()
         # A mount keeps to its file. One write of a fixed length changes that file without ever emptying it.
         with path.open("r+") as file:
-            file.write("".join(f"{host} {DNS_NAME}\n" for host in hosts).ljust(500, "\n"))
+            file.write("".join(f"{host} {name}\n" for name, host in names).ljust(500, "\n"))
         if self._namespace:
             # A client may use the old addresses for one more second.
             await asyncio.sleep(1.5)

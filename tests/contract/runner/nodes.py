@@ -29,6 +29,7 @@ class Cluster:
     program: str
     has_fronts: bool
     has_relays: bool
+    advertises_names: bool
     flags: list[str] = field(default_factory=list)
     tls: ssl.SSLContext | None = None
     nodes: list["Node"] = field(default_factory=list)
@@ -74,9 +75,10 @@ class Node:
 
     async def start(self, processes: Processes, *flags: str) -> None:
         """Does not wait until the node is ready."""
+        advertised = self.name if self.cluster.advertises_names else self.host
         settings = (
             f"--data-dir {self.name} --node-name {self.name} --ttl-ms-default {TTL_MS} "
-            f"--listen {self.host}:{self.address[1]} --advertise {self.host}:{PORT} "
+            f"--listen {self.host}:{self.address[1]} --advertise {advertised}:{PORT} "
             f"--peer-listen {self.host}:{PEER_PORT} --peer-advertise {self.peer_address}"
         )
         if self.cluster.has_fronts:

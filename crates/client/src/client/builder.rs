@@ -179,6 +179,7 @@ impl Builder {
             endpoints,
             search,
             returning: Returning::default(),
+            is_admitted: AtomicBool::default(),
             knows_node: AtomicBool::default(),
             token: self.token.map(GivenToken::open).transpose()?,
             tenant: self.tenant,

@@ -1,17 +1,23 @@
 """Steps that start, change and hurt clusters."""
 
+import asyncio
 import ssl
 from dataclasses import replace
 
-from ..machine import DNS_NAME, expect, until
+from ..machine import DEADLINE, DNS_NAME, expect, until
 from ..nodes import ADMIN_TOKEN, PEER_PORT, Cluster, Node
 from ..world import World
 from .table import SERVERS, step
 
 
-@step(rf"(direct )?cluster {SERVERS}(?: at the address of (\w+))?( with tokens)?(?: and TLS for (.+))?")
+@step(rf"(direct |named )?cluster {SERVERS}(?: at the address of (\w+))?( with tokens)?(?: and TLS for (.+))?")
 async def _found(world: World, direct: str, names: str, former: str, tokens: str, certified: str) -> None:
-    cluster = Cluster(world.programs.node, has_fronts=not direct, has_relays=world.has_partition)
+    cluster = Cluster(
+        world.programs.node,
+        has_fronts=not direct,
+        has_relays=world.has_partition,
+        advertises_names=direct == "named ",
+    )
     # Scenarios mostly hurt the first node. In a direct cluster that is the leader, and the others spare the election.
     first, *others = names.split() if direct else reversed(names.split())
     if former:
@@ -48,6 +54,18 @@ async def _leave(world: World, name: str) -> None:
     await cluster.ask(f"DELETE /api/cluster/members/{number}", also="404")
     await until(cluster.expect_complete)
     await world.kill(name)
+
+
+@step(r"(\w+) replaces (\w+), which ends by itself")
+async def _replace(world: World, name: str, former: str) -> None:
+    old = world.nodes[former]
+    new = Node(name, world.hosts[name], old.cluster)
+    await world.start(new)
+    await until(lambda: new.ask("GET /livez"))
+    endpoint = f"--endpoint={old.host}:{old.address[1]}"
+    await world.processes.run(world.programs.node, "cluster", "replace", former, new.peer_address, endpoint)
+    old.cluster.nodes.remove(old)
+    assert await asyncio.wait_for(old.process.wait(), DEADLINE) == 8, f"{former} does not end as a removed node"
 
 
 @step(rf"kill {SERVERS}")

@@ -17,7 +17,7 @@ def _fronts(world: World, names: str) -> list[Front]:
 
 @step(rf"name leads to (?:{SERVERS}|nothing)")
 async def _resolve(world: World, names: str) -> None:
-    await world.processes.resolve([world.hosts[name] for name in names.split()])
+    await world.processes.resolve([world.hosts[name] for name in names.split()], world.hosts)
 
 
 @step(rf"proxy {SERVERS} to (\w+)")

@@ -24,6 +24,9 @@ MEMBERS_HEADER = "rollcall-members"
 ANSWER_LASTS = 0.25
 """For so long, an answer stands in for a probe. No other program takes over an address that quickly."""
 
+HANG_LASTS = 60.0
+"""After this time, a lookup waits again for an endpoint that hung. It may be back, behind a slow connection."""
+
 _random = random.SystemRandom()
 """Replicas that seed the common generator alike must not all choose the same node."""
 
@@ -44,6 +47,8 @@ class Endpoint:
         self.is_learned = learned_from is not None
         self.was_member = self.is_learned
         """Whether a list of members has ever named it. It is then a node's own address, and not that of a proxy."""
+        self.hung_at = -math.inf
+        """When its last probe ended, if that waited in vain."""
         self._answered_at = -math.inf
 
     def __str__(self) -> str:
@@ -54,6 +59,11 @@ class Endpoint:
         """Whether a current node has answered here a moment ago."""
         return monotonic() - self._answered_at < ANSWER_LASTS
 
+    @property
+    def hangs(self) -> bool:
+        """Whether it is a learned endpoint whose last probe, not long ago, has waited in vain."""
+        return self.is_learned and monotonic() - self.hung_at < HANG_LASTS
+
     def note_attempt(self, has_answered: bool) -> None:
         """Notes whether a current node has answered."""
         self._answered_at = monotonic() if has_answered else -math.inf
@@ -62,9 +72,13 @@ class Endpoint:
         """Whether both lead to the same socket."""
         return self.address is not None and (self.address, self.port) == (other.address, other.port)
 
-    def is_like(self, other: "Endpoint") -> bool:
-        """Whether both have the same name or address, and the same port."""
-        return (self.host, self.port) == (other.host, other.port) or self.has_address_of(other)
+    def has_host_of(self, other: "Endpoint") -> bool:
+        """Whether both URLs have the same host and port."""
+        return (self.host, self.port) == (other.host, other.port)
+
+    def stands_for(self, other: "Endpoint") -> bool:
+        """Whether trying both would gain nothing. A certificate may be valid for only one of two names."""
+        return self.has_host_of(other) or (self.url.startswith("http:") and self.has_address_of(other))
 
 
 @dataclass(frozen=True)
@@ -72,6 +86,7 @@ class _Members:
     """Which list the learned endpoints are from."""
 
     cluster: str
+    epoch: int
     index: int
 
 
@@ -87,11 +102,18 @@ class Endpoints:
         self.is_on_fallback = False
         """Whether the endpoint that answered last is a learned one."""
         self._members: _Members | None = None
+        self._has_changed = False
+        """Whether the members or the given addresses have changed since the members' names were looked up."""
 
     @property
     def cluster(self) -> str | None:
         """The cluster whose members the client knows."""
         return self._members.cluster if self._members else None
+
+    @property
+    def epoch(self) -> int:
+        """The epoch of that cluster."""
+        return self._members.epoch if self._members else 0
 
     @property
     def version(self) -> str | None:
@@ -102,7 +124,7 @@ class Endpoints:
 
     def in_order(self) -> list[Endpoint]:
         """On the fallback the given endpoints come last: they have failed, and probes notice when they are back."""
-        learned = [each for each in self._learned if not any(map(each.is_like, self.given))]
+        learned = [each for each in self._learned if not any(map(each.stands_for, self.given))]
         return learned + self.given if self.is_on_fallback else self.given + learned
 
     def has_left(self, endpoint: Endpoint) -> bool:
@@ -118,7 +140,7 @@ class Endpoints:
         if endpoint.is_learned and not self.is_on_fallback:
             log.info("no given endpoint answers; using the member at %s", endpoint)
         elif self.is_on_fallback and not endpoint.is_learned:
-            log.info("going back to the given endpoint %s", endpoint)
+            log.info("trying the given endpoint %s again", endpoint)
         self.is_on_fallback = endpoint.is_learned
 
     def avoid(self, endpoint: Endpoint) -> None:
@@ -134,12 +156,25 @@ class Endpoints:
         if not (same := [each for each in known if each.url == endpoint.url]):
             return
         new = [address for address in addresses if all(each.address != address for each in same)]
+        self._has_changed |= bool(new) and not endpoint.is_learned
         at = known.index(same[0]) + 1
         known[at:at] = [Endpoint(endpoint.url, same[0].learned_from, address) for address in new]
         known[:] = [each for each in known if each not in same or each.address in addresses]
         # Not by name: a member's name with another address may have been given to another cluster on purpose.
         for given in self.given:
-            given.was_member |= any(map(given.has_address_of, self._learned))
+            given.was_member |= any(given.has_address_of(it) and not given.has_host_of(it) for it in self._learned)
+
+    def take_names(self) -> list[Endpoint]:
+        """The names to look up after a change. Only their addresses tell which given endpoints are members."""
+        if self._members is None or not self._has_changed:
+            return []
+        self._has_changed = False
+        learned = [each for each in self._learned if each.has_name and not any(map(each.has_host_of, self.given))]
+        return [each for each in self.given if each.address is None] + learned
+
+    def shuffle(self) -> None:
+        """Gives a forked child an order of its own."""
+        self.given, self._learned = self._shuffled(self.given), self._shuffled(self._learned)
 
     def learn(self, source: Endpoint, text: str | None) -> None:
         """Takes the first list of members from a given endpoint, and then each newer one of the same cluster."""
@@ -147,7 +182,8 @@ class Endpoints:
             return
         try:
             sent = json.loads(text)
-            members, addresses = _Members(sent["cluster"], int(sent["index"])), list(map(str, sent["addresses"]))
+            members = _Members(sent["cluster"], int(sent["epoch"]), int(sent["index"]))
+            addresses = list(map(str, sent["addresses"]))
             check_header("cluster", members.cluster)
         except (ValueError, TypeError, KeyError):
             log.debug("ignoring a list of members from %s", source)
@@ -175,9 +211,9 @@ class Endpoints:
         for url in named.keys() - {each.url for each in learned}:
             # Anywhere but before the one in use.
             learned.insert(_random.randint(min(self.is_on_fallback, len(learned)), len(learned)), named[url])
-        self._members, self._learned = members, learned
+        self._members, self._learned, self._has_changed = members, learned, True
         for given in self.given:
-            given.was_member |= any(map(given.is_like, learned))
+            given.was_member |= any(given.has_host_of(it) or given.has_address_of(it) for it in learned)
 
     def _list_of(self, endpoint: Endpoint) -> list[Endpoint]:
         return self._learned if endpoint.is_learned else self.given

@@ -1,6 +1,7 @@
 """Decides by probes whether a member's address may get a request, and when a given one is back (rules 3 and 4)."""
 
 import asyncio
+import math
 import random
 from collections.abc import Coroutine, Iterable
 from contextlib import suppress
@@ -31,6 +32,9 @@ ROUNDS_BEFORE_TRIAL = 10
 TRIAL_TIME = 10.0
 """A trial also gives a slow connection its time."""
 
+OWN_CLUSTER_WAIT = 10.0
+"""How long a client waits for its own cluster before it takes another. That outlasts an election or a restart."""
+
 
 class Fallback:
     """Belongs to the client's loop."""
@@ -39,6 +43,8 @@ class Fallback:
         self._endpoints = endpoints
         self._pools = pools
         self._returning: asyncio.Task[None] | None = None
+        self._missed_since = math.inf
+        """Since when probes have found no member current."""
 
     def leave_to_parent(self) -> object:
         """Forgets the task in a forked child, and returns it."""
@@ -59,12 +65,18 @@ class Fallback:
         """Asks an endpoint about itself, without token and tenant."""
         request = httpx2.Request("GET", f"{endpoint}{PROBE.path}", headers={"User-Agent": USER_AGENT})
         await self._pools.find_host(endpoint, deadline)
+        # A short wait proves nothing.
+        waits_long = deadline - monotonic() >= PROBE_TIME
         try:
-            return Answer.read(endpoint, await self._pools.exchange(endpoint, request, Budget(deadline), False))
+            response = await self._pools.exchange(endpoint, request, Budget(deadline), False)
         except AttemptError as error:
+            if error.timed_out and waits_long:
+                endpoint.hung_at = monotonic()
             # The request that waits for this probe was not sent.
             error.reached, error.not_applied = False, True
             raise
+        endpoint.hung_at = -math.inf
+        return Answer.read(endpoint, response)
 
     async def may_leave(self, own: str, other: Endpoint, timeout: float) -> bool:
         """Whether to leave the cluster `own` for another one at a member's address.
@@ -72,16 +84,34 @@ class Fallback:
         A node there may have founded an empty cluster by mistake. A restored or recovered one has a higher epoch.
         """
         deadline = monotonic() + timeout
+        if (offered := await _first([self.probe(other, deadline)])) is None:
+            return False
+        epoch = offered.position[0] if offered.shows_registry else self._endpoints.epoch
+        if epoch > self._endpoints.epoch:
+            return True
+        # An earlier cluster that is back must not win while its successor restarts.
+        may_return = epoch < self._endpoints.epoch
 
         async def if_current(endpoint: Endpoint) -> Answer | None:
+            nonlocal may_return
             answer = await self.probe(endpoint, deadline)
-            return answer if answer.is_current and answer.cluster == own else None
+            # A node that starts names no cluster yet.
+            may_return |= answer.cluster in (own, None)
+            # Nodes up to version 0.4 say only whether they are ready.
+            is_current = answer.is_current if answer.shows_registry else answer.response.is_success
+            return answer if is_current and answer.cluster == own else None
 
-        members = (if_current(endpoint) for endpoint in self._endpoints.in_order() if endpoint is not other)
-        if (current := await _first(members)) is None:
-            return True
-        offered = await _first([self.probe(other, deadline)])
-        return offered is not None and offered.position[0] > current.position[0]
+        if await _first(if_current(endpoint) for endpoint in self._endpoints.in_order() if endpoint is not other):
+            self.note_current(own)
+            return False
+        now = monotonic()
+        self._missed_since = min(self._missed_since, now)
+        return not (may_return or now >= deadline) or now - self._missed_since >= OWN_CLUSTER_WAIT
+
+    def note_current(self, cluster: str | None) -> None:
+        """A current node of this cluster has answered."""
+        if cluster == self._endpoints.cluster:
+            self._missed_since = math.inf
 
     async def _return(self) -> None:
         rounds = 0

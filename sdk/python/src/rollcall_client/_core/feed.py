@@ -163,7 +163,7 @@ class Feed:
                 if event.event == "bookmark" and self._nodes.endpoints.has_left(stream.endpoint):
                     return
             elif event.event == "members":
-                self._nodes.endpoints.learn(stream.endpoint, event.data)
+                self._nodes.learn(stream.endpoint, event.data)
             elif event.event == "resync":
                 raise _LostError("this client read too slowly")
             self._silence = 0.0

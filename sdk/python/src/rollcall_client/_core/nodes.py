@@ -15,6 +15,7 @@ import httpx2
 from ..errors import DeadlineError, LimitError, RefusedError, RollcallError, UnavailableError
 from ..settings import Settings, check_timeout
 from . import transport
+from .answers import NOT_FROM_NODE
 from .comparison import Comparison
 from .endpoints import MEMBERS_HEADER, Endpoint, Endpoints
 from .fallback import PROBE_TIME, Fallback
@@ -54,7 +55,9 @@ class _Failures:
     limits: dict[str, LimitError] = field(default_factory=dict)
     """The endpoints whose nodes have reached a limit of their own."""
     foreign: RefusedError | None = None
-    """The last refusal that was not from the client's cluster."""
+    """A refusal that was not from the client's cluster."""
+    was_lost: bool = False
+    """Whether a node may have got the request without answering, which a proxy's 404 would deny."""
 
     def begin_round(self) -> None:
         self.reached = self.behind = False
@@ -65,10 +68,9 @@ class _Failures:
             return
         if error.reached or endpoint.url not in self.reasons:
             self.reasons[endpoint.url] = error.reason
-        if isinstance(error, ForeignError):
+        if isinstance(error, ForeignError) and (self.foreign is None or not _is_refusal_of_proxy(error.refusal)):
             self.foreign = error.refusal
-        elif not error.not_applied:
-            self.foreign = None
+        self.was_lost |= not (error.not_applied or isinstance(error, ForeignError))
         self.answered |= bool(error.code)
         self.timed_out |= error.timed_out
         self.may_have_been_applied |= not error.not_applied
@@ -85,12 +87,16 @@ class _Failures:
         reasons = "; ".join(f"{endpoint}: {reason}" for endpoint, reason in self.reasons.items())
         if self.answered:
             return UnavailableError(f"no node can process the request at {reasons}", self.may_have_been_applied)
-        if self.foreign is not None:
+        if self.foreign is not None and not (self.was_lost and _is_refusal_of_proxy(self.foreign)):
             return self.foreign
         if self.timed_out or not reasons:
             where = f" at {reasons}" if reasons else ""
             return DeadlineError(f"no node answers within {round(timeout, 2):g} s{where}", self.may_have_been_applied)
         return UnavailableError(f"no node answers at {reasons}", self.may_have_been_applied)
+
+
+def _is_refusal_of_proxy(error: RefusedError) -> bool:
+    return error.code == NOT_FROM_NODE and error.status < 500
 
 
 class Nodes:
@@ -115,6 +121,7 @@ class Nodes:
         parents = self._pools.leave_to_parent(), self._fallback.leave_to_parent(), self._turns, self._comparison
         self._turns, self._comparison = Turns(), Comparison(self.endpoints)
         self.token.unlock()
+        self.endpoints.shuffle()
         return parents
 
     async def close(self) -> None:
@@ -131,6 +138,11 @@ class Nodes:
         """Lets the next request begin at another endpoint than this one."""
         self._comparison.forget(endpoint)
         self.endpoints.avoid(endpoint)
+
+    def learn(self, source: Endpoint, members: str | None) -> None:
+        """Takes a list of members as a node sent it."""
+        self.endpoints.learn(source, members)
+        self._pools.find_members()
 
     async def send(self, request: Request, timeout: float | None = None) -> httpx2.Response:
         """Returns the answer of the first node that processes the request."""
@@ -159,7 +171,7 @@ class Nodes:
     def _accept(self, request: Request, answer: Answer) -> Answer:
         """Learns from the answer that the program gets. Raises it if it is a refusal."""
         self.endpoints.follow(answer.endpoint, answer.cluster)
-        self.endpoints.learn(answer.endpoint, answer.response.headers.get(MEMBERS_HEADER))
+        self.learn(answer.endpoint, answer.response.headers.get(MEMBERS_HEADER))
         self._fallback.keep_returning()
         if request.is_lookup and answer.shows_registry:
             self.staleness.note(answer.endpoint.url, answer.stale_since)
@@ -238,8 +250,10 @@ class Nodes:
                 own_write = None
                 continue
             left = deadline - monotonic()
-            # Unfinished attempts end by themselves at the deadline.
-            if race.is_empty and (left < PAUSE_MIN or not failures.reached or request is PROBE):
+            # Unfinished attempts end by themselves at the deadline. Behind a tunnel that is down, each lookup would
+            # wait that long for members that it can never reach.
+            is_over = race.is_hopeless if request.is_read and not request.is_stream else race.is_empty
+            if is_over and (left < PAUSE_MIN or not failures.reached or request is PROBE):
                 raise failures.error(timeout)
             race.pause(min(pause * random.uniform(0.5, 1), max(left, PAUSE_MIN) / 2))
             pause = min(pause * 2, PAUSE_MAX)

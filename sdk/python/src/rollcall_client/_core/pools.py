@@ -13,6 +13,7 @@ from ..settings import Settings
 from . import transport
 from .endpoints import Endpoint, Endpoints
 from .lookup import LOOKUP_WAIT
+from .tasks import discard
 from .transport import AttemptError, Budget, first_cause
 
 
@@ -25,14 +26,17 @@ class Pools:
         self._create = transport.factory(settings)
         self._pools: dict[str, httpx2.AsyncBaseTransport] = {}
         """One for each name, because a connection is verified for one. IP addresses share that of the empty name."""
+        self._lookups: set[asyncio.Task[None]] = set()
 
     def leave_to_parent(self) -> object:
         """Forgets the connections in a forked child, and returns them."""
-        parents, self._pools = self._pools, {}
+        parents = self._pools, self._lookups
+        self._pools, self._lookups = {}, set()
         return parents
 
     async def close(self) -> None:
         """Closes all connections."""
+        await discard(self._lookups)
         while self._pools:
             await self._pools.popitem()[1].aclose()
 
@@ -40,6 +44,17 @@ class Pools:
         """Waits for the first lookup of an endpoint's name. While a name server is dead, that can take seconds."""
         if endpoint.address is None and not self._is_in_memory:
             await self._resolve(endpoint, deadline)
+
+    def find_members(self) -> None:
+        """Resolves the members' names soon, if something has changed. Once a member is gone, its name may be too."""
+
+        async def resolve(endpoint: Endpoint) -> None:
+            with suppress(AttemptError):
+                await self._resolve(endpoint, None)
+
+        for endpoint in self._endpoints.take_names():
+            self._lookups.add(lookup := asyncio.create_task(resolve(endpoint)))
+            lookup.add_done_callback(self._lookups.discard)
 
     async def has_lost_address(self, endpoint: Endpoint) -> bool:
         """Resolves an endpoint's name again. If that fails, its last addresses stay."""
@@ -59,15 +74,19 @@ class Pools:
             request.url = request.url.copy_with(host=endpoint.address)
             request.extensions = {"sni_hostname": name}
             budget = replace(budget, before_connecting=partial(self._check_address, endpoint))
-        if name not in self._pools:
-            self._pools[name] = self._create()
-        return await transport.exchange(self._pools[name], request, budget, is_stream)
+        if (pool := self._pools.get(name)) is None:
+            pool = self._pools[name] = self._create()
+            # Over the years, members come and go.
+            names = {"", name, *(each.host for each in self._endpoints.in_order())}
+            for unused in [self._pools.pop(former) for former in self._pools.keys() - names]:
+                await unused.aclose()
+        return await transport.exchange(pool, request, budget, is_stream)
 
     async def _check_address(self, endpoint: Endpoint) -> None:
         if await self.has_lost_address(endpoint):
             raise OSError(f"the name has lost the address {endpoint.address}")
 
-    async def _resolve(self, endpoint: Endpoint, deadline: float) -> list[str]:
+    async def _resolve(self, endpoint: Endpoint, deadline: float | None) -> list[str]:
         try:
             async with asyncio.timeout_at(deadline):
                 found = await asyncio.get_running_loop().getaddrinfo(endpoint.host, endpoint.port)
@@ -80,6 +99,6 @@ class Pools:
         return addresses
 
 
-def _address(host: Any, _port: Any, _flow: int = 0, scope: int = 0) -> str:
+def _address(host: Any, _port: Any, _flow: Any = 0, scope: Any = 0) -> str:
     """A link-local address needs its interface."""
     return f"{host}%{scope}" if scope else str(host)

@@ -55,19 +55,23 @@ class Round:
         """How long a node may have the request alone."""
         if not self._request.can_repeat:
             return math.inf
-        return min(self._share(), WATCH_SHARE_MAX) if self._request.is_stream else self._share()
+        if self._request.is_stream:
+            return min(self._share(), WATCH_SHARE_MAX)
+        # A long poll is not overdue while it waits as it should.
+        wait = self._request.wait if self._begun_at + self._request.wait < self._deadline else 0.0
+        return wait + self._share(wait)
 
     def _rest(self) -> list[Endpoint]:
         endpoints = self._endpoints.given if self._request.is_for_given_node else self._endpoints.in_order()
         return [endpoint for endpoint in endpoints if endpoint not in self._begun]
 
-    def _share(self) -> float:
+    def _share(self, reserved: float = 0.0) -> float:
         """The last endpoint's share of the time that is left. For a given one, all learned ones count as one."""
         rest = self._rest()
         others, learned = len(rest), sum(endpoint.is_learned for endpoint in rest)
         if learned and self._begun and not self._begun[-1].is_learned:
             others -= learned - 1
-        return (self._deadline - self._begun_at) / (others + 1)
+        return (self._deadline - self._begun_at - reserved) / (others + 1)
 
 
 @dataclass(frozen=True)
@@ -91,6 +95,11 @@ class Race:
     def is_empty(self) -> bool:
         """Whether all attempts have ended."""
         return not self._entries
+
+    @property
+    def is_hopeless(self) -> bool:
+        """Whether only attempts are left that will probably never get a connection."""
+        return all(endpoint.hangs for endpoint in self._entries)
 
     def enter(self, endpoint: Endpoint, attempt: Callable[[Gate], Coroutine[Any, Any, Answer]]) -> None:
         """Begins an attempt, unless that of an earlier round has not ended."""

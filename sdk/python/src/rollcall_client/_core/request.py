@@ -4,6 +4,7 @@ import math
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from urllib.parse import parse_qsl
 
 from .._version import __version__
 from ..arguments import Params
@@ -62,6 +63,12 @@ class Request:
     def is_for_given_node(self) -> bool:
         """Whether the program asks about a node that it has named."""
         return self is not PROBE and FOR_GIVEN_NODE.match(self.path) is not None
+
+    @property
+    def wait(self) -> float:
+        """How long a long poll asks the node to hold it, in seconds."""
+        wait_ms = dict((*parse_qsl(self.path.partition("?")[2]), *self.params)).get("wait_ms", "")
+        return int(wait_ms) / 1000 if wait_ms.isdecimal() else 0.0
 
     @property
     def awaits_revision(self) -> bool:

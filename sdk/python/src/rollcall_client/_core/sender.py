@@ -15,7 +15,7 @@ from .fallback import PROBE_TIME, Fallback
 from .granting_cluster import HEADER
 from .own_writes import REVISION_NOT_REACHED, REVISION_WAIT, OwnWrite, OwnWrites
 from .pools import Pools
-from .request import USER_AGENT, Request
+from .request import PROBE, USER_AGENT, Request
 from .staleness import Answer, is_same_cluster
 from .token import RENEWAL_PAUSE, TokenSource
 from .transport import AttemptError, Budget
@@ -58,6 +58,8 @@ class Sender:
         self.own_writes = OwnWrites()
         self._knows_node = False
         """Whether a node has ever answered. Until then, a foreign answer probably means a wrong address."""
+        self._is_admitted = False
+        """Whether a member has ever accepted the credentials at its own address, where no proxy helps."""
 
     async def send(self, attempt: Attempt) -> Answer:
         """Returns a node's final answer, or raises `AttemptError`."""
@@ -69,7 +71,10 @@ class Sender:
             raise
         has_answered = answer.response.is_success or answer.shows_registry
         endpoint.note_attempt(has_answered and answer.stale_since is None)
+        if endpoint.has_just_answered:
+            self._fallback.note_current(answer.cluster)
         self._knows_node |= has_answered
+        self._is_admitted |= has_answered and endpoint.was_member and attempt.request.path != PROBE.path
         if answer.response.is_success:
             self.token.was_accepted, self.token.is_refused = True, False
         return answer
@@ -124,7 +129,7 @@ class Sender:
 
     def _check_final(self, request: Request, answer: Answer, refusal: Refusal, own: str | None) -> None:
         """Raises `AttemptError` if another endpoint may answer in place of this refusal."""
-        if _lacks_proxy(answer):
+        if self._lacks_proxy(answer):
             raise AttemptError("it wants credentials that this client does not have", reached=False, not_applied=True)
         if refusal.status in (401, 403) and not is_same_cluster(answer.cluster, own):
             raise ForeignError(self.error_for(answer.response))
@@ -152,7 +157,7 @@ class Sender:
         answer = await exchange(token)
         if answer.response.status_code != 401:
             return answer
-        if is_same_cluster(answer.cluster, self._endpoints.cluster) and not _lacks_proxy(answer):
+        if is_same_cluster(answer.cluster, self._endpoints.cluster) and not self._lacks_proxy(answer):
             self.token.is_refused |= refuses_token(Refusal.read(answer.response).error())
         newer = await self.token.after(token, budget.deadline - monotonic())
         return await exchange(newer) if newer else answer
@@ -183,8 +188,8 @@ class Sender:
         url = f"{attempt.endpoint}{request.path}" + (f"?{urlencode(params)}" if params else "")
         return httpx2.Request(request.method, url, headers=headers, content=request.body)
 
-
-def _lacks_proxy(refused: Answer) -> bool:
-    """Whether a member wants the credentials that a proxy at the given endpoint adds."""
-    code = Refusal.read(refused.response).code
-    return refused.endpoint.is_learned and code in ("token_missing", "certificate_missing")
+    def _lacks_proxy(self, refused: Answer) -> bool:
+        """Whether a member may want credentials that a proxy at the given endpoint adds, or exchanges."""
+        refusal = Refusal.read(refused.response)
+        is_unknown = refusal.status == 401 or refusal.code == "certificate_missing"
+        return is_unknown and refused.endpoint.is_learned and not self._is_admitted
