@@ -17,7 +17,8 @@ use rollcall_replica::{BarrierError, Consistency};
 
 use super::{Native, frame, params};
 use crate::http::{
-    ActiveRequest, Failure, Filters, MemberNews, ReadRefusals, RequestCaller, is_event_source, last_event_id, with_read_headers,
+    ActiveRequest, Failure, Filters, MemberNews, ReadRefusals, RequestCaller, is_event_source, last_event_id,
+    with_read_headers,
 };
 
 const EVENT_STREAM: HeaderValue = HeaderValue::from_static("text/event-stream");
@@ -97,7 +98,8 @@ pub(super) async fn watch(
     let members = MemberNews::asked_by(&native.node, &headers);
     let share = native.node.share_of(&by);
     let sender = (native.node.clone(), share, connection);
-    let events = stream::unfold((Box::new(Events { native, watch, members }), sender), |(mut events, sender)| async {
+    let events = Box::new(Events { native, watch, members });
+    let events = stream::unfold((events, sender), |(mut events, sender)| async {
         let (node, share, connection) = &sender;
         let next = Box::pin(async { Some((events.next().await?, events)) });
         let next = node.run_stream(&EVENTS, share, next).await;
