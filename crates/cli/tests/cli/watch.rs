@@ -110,7 +110,7 @@ fn watch_continues_at_another_node() {
     let first = node(&[present("web-1"), synced()], true);
     let other = node(&[change("updated", "web-1", 7), change("expired", "web-1", 9)], false);
     let (mut running, mut stdout) =
-        watch(&["--tag", "gpu", "--endpoint", &first.endpoint, "--endpoint", &other.endpoint]);
+        watch(&["--tag", "gpu", "--fixed-endpoints", "--endpoint", &first.endpoint, "--endpoint", &other.endpoint]);
     let words: Vec<_> =
         lines(&mut stdout, 3).iter().filter_map(|line| Some(line.split_whitespace().nth(1)?.to_owned())).collect();
     assert_eq!(words, ["present", "synced", "expired"]);
