@@ -17,6 +17,7 @@
 //! | [`Events`], [`Clients`] | a watcher, and clients that write and read all the time |
 //! | [`Agents`], [`WebhookReceiver`], [`Collector`] | servers that nodes call: agents under check, receivers of alerts, a trace collector |
 //! | [`Proxy`], [`TcpLink`] | a load balancer, and a slow or broken network link |
+//! | [`NameServers`] | name servers that fail |
 //! | [`mesh`] | three federated clusters |
 //! | [`Docker`], [`Compose`] | nodes in containers |
 //! | [`ControlPlane`] | Kubernetes without a kubelet |
@@ -43,6 +44,7 @@ mod key_server;
 mod kubernetes;
 mod local_network;
 pub mod mesh;
+mod name_servers;
 mod node;
 mod ports;
 mod process;
@@ -67,6 +69,7 @@ pub use events::{Event, Events};
 pub use key_server::{HeldAnswer, KeyServer, SigningKey};
 pub use kubernetes::ControlPlane;
 pub use local_network::{LAN_IPV4, LAN_IPV6, enter_local_network};
+pub use name_servers::{NameServerMode, NameServers};
 pub use node::{Node, clean_command, rollcall};
 pub use ports::Port;
 pub use process::{Process, binary_path, run_program, succeeds};

@@ -7,7 +7,7 @@ use rollcall_limiter::Priority;
 use rollcall_registry::{TenantId, Verdict};
 use tokio::time::Instant;
 
-use crate::dial::Dialer;
+use crate::dial::{Dialer, ResolvedTarget};
 use crate::finding::{Failure, Fault, Finding, Obstacle, PartKind};
 use crate::plan::{Plan, Rigor};
 use crate::{grpc, http, tcp};
@@ -15,13 +15,28 @@ use crate::{grpc, http, tcp};
 /// A timer may be so late on a machine that is only busy.
 const TIMER_DELAY: Duration = Duration::from_millis(250);
 
+/// With the usual settings, the second name server is asked after five seconds.
+const SECOND_SERVER_MS: u32 = 6_000;
+
 pub async fn run(dialer: &Dialer, tenant: &TenantId, priority: Priority, plan: &Plan) -> Result<Finding, Obstacle> {
-    let resolved = dialer.prepare(tenant, priority, &plan.target, &plan.options, plan.timeout_ms).await?;
+    let prepare = |timeout_ms| dialer.prepare(tenant, priority, &plan.target, &plan.options, timeout_ms);
+    let resolved = prepare(plan.timeout_ms).await?;
+    let found = run_at(plan, &resolved).await;
+    if !resolved.is_remembered || found.is_ok_and(|finding| finding.fault().is_none()) {
+        return found;
+    }
+    // The host may have moved, so a slow name server is now worth the wait.
+    let again = prepare(SECOND_SERVER_MS).await?;
+    if again.addresses == resolved.addresses { found } else { run_at(plan, &again).await }
+}
+
+async fn run_at(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<Finding, Obstacle> {
     let mut finding = match plan.check_type {
-        CheckType::Http => http::check(plan, &resolved).await,
-        CheckType::Tcp => tcp::check(plan, &resolved).await,
-        CheckType::Grpc => grpc::check(plan, &resolved).await,
+        CheckType::Http => http::check(plan, resolved).await,
+        CheckType::Tcp => tcp::check(plan, resolved).await,
+        CheckType::Grpc => grpc::check(plan, resolved).await,
     }?;
+    finding.is_at_remembered_address = resolved.is_remembered;
     // A server may close a connection if the client has no certificate.
     if resolved.asks_for_certificate() && finding.is_cut_off() {
         return Err(Obstacle::NeedsCertificate);
@@ -74,7 +89,12 @@ pub fn ms(duration: Duration) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU8, Ordering};
+
+    use rollcall_names::Resolver;
+
     use super::*;
+    use crate::dial::DialLimits;
     use crate::{Probe, ProbeHeaders};
 
     #[test]
@@ -105,5 +125,29 @@ mod tests {
         let result = |plan: &Plan, obstacle| judge_obstacle(plan, obstacle).map(|finding| finding.result);
         assert_eq!(result(&strict, Obstacle::Unresolved), Ok(Verdict::Error));
         assert_eq!(result(&Plan { rigor: Rigor::Plain, ..strict }, Obstacle::Unresolved), Err(Obstacle::Unresolved));
+    }
+
+    #[tokio::test]
+    async fn p18_host_that_moves_while_name_servers_are_slow_fails_no_check() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (port, mut headers) = (listener.local_addr().unwrap().port(), ProbeHeaders::default());
+        let old_home = tokio::net::TcpSocket::new_v4().unwrap();
+        old_home.bind(([127, 0, 0, 2], port).into()).unwrap();
+        let plan = Probe::new(&format!("tcp://a:{port}"), &mut headers).unwrap().plan(headers).unwrap();
+        let (plan, tenant) = (Plan { timeout_ms: 500, ..plan }, TenantId::parse("a").unwrap());
+        let mut dialer = Dialer::new(&["127.0.0.0/8".parse().unwrap()], None, DialLimits::default());
+        let home = AtomicU8::new(2);
+        dialer.names = Resolver::with_lookup(move |_| {
+            let home = home.swap(1, Ordering::Relaxed);
+            async move {
+                if home == 1 {
+                    let _ = tokio::time::timeout(Duration::from_secs(1), std::future::pending::<()>()).await;
+                }
+                Ok(vec![([127, 0, 0, home], 0).into()])
+            }
+        });
+        for expected in [Some(Fault::NotListening), None] {
+            assert_eq!(run(&dialer, &tenant, Priority::Highest, &plan).await.unwrap().fault(), expected);
+        }
     }
 }

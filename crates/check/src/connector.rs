@@ -68,6 +68,7 @@ impl fmt::Display for RequestError {
             }
             Failure::Fault(fault) => write!(f, "{fault}"),
             Failure::Obstacle(Obstacle::Exhausted) => f.write_str("too many reads of agents are in progress"),
+            Failure::Obstacle(obstacle @ Obstacle::NoNameServer) => f.write_str(obstacle.reason()),
             Failure::Obstacle(obstacle) => write!(f, "{}", Fault::Blocked(obstacle.verdict())),
         }
     }

@@ -1,5 +1,5 @@
 //! Connects to the servers that a node checks. A name is resolved once, and the node connects only to an allowed
-//! address.
+//! address, also if it is a remembered one.
 
 use std::borrow::Cow;
 use std::io::{self, ErrorKind};
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rollcall_limiter::{Limiter, Priority};
-use rollcall_names::{ATTEMPT_DELAY, connect_any};
+use rollcall_names::{ATTEMPT_DELAY, Resolution, Resolver, connect_any};
 use rollcall_registry::TenantId;
 use rustix::io::Errno;
 use rustls::client::ResolvesClientCert;
@@ -22,7 +22,7 @@ use rustls::{
     AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
 };
 use smallvec::SmallVec;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
@@ -36,6 +36,12 @@ use crate::plan::{Options, Target};
 
 /// How many addresses of a name to try.
 const ADDRESSES_MAX: usize = 4;
+
+/// As many as a node has checks in its share.
+const HOSTS_MAX: usize = 100_000;
+
+/// No check waits so long. The look-up keeps its place for a later one.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// Allowed addresses.
 type Addresses = SmallVec<[SocketAddr; 1]>;
@@ -60,9 +66,17 @@ impl Default for DialLimits {
     }
 }
 
+/// The allowed addresses of a host.
+pub struct Allowed {
+    /// Never empty.
+    pub addresses: Vec<IpAddr>,
+    is_remembered: bool,
+}
+
 pub struct Dialer {
     allowed: Box<[Network]>,
     trust: Arc<Trust>,
+    pub(crate) names: Resolver,
     lookups: Limiter<TenantId>,
     further_attempts: Limiter<TenantId>,
 }
@@ -73,12 +87,13 @@ impl Dialer {
         Self {
             allowed: allowed.into(),
             trust: Arc::new(Trust { ca, roots: OnceCell::new() }),
+            names: Resolver::default().with_room_for(HOSTS_MAX),
             lookups,
             further_attempts,
         }
     }
 
-    /// Does everything that a check needs before it can connect. `timeout_ms` limits the look-up of the name.
+    /// Does everything that a check needs before it can connect. `timeout_ms` limits the wait for name servers.
     pub(crate) async fn prepare<'p>(
         &self,
         tenant: &TenantId,
@@ -87,57 +102,63 @@ impl Dialer {
         options: &'p Options,
         timeout_ms: u32,
     ) -> Result<ResolvedTarget<'p>, Obstacle> {
-        let allowed = self.resolve(tenant, priority, &target.host, timeout_ms).await?.into_iter();
-        let allowed = allowed.filter(|address| options.may_go_to(*address, &self.allowed)).take(ADDRESSES_MAX);
-        let addresses: Addresses = allowed.map(|address| SocketAddr::new(address, target.port)).collect();
+        let Allowed { addresses, is_remembered } = self.resolve(tenant, priority, &target.host, timeout_ms).await?;
+        let allowed = addresses.into_iter().filter(|address| options.may_go_to(*address, &self.allowed));
+        let addresses: Addresses =
+            allowed.take(ADDRESSES_MAX).map(|address| SocketAddr::new(address, target.port)).collect();
         if addresses.is_empty() {
             return Err(Obstacle::NotNamed);
         }
         let (roots, trust) = (self.trust.roots_for(target, options).await?, self.trust.clone());
         let (target, options) = (Cow::Borrowed(target), Cow::Borrowed(options));
         let further_attempts = (self.further_attempts.clone(), tenant.clone());
-        Ok(ResolvedTarget { target, options, addresses, roots, trust, client_auth: Arc::default(), further_attempts })
+        Ok(ResolvedTarget {
+            target,
+            options,
+            addresses,
+            is_remembered,
+            roots,
+            trust,
+            client_auth: Arc::default(),
+            further_attempts,
+        })
     }
 
-    /// The allowed addresses of a host. Never empty.
+    /// If no name server answers within `timeout_ms`, their last answer counts.
     pub async fn resolve(
         &self,
         tenant: &TenantId,
         priority: Priority,
         host: &str,
         timeout_ms: u32,
-    ) -> Result<Vec<IpAddr>, Obstacle> {
+    ) -> Result<Allowed, Obstacle> {
         let judge = |address: IpAddr| addresses::check_address(address, &self.allowed);
         if let Ok(address) = host.parse::<IpAddr>() {
-            return Ok(vec![judge(address).map_err(Obstacle::Refused)?]);
+            return Ok(Allowed { addresses: vec![judge(address).map_err(Obstacle::Refused)?], is_remembered: false });
         }
         let timeout = Duration::from_millis(timeout_ms.into());
-        // The wait for a permit must not count as the target's delay.
-        let permit = self
-            .lookups
-            .acquire_as(tenant, priority, 1, Instant::now() + timeout)
-            .await
-            .map_err(|_| Obstacle::Exhausted)?;
-        let name = (host.to_owned(), 0);
-        // The look-up continues after a timeout, so it must keep its permit.
-        let lookup = tokio::spawn(async move {
-            let found = lookup_host(name).await.map(|found| found.collect::<Vec<_>>());
-            drop(permit);
-            found
-        });
-        let looked_up = tokio::time::timeout(timeout, lookup).await;
-        let Ok(Ok(found)) = looked_up else { return Err(Obstacle::Unresolved) };
-        let found =
-            found.map_err(|error| if is_exhausted(&error) { Obstacle::Exhausted } else { Obstacle::Unresolved })?;
+        let turn = |was_slow| {
+            // Look-ups that will hang again leave room for those of new names.
+            let priority = if was_slow { Priority::Lowest } else { priority };
+            let (lookups, tenant) = (self.lookups.clone(), tenant.clone());
+            async move { lookups.acquire_as(&tenant, priority, 1, Instant::now() + TURN_WAIT_MAX).await.ok() }
+        };
+        let (found, is_remembered) = match self.names.resolve_for(tenant.as_str(), host, timeout, turn).await {
+            Resolution::Current(found) => (found, false),
+            Resolution::Remembered(found) => (found, true),
+            Resolution::NoSuchName => return Err(Obstacle::Unresolved),
+            Resolution::Unknown(Some(error)) if is_exhausted(&error) => return Err(Obstacle::Exhausted),
+            Resolution::Unknown(_) => return Err(Obstacle::NoNameServer),
+        };
         let (mut addresses, mut refused) = (Vec::new(), None::<BlockedAddress>);
-        for found in found {
+        for found in found.iter() {
             match judge(found.ip()) {
                 Ok(address) => addresses.push(address),
                 Err(reason) => refused = Some(reason),
             }
         }
         match refused {
-            _ if !addresses.is_empty() => Ok(addresses),
+            _ if !addresses.is_empty() => Ok(Allowed { addresses, is_remembered }),
             Some(reason) => Err(Obstacle::Refused(reason)),
             None => Err(Obstacle::Unresolved),
         }
@@ -173,7 +194,9 @@ impl Trust {
 pub struct ResolvedTarget<'p> {
     pub(crate) target: Cow<'p, Target>,
     pub(crate) options: Cow<'p, Options>,
-    addresses: Addresses,
+    pub(crate) addresses: Addresses,
+    /// No name server has confirmed the addresses, so the host may have moved.
+    pub is_remembered: bool,
     /// None if no certificate must be verified.
     roots: Option<Arc<RootCertStore>>,
     trust: Arc<Trust>,
@@ -183,9 +206,9 @@ pub struct ResolvedTarget<'p> {
 
 impl ResolvedTarget<'_> {
     pub(crate) fn into_owned(self) -> ResolvedTarget<'static> {
-        let Self { target, options, addresses, roots, trust, client_auth, further_attempts } = self;
+        let Self { target, options, addresses, is_remembered, roots, trust, client_auth, further_attempts } = self;
         let (target, options) = (Cow::Owned(target.into_owned()), Cow::Owned(options.into_owned()));
-        ResolvedTarget { target, options, addresses, roots, trust, client_auth, further_attempts }
+        ResolvedTarget { target, options, addresses, is_remembered, roots, trust, client_auth, further_attempts }
     }
 
     /// Another server at the addresses that were judged, which gets none of the client's headers. None if `target` is

@@ -20,8 +20,11 @@ const SLOW_MS: f64 = 5_000.0;
 /// Why a check could not run. It says nothing about the instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
-    /// The name has no address, or no name server answered.
+    /// A name server says that the name has no address.
     Unresolved,
+    /// No name server answered, and this node remembers no address. Nodes of 0.4 cannot read this variant, so
+    /// [`Reply`](crate::cluster::Reply) translates it.
+    NoNameServer,
     Refused(#[serde(skip, default = "refused_elsewhere")] BlockedAddress),
     /// The check has headers of a client, and `check_allow` does not name the address.
     NotNamed,
@@ -42,11 +45,16 @@ fn refused_elsewhere() -> BlockedAddress {
 }
 
 impl Obstacle {
+    /// Whether the check has no result, and its instance keeps its status. Other obstacles can become a verdict.
+    pub fn is_inconclusive(self) -> bool {
+        matches!(self, Self::Exhausted | Self::NoNameServer)
+    }
+
     /// The obstacle as the registry stores it.
     pub fn verdict(self) -> Verdict {
         match self {
             // The client that registered a name must not learn its internal address.
-            Self::Unresolved | Self::Refused(_) | Self::NotNamed => Verdict::NoAddress,
+            Self::Unresolved | Self::NoNameServer | Self::Refused(_) | Self::NotNamed => Verdict::NoAddress,
             Self::NoRoute | Self::Exhausted => Verdict::NoRoute,
             Self::UnreadableCa | Self::Untrusted => Verdict::NoAuthority,
             Self::NeedsCertificate => Verdict::NoCertificate,
@@ -57,6 +65,7 @@ impl Obstacle {
     pub fn reason(self) -> &'static str {
         match self {
             Self::Unresolved => "the name does not resolve",
+            Self::NoNameServer => "no name server answers",
             Self::Refused(BlockedAddress(kind)) => kind,
             Self::NotNamed => "headers go only to addresses that check_allow names",
             Self::NoRoute => "no route",
@@ -203,6 +212,9 @@ pub struct Finding {
     pub result: Verdict,
     pub response_ms: Option<u32>,
     tried: [Option<Tried>; 2],
+    /// No name server has confirmed the address.
+    #[serde(default)]
+    pub is_at_remembered_address: bool,
 }
 
 impl Finding {
@@ -210,7 +222,7 @@ impl Finding {
     /// decides alone. Without one, the score decides.
     pub fn new(tried: &[Tried], response_ms: Option<u32>) -> Self {
         let tried = [tried.first().copied(), tried.get(1).copied()];
-        let mut finding = Self { result: Verdict::Healthy, response_ms, tried };
+        let mut finding = Self { result: Verdict::Healthy, response_ms, tried, is_at_remembered_address: false };
         let health_answer = finding.tried().find(|(part, _)| part.is_health_answer());
         if !health_answer.map_or(finding.score() > HEALTHY_ABOVE, |(_, outcome)| outcome.is_ok()) {
             finding.result = Verdict::Degraded;
@@ -265,6 +277,8 @@ pub type Found = Result<Finding, Obstacle>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Evidence {
     Nothing,
+    /// This node does not know where the instance is. That is no result, and does not stop that of another node.
+    NoNameServer,
     /// This node cannot make the check.
     Obstacle,
     Silence,
@@ -278,6 +292,7 @@ impl Evidence {
         let finding = match found {
             Ok(finding) => finding,
             Err(Obstacle::Exhausted) => return Self::Nothing,
+            Err(Obstacle::NoNameServer) => return Self::NoNameServer,
             Err(_) => return Self::Obstacle,
         };
         let Some(fault) = finding.fault() else {
@@ -290,6 +305,8 @@ impl Evidence {
             Fault::NotListening | Fault::Certificate | Fault::Tls | Fault::NoAnswer | Fault::NewUrlUnreachable => {
                 Self::Failure
             }
+            // The address may be that of another server by now.
+            _ if finding.is_at_remembered_address => Self::Failure,
             Fault::OtherProtocol
             | Fault::HttpCode(_)
             | Fault::Redirects

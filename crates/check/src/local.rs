@@ -1,5 +1,6 @@
 //! Checks that a program runs on its own machine, without a node.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -90,8 +91,13 @@ impl LocalProber {
             .map_err(RequestError)?)
     }
 
+    /// For a check that the caller runs itself. Never empty.
+    pub async fn resolve(&self, host: &str, timeout: Duration) -> Result<Vec<IpAddr>, Obstacle> {
+        Ok(self.0.resolve(&tenant(), Priority::Highest, host, attempt::ms(timeout)).await?.addresses)
+    }
+
     /// Returns the result, and its cause unless it is healthy. A check that cannot run has failed, unless the cause is in
-    /// this process: then there is no result.
+    /// this process or its name servers: then there is no result.
     pub async fn run(&self, LocalProbe(plan): &LocalProbe, timeout: Duration) -> Option<(Verdict, String)> {
         let plan = Plan { timeout_ms: attempt::ms(timeout), ..Plan::clone(plan) };
         match attempt::run(&self.0, &tenant(), Priority::Highest, &plan).await {
@@ -99,7 +105,7 @@ impl LocalProber {
                 finding.result,
                 finding.faults().next().map(|(_, fault)| fault.to_string()).unwrap_or_default(),
             )),
-            Err(Obstacle::Exhausted) => None,
+            Err(obstacle) if obstacle.is_inconclusive() => None,
             Err(obstacle) => Some((Verdict::Error, format!("cannot connect: {}", obstacle.reason()))),
         }
     }

@@ -11,11 +11,18 @@
 //! has moved. A remembered address may belong to another machine by now: callers must authenticate their peer. The
 //! crate knows no wire protocol, and does not decide which addresses are allowed.
 //!
-//! `connect.rs` tries the addresses of one host, each with a head start over the next (RFC 8305).
+//! [`Resolver::lookup`] is for callers that want to reach a host, so it keeps the addresses also of a name that has
+//! vanished. [`Resolver::resolve_for`] is for callers that judge a host, and tells "no such name" from "no answer". Each
+//! use has its own `Resolver`, so the names of tenants neither delay nor evict those of peers.
+//!
+//! Read in this order: `hosts`, this file, `current`, `system`. `connect` tries the addresses of one host, each with a
+//! head start over the next (RFC 8305).
 
 mod connect;
+mod current;
+mod hosts;
+mod system;
 
-use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
 use std::io;
@@ -30,6 +37,9 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
 pub use connect::{ATTEMPT_DELAY, connect_any};
+pub use current::{GONE_FOR, Resolution};
+use hosts::{HostState, Hosts};
+pub use system::{NameServerTrouble, name_server_trouble};
 
 /// A result this young is not looked up again: many connections that are made at once cause one lookup.
 const FRESH: Duration = Duration::from_secs(1);
@@ -38,7 +48,13 @@ const FRESH: Duration = Duration::from_secs(1);
 /// milliseconds.
 const STALE_AFTER: Duration = Duration::from_millis(200);
 
-/// Remembered hosts: far more than a cluster has nodes. Tenants can cause lookups of new names all the time.
+/// Just below the shortest time that the system's resolver waits for a silent name server.
+const SLOW: Duration = Duration::from_millis(900);
+
+/// The hosts of [`Resolver::lookup`] belong to no tenant.
+const NO_TENANT: &str = "";
+
+/// Remembered hosts by default: far more than a cluster has nodes. Tenants can cause lookups of new names all the time.
 const HOSTS_MAX: usize = 1_024;
 
 /// Lookups that run at once. Each blocks a thread until the name servers answer, also after its caller has given up.
@@ -53,44 +69,7 @@ pub struct Resolver(Arc<Inner>);
 struct Inner {
     lookup: LookupFn,
     turns: Arc<Semaphore>,
-    hosts: Mutex<HashMap<String, watch::Sender<HostState>>>,
-}
-
-/// What the resolver knows about one host.
-#[derive(Clone, Debug, Default)]
-struct HostState {
-    /// The latest addresses that a name server returned, with port 0. Empty before the first success.
-    addresses: Arc<[SocketAddr]>,
-    /// When the latest lookup ended.
-    ended_at: Option<Instant>,
-    /// Why the latest lookup found no address.
-    error: Option<String>,
-    lookup_running: bool,
-}
-
-impl HostState {
-    fn is_fresh(&self) -> bool {
-        self.ended_at.is_some_and(|at| at.elapsed() < FRESH)
-    }
-
-    fn end(&mut self, found: io::Result<Vec<SocketAddr>>) {
-        self.ended_at = Some(Instant::now());
-        self.error = match found {
-            Ok(found) if found.is_empty() => Some("the name has no address".to_owned()),
-            Ok(found) => {
-                self.addresses = found.into();
-                None
-            }
-            Err(error) => Some(error.to_string()),
-        };
-    }
-
-    fn addresses(&self) -> io::Result<Arc<[SocketAddr]>> {
-        if !self.addresses.is_empty() {
-            return Ok(self.addresses.clone());
-        }
-        Err(io::Error::other(self.error.as_deref().unwrap_or("the lookup was cancelled").to_owned()))
-    }
+    hosts: Mutex<Hosts>,
 }
 
 /// Marks a lookup as running. If the lookup's runtime is shut down, dropping this guard lets the next caller start
@@ -99,14 +78,14 @@ struct LookupGuard(watch::Sender<HostState>);
 
 impl Drop for LookupGuard {
     fn drop(&mut self) {
-        self.0.send_modify(|state| state.lookup_running = false);
+        self.0.send_modify(|state| (state.asked_at, state.awaits_turn) = (None, false));
     }
 }
 
 impl Default for Resolver {
     /// Asks the name servers that the machine is configured with.
     fn default() -> Self {
-        Self::with_lookup(|host| async move { Ok(tokio::net::lookup_host((host, 0)).await?.collect()) })
+        Self::with_lookup(system::lookup)
     }
 }
 
@@ -117,25 +96,34 @@ impl fmt::Debug for Resolver {
 }
 
 impl Resolver {
-    /// Resolves names by a function, for tests and other sources.
+    /// Resolves names by a function, for tests and other sources. [`io::ErrorKind::NotFound`] means that the name does
+    /// not exist.
     pub fn with_lookup<F>(lookup: impl Fn(String) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
     {
         let lookup: LookupFn = Box::new(move |host| Box::pin(lookup(host)));
-        Self(Arc::new(Inner { lookup, turns: Arc::new(Semaphore::new(LOOKUPS_MAX)), hosts: Mutex::default() }))
+        let hosts = Mutex::new(Hosts::new(HOSTS_MAX));
+        Self(Arc::new(Inner { lookup, turns: Arc::new(Semaphore::new(LOOKUPS_MAX)), hosts }))
+    }
+
+    /// Sets how many hosts a new resolver remembers. Each takes about 700 bytes.
+    #[must_use]
+    pub fn with_room_for(self, hosts: usize) -> Self {
+        *self.0.hosts.lock() = Hosts::new(hosts);
+        self
     }
 
     /// Whether the resolver has ever found this host. Always true for an IP address.
     pub fn is_known(&self, host: &str) -> bool {
         address(host).is_some()
-            || self.0.hosts.lock().get(host).is_some_and(|state| !state.borrow().addresses.is_empty())
+            || self.0.hosts.lock().get(NO_TENANT, host).is_some_and(|host| !host.state.borrow().addresses.is_empty())
     }
 
     /// Starts a lookup whose result serves the next caller. Needs a runtime.
     pub fn prefetch(&self, host: &str) {
         if address(host).is_none() {
-            self.start(host);
+            self.refresh(host);
         }
     }
 
@@ -147,9 +135,9 @@ impl Resolver {
         if let Some(address) = address(host) {
             return Ok(Arc::new([SocketAddr::new(address, 0)]));
         }
-        let mut state = self.start(host);
+        let mut state = self.refresh(host);
         let is_known = !state.borrow().addresses.is_empty();
-        let ended = state.wait_for(|state| !state.lookup_running);
+        let ended = state.wait_for(|state| state.asked_at.is_none());
         // Also ends if the entry is evicted.
         if is_known {
             let _ = timeout(STALE_AFTER, ended).await;
@@ -157,37 +145,44 @@ impl Resolver {
             let _ = ended.await;
         }
         let state = state.borrow();
-        state.addresses()
+        match &state.error {
+            _ if !state.addresses.is_empty() => Ok(state.addresses.clone()),
+            Some(error) => Err(io::Error::other(error.to_string())),
+            None => Err(io::Error::other("the lookup was cancelled")),
+        }
     }
 
-    /// Starts a lookup, unless one is running or has just ended.
-    fn start(&self, host: &str) -> watch::Receiver<HostState> {
-        let mut hosts = self.0.hosts.lock();
-        if !hosts.contains_key(host)
-            && hosts.len() >= HOSTS_MAX
-            && let Some(any) = hosts.keys().next().cloned()
-        {
-            hosts.remove(&any);
-        }
-        let state = hosts.entry(host.to_owned()).or_insert_with(|| watch::Sender::new(HostState::default())).clone();
-        drop(hosts);
+    fn refresh(&self, host: &str) -> watch::Receiver<HostState> {
+        let (state, turns) = (self.0.hosts.lock().entry(NO_TENANT, host).state.clone(), self.0.turns.clone());
+        self.start(state, host, FRESH, async { turns.acquire_owned().await.ok() })
+    }
+
+    /// Starts a lookup, unless one is running or has ended within `fresh`.
+    fn start<T: Send>(
+        &self,
+        state: watch::Sender<HostState>,
+        host: &str,
+        fresh: Duration,
+        turn: impl Future<Output = Option<T>> + Send + 'static,
+    ) -> watch::Receiver<HostState> {
         let starts = state.send_if_modified(|state| {
-            let starts = !state.lookup_running && !state.is_fresh();
-            state.lookup_running |= starts;
+            let starts = state.asked_at.is_none() && !state.ended_within(fresh);
+            if starts {
+                (state.asked_at, state.awaits_turn) = (Some(Instant::now()), true);
+            }
             starts
         });
         let receiver = state.subscribe();
         if starts {
             let (guard, lookup) = (LookupGuard(state), (self.0.lookup)(host.to_owned()));
-            let turns = self.0.turns.clone();
             tokio::spawn(async move {
-                let _turn = match turns.try_acquire() {
-                    Ok(turn) => Ok(turn),
-                    Err(_) => tokio::select! {
-                        turn = turns.acquire() => turn,
-                        () = guard.0.closed() => return,
-                    },
+                let turn = tokio::select! {
+                    biased;
+                    turn = turn => turn,
+                    () = guard.0.closed() => None,
                 };
+                let Some(_turn) = turn else { return };
+                guard.0.send_modify(|state| state.awaits_turn = false);
                 let found = lookup.await;
                 guard.0.send_modify(|state| state.end(found));
             });
@@ -318,7 +313,8 @@ mod tests {
         for host in 0..HOSTS_MAX + 10 {
             resolver.lookup(&format!("{host}.example")).await.expect("it has an address");
         }
-        assert_eq!(resolver.0.hosts.lock().len(), HOSTS_MAX);
+        let known = (0..HOSTS_MAX + 10).filter(|host| resolver.is_known(&format!("{host}.example")));
+        assert_eq!(known.count(), HOSTS_MAX);
     }
 
     #[test]

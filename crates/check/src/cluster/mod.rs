@@ -7,6 +7,7 @@
 //! - An answer of the instance is a fact. Another node that got it makes the first attempt from then on.
 //! - No answer counts only if two nodes got none, or if no other node is able to check.
 //! - An attempt that was cut short says nothing. Neither does one whose node was frozen or cut off meanwhile.
+//! - A node whose name servers fail is able to check only if it remembers the address. If none does, there is no result.
 //!
 //! Read in this order: `round`, `peers`, `target`, `targets`, `prober`, `writes`, `guard`, `simulation`.
 

@@ -3,13 +3,14 @@
 //! A message may get lost. So a node repeats an ask until it has the result, and the other node forgets one that is not
 //! repeated. An ask only names a check: each node takes addresses and secrets from its own registry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use rollcall_registry::Verdict;
 use serde::{Deserialize, Serialize};
 
 use super::target::{CheckId, Standing, TargetId};
 use super::{Ms, NodeId};
-use crate::finding::Found;
+use crate::finding::{Fault, Found, Obstacle};
 
 pub(super) const REPEAT_MS: Ms = 1_000;
 
@@ -56,7 +57,35 @@ pub struct Reply {
     /// The node's setting `checks`.
     pub(super) is_enabled: bool,
     /// Of the attempts that have ended since the last request.
-    pub(super) results: Vec<(RoundId, Found)>,
+    results: Vec<(RoundId, Found)>,
+    /// These results are [`Obstacle::NoNameServer`], but stand there as an obstacle that 0.4 knows. None from 0.4.
+    without_name_server: Option<BTreeSet<RoundId>>,
+}
+
+impl Reply {
+    pub(super) fn new(is_enabled: bool, mut results: Vec<(RoundId, Found)>) -> Self {
+        let mut rounds = BTreeSet::new();
+        for (round, found) in results.iter_mut().filter(|(_, found)| *found == Err(Obstacle::NoNameServer)) {
+            rounds.insert(*round);
+            *found = Err(Obstacle::Exhausted);
+        }
+        Self { is_enabled, results, without_name_server: Some(rounds) }
+    }
+
+    /// A node of 0.4 reports silent name servers as a missing name. A node that `checks_itself` need not believe that.
+    pub(super) fn into_results(mut self, checks_itself: bool) -> Vec<(RoundId, Found)> {
+        for (round, found) in &mut self.results {
+            let lacks_name_server = match (&self.without_name_server, *found) {
+                (Some(rounds), _) => rounds.contains(round),
+                (None, Err(obstacle)) => checks_itself && obstacle == Obstacle::Unresolved,
+                (None, Ok(finding)) => checks_itself && finding.fault() == Some(Fault::Blocked(Verdict::NoAddress)),
+            };
+            if lacks_name_server {
+                *found = Err(Obstacle::NoNameServer);
+            }
+        }
+        self.results
+    }
 }
 
 #[derive(Debug, Default)]
@@ -138,5 +167,22 @@ impl Peers {
     /// A cluster with a leader has a quorum. If this node does not hear it, the silent members are not down.
     pub(super) fn hears_quorum(&self, now: Ms) -> bool {
         2 * self.by_id.values().filter(|peer| peer.is_voter && peer.is_silent(now)).count() < self.voters
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn silent_name_servers_are_no_failure_in_replies_to_and_from_older_nodes() {
+        let read = |reply| from_value::<Reply>(reply).unwrap().into_results(true);
+        let results = vec![((1, 0), Err(Obstacle::NoNameServer)), ((2, 0), Err(Obstacle::Unresolved))];
+        let sent = json!(Reply::new(true, results.clone()));
+        assert_eq!(sent["results"], json!([[[1, 0], {"Err": "Exhausted"}], [[2, 0], {"Err": "Unresolved"}]]));
+        assert_eq!(read(sent), results);
+        assert_eq!(read(json!({"is_enabled": true, "results": [[[1, 0], {"Err": "Unresolved"}]]})), results[..1]);
     }
 }

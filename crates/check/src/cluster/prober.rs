@@ -31,6 +31,9 @@ const ALARMS_PER_TICK_MAX: usize = 4_096;
 /// How often a node tries again to reach an instance whose check was taken over.
 const TRIAL_MS: Ms = 3_000;
 
+/// Between rounds that found no name server. A late "no such name" still counts after that.
+const LOOKUP_PAUSE_MS_MAX: Ms = rollcall_names::GONE_FOR.as_millis() as Ms * 2 / 3;
+
 /// Longer than the slowest round takes if it need not wait.
 const OVERDUE_MS: Ms = 60_000;
 
@@ -249,6 +252,12 @@ impl Prober {
         for peer in self.peers.by_id.values_mut() {
             peer.asks.remove(&(id, round.began));
         }
+        if round.lacks_name_servers() {
+            // This can last, and concern thousands of checks. They must not crowd out those that can run.
+            target.standing = Standing::Hanging;
+            let pause_ms = (now.saturating_sub(target.due) / 2).min(target.plan.interval_ms.into());
+            return self.targets.set_alarm(id, Some(now + pause_ms.clamp(REPEAT_MS, LOOKUP_PAUSE_MS_MAX)));
+        }
         let Some(opinion) = opinion else { return };
         self.conclusions.push(target.conclude(id, opinion, self.wall, checks));
         // The node may just have got the check back.
@@ -364,7 +373,8 @@ impl Prober {
         let is_awake = self.is_awake(now);
         let Some(peer) = self.peers.by_id.get_mut(&to) else { return };
         peer.end_request(reply.as_ref());
-        let mut results = reply.filter(|_| is_awake).map(|reply| reply.results).unwrap_or_default();
+        let mut results =
+            reply.filter(|_| is_awake).map(|reply| reply.into_results(self.is_enabled)).unwrap_or_default();
         results.retain(|(round, _)| peer.asks.remove(round).is_some());
         for ((id, _), found) in results {
             if self.targets.get(id).and_then(|it| it.round.as_mut()).is_some_and(|it| it.close(to, found, now)) {
@@ -385,7 +395,7 @@ impl Prober {
             is_new && self.is_enabled && !peer.results.contains_key(&ask.round)
         });
         let results = std::mem::take(&mut peer.results).into_iter().collect();
-        Some((Reply { is_enabled: self.is_enabled, results }, asks))
+        Some((Reply::new(self.is_enabled, results), asks))
     }
 
     pub fn add_errand(&mut self, now: Ms, from: NodeId, ask: Ask, plan: Plan) {

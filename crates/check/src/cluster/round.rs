@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use super::{Ms, NodeId};
-use crate::finding::{Evidence, Found};
+use crate::finding::{Evidence, Found, Obstacle};
 
 /// Two may be needed, and one more may be the faulty one.
 const OPEN_MAX: usize = 3;
@@ -66,6 +66,10 @@ impl Round {
         self.ended.iter().find(|opinion| opinion.node == node).map(|opinion| opinion.found)
     }
 
+    pub(super) fn lacks_name_servers(&self) -> bool {
+        !self.ended.is_empty() && self.ended.iter().all(|opinion| opinion.found == Err(Obstacle::NoNameServer))
+    }
+
     /// One more node is asked if no attempt is open, or if all open ones take longer than `patience_ms`. So the timeouts
     /// of the nodes overlap, and a node that is cut off from the instance delays little.
     pub(super) fn step(&self, now: Ms, patience_ms: Ms, candidates: &Candidates) -> Step {
@@ -84,7 +88,8 @@ impl Round {
             (_, 1..) => Step::Wait(None),
             // A node that lacked the means this time may reach the instance.
             (None, 0) => {
-                Step::End(best.filter(|_| candidates.are_all && at_least(Evidence::Obstacle) == self.ended.len()))
+                let is_complete = candidates.are_all && at_least(Evidence::NoNameServer) == self.ended.len();
+                Step::End(best.filter(|_| is_complete && at_least(Evidence::Obstacle) > 0))
             }
         }
     }
@@ -93,7 +98,7 @@ impl Round {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::finding::{Fault, Finding, Obstacle, PartKind};
+    use crate::finding::{Fault, Finding, PartKind};
 
     fn found(letter: char) -> Found {
         let fault = match letter {
@@ -101,12 +106,19 @@ mod tests {
             'r' => Fault::NotListening,
             's' => Fault::Unreachable,
             'o' => return Err(Obstacle::NoRoute),
+            'd' => return Err(Obstacle::NoNameServer),
+            'm' => {
+                let mut finding = found('a')?;
+                finding.is_at_remembered_address = true;
+                return Ok(finding);
+            }
             _ => return Err(Obstacle::Exhausted),
         };
         Ok(Finding::new(&[(PartKind::Endpoint, Err(fault))], None))
     }
 
-    /// Each node finds an answer, a refusal, silence, an obstacle or nothing. Returns how many were asked, and the result.
+    /// Each node finds an answer, a refusal, silence, an obstacle, dead name servers, an answer where the host may have
+    /// moved from, or nothing. Returns how many were asked, and the result.
     fn play(letters: &str, are_all: bool) -> (usize, Option<Found>) {
         let (mut round, candidates) =
             (Round::new(0), Candidates { nodes: (0..letters.len() as u64).collect(), are_all });
@@ -137,6 +149,12 @@ mod tests {
             ("s", 1, Some('s')),
             ("sno", 3, None),
             ("n", 1, None),
+            ("ddd", 3, None),
+            ("dda", 3, Some('a')),
+            ("rdd", 3, Some('r')),
+            ("doo", 3, Some('o')),
+            ("maa", 2, Some('a')),
+            ("mdd", 3, Some('m')),
         ] {
             assert_eq!(play(letters, true), (asked, result.map(found)), "{letters}");
         }

@@ -279,6 +279,7 @@ impl Node {
             }
             match obstacle {
                 Obstacle::Exhausted => RequestError::BUSY.into(),
+                Obstacle::NoNameServer => RequestError(failure).into(),
                 _ if headers.is_empty() => FetchError::NotConnected,
                 _ => FetchError::NotConnectedWithHeaders,
             }

@@ -50,18 +50,14 @@ impl Hosts {
 }
 
 impl Node {
-    /// The addresses of a host that checks may reach, sorted. Empty if no name server names one within a second.
+    /// The addresses of a host that checks may reach, sorted. If no name server answers within a second, they are
+    /// the last known ones, or none.
     pub async fn resolve_host(&self, by: &Caller, host: &str) -> Arc<[IpAddr]> {
         let checker = &*self.running(by).checker.0;
         let lookup = checker.hosts.lookup(&by.tenant, host, Instant::now());
-        let deadline = Instant::now() + Duration::from_millis(TIMEOUT_MS.into());
         let resolve = || async {
-            let found = tokio::time::timeout_at(
-                deadline,
-                checker.dialer.resolve(&by.tenant, Priority::Highest, host, TIMEOUT_MS),
-            )
-            .await;
-            let mut addresses = found.ok().and_then(Result::ok).unwrap_or_default();
+            let found = checker.dialer.resolve(&by.tenant, Priority::Highest, host, TIMEOUT_MS).await;
+            let mut addresses = found.map(|found| found.addresses).unwrap_or_default();
             addresses.sort_unstable();
             addresses.dedup();
             addresses.into_iter().take(ADDRESSES_MAX).collect()

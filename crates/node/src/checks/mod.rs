@@ -5,13 +5,14 @@
 //! Each node has a [`share`] of the checks, which [`follow`] and [`named`] take from the registry. [`drive`] runs them,
 //! and [`report`] shows them. The leader also has a [`guard`] for the leases that checks renew. Protocols use the same
 //! rules to read documents ([`fetch`]) and to resolve names ([`hosts`]). One named check also keeps a registration
-//! current: [`source`].
+//! current: [`source`]. [`name_servers`] warns if look-ups fail.
 
 mod drive;
 mod fetch;
 mod follow;
 mod guard;
 mod hosts;
+mod name_servers;
 mod named;
 mod report;
 mod share;
@@ -33,6 +34,7 @@ pub use rollcall_check::{
     ProbeMethod, RequestError, THRESHOLD_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN, TargetError, check_plain_url,
     check_server_name, check_target, default_type, interval_ms,
 };
+use rollcall_names::NameServerTrouble;
 use rollcall_net::files::FileBudget;
 use rollcall_net::log_limit::LogLimiter;
 use rollcall_net::tls;
@@ -93,6 +95,7 @@ struct Shared {
     enabled: bool,
     dialer: Dialer,
     hosts: Hosts,
+    name_servers: Mutex<Option<NameServerTrouble>>,
     /// The nodes that share the checks.
     probers: RwLock<Probers>,
     /// No code reads the registry while it has this lock.
@@ -128,6 +131,7 @@ impl Checker {
             enabled,
             dialer: Dialer::new(&allowed, ca, limits),
             hosts: Hosts::new(),
+            name_servers: Mutex::default(),
             probers: RwLock::new(Arc::new([])),
             fetches: fetch::Fetches::new(files.fetches),
             fetch_log: LogLimiter::default(),
@@ -151,7 +155,8 @@ impl Checker {
             (keep_running(|| self.0.clone().follow_registry()), keep_running(|| self.0.clone().drive()));
         let removals = keep_running(|| self.0.clone().suspend_removals());
         let sources = keep_running(|| self.0.clone().tidy_sources());
-        stop.run_until_cancelled(async { tokio::join!(members, registry, checks, removals, sources) }).await;
+        let names = keep_running(|| self.0.clone().watch_name_servers());
+        stop.run_until_cancelled(async { tokio::join!(members, registry, checks, removals, sources, names) }).await;
     }
 }
 

@@ -188,9 +188,10 @@ impl Checker {
             ),
         ];
         let found = all.into_iter().filter(|(_, count, _)| *count > 0);
-        found.map(|(name, count, what)| Warning {
+        let warnings = found.map(|(name, count, what)| Warning {
             name,
             detail: format!("{count} of the node's health checks {what}"),
-        })
+        });
+        warnings.chain(self.0.name_server_warning())
     }
 }

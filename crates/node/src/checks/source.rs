@@ -223,6 +223,7 @@ impl Shared {
         let (tenant, deadline) = (&instance.tenant, Instant::now() + READ_TIME_MAX);
         let connector =
             self.dialer.connector(tenant, priority, &plan.target, spec.headers.clone(), plan.timeout_ms).await;
+        let is_remembered = connector.as_ref().is_ok_and(|connector| connector.resolved.is_remembered);
         // It keeps the room for the new registration until that is written.
         let reading = connector.map(|connector| self.fetches.begin(&follower.threads, tenant, connector, deadline));
         let read = async {
@@ -241,7 +242,7 @@ impl Shared {
                 Err(Failure::Fault(fault)) => (Verdict::Degraded, Err(fault)),
                 Err(Failure::Obstacle(obstacle)) => return Err(obstacle),
             },
-            Err(Failure::Obstacle(Obstacle::Exhausted)) => return Err(Obstacle::Exhausted),
+            Err(Failure::Obstacle(obstacle)) if obstacle.is_inconclusive() => return Err(obstacle),
             Err(Failure::Obstacle(obstacle)) => failed(Verdict::Error, Fault::Blocked(obstacle.verdict())),
             // The server runs, and may well serve its clients.
             Err(Failure::Fault(
@@ -250,7 +251,7 @@ impl Shared {
             Err(Failure::Fault(fault)) => failed(Verdict::Error, fault),
         };
         let mut finding = Finding::new(&[(PartKind::Endpoint, outcome)], response_ms);
-        finding.result = result;
+        (finding.result, finding.is_at_remembered_address) = (result, is_remembered);
         Ok(finding)
     }
 
@@ -275,7 +276,7 @@ impl Shared {
                 with_timeout(plan, connector.resolved.connect(b"")).await
             };
             connect.await.map_err(|failure| match failure {
-                Failure::Obstacle(Obstacle::Exhausted) => failure,
+                Failure::Obstacle(obstacle) if obstacle.is_inconclusive() => failure,
                 _ => Fault::NewUrlUnreachable.into(),
             })?;
         }

@@ -1,17 +1,18 @@
 //! A check of a file, and one run of it.
 
 use std::io;
+use std::net::SocketAddr;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use rollcall_check::attempt::was_frozen;
 use rollcall_check::dial::is_exhausted;
+use rollcall_check::finding::Obstacle;
 use rollcall_check::{INTERVAL_MS_MIN, LocalProbe, LocalProber, TIMEOUT_MS_MIN};
 use rollcall_client::api::Status;
 use rollcall_registry::Verdict;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncReadExt;
-use tokio::net::lookup_host;
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout};
@@ -90,12 +91,19 @@ impl From<LocalProbe> for Routine {
 impl Routine {
     /// Returns the result and its cause. None if this run says nothing about the service.
     pub(super) async fn run(&self, prober: &LocalProber) -> Option<(Verdict, Cause)> {
-        let started_at = Instant::now();
+        let mut started_at = Instant::now();
         let (result, private) = match &self.test {
             Test::Probe(probe) => {
                 return prober.run(probe, self.timeout).await.map(|(result, cause)| (result, Cause::new(cause)));
             }
-            Test::Udp(address) => (send_datagram(address, self.timeout).await, String::new()),
+            Test::Udp(address) => match resolve(prober, address, self.timeout).await {
+                Ok(address) => {
+                    started_at = Instant::now();
+                    (send_datagram(address, self.timeout).await, String::new())
+                }
+                Err(obstacle) if obstacle.is_inconclusive() => return None,
+                Err(obstacle) => return Some((Verdict::Error, Cause::new(obstacle.reason()))),
+            },
             Test::Script { args, container } => {
                 match timeout(self.timeout, run_script(args, container.as_deref())).await {
                     Ok(result) => {
@@ -121,9 +129,17 @@ fn lacks_means(error: &io::Error) -> bool {
     is_exhausted(error) || error.kind() == io::ErrorKind::WouldBlock
 }
 
+async fn resolve(prober: &LocalProber, address: &str, limit: Duration) -> Result<SocketAddr, Obstacle> {
+    if let Ok(address) = address.parse() {
+        return Ok(address);
+    }
+    let (host, port) = address.rsplit_once(':').ok_or(Obstacle::Unresolved)?;
+    let ip = prober.resolve(host, limit).await?.into_iter().min();
+    ip.zip(port.parse::<u16>().ok()).map(SocketAddr::from).ok_or(Obstacle::Unresolved)
+}
+
 /// As in Consul, silence passes: only a closed port shows a failure.
-async fn send_datagram(address: &str, limit: Duration) -> io::Result<(Verdict, Cause)> {
-    let address = timeout(limit, lookup_host(address)).await??.min().ok_or(io::ErrorKind::NotFound)?;
+async fn send_datagram(address: SocketAddr, limit: Duration) -> io::Result<(Verdict, Cause)> {
     let socket = connect_udp(address).await?;
     socket.send(b"rollcall").await?;
     timeout(limit, socket.recv(&mut [0])).await.unwrap_or(Ok(0))?;

@@ -67,7 +67,7 @@ impl<'d> Health<'d> {
                 Kind::Routine(routine) if self.may_run(routine) => {
                     let outcome = checker.outcome(routine);
                     if outcome.is_stalled {
-                        let gap = format!("{}: the command lacks the resources to run the check", check.place);
+                        let gap = format!("{}: the check lacks resources or a name server", check.place);
                         snapshot.gaps.insert((Gap::Unread, gap));
                     }
                     outcome.verdict

@@ -182,6 +182,19 @@ fn p18_time_in_which_no_node_can_check_counts_towards_no_removal() {
 }
 
 #[test]
+fn p18_time_without_name_servers_changes_no_status() {
+    let mut cluster = Cluster::new(1, &[true; 3]);
+    let live = [("a", false), ("b", true)].map(|(it, renews)| cluster.register_all(it, 3, renews, 2_000, QUICK));
+    let all = [live.concat(), cluster.register_all("c", 3, false, 2_000, Meets::Error)].concat();
+    cluster.run(15_000, |_| ());
+    cluster.set(&all, Meets::Obstacle(Obstacle::NoNameServer));
+    cluster.run(120_000, |it| assert_eq!((it.listed(&all), it.active(&all)), (9, 6)));
+    cluster.set(&all, QUICK);
+    cluster.run(5_000, |_| ());
+    assert_eq!(cluster.active(&all), 9);
+}
+
+#[test]
 fn p18_failure_that_cannot_be_repeated_removes_nothing() {
     for failure in [Meets::Error, Meets::Silence] {
         let mut cluster = Cluster::new(1, &[true; 3]);

@@ -77,7 +77,11 @@ fn remedy(warning: &str) -> (Severity, &'static str) {
         ),
         "checks_without_result" => (
             Severity::Warning,
-            "the node has too many checks, or too few files: docs/OPERATIONS.md#rollcallcheckswithoutresult",
+            "the node has too many checks, too few files, or no name server: docs/OPERATIONS.md#rollcallcheckswithoutresult",
+        ),
+        "name_servers" => (
+            Severity::Warning,
+            "repair the name server, or take it out of /etc/resolv.conf: docs/operate/network.md#host-names",
         ),
         "slow_flush" => (Severity::Warning, "set `data_dir` to a directory on a faster disk"),
         "open_files" => {
