@@ -153,6 +153,8 @@ pub(crate) enum Failure {
     },
     #[error("the change has begun, but was not complete within {timeout_ms} ms: {missing}")]
     ChangeIncomplete { timeout_ms: u128, missing: String },
+    #[error("the node was added as a learner, and gets no vote: {why}")]
+    NoVote { why: String },
     #[error(transparent)]
     Node { source: rollcall_api::node_name::FindError },
     #[error("nothing was changed, because {why}")]
@@ -306,6 +308,7 @@ impl Failure {
             | Self::Create { .. }
             | Self::Listen { .. }
             | Self::NodeEnded { .. }
+            | Self::NoVote { .. }
             | Self::TestAlertFailed { .. }
             | Self::Print { .. }
             | Self::Backup { .. }
@@ -339,6 +342,11 @@ impl Failure {
             ),
             Self::NodeEnded { log, .. } => Some(format!("its log says why: {}", log.display())),
             Self::NotReady { .. } => Some("look at each node's log, or wait longer with --timeout".to_owned()),
+            Self::NoVote { .. } => Some(
+                "check the firewalls of these nodes' peer ports, and the new node's name servers and peer certificate; \
+                 it gets its vote by itself once its calls work"
+                    .to_owned(),
+            ),
             Self::ChangeIncomplete { .. } => {
                 Some("the cluster continues by itself; `rollcall cluster status` shows the progress".to_owned())
             }

@@ -343,7 +343,10 @@ impl Node {
 
     /// The checks that must pass before this node can answer lookups from its own state. It needs no leader for that.
     pub fn readiness_for_lookups(&self) -> Vec<Check> {
-        self.readiness().into_iter().filter(|check| !matches!(check.name, "leader" | "vote")).collect()
+        self.readiness()
+            .into_iter()
+            .filter(|check| !matches!(check.name, "leader" | "leader_calls" | "vote"))
+            .collect()
     }
 
     /// Sets the certificates of the node's ports, so that it warns before they expire. Must be called once.

@@ -18,6 +18,8 @@ use tokio_util::sync::CancellationToken;
 use crate::failure::Failure;
 use crate::integrity::comparison::Comparisons;
 use crate::leader::clock::{ClockOptions, LeadershipClock, ReceivedClock};
+use crate::leader::election::Election;
+use crate::leader::link::Link;
 use crate::leader::outage::Availability;
 use crate::membership::autopilot;
 use crate::observe::backup_reports::OwnReport;
@@ -49,6 +51,8 @@ pub(crate) struct Core {
     pub snapshots: SnapshotReceiver,
     pub backups: Backups,
     pub network: Network,
+    pub election: Election,
+    pub link: Link,
     pub queue: Queue,
     /// Locked while the driver proposes an entry, and while leadership is transferred.
     pub proposing: tokio::sync::Mutex<()>,
@@ -120,7 +124,8 @@ fn suspended() -> Duration {
 pub(crate) struct LeaderTime {
     pub leader: LeaderId,
     pub now: ClusterTime,
-    pub may_expire: bool,
+    /// The latest deadline of a lease that may expire now.
+    pub expires_up_to: Option<ClusterTime>,
     /// Whether an outage has ended that the log does not have yet.
     pub is_after_outage: bool,
 }
@@ -171,8 +176,15 @@ impl Core {
         self.leader_contact.lock().map(|contact| contact.leader.node_id)
     }
 
+    pub(crate) fn heard_within(&self, leader: LeaderId, period: Duration) -> bool {
+        self.leader_contact.lock().is_some_and(|contact| contact.leader == leader && contact.at.elapsed() <= period)
+    }
+
     pub(crate) fn note_leader_contact(&self, leader: LeaderId) {
-        *self.leader_contact.lock() = Some(LeaderContact { leader, at: Instant::now() });
+        let before = self.leader_contact.lock().replace(LeaderContact { leader, at: Instant::now() });
+        if before.is_none_or(|before| before.leader != leader) {
+            self.link.new_leader.notify_one();
+        }
     }
 
     /// The highest index that this node knows to be committed. It never goes back, although a new leader may know
@@ -236,7 +248,7 @@ impl Core {
         };
         // Answers from before a suspension of the machine say nothing about the present.
         let acked_at = acked_at.filter(|acked| self.freshness().is_awake_since(*acked));
-        let (now, may_expire) = leadership_clock.read(at, acked_at)?;
+        let (now, expires_up_to) = leadership_clock.read(at, acked_at)?;
         // This node may be the next leader too, if no other leader reports a time until then.
         *self.received_clock.lock() = Some(ReceivedClock { leader: id, at, clock: now });
         let is_after_outage = acked_at.is_some_and(|acked| self.notices_outage(acked));
@@ -250,7 +262,12 @@ impl Core {
         if let Some(acked) = acked_at {
             self.freshness.lock().note(acked, applied_index, applied_index);
         }
-        Some(LeaderTime { leader: id, now, may_expire: may_expire && !is_after_outage, is_after_outage })
+        Some(LeaderTime {
+            leader: id,
+            now,
+            expires_up_to: expires_up_to.filter(|_| !is_after_outage),
+            is_after_outage,
+        })
     }
 
     fn notices_outage(&self, acked_at: Instant) -> bool {
@@ -282,7 +299,9 @@ impl Core {
         }
         if let Some(report) = report {
             self.freshness().note_report(&report, &self.stamps, self.registry.applied_index());
-            if let Some(acked_at) = self.stamps.quorum_moment(&report) {
+            if let Some(acked_at) = self.stamps.quorum_moment(&report)
+                && !self.link.has_given_up(leader.node_id)
+            {
                 self.availability.lock().confirm(acked_at);
             }
         }

@@ -27,6 +27,8 @@ use crate::core::{Core, Raft};
 use crate::failure::{Failure, StartError};
 use crate::integrity::comparison::{self, Comparisons};
 use crate::integrity::quarantine;
+use crate::leader::election::Election;
+use crate::leader::link::{self, Link};
 use crate::leader::outage::{self, Availability};
 use crate::leader::{backoff, expiry, takeover, transfer};
 use crate::membership::operation::{OperateError, Operation, OperationOptions, OperationReport};
@@ -151,9 +153,11 @@ impl Replica {
             let own = options.feature_level;
             tracing::info!(%own, %level, "the cluster keeps its feature level until an operator finishes the upgrade");
         }
-        let append_timeout = Duration::from_millis(options.election_timeout_ms_max);
-        let network = Network::new(transport.clone(), cluster, node_id, append_timeout);
-        let connector = Connector { network: network.clone(), state: opened.state.clone() };
+        let election_timeout = Duration::from_millis(options.election_timeout_ms_max);
+        let network = Network::new(transport.clone(), cluster, node_id, election_timeout);
+        let election = Election::new(opened.log_end.clone(), opened.state.clone(), election_timeout);
+        let connector =
+            Connector { network: network.clone(), state: opened.state.clone(), election: election.clone() };
         let raft = Raft::new(node_id, config, connector, opened.log, opened.state_machine)
             .await
             .map_err(|error| StartError::Raft { source: error.into() })?;
@@ -190,6 +194,8 @@ impl Replica {
             snapshots: opened.receiver,
             backups: opened.backups,
             network,
+            election,
+            link: Link::default(),
             queue,
             proposing: tokio::sync::Mutex::new(()),
             read_index_queue,
@@ -237,6 +243,7 @@ impl Replica {
             watched(Box::pin(membership::presence::drive(core.clone()))),
             watched(Box::pin(membership::detect_removal(core.clone()))),
             watched(Box::pin(takeover::drive(core.clone()))),
+            watched(Box::pin(link::drive(core.clone()))),
             watched(Box::pin(quarantine::drive(core.clone()))),
             watched(Box::pin(comparison::drive(core.clone()))),
             watched(Box::pin(wall_clocks::drive(core.clone()))),
@@ -393,7 +400,8 @@ impl Replica {
         // An old membership proves nothing.
         let members = self.has_caught_up().then(|| self.core.metrics().committed_membership_config);
         let succession = members.and_then(|members| succession::unfinished(members.membership(), self.core.node_id));
-        checks.into_iter().chain(succession.map(|detail| Check { name: "vote", ok: false, detail })).collect()
+        let vote = succession.map(|detail| Check { name: "vote", ok: false, detail });
+        checks.into_iter().chain(link::failed_check(&self.core)).chain(vote).collect()
     }
 
     /// Whether this node follows the log, so that it can do its share of the cluster's work. It needs no vote for that.

@@ -35,7 +35,9 @@ pub use data_dir::{
 };
 pub use failure::{FailureWatch, StoreFailure};
 pub use founding::{Agreement, DiskId, Founder, Founding};
-pub use log::{FlushDelay, LogEnd, LogOpenError, LogReader, LogStore, NodeLog, SimulatedDisk, SimulatedLog};
+pub use log::{
+    FlushDelay, LogEnd, LogOpenError, LogReader, LogStore, NodeLog, SimulatedDisk, SimulatedLog, VoteFlush,
+};
 pub use offline::{DroppedMember, Recovery, RecoveryError, RecoveryPlan, RestoreError, restore};
 pub use open::{OpenError, Stores, open, open_simulated};
 pub use quarantine::{Quarantine, Quarantined};

@@ -15,13 +15,16 @@ use rollcall_client::api::{
 use rollcall_client::{ChangeTerms, Client, ClusterChange, Error};
 use tokio::time::Instant;
 
-use super::{attempt, builder};
+use super::{attempt, builder, contacts};
 use crate::args::{ChangeFlags, Global, Membership, Promote};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
 /// A large state takes minutes over a slow network.
 const CATCH_UP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(600);
+
+/// As for the leader, a node that lacks at most so many entries has caught up.
+const CAUGHT_UP_LAG_MAX: u64 = 100;
 
 const POLL_PAUSE: Duration = Duration::from_millis(200);
 
@@ -30,6 +33,9 @@ const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often progress is printed where a line cannot be replaced.
 const PRINT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How often a node's connections are tested while it waits for its vote. Most nodes have it sooner.
+const CONNECTIONS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// When a change is complete.
 #[derive(Clone, Copy)]
@@ -316,6 +322,7 @@ async fn wait_for(global: &Global, client: &Client, goal: Goal) -> Result<Option
     let started = Instant::now();
     let mut progress = Progress::new(global.output);
     let members = client_for_members(global, client).await;
+    let mut tested_at = started;
     loop {
         let result = match (Members::read(client).await, &members) {
             (Err(_), Some(members)) => Members::read(members).await,
@@ -329,6 +336,18 @@ async fn wait_for(global: &Global, client: &Client, goal: Goal) -> Result<Option
                 }
                 Some((missing, behind)) => {
                     progress.update(&missing, behind);
+                    if behind.is_none_or(|lag| lag <= CAUGHT_UP_LAG_MAX)
+                        && tested_at.elapsed() >= CONNECTIONS_INTERVAL
+                    {
+                        let left = timeout.saturating_sub(started.elapsed());
+                        if let Ok(Some(why)) =
+                            tokio::time::timeout(left, failed_calls(global, client, &now, goal)).await
+                        {
+                            progress.end();
+                            return Err(Failure::NoVote { why });
+                        }
+                        tested_at = Instant::now();
+                    }
                     missing
                 }
             },
@@ -340,6 +359,24 @@ async fn wait_for(global: &Global, client: &Client, goal: Goal) -> Result<Option
         }
         tokio::time::sleep(POLL_PAUSE).await;
     }
+}
+
+/// Describes the calls that keep a new node from its vote.
+async fn failed_calls(global: &Global, client: &Client, members: &Members, goal: Goal) -> Option<String> {
+    let (node, old) = match goal {
+        Goal::Voter(id) => (id, None),
+        Goal::Replaced { successor, old, .. } => (successor, Some(old)),
+        Goal::Now | Goal::Current(_) => return None,
+    };
+    let mut voters = ids(&members.status, Role::Voter);
+    voters.retain(|id| Some(*id) != old || Some(*id) == members.status.leader_id);
+    let mut failures = contacts::check(global, client).await.ok()?.failures;
+    failures.retain(|failure| failure.from == node && voters.contains(&failure.to));
+    let detail = &failures.first()?.detail;
+    // The leader does not wait for a voter that it cannot reach itself, and earlier releases wait for none.
+    let is_learner = ids(&client.cluster_view().await.ok()?, Role::Learner).contains(&node);
+    let targets: Vec<_> = failures.iter().map(|failure| members.describe(failure.to)).collect();
+    is_learner.then(|| format!("{} cannot call {}: {detail}", members.describe(node), listed(&targets)))
 }
 
 /// Describes what the goal still lacks, with the number of missing log entries. None if the goal is reached.
@@ -357,7 +394,7 @@ fn missing(status: &Cluster, goal: Goal) -> Option<(String, Option<u64>)> {
             other => Some(behind(id, other)),
         },
         Goal::Current(id) => match member(id) {
-            Some(Member { lag_entries: Some(0..=100), .. }) => None,
+            Some(Member { lag_entries: Some(0..=CAUGHT_UP_LAG_MAX), .. }) => None,
             other => Some(behind(id, other)),
         },
         Goal::Replaced { successor: id, old, role } => match (member(id), member(old)) {

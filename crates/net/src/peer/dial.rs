@@ -42,11 +42,25 @@ const SILENT_ROUND_TRIPS: u32 = 2;
 /// How much of a refusal's reason is kept.
 const REASON_BYTES_MAX: usize = 1_024;
 
-/// Appends have a connection of their own, so that a large batch on its way to the leader delays no Raft heartbeat.
+/// Each lane to a peer has a connection of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Lane {
+    /// Here a large batch on its way to the leader delays no append. And while a voter flushes, no call with a short
+    /// timeout takes the connection for dead. The winner of an election needs this connection next anyway.
     Append,
+    /// A probe that the network cannot carry blocks everything behind it.
+    Probe,
     Other,
+}
+
+impl Lane {
+    fn of(route: PeerRoute) -> Self {
+        match route {
+            PeerRoute::Append | PeerRoute::Vote => Self::Append,
+            PeerRoute::Probe => Self::Probe,
+            _ => Self::Other,
+        }
+    }
 }
 
 /// Calls peers over connections that it keeps open. A broken connection is dropped at once, and the next call opens
@@ -304,7 +318,7 @@ impl Transport for PeerClient {
         timeout: Duration,
         sent: &SentFlag,
     ) -> Result<Bytes, TransportError> {
-        let lane = if route == PeerRoute::Append { Lane::Append } else { Lane::Other };
+        let lane = Lane::of(route);
         let by = Instant::now() + timeout.min(stall_timeout(self.dialer.patience));
         let connected = tokio::time::timeout_at(by, self.connection(address, lane)).await;
         let connection = connected

@@ -5,6 +5,8 @@
 //!   runs faster than real time, and it stops while no client could reach a leader.
 //! - After its start, a pause or a loss of the quorum, no lease expires for a grace period. Agents need it to find
 //!   the leader.
+//! - Grace periods that overlap do not add up. After the first one, each lease expires one grace period late. So a
+//!   leader that stalls again and again still removes dead instances, and never before it has read waiting heartbeats.
 
 use std::time::Duration;
 
@@ -28,18 +30,22 @@ pub struct LeaderClock {
     read_at: Instant,
     /// No lease expires before this time.
     expires_from: Duration,
+    /// The end of the last grace period.
+    on_time_from: Duration,
 }
 
 impl LeaderClock {
     pub fn start(options: ClockOptions, base: ClusterTime, at: Instant) -> Self {
         let time = Duration::from_millis(base.0);
-        Self { options, time, read_at: at, expires_from: time + options.grace }
+        Self { options, time, read_at: at, expires_from: time + options.grace, on_time_from: time + options.grace }
     }
 
     /// Adds the real time since the last call, if the rules above allow it. `silence` is the time since the leader
     /// sent the last request that a quorum has answered.
     pub fn advance(&mut self, at: Instant, silence: Duration) -> ClusterTime {
         let step_max = self.options.step_max;
+        // After a grace period, the leader needs a moment to expire what it has held back.
+        let was_on_time = self.time >= self.on_time_from + step_max;
         let elapsed = at.saturating_duration_since(self.read_at);
         self.read_at = self.read_at.max(at);
         if silence < step_max {
@@ -47,18 +53,27 @@ impl LeaderClock {
         }
         // A slow quorum stops the clock but starts no grace period: the leader is the same, and requests wait for it.
         if silence >= 2 * step_max || elapsed > step_max {
-            self.expires_from = self.time + self.options.grace;
+            self.on_time_from = self.time + self.options.grace;
+            if was_on_time {
+                self.expires_from = self.on_time_from;
+            }
         }
         self.now()
     }
 
     pub fn now(&self) -> ClusterTime {
-        ClusterTime(u64::try_from(self.time.as_millis()).unwrap_or(u64::MAX))
+        cluster_time(self.time)
     }
 
-    pub fn may_expire(&self) -> bool {
-        self.time >= self.expires_from
+    /// The latest deadline of a lease that may expire now.
+    pub fn expires_up_to(&self) -> Option<ClusterTime> {
+        let delay = if self.time < self.on_time_from { self.options.grace } else { Duration::ZERO };
+        (self.time >= self.expires_from).then(|| cluster_time(self.time.saturating_sub(delay)))
     }
+}
+
+fn cluster_time(time: Duration) -> ClusterTime {
+    ClusterTime(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// The clock of the current leadership, if this node leads. `L` identifies a leadership.
@@ -104,12 +119,12 @@ impl<L: Copy + PartialEq> LeadershipClock<L> {
         true
     }
 
-    /// Advances and reads the clock, and tells whether leases may expire. `acked_at` is when the leader sent the last
+    /// Advances and reads the clock, and tells which leases may expire. `acked_at` is when the leader sent the last
     /// request that a quorum has answered. None if no clock runs.
-    pub fn read(&mut self, at: Instant, acked_at: Option<Instant>) -> Option<(ClusterTime, bool)> {
+    pub fn read(&mut self, at: Instant, acked_at: Option<Instant>) -> Option<(ClusterTime, Option<ClusterTime>)> {
         let (_, clock) = self.0.as_mut()?;
         let silence = acked_at.map_or(Duration::MAX, |acked| at.saturating_duration_since(acked));
-        Some((clock.advance(at, silence), clock.may_expire()))
+        Some((clock.advance(at, silence), clock.expires_up_to()))
     }
 }
 
@@ -165,10 +180,29 @@ mod tests {
             at += ms(100);
             clock.advance(at, ANSWERED);
         }
-        assert!(clock.may_expire());
+        assert_eq!(clock.expires_up_to(), Some(clock.now()));
         at += ms(3_600_000);
         assert_eq!(clock.advance(at, ANSWERED), ClusterTime(2_400));
-        assert!(!clock.may_expire());
+        assert_eq!(clock.expires_up_to(), None);
+    }
+
+    #[test]
+    fn p4_p5_repeated_stalls_delay_each_expiry_by_one_grace_period() {
+        for running_ms in (100..=3_000).step_by(100) {
+            let mut at = Instant::now();
+            let (mut clock, mut expired) = (LeaderClock::start(OPTIONS, ClusterTime(0), at), ClusterTime(0));
+            for _ in 0..20 {
+                at += ms(500);
+                let now = clock.advance(at, ANSWERED);
+                assert!(clock.expires_up_to().is_none_or(|up_to| up_to.ms_until(now) == 1_600), "{running_ms} ms");
+                for _ in 0..running_ms / 50 {
+                    at += ms(50);
+                    let now = clock.advance(at, ANSWERED);
+                    expired = expired.max(clock.expires_up_to().unwrap_or(expired));
+                    assert!(expired.ms_until(now) <= 400 + 1_600, "a stall after each {running_ms} ms");
+                }
+            }
+        }
     }
 
     #[test]
@@ -182,12 +216,12 @@ mod tests {
         }
         // A slow quorum stops the clock and has no other effect.
         assert_eq!(clock.advance(at + ms(100), ms(500)), ClusterTime(2_000));
-        assert!(clock.may_expire());
+        assert_eq!(clock.expires_up_to(), Some(clock.now()));
         // A lost quorum starts a grace period.
         assert_eq!(clock.advance(at + ms(400), ms(800)), ClusterTime(2_000));
-        assert!(!clock.may_expire());
+        assert_eq!(clock.expires_up_to(), None);
         assert_eq!(clock.advance(at + ms(500), ANSWERED), ClusterTime(2_100));
-        assert!(!clock.may_expire());
+        assert_eq!(clock.expires_up_to(), None);
     }
 
     #[test]
@@ -198,6 +232,6 @@ mod tests {
             clock.advance(start + Duration::from_micros(16_700 * n), ANSWERED);
         }
         assert_eq!(clock.now(), ClusterTime(10_020));
-        assert!(clock.may_expire());
+        assert_eq!(clock.expires_up_to(), Some(clock.now()));
     }
 }

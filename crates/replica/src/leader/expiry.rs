@@ -120,21 +120,20 @@ pub(crate) async fn drive(core: Arc<Core>) {
     }
 }
 
-/// The command that expires up to `limit` leases, if any are due and may expire. If the log has had no entry for long,
+/// The command that expires up to `limit` leases, if any are due by `up_to`. If the log has had no entry for long,
 /// the command only records the time. `written` is the time of the last entry, and `due_by` finds the first deadline
 /// up to a given time.
 pub fn expire_request(
     term: Term,
-    now: ClusterTime,
-    may_expire: bool,
+    up_to: ClusterTime,
     limit: u32,
     written: ClusterTime,
     due_by: impl FnOnce(ClusterTime) -> Option<ClusterTime>,
 ) -> Option<Request> {
-    let due = may_expire && (due_by(now).is_some() || written.ms_until(now) >= UNWRITTEN_MS_MAX);
+    let due = due_by(up_to).is_some() || written.ms_until(up_to) >= UNWRITTEN_MS_MAX;
     // Only this leader may propose it, because it knows which heartbeats it has received.
     due.then(|| Request {
-        commands: vec![Command::Expire { term, up_to: now, limit }],
+        commands: vec![Command::Expire { term, up_to, limit }],
         once: Vec::new(),
         local_only: true,
     })
@@ -145,11 +144,11 @@ pub fn expire_request(
 async fn expire(core: &Core, time: LeaderTime, pace: &mut ExpiryPace) {
     // The first expiry goes at once. Most often it is the only one.
     let (mut time, mut haste) = (Some(time), Haste::AtOnce);
-    while let Some(LeaderTime { leader, now, may_expire, .. }) = time
-        && let now = now.min(ClusterTime(core.expiry_limit.load(Ordering::Relaxed)))
+    while let Some(LeaderTime { leader, expires_up_to: Some(up_to), .. }) = time
+        && let up_to = up_to.min(ClusterTime(core.expiry_limit.load(Ordering::Relaxed)))
         && let (limit, written) = (pace.next_limit(Instant::now()), core.registry.read(|state| state.now()))
         && let Some(request) =
-            expire_request(Term(leader.term), now, may_expire, limit, written, |by| core.registry.next_due_by(by))
+            expire_request(Term(leader.term), up_to, limit, written, |by| core.registry.next_due_by(by))
     {
         let deadline = Instant::now() + Duration::from_millis(core.options.election_timeout_ms_max);
         let applied_before = time_applying(core);
@@ -184,15 +183,11 @@ mod tests {
     fn p6_idle_leader_writes_the_time_into_the_log() {
         let written = ClusterTime(5_000);
         let at = |ms| written.plus_ms(ms);
-        let idle = |now, may_expire| expire_request(Term(1), now, may_expire, 1, written, |_| None);
-        assert!(idle(at(UNWRITTEN_MS_MAX - 1), true).is_none());
-        assert!(idle(at(UNWRITTEN_MS_MAX), false).is_none());
-        let request = idle(at(UNWRITTEN_MS_MAX), true).expect("it is due");
+        let idle = |now| expire_request(Term(1), now, 1, written, |_| None);
+        assert!(idle(at(UNWRITTEN_MS_MAX - 1)).is_none());
+        let request = idle(at(UNWRITTEN_MS_MAX)).expect("it is due");
         assert!(matches!(request.commands[..], [Command::Expire { up_to, .. }] if up_to == at(UNWRITTEN_MS_MAX)));
-        assert!(
-            expire_request(Term(1), at(1), true, 1, written, Some).is_some(),
-            "a lease that is due does not wait"
-        );
+        assert!(expire_request(Term(1), at(1), 1, written, Some).is_some(), "a lease that is due does not wait");
     }
 
     /// Expires so many leases. Committing an entry takes `commit`, and applying one expiry takes `each`. Returns how

@@ -1,10 +1,12 @@
 //! What only the leader does, and how another member takes its place.
 //!
-//! Read in this order: `clock`, `expiry`, `outage`, `backoff`, `transfer`, `takeover`.
+//! Read in this order: `clock`, `expiry`, `outage`, `backoff`, `election`, `transfer`, `takeover`, `link`.
 
 pub(crate) mod backoff;
 pub(crate) mod clock;
+pub(crate) mod election;
 pub(crate) mod expiry;
+pub(crate) mod link;
 pub(crate) mod outage;
 pub(crate) mod takeover;
 pub(crate) mod transfer;

@@ -42,6 +42,11 @@ impl Availability {
         self.known_until = self.known_until.max(Some(at));
     }
 
+    /// The leader has its quorum, but writes do not reach it.
+    pub(crate) fn forget(&mut self) {
+        self.known_until = None;
+    }
+
     /// Forgets what is known from before a suspension of the machine, because no `Instant` counts that time.
     pub(crate) fn forget_unless(&mut self, is_awake_since: impl FnOnce(Instant) -> bool) {
         self.known_until = self.known_until.filter(|known| is_awake_since(*known));

@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
-use rollcall_storage::NodeId;
+use rollcall_storage::{LogId, NodeId, Vote};
 
 use crate::core::Core;
 use crate::membership;
@@ -30,8 +30,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 const INFO_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How long the first candidate may take until it leads: two flushes of a slow disk, and the round trips for the
-/// votes. It doubles with each attempt, because a new candidacy discards votes that a slower disk has not written
-/// yet.
+/// votes. It doubles with each attempt.
 const VOTE_TIMEOUT: Duration = Duration::from_millis(200);
 const VOTE_ROUND_TRIPS: u32 = 2;
 
@@ -68,15 +67,19 @@ async fn take_over(core: &Core, leader: NodeId) {
     tracing::info!(leader, address, "the leader's process has ended");
     for attempt in 0..ATTEMPTS_MAX {
         let timeout = core.patience().wait(VOTE_TIMEOUT, VOTE_ROUND_TRIPS) * (1 << attempt);
-        let Some(before) = count_better_candidates(core, leader).await else { return };
-        if has_new_leader(core, leader, timeout * before).await {
+        let Some(better) = better_candidates(core, leader).await else { return };
+        if has_new_leader(core, leader, better.iter().map(|_| timeout).sum()).await {
             return;
         }
         let vote = core.raft.metrics().borrow_watched().vote;
-        // As if the leader had asked for this election. The voters then ignore its lease.
-        let stand = TransferLeaderRequest::new(vote, core.node_id, None);
-        if let Err(error) = core.raft.handle_transfer_leader(stand).await {
-            tracing::debug!(%error, "cannot stand for election");
+        let has_longest_log = better.iter().all(|last| *last <= core.log_end.last());
+        // A new candidacy would discard the votes that slow disks are still writing. A pre-vote does not.
+        let is_open = ![leader, core.node_id].contains(&vote.leader_id.node_id)
+            || !core.election.vote_requests.is_idle()
+            || core.election.check_decided().is_err();
+        if has_longest_log && !is_open {
+            stand(core, vote).await;
+        } else if core.raft.trigger().elect(true).await.is_err() {
             return;
         }
         if has_new_leader(core, leader, timeout).await {
@@ -85,9 +88,17 @@ async fn take_over(core: &Core, leader: NodeId) {
     }
 }
 
-/// How many voters should stand before this node: those that answer and have a longer log. Among equal logs, the
-/// lower id is first. None if this node has no vote.
-async fn count_better_candidates(core: &Core, leader: NodeId) -> Option<u32> {
+/// Stands as if the leader had asked for this election. The voters then ignore its lease. Does nothing if this node's
+/// vote is no longer `vote`.
+pub(crate) async fn stand(core: &Core, vote: Vote) {
+    if let Err(error) = core.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, core.node_id, None)).await {
+        tracing::debug!(%error, "cannot stand for election");
+    }
+}
+
+/// The last entries of the voters that should stand before this node: those that answer and have a longer log. Among
+/// equal logs, the lower id is first. None if this node has no vote.
+async fn better_candidates(core: &Core, leader: NodeId) -> Option<Vec<Option<LogId>>> {
     let membership = core.metrics().membership_config.membership().clone();
     if !membership.voter_ids().any(|id| id == core.node_id) {
         return None;
@@ -99,7 +110,7 @@ async fn count_better_candidates(core: &Core, leader: NodeId) -> Option<u32> {
     let others = join_all(asked).await;
     let own = (core.log_end.last(), Reverse(core.node_id));
     let further = others.iter().flatten().filter(|info| (info.last_log_id, Reverse(info.node_id)) > own);
-    u32::try_from(further.count()).ok()
+    Some(further.map(|info| info.last_log_id).collect())
 }
 
 /// Waits for a new leader. Returns whether one was elected in time.

@@ -2,7 +2,7 @@
 //!
 //! Read in this order: `start`, `founding`, `pending`, `presence`, `membership_lock`, `admission`, `node_ids`,
 //! `join_secret`, `announce`, `names`, `autopilot`, `operation`, `operate`, `change_text`, `quorum`, `succession`,
-//! `upgrade`.
+//! `vetting`, `upgrade`.
 
 pub(crate) mod admission;
 pub(crate) mod announce;
@@ -21,6 +21,7 @@ pub(crate) mod quorum;
 pub(crate) mod start;
 pub(crate) mod succession;
 pub(crate) mod upgrade;
+pub(crate) mod vetting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,6 +41,7 @@ use crate::leader::transfer;
 use crate::leader::transfer::TransferOutcome;
 use crate::membership::autopilot::AutopilotReport;
 use crate::membership::upgrade::cluster_feature_level;
+use crate::membership::vetting::Vetting;
 use crate::peer::PeerRoute;
 use crate::peer::message::{IdentifyResponse, InfoResponse, MembershipQueryResponse};
 use crate::read::read_index;
@@ -71,13 +73,15 @@ pub(crate) async fn at_start(raft: &Raft) -> Result<Membership<NodeId, Member>, 
 pub(crate) async fn drive(core: Arc<Core>) {
     let mut ticks = tokio::time::interval(CHANGE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut vetting = Vetting::default();
     loop {
-        tokio::select! {
+        let vetted = tokio::select! {
             () = core.stop.cancelled() => return,
-            _ = ticks.tick() => {}
-        }
+            _ = ticks.tick() => None,
+            Some(learner) = vetting.next_passed() => Some(learner),
+        };
         autopilot::observe_peers(&core);
-        if next_change(&core).is_none() {
+        if next_change(&core, &mut vetting, vetted).is_none() {
             tokio::select! {
                 () = core.stop.cancelled() => return,
                 () = autopilot::remove_unreachable(&core) => {}
@@ -90,7 +94,7 @@ pub(crate) async fn drive(core: Arc<Core>) {
         };
         let Some(_one_at_a_time) = lock else { continue };
         // The change may have been made while this task waited for the lock.
-        let Some(change) = next_change(&core) else { continue };
+        let Some(change) = next_change(&core, &mut vetting, vetted) else { continue };
         tokio::select! {
             () = core.stop.cancelled() => return,
             () = execute(&core, change) => {}
@@ -108,7 +112,8 @@ enum PendingChange {
     },
 }
 
-fn next_change(core: &Core) -> Option<PendingChange> {
+/// `vetted` has just passed its check. Other learners that are ready for a vote get theirs now.
+fn next_change<'a>(core: &'a Core, vetting: &mut Vetting<'a>, vetted: Option<NodeId>) -> Option<PendingChange> {
     let metrics = &core.metrics();
     metrics.replication.as_ref()?;
     let membership = metrics.membership_config.membership();
@@ -137,7 +142,17 @@ fn next_change(core: &Core) -> Option<PendingChange> {
             _ if voters.contains(&id) => return None,
             _ => PendingChange::Promote(id),
         };
-        is_ready(id).then_some(change)
+        if !is_ready(id) {
+            return None;
+        }
+        if voters.contains(&id) || vetted == Some(id) {
+            return Some(change);
+        }
+        // It can call only the voters that it knows.
+        if operate::acknowledged(metrics, id) >= Some(operate::index(metrics)) {
+            vetting.start(core, id);
+        }
+        None
     })
 }
 

@@ -22,7 +22,7 @@ use crate::membership::operation::{
 };
 use crate::membership::quorum::{answering, majority, shortage, shortage_of_any};
 use crate::membership::upgrade::{self, cluster_feature_level};
-use crate::membership::{admission, announce, change_text, membership_lock, names};
+use crate::membership::{admission, announce, change_text, membership_lock, names, vetting};
 use crate::peer::PeerRoute;
 use crate::peer::message::OperateRequest;
 
@@ -282,6 +282,10 @@ impl Change<'_> {
         after.insert(node_id);
         let mut warnings = even_voters_warning(after.len());
         warnings.extend(self.check_quorum(&after, &self.answering)?);
+        match vetting::objection(self.core, node_id).await {
+            Some(why) if !self.options.force => return Err(refused(Objection::NodeUnreachable, why)),
+            why => warnings.extend(why),
+        }
         if self.options.dry_run {
             return Ok(self.preview(Some(node_id), after, warnings));
         }

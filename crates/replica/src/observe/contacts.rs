@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use rollcall_storage::NodeId;
 use rollcall_storage::codec::{self, Kind};
@@ -17,6 +18,7 @@ use crate::core::Core;
 use crate::membership::{self, ClusterStatus, info_timeout};
 use crate::peer::message::IdentifyResponse;
 use crate::peer::network::{self, CallError, with_sources};
+use crate::peer::probe::{LargeLost, PADDING};
 use crate::peer::{Cause, Diagnosis, PeerRoute, SentFlag, TransportError};
 use crate::replica::Replica;
 
@@ -109,9 +111,18 @@ fn attempt_timeout(core: &Core) -> Duration {
 /// the caller's address.
 async fn connection_error(core: &Core, to: NodeId) -> Option<ContactError> {
     let (address, timeout) = (core.peer_address(to)?, attempt_timeout(core));
-    let body = codec::encode(Kind::PeerRequest, &core.network.envelope(to, ()));
-    let error = core.network.transport().call_anew(address, PeerRoute::Info, body.into(), timeout).await.err()?;
-    Some(ContactError::new(core.node_id, to, &error.into()))
+    let call =
+        |route, body: Vec<u8>| core.network.transport().call_anew(address.clone(), route, body.into(), timeout);
+    let small = codec::encode(Kind::PeerRequest, &core.network.envelope(to, ()));
+    let large = codec::encode(Kind::PeerRequest, &core.network.envelope(to, Bytes::from_static(PADDING)));
+    match tokio::join!(call(PeerRoute::Info, small), call(PeerRoute::Probe, large)) {
+        (Err(error), _) => Some(ContactError::new(core.node_id, to, &error.into())),
+        (_, Err(TransportError::Lost { address, .. })) => {
+            let detail = LargeLost { address }.to_string();
+            Some(ContactError { from: core.node_id, to, cause: Cause::Network, detail })
+        }
+        _ => None,
+    }
 }
 
 /// If a node answers at the member's address, finds out whether it is another one.
@@ -132,14 +143,22 @@ async fn with_occupant(core: &Core, error: ContactError) -> ContactError {
     }
 }
 
-/// Asks a member, which may be this one. An older version refuses, which must not become its last error.
-async fn ask(core: &Core, node: NodeId, request: ContactsRequest, timeout: Duration) -> Option<Vec<ContactError>> {
+/// A member's answer. None if its version is too old.
+type Answer = Result<Option<Vec<ContactError>>, CallError>;
+
+/// Asks a member, which may be this one.
+async fn ask(core: &Core, node: NodeId, request: ContactsRequest, timeout: Duration) -> Answer {
     if node == core.node_id {
-        return Some(answer(core, request).await);
+        return Ok(Some(answer(core, request).await));
     }
-    let (address, request) = (core.peer_address(node)?, core.network.envelope(node, request));
-    let transport = core.network.transport();
-    network::call(transport, &address, PeerRoute::Contacts, &request, timeout, SentFlag::default()).await.ok()
+    let Some(address) = core.peer_address(node) else { return Ok(None) };
+    core.network.call_if_known(node, &address, PeerRoute::Contacts, request, timeout).await
+}
+
+/// Has a member open a new connection to each of `targets`.
+pub(crate) async fn connect_anew(core: &Core, node: NodeId, targets: BTreeSet<NodeId>) -> Answer {
+    let timeout = 2 * attempt_timeout(core) + RETRY_PAUSE + info_timeout(core);
+    ask(core, node, ContactsRequest::ConnectAnew(targets), timeout).await
 }
 
 impl Replica {
@@ -148,7 +167,7 @@ impl Replica {
     pub async fn status_with_errors(&self) -> (ClusterStatus, BTreeMap<NodeId, ContactError>) {
         let core: &Core = &self.core;
         let of_leader =
-            async { ask(core, core.current_leader()?, ContactsRequest::LastErrors, info_timeout(core)).await };
+            async { ask(core, core.current_leader()?, ContactsRequest::LastErrors, info_timeout(core)).await.ok()? };
         let (status, of_leader) = tokio::join!(membership::status(core), of_leader);
         let mut errors: BTreeMap<_, _> = of_leader.into_iter().flatten().map(|error| (error.to, error)).collect();
         let own: Vec<_> = (status.members.iter())
@@ -171,12 +190,10 @@ impl Replica {
         let members = membership::status(core).await.members;
         let nodes: BTreeSet<_> =
             members.iter().filter(|member| member.reachable).map(|member| member.node_id).collect();
-        let timeout = 2 * attempt_timeout(core) + RETRY_PAUSE + info_timeout(core);
-        let asked: Vec<_> =
-            nodes.iter().map(|node| ask(core, *node, ContactsRequest::ConnectAnew(nodes.clone()), timeout)).collect();
+        let asked: Vec<_> = nodes.iter().map(|node| connect_anew(core, *node, nodes.clone())).collect();
         let mut found = Connections::default();
         for (failures, node) in join_all(asked).await.into_iter().zip(nodes) {
-            if let Some(failures) = failures {
+            if let Ok(Some(failures)) = failures {
                 found.checked.push(node);
                 found.failures.extend(failures);
             }

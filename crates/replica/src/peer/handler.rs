@@ -30,7 +30,7 @@ use crate::peer::message::{
 use crate::peer::raft_message::{
     AppendRequest, AppendResponse, SnapshotRequest, TransferRequest, TransferResponse, VoteRequest, VoteResponse,
 };
-use crate::peer::{ByteStream, PeerRefusal, PeerRoute};
+use crate::peer::{ByteStream, PeerRefusal, PeerRoute, probe};
 use crate::read::read_index;
 use crate::write::queue::Request;
 
@@ -56,21 +56,7 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
             Err(stopping())
         }
         PeerRoute::Append => append(core, &body).await,
-        PeerRoute::Vote | PeerRoute::PreVote => {
-            let request: VoteRequest = open(core, &body)?.body;
-            // openraft itself refuses a log that is shorter than this node's, and tells the candidate more.
-            if request.last_log_id >= core.log_end.last() {
-                core.network.known_commit.check_candidate(request.last_log_id).map_err(unavailable)?;
-            }
-            let request =
-                request.for_voter(core.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(unavailable)?);
-            let voted = if route == PeerRoute::Vote {
-                core.raft.vote(request).await
-            } else {
-                core.raft.pre_vote(request).await
-            };
-            answer(&VoteResponse::from(voted.map_err(unavailable)?))
-        }
+        PeerRoute::Vote | PeerRoute::PreVote => answer(&vote(core, route, &body).await?),
         PeerRoute::TransferLeader => {
             let request: TransferRequest = open(core, &body)?.body;
             let stands = core.raft.handle_transfer_leader(request.into()).await.map_err(unavailable)?;
@@ -159,6 +145,10 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
             let request: ContactsRequest = open(core, &body)?.body;
             answer(&contacts::answer(core, request).await)
         }
+        PeerRoute::Probe => {
+            let _padding: Bytes = open(core, &body)?.body;
+            answer(&probe::answer(core))
+        }
         PeerRoute::Question => {
             let question: Vec<u8> = open(core, &body)?.body;
             answer(&core.questions.answer(question).await)
@@ -167,10 +157,33 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
     }
 }
 
+async fn vote(core: &Core, route: PeerRoute, body: &Bytes) -> Result<VoteResponse, PeerRefusal> {
+    let Envelope { from, body: request, .. } = open::<VoteRequest>(core, body)?;
+    // openraft itself refuses a log that is shorter than this node's, and tells the candidate more.
+    if request.last_log_id >= core.log_end.last() {
+        core.network.known_commit.check_candidate(request.last_log_id).map_err(unavailable)?;
+    }
+    let own = core.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(unavailable)?;
+    // The lease of a leader that was given up must not stop a candidate whom this node could not beat itself.
+    let is_welcome = core.link.has_given_up(own.leader_id.node_id)
+        && request.vote > own
+        && request.last_log_id > core.log_end.last();
+    let request = VoteRequest { ignores_lease: request.ignores_lease || is_welcome, ..request }.for_voter(own);
+    if route == PeerRoute::Vote {
+        return Ok(core.raft.vote(request).await.map_err(unavailable)?.into());
+    }
+    let mut voted = core.raft.pre_vote(request).await.map_err(unavailable)?;
+    // That leader itself often has the longest log, and would win again.
+    let is_barred = core.link.has_given_up(from) || core.election.check_decided().is_err();
+    voted.vote_granted = (voted.vote_granted || is_welcome) && !is_barred;
+    Ok(voted.into())
+}
+
 async fn append(core: &Core, body: &Bytes) -> Result<Bytes, PeerRefusal> {
     let envelope: Envelope<AppendRequest> = open(core, body)?;
     let request = AppendEntriesRequest::from(envelope.body);
     let (leader, last) = (request.vote.leader_id, request.last_log_id());
+    let _arriving = (!request.entries.is_empty()).then(|| core.link.arrivals.begin());
     quarantine::check_entries(core, request.vote, named_entries(&request)).await;
     refuse_in_quarantine(core)?;
     core.network.known_commit.note(request.leader_commit);
@@ -219,6 +232,7 @@ pub(crate) async fn receive_snapshot(core: &Core, mut body: ByteStream) -> Resul
     let rest = head.split_off(SNAPSHOT_LENGTH_BYTES + length).freeze();
     let envelope: Envelope<SnapshotRequest> = open(core, &head.freeze().slice(SNAPSHOT_LENGTH_BYTES..))?;
     let SnapshotRequest { vote, meta } = envelope.body;
+    let _arriving = core.link.arrivals.begin();
     quarantine::check_entries(core, vote, meta.last_log_id).await;
     refuse_in_quarantine(core)?;
     let body = futures_util::stream::once(async { Ok(rest) }).chain(body);
@@ -278,6 +292,7 @@ pub(crate) fn sender_address(core: &Core, route: PeerRoute, body: &[u8]) -> Opti
         | PeerRoute::Contacts
         | PeerRoute::Compare
         | PeerRoute::Terms
+        | PeerRoute::Probe
         | PeerRoute::Question => {
             let EnvelopeHead { cluster, from, .. } = envelope_head(route, body)?;
             // Another cluster uses the same ids for other nodes.

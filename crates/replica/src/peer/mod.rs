@@ -1,11 +1,13 @@
 //! The interface between a replica and the network layer, which carries opaque bytes between peer addresses.
 //!
-//! Read in this order: `message`, `raft_message`, `network`, `handler`, `patience`, `questions`.
+//! Read in this order: `message`, `raft_message`, `network`, `handler`, `patience`, `questions`, `probe`, `activity`.
 
+pub(crate) mod activity;
 pub(crate) mod handler;
 pub(crate) mod message;
 pub(crate) mod network;
 pub(crate) mod patience;
+pub(crate) mod probe;
 pub(crate) mod questions;
 pub(crate) mod raft_message;
 
@@ -67,6 +69,8 @@ pub enum PeerRoute {
     Terms = 27,
     /// A member tells a node in its `join` that its cluster exists.
     Presence = 30,
+    /// Tests whether large messages pass in both directions.
+    Probe = 31,
 }
 
 impl PeerRoute {
@@ -95,6 +99,7 @@ impl PeerRoute {
         Self::Contacts,
         Self::Compare,
         Self::Terms,
+        Self::Probe,
     ];
 
     pub fn number(self) -> u8 {

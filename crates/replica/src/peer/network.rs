@@ -29,6 +29,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::integrity::known_commit::KnownCommit;
+use crate::leader::election::Election;
 use crate::observe::contacts::ContactError;
 use crate::peer::message::{Acknowledgement, Envelope, LeaderReport, LeaderTerms, Stamp, Stamped};
 use crate::peer::raft_message::{
@@ -345,6 +346,7 @@ pub(crate) async fn call<Q: Serialize, A: DeserializeOwned>(
 pub(crate) struct Connector {
     pub network: Network,
     pub state: StateHandle,
+    pub election: Election,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Connector {
@@ -354,6 +356,7 @@ impl RaftNetworkFactory<TypeConfig> for Connector {
         Connection {
             network: self.network.clone(),
             state: self.state.clone(),
+            election: self.election.clone(),
             target,
             known_address: member.peer_address.clone(),
         }
@@ -364,6 +367,7 @@ impl RaftNetworkFactory<TypeConfig> for Connector {
 pub(crate) struct Connection {
     network: Network,
     state: StateHandle,
+    election: Election,
     target: NodeId,
     /// In the membership. When that changes, openraft makes another connection.
     known_address: String,
@@ -484,9 +488,11 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_for_vote(PeerRoute::Vote, request.into(), option.hard_ttl()).await
+        // A voter answers after its flush. openraft counts the vote also after the time that it allows.
+        let _asking = self.election.vote_requests.begin();
+        self.ask_for_vote(PeerRoute::Vote, request.into(), self.election.wait_max).await
     }
 
     async fn pre_vote(
@@ -494,6 +500,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.election.check_decided().map_err(|undecided| Unreachable::new(&undecided))?;
         self.ask_for_vote(PeerRoute::PreVote, request.into(), option.hard_ttl()).await
     }
 

@@ -188,7 +188,11 @@ impl Member {
 
     /// Does the same as the product's `Core::leader_time`: starts the clock of a new leader, then advances and reads
     /// it.
-    pub(crate) fn leader_time(&mut self, now: Now, checker: &mut Checker) -> Option<(ClusterTime, bool)> {
+    pub(crate) fn leader_time(
+        &mut self,
+        now: Now,
+        checker: &mut Checker,
+    ) -> Option<(ClusterTime, Option<ClusterTime>)> {
         if !self.raft.is_leader() {
             self.leadership_clock.end();
             self.leader_state = None;
@@ -218,14 +222,14 @@ impl Member {
             let ago = Duration::from_micros(now.local - acked);
             now.instant.checked_sub(ago).expect("the clock began long ago")
         });
-        let (clock, may_expire) = self.leadership_clock.read(now.instant, acked_at)?;
+        let (clock, expires_up_to) = self.leadership_clock.read(now.instant, acked_at)?;
         checker.on_clock_read(self.node, clock, now.world);
         let applied_index = self.applied.index;
         self.leader_state = acked_at.map(|acked| LeaderState { clock, quorum_acked_at: acked, applied_index });
         if let Some(acked) = acked_at {
             self.freshness.note(acked, applied_index, applied_index);
         }
-        Some((clock, may_expire))
+        Some((clock, expires_up_to))
     }
 
     pub(crate) fn timer(&mut self, timer: Timer, now: Now, checker: &mut Checker) {
@@ -414,7 +418,7 @@ impl Member {
 
     /// Proposes an expiry if leases are due.
     fn expire_due(&mut self, now: Now, checker: &mut Checker) {
-        let Some((clock, may_expire)) = self.leader_time(now, checker) else {
+        let Some((_, expires_up_to)) = self.leader_time(now, checker) else {
             self.state.next_due_by(self.state.now());
             return;
         };
@@ -424,8 +428,10 @@ impl Member {
         let term = Term(self.raft.term());
         let (limit, written) = (self.expiry_pace.next_limit(now.instant), self.state.now());
         let due_by = |by| self.state.next_due_by(by);
-        if let Some(request) = expire_request(term, clock, may_expire, limit, written, due_by) {
-            self.rewriter.proposes(term, clock, &self.state);
+        if let Some(up_to) = expires_up_to
+            && let Some(request) = expire_request(term, up_to, limit, written, due_by)
+        {
+            self.rewriter.proposes(term, up_to, &self.state);
             self.expiring = true;
             let requester = Requester::Expiry(self.call());
             self.submit(request, requester, ELECTION_MS_MAX);

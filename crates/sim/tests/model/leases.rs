@@ -249,7 +249,7 @@ impl Leases {
     }
 
     /// Reads a node's clock as the product does.
-    fn look(&self, world: &mut World, node: usize) -> Option<(u64, bool)> {
+    fn look(&self, world: &mut World, node: usize) -> Option<(u64, Option<ClusterTime>)> {
         let (now, leads) = (world.time, world.leader == node);
         let state = self.replay(&world.committed[..world.nodes[node].applied]).0;
         let applied_by = world.nodes[node].applied.checked_sub(1).map(|last| world.committed[last].term);
@@ -272,7 +272,7 @@ impl Leases {
         *leads_since = (*leads_since).max(now.saturating_sub(GRACE));
         *looked_at = now;
         let acked_at = acked_at.map(|acked| self.instant(acked));
-        leadership_clock.read(at, acked_at).map(|(clock, may_expire)| (clock.0, may_expire))
+        leadership_clock.read(at, acked_at).map(|(clock, up_to)| (clock.0, up_to))
     }
 }
 
@@ -355,16 +355,16 @@ impl Model for Leases {
             }
             Action::Look(node) => {
                 let lead = self.look(&mut world, node);
-                if let Some((clock, may_expire)) = lead {
+                if let Some((clock, Some(up_to))) = lead {
                     let (term, created_at) = (world.nodes[node].term, world.time);
                     let mut state = self.replay(&world.committed[..world.nodes[node].applied]).0;
-                    let (now, written) = (ClusterTime(clock), state.now());
-                    let request = expire_request(Term(term), now, may_expire, 1, written, |by| state.next_due_by(by));
+                    let written = state.now();
+                    let request = expire_request(Term(term), up_to, 1, written, |by| state.next_due_by(by));
                     let led_for = created_at - world.nodes[node].leads_since;
                     let tail = &mut world.nodes[node].tail;
                     let pending = tail.iter().any(|item| matches!(item.kind, ItemKind::Expire { .. }));
                     if request.is_some() && !pending {
-                        let kind = ItemKind::Expire { up_to: clock, led_for };
+                        let kind = ItemKind::Expire { up_to: up_to.0, led_for };
                         tail.push(LogItem { term, stamp: clock, created_at, kind });
                     }
                 }

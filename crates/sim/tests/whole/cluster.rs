@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rollcall_registry::{Command, Outcome};
 use rollcall_replica::{Options, StartMode};
 use rollcall_sim::random::Random;
@@ -16,7 +17,7 @@ use crate::member::{self, memory_dir};
 use crate::network::{Network, Process};
 use crate::until;
 
-const FLUSH: Duration = Duration::from_micros(300);
+pub(crate) const FLUSH: Duration = Duration::from_micros(300);
 const READY_DEADLINE: Duration = Duration::from_secs(60);
 
 /// How long a client waits for one node.
@@ -25,6 +26,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Cluster {
     pub network: Network,
     members: BTreeMap<String, (Options, SimulatedDisk)>,
+    flushes: BTreeMap<String, Arc<Mutex<Duration>>>,
     _dir: TempDir,
 }
 
@@ -32,6 +34,7 @@ impl Cluster {
     /// Returns once all members are ready, and all voters vote.
     pub(crate) async fn start(voters: usize, learners: usize, random: Random) -> Arc<Self> {
         let (network, dir, mut members) = (Network::reliable(random), memory_dir(), BTreeMap::new());
+        let mut flushes = BTreeMap::new();
         for number in 0..voters + learners {
             let start = match number {
                 0 => StartMode::Bootstrap,
@@ -41,11 +44,13 @@ impl Cluster {
             let usual = member::options(dir.path(), &name, start);
             // Checkpoints take real time.
             let options = Options { learner: number >= voters, snapshot_entries: 20_000, ..usual };
-            let disk = SimulatedDisk::new(Arc::new(|| FLUSH));
+            let flush = Arc::new(Mutex::new(FLUSH));
+            flushes.insert(name.clone(), flush.clone());
+            let disk = SimulatedDisk::new(Arc::new(move || *flush.lock()));
             member::start(&network, options.clone(), disk.clone()).await.expect("a new member starts");
             members.insert(name, (options, disk));
         }
-        let cluster = Self { network, members, _dir: dir };
+        let cluster = Self { network, members, flushes, _dir: dir };
         let is_ready = |(_, Process { replica, .. }): &(&str, Process)| {
             let has_voters = replica.registry().membership().membership().voter_ids().count() == voters;
             has_voters && replica.readiness().iter().all(|check| check.ok)
@@ -73,6 +78,22 @@ impl Cluster {
         let (_, process) = &running[random.below(running.len() as u64) as usize];
         let submitted = process.replica.submit(command, Instant::now() + REQUEST_TIMEOUT);
         Some(answer(process, submitted).await?.ok()?.outcome)
+    }
+
+    /// Sets how long a member's next flushes take.
+    pub(crate) fn set_flush(&self, name: &str, time: Duration) {
+        *self.flushes[name].lock() = time;
+    }
+
+    /// Ends a process for good. Its connections close.
+    pub(crate) async fn kill(&self, name: &str) {
+        let Process { replica, stop } = self.network.process(name).expect("it runs");
+        stop.cancel();
+        self.network.disconnect(name);
+        if replica.leader_term().is_some() {
+            self.running().iter().for_each(|(_, process)| process.replica.contact_lost());
+        }
+        replica.halt().await;
     }
 
     /// Cuts the power of the leader's machine for a while. Returns false if no member leads.

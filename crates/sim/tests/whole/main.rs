@@ -7,7 +7,7 @@
 //!
 //! The same members also show what one machine cannot: `reads` gives each node a processor of its own, and `moves` moves
 //! a tenant between two clusters while their leaders fail. In `founding`, the faults hit a cluster as it begins.
-//! In `old_disks`, a machine gets back an old copy of its disk.
+//! In `old_disks`, a machine gets back an old copy of its disk. `progress` demands writes while faults last.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking and says where it was")]
 
@@ -19,6 +19,7 @@ mod member;
 mod moves;
 mod network;
 mod old_disks;
+mod progress;
 mod reads;
 mod world;
 

@@ -21,6 +21,23 @@ const HELD_UP_MS_MAX: u64 = 6_000;
 /// How long a caller waits for a stream without progress.
 const STALLED_MAX: Duration = Duration::from_secs(5);
 
+/// How long a caller tries to open a connection.
+const CONNECT_MAX: Duration = Duration::from_millis(500);
+
+/// A message with more bytes is large.
+pub(crate) const PACKET_BYTES: usize = 1_400;
+
+/// What is wrong from one member to another, while small messages can still pass between them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum LinkFault {
+    /// Large requests and large answers get lost.
+    LosesLarge,
+    /// Only large requests get lost.
+    LosesLargeCalls,
+    /// The first cannot call the second, but answers its calls.
+    DoesNotOpen,
+}
+
 /// A running process. `stop` is cancelled when it ends.
 #[derive(Clone)]
 pub(crate) struct Process {
@@ -38,6 +55,7 @@ struct Inner {
     pending: BTreeMap<String, PendingNode>,
     /// Pairs of members, the first of which cannot reach the second.
     cut: BTreeSet<(String, String)>,
+    impaired: BTreeSet<(String, String, LinkFault)>,
     lossy: bool,
     /// How many of a thousand messages get lost while the network is not lossy.
     lost: u64,
@@ -55,8 +73,18 @@ pub(crate) struct Endpoint {
 
 impl Network {
     pub(crate) fn new(random: Random) -> Self {
-        let (processes, pending, cut, counts, messages) = Default::default();
-        Self(Arc::new(Mutex::new(Inner { random, processes, pending, cut, lossy: false, lost: 1, counts, messages })))
+        let (processes, pending, cut, impaired, counts, messages) = Default::default();
+        Self(Arc::new(Mutex::new(Inner {
+            random,
+            processes,
+            pending,
+            cut,
+            impaired,
+            lossy: false,
+            lost: 1,
+            counts,
+            messages,
+        })))
     }
 
     /// A network that delays messages, but loses and holds up none by chance.
@@ -95,9 +123,18 @@ impl Network {
         self.0.lock().cut.insert((from.to_owned(), to.to_owned()));
     }
 
+    pub(crate) fn impair(&self, from: &str, to: &str, fault: LinkFault) {
+        self.0.lock().impaired.insert((from.to_owned(), to.to_owned(), fault));
+    }
+
+    fn has(&self, from: &str, to: &str, fault: LinkFault) -> bool {
+        self.0.lock().impaired.iter().any(|link| link.0 == from && link.1 == to && link.2 == fault)
+    }
+
     pub(crate) fn heal(&self) {
         let mut net = self.0.lock();
         net.cut.clear();
+        net.impaired.clear();
         net.lossy = false;
     }
 
@@ -166,8 +203,15 @@ impl Endpoint {
         if self.stop.is_cancelled() {
             return Err(Self::unreachable(address, "this process has ended"));
         }
+        let has = |fault| self.network.has(&self.from, address, fault);
+        if has(LinkFault::DoesNotOpen) {
+            until(timeout.min(CONNECT_MAX)).await;
+            return Err(Self::unreachable(address, "the connection does not open"));
+        }
         sent.set();
-        let Some(way) = self.network.way(&self.from, address) else {
+        let is_large = body.len() > PACKET_BYTES || route == PeerRoute::Snapshot;
+        let is_lost = is_large && (has(LinkFault::LosesLarge) || has(LinkFault::LosesLargeCalls));
+        let Some(way) = self.network.way(&self.from, address).filter(|_| !is_lost) else {
             until(timeout).await;
             return Err(Self::lost(address, "the request was lost"));
         };
@@ -182,7 +226,9 @@ impl Endpoint {
             let answer = self.network.ask_pending(address, route, body).await;
             Some(answer.ok_or_else(|| Self::unreachable(address, "nobody listens"))?)
         };
-        let Some(way) = self.network.way(address, &self.from) else {
+        let is_large = matches!(&answer, Some(Ok(body)) if body.len() > PACKET_BYTES);
+        let is_lost = is_large && self.network.has(address, &self.from, LinkFault::LosesLarge);
+        let Some(way) = self.network.way(address, &self.from).filter(|_| !is_lost) else {
             until(timeout).await;
             return Err(Self::lost(address, "the answer was lost"));
         };
@@ -224,7 +270,9 @@ impl Transport for Endpoint {
     async fn is_gone(&self, address: &str) -> bool {
         let reached =
             self.network.way(&self.from, address).is_some() && self.network.way(address, &self.from).is_some();
-        reached && self.network.process(address).is_none()
+        reached
+            && !self.network.has(&self.from, address, LinkFault::DoesNotOpen)
+            && self.network.process(address).is_none()
     }
 
     async fn call_streaming(

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use rocksdb::{ColumnFamily, DB, DBCompressionType, Options, ReadOptions};
 
+use super::VoteFlush;
 use super::tail::Tail;
 use crate::codec::{self, CodecError, Kind};
 use crate::rocks::{self, Database, DatabaseError};
@@ -76,6 +77,7 @@ pub(super) struct LogStatus {
     /// The last entry, or the purged position if there is none.
     pub(super) last: Option<LogId>,
     pub(super) vote: Option<Vote>,
+    pub(super) vote_flush: Option<VoteFlush>,
     pub(super) committed: Option<LogId>,
     /// How many processes have started on this log.
     pub(super) starts: u64,
@@ -130,7 +132,7 @@ pub(super) fn recover(db: &DB) -> Result<LogStatus, LogOpenError> {
     let starts = meta(db, "count of starts", STARTS, Kind::Starts)?.unwrap_or(0);
     let first = purged.map_or(0, |purged| purged.index + 1);
     let tail = Tail::new(TAIL_BYTES_MAX);
-    let mut status = LogStatus { first, purged, last: purged, vote, committed, starts, tail };
+    let mut status = LogStatus { first, purged, last: purged, vote, vote_flush: None, committed, starts, tail };
 
     let mut read_options = ReadOptions::default();
     read_options.fill_cache(false);

@@ -31,6 +31,7 @@ use openraft::{LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use rocksdb::{Direction, IteratorMode, ReadOptions, WriteBatch};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 pub use db::LogOpenError;
 use db::{COMMITTED, END_KEY, LOG, LogStatus, META, PURGED, STARTS, VOTE, cf};
@@ -111,6 +112,24 @@ impl LogEnd {
     /// Returns the last entry, flushed or not. If the log is empty, returns the last purged one.
     pub fn last(&self) -> Option<LogId> {
         self.0.lock().last
+    }
+
+    /// The last vote that this process has flushed.
+    pub fn vote_flush(&self) -> Option<VoteFlush> {
+        self.0.lock().vote_flush
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct VoteFlush {
+    pub term: u64,
+    pub took: Duration,
+    pub ended_at: Instant,
+}
+
+impl VoteFlush {
+    fn ended(vote: &Vote, began_at: Instant) -> Self {
+        Self { term: vote.leader_id.term, took: began_at.elapsed(), ended_at: Instant::now() }
     }
 }
 
@@ -405,9 +424,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let began_at = Instant::now();
         self.shared.put_meta("write the vote", VOTE, codec::encode_record(Kind::Vote, VOTE, &Stored(*vote)))?;
         self.flusher.wait_durable().await?;
-        self.shared.status.lock().vote = Some(*vote);
+        let mut status = self.shared.status.lock();
+        (status.vote, status.vote_flush) = (Some(*vote), Some(VoteFlush::ended(vote, began_at)));
         Ok(())
     }
 

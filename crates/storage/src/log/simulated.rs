@@ -16,10 +16,11 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::db::LogStatus;
 use super::tail::Tail;
-use super::{FlushLog, LogEnd, NodeLog};
+use super::{FlushLog, LogEnd, NodeLog, VoteFlush};
 use crate::failure::{Health, StoreFailure};
 use crate::meter::Histogram;
 use crate::types::{LogEntry, LogId, TypeConfig, Vote};
@@ -158,7 +159,16 @@ impl SimulatedLog {
             let LogContents { entries, purged, committed, vote, starts } = &state.written;
             let first = entries.first_key_value().map_or(purged.map_or(0, |purged| purged.index + 1), |(at, _)| *at);
             let (last, tail) = (state.written.last(), Tail::new(0));
-            LogStatus { first, purged: *purged, last, vote: *vote, committed: *committed, starts: *starts, tail }
+            LogStatus {
+                first,
+                purged: *purged,
+                last,
+                vote: *vote,
+                vote_flush: None,
+                committed: *committed,
+                starts: *starts,
+                tail,
+            }
         })?;
         let (queue, requests) = mpsc::channel(REQUESTS_MAX);
         let durations = Arc::new(Histogram::for_durations());
@@ -272,10 +282,13 @@ impl RaftLogStorage<TypeConfig> for SimulatedLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let began_at = Instant::now();
         self.write(|contents| contents.vote = Some(*vote))?;
         let (done, wait) = oneshot::channel();
         self.enqueue(FlushRequest::Vote(done)).await?;
-        wait.await.map_err(|_| io::Error::other(DiskTaken))?
+        wait.await.map_err(|_| io::Error::other(DiskTaken))??;
+        self.status.lock().vote_flush = Some(VoteFlush::ended(vote, began_at));
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {

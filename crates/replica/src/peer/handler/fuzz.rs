@@ -21,7 +21,7 @@ pub(super) fn propose(target: Target, commands: Vec<Command>, once: Vec<OnceBatc
 }
 
 /// One request for each route with an envelope.
-pub(super) fn requests(target: Target) -> [(PeerRoute, Bytes); 14] {
+pub(super) fn requests(target: Target) -> [(PeerRoute, Bytes); 15] {
     let (old, nothing) = (Vote::new(0, 2), Vec::new());
     let vote = VoteRequest { vote: old, last_log_id: None, ignores_lease: false };
     let transfer = TransferRequest { leader: old, successor: 2, last_log_id: None };
@@ -42,6 +42,7 @@ pub(super) fn requests(target: Target) -> [(PeerRoute, Bytes); 14] {
         (PeerRoute::Contacts, request(target, ContactsRequest::LastErrors)),
         (PeerRoute::Compare, request(target, 1u64)),
         (PeerRoute::Terms, request(target, LeaderTerms { vote: old, terms: Default::default() })),
+        (PeerRoute::Probe, request(target, Bytes::new())),
         (PeerRoute::Question, request(target, Vec::<u8>::new())),
     ]
 }
@@ -90,6 +91,7 @@ pub fn check(route: PeerRoute, body: &[u8]) -> bool {
         PeerRoute::Contacts => addressed::<ContactsRequest, Vec<contacts::ContactError>>,
         PeerRoute::Compare => addressed::<u64, comparison::CompareResponse>,
         PeerRoute::Terms => addressed::<LeaderTerms, ()>,
+        PeerRoute::Probe => addressed::<Bytes, probe::ProbeResponse>,
         PeerRoute::Question => addressed::<Vec<u8>, Option<Vec<u8>>>,
     };
     check(route, body)
