@@ -51,6 +51,9 @@ const STALE_AFTER: Duration = Duration::from_millis(200);
 /// Just below the shortest time that the system's resolver waits for a silent name server.
 const SLOW: Duration = Duration::from_millis(900);
 
+/// Long enough for an operator to repeat a command.
+const LATE_SUCCESS_LASTS: Duration = Duration::from_secs(60);
+
 /// The hosts of [`Resolver::lookup`] belong to no tenant.
 const NO_TENANT: &str = "";
 
@@ -123,7 +126,7 @@ impl Resolver {
     /// Starts a lookup whose result serves the next caller. Needs a runtime.
     pub fn prefetch(&self, host: &str) {
         if address(host).is_none() {
-            self.refresh(host);
+            self.refresh(host, FRESH);
         }
     }
 
@@ -135,7 +138,7 @@ impl Resolver {
         if let Some(address) = address(host) {
             return Ok(Arc::new([SocketAddr::new(address, 0)]));
         }
-        let mut state = self.refresh(host);
+        let mut state = self.refresh(host, FRESH);
         let is_known = !state.borrow().addresses.is_empty();
         let ended = state.wait_for(|state| state.asked_at.is_none());
         // Also ends if the entry is evicted.
@@ -152,9 +155,26 @@ impl Resolver {
         }
     }
 
-    fn refresh(&self, host: &str) -> watch::Receiver<HostState> {
+    /// Checks that a new process, which remembers nothing, would find the host. A slow lookup goes on after its caller
+    /// has given up, and its success counts for the next ones.
+    ///
+    /// # Errors
+    /// If the lookup fails, also for a host that is remembered.
+    pub async fn confirm(&self, host: &str) -> io::Result<()> {
+        if address(host).is_some() {
+            return Ok(());
+        }
+        let is_late_success =
+            |state: &HostState| state.error.is_none() && state.took >= SLOW && state.ended_within(LATE_SUCCESS_LASTS);
+        let mut state = self.refresh(host, Duration::ZERO);
+        // Also ends if the entry is evicted.
+        let _ = state.wait_for(|state| state.asked_at.is_none() || is_late_success(state)).await;
+        state.borrow().error.as_ref().map_or(Ok(()), |error| Err(io::Error::other(error.to_string())))
+    }
+
+    fn refresh(&self, host: &str, fresh: Duration) -> watch::Receiver<HostState> {
         let (state, turns) = (self.0.hosts.lock().entry(NO_TENANT, host).state.clone(), self.0.turns.clone());
-        self.start(state, host, FRESH, async { turns.acquire_owned().await.ok() })
+        self.start(state, host, fresh, async { turns.acquire_owned().await.ok() })
     }
 
     /// Starts a lookup, unless one is running or has ended within `fresh`.
@@ -293,6 +313,19 @@ mod tests {
             assert_eq!(servers.found().await, at("192.0.2.2"));
         }
         assert_eq!(servers.asked(), 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_name_servers_confirm_a_host_but_memory_does_not() {
+        let servers = Servers::new();
+        let confirm = async || timeout(2 * SLOW, servers.resolver.confirm(HOST)).await.ok().map(|it| it.is_ok());
+        for answer in [Some("192.0.2.1"), None, Some("192.0.2.1")] {
+            servers.respond(answer);
+            assert_eq!(confirm().await, Some(answer.is_some()));
+        }
+        assert_eq!(confirm().await, None);
+        servers.respond(Some("192.0.2.1"));
+        assert_eq!([confirm().await, confirm().await], [Some(true); 2]);
     }
 
     #[tokio::test]

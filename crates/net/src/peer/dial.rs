@@ -342,9 +342,12 @@ impl Transport for PeerClient {
             // The node would read changed files only some seconds later. This fails only while the runtime ends.
             let _ = tokio::task::spawn_blocking(move || secured.refresh(false)).await;
         }
-        // A new client remembers neither connections nor the addresses of host names.
-        let client = Self::new(self.dialer.secured.clone(), self.dialer.patience);
-        client.call(address, route, body, timeout, &SentFlag::default()).await
+        let (began_at, host) = (Instant::now(), split_address(address).map_or(address, |(host, _)| host));
+        let confirmed = tokio::time::timeout(timeout, self.dialer.resolver.confirm(host)).await;
+        let late = |_| Err(io::Error::other("no name server has answered yet; if one is only slow, try again"));
+        confirmed.unwrap_or_else(late).map_err(|source| unreachable_error(address, source))?;
+        let client = Self { slots: Arc::default(), dialer: self.dialer.clone() };
+        client.call(address, route, body, timeout.saturating_sub(began_at.elapsed()), &SentFlag::default()).await
     }
 
     async fn is_gone(&self, address: &str) -> bool {
