@@ -1,5 +1,6 @@
 //! What `status`, `doctor` and `upgrade` say about nodes that do not reach each other.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rollcall_api::{Cluster, ConnectionsResponse, PeerCause, PeerError};
@@ -13,6 +14,10 @@ const CONNECTIONS_LEVEL: u64 = 7;
 
 /// Enough for one node to give up on a connection that hangs.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// For a node that runs, and whose links fail.
+pub(super) const NETWORK_REMEDY: &str =
+    "the node runs: check the host names, and the firewalls and the MTU between the peer ports";
 
 /// The endpoint of a member's client port.
 pub(super) fn endpoint_of(global: &Global, api_address: &str) -> String {
@@ -127,7 +132,24 @@ fn remedy(cause: PeerCause, node: &str) -> String {
     }
 }
 
-/// A node that only its open connections keep in the cluster.
+/// Which calls of a node fail: `n3 cannot call n1, n2, and n1 cannot call n3`.
+pub(super) fn directions(cluster: &Cluster, node: u64, failures: &[PeerError]) -> String {
+    let names = |nodes: BTreeSet<u64>| {
+        let name = |node: u64| match argument(cluster, node) {
+            number if number == node.to_string() => format!("node {number}"),
+            name => name,
+        };
+        nodes.into_iter().map(name).collect::<Vec<_>>().join(", ")
+    };
+    let own = names([node].into());
+    let called = names(failures.iter().filter(|error| error.from == node).map(|error| error.to).collect());
+    let callers = names(failures.iter().filter(|error| error.to == node).map(|error| error.from).collect());
+    let both =
+        [(&own, &called), (&callers, &own)].into_iter().filter(|(from, to)| !from.is_empty() && !to.is_empty());
+    both.map(|(from, to)| format!("{from} cannot call {to}")).collect::<Vec<_>>().join(", and ")
+}
+
+/// A node that at most its open connections keep in the cluster.
 pub(super) struct CutOff {
     pub(super) node: u64,
     pub(super) what: String,
@@ -135,8 +157,8 @@ pub(super) struct CutOff {
 }
 
 /// One node's fault fails its connections with all others. So each failure counts for the end that has more of them.
-pub(super) fn cut_off(cluster: &Cluster, connections: &ConnectionsResponse) -> Vec<CutOff> {
-    let mut left: Vec<&PeerError> = connections.failures.iter().collect();
+pub(super) fn cut_off(cluster: &Cluster, failures: &[PeerError]) -> Vec<CutOff> {
+    let mut left: Vec<&PeerError> = failures.iter().collect();
     let mut found = Vec::new();
     loop {
         let involves = |error: &PeerError, node: u64| error.from == node || error.to == node;
@@ -146,21 +168,15 @@ pub(super) fn cut_off(cluster: &Cluster, connections: &ConnectionsResponse) -> V
             (failures, error.cause != PeerCause::Network, error.to == *node, cluster.leader_id == Some(error.from))
         });
         let Some((node, error)) = worst else { return found };
-        let own = left.extract_if(.., |other| involves(other, node));
-        let mut others: Vec<_> = own.map(|other| if other.to == node { other.from } else { other.to }).collect();
-        others.sort_unstable();
-        others.dedup();
-        let others: Vec<_> = others.into_iter().map(|other| cluster.name(other)).collect();
+        let own: Vec<_> = left.extract_if(.., |other| involves(other, node)).cloned().collect();
         let what = format!(
-            "{} could not connect anew with {}, so a restart would cut it off; {}",
+            "{} could not connect anew, so a restart would cut it off: {}; {}",
             label(cluster, node),
-            others.join(", "),
+            directions(cluster, node, &own),
             reported(cluster, error)
         );
         let help = match error.cause {
-            PeerCause::Down | PeerCause::Network => {
-                "the node runs: check the host names, and the firewalls between the peer ports".to_owned()
-            }
+            PeerCause::Down | PeerCause::Network => NETWORK_REMEDY.to_owned(),
             cause => remedy(cause, &argument(cluster, node)),
         };
         found.push(CutOff { node, what, help });
@@ -169,8 +185,10 @@ pub(super) fn cut_off(cluster: &Cluster, connections: &ConnectionsResponse) -> V
 
 /// Names the members that answer and tried no new connections.
 pub(super) fn not_checked(cluster: &Cluster, connections: &ConnectionsResponse) -> Option<String> {
-    let answering = cluster.members.iter().filter(|member| member.reachable).map(|member| member.node_id);
-    let names: Vec<_> =
-        answering.filter(|node| !connections.checked.contains(node)).map(|node| cluster.name(node)).collect();
-    (!names.is_empty()).then(|| format!("new connections from {} (this needs version 0.3)", names.join(", ")))
+    let left =
+        cluster.members.iter().filter(|member| member.reachable && !connections.checked.contains(&member.node_id));
+    let names: Vec<_> = left.clone().map(|member| cluster.name(member.node_id)).collect();
+    let is_old = left.into_iter().any(|member| member.feature_level < CONNECTIONS_LEVEL);
+    let why = if is_old { "this needs version 0.3" } else { "no answer in time" };
+    (!names.is_empty()).then(|| format!("new connections from {} ({why})", names.join(", ")))
 }

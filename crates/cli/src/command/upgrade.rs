@@ -154,7 +154,7 @@ fn obstacles(cluster: &Cluster, connections: &ConnectionsResponse, program_level
             _ => {}
         }
     }
-    for node in contacts::cut_off(cluster, connections) {
+    for node in contacts::cut_off(cluster, &connections.failures) {
         add("cannot_reconnect", format!("{}; {}", node.what, node.help));
     }
     for member in &cluster.members {

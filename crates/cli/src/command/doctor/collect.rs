@@ -77,7 +77,8 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
     // A node that is cut off would blame all others, so the leader's view counts.
     let best = own.values().max_by_key(|view| {
         let status = &view.cluster;
-        (status.leader_id.is_some(), status.term, status.leader_id == Some(status.node_id))
+        let reached = status.members.iter().filter(|member| member.reachable).count();
+        (status.leader_id.is_some(), status.term, status.leader_id == Some(status.node_id), reached)
     });
     let (client, cluster) = best.map_or((&client, cluster), |view| (&view.client, view.cluster.clone()));
 
@@ -103,7 +104,9 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
             format!("node {}, which this machine cannot reach at {}", member.node_id, member.api_address)
         }),
     );
-    let tokens = match client.access_tokens().await {
+    // This read waits for a leader.
+    let reader = if cluster.leader_id.is_some() { client } else { &impatient(client) };
+    let tokens = match reader.access_tokens().await {
         Ok(answer) => answer.tokens,
         Err(error) => {
             missing.push(format!("the tokens: {}", with_sources(&error)));
@@ -112,8 +115,11 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
     };
     let sources = sources::examine(global, client, &mut missing).await?;
     let strangers = strangers.into_values().collect();
+    let other_views =
+        own.into_values().map(|view| view.cluster).filter(|view| view.node_id != cluster.node_id).collect();
     let facts = Facts {
         cluster,
+        other_views,
         connections,
         nodes,
         strangers,

@@ -14,7 +14,8 @@ const PROTECTION_S_MAX: f64 = 3_600.0;
 /// A token that ends within this time needs a successor.
 const TOKEN_ENDS_SOON_MS: u64 = 7 * 86_400_000;
 
-/// The share of flushes that may take more than 100 ms, and how many must be known.
+/// The share of flushes that may take more than 100 ms. It is a share of at least so many, because a few slow ones
+/// after a start say nothing.
 const SLOW_FLUSHES_MAX: f64 = 0.01;
 const FLUSHES_MIN: f64 = 1_000.0;
 
@@ -44,7 +45,7 @@ fn unready_nodes(facts: &Facts) -> Vec<Finding> {
     let nodes = nodes.filter(|_| facts.cluster.leader_id.is_some());
     let finding = |(why, nodes): (String, Vec<u64>)| {
         let verb = if nodes.len() == 1 { "is" } else { "are" };
-        let what = format!("{} {verb} not ready: {why}", name_nodes(&nodes));
+        let what = format!("{} {verb} not ready: {why}", facts.labels(&nodes));
         let help = "if this lasts, look at the end of the node's log";
         Finding::new(Severity::Warning, "not_ready", what, help).at(nodes)
     };
@@ -110,15 +111,15 @@ fn slow_flushes(facts: &Facts) -> Vec<Finding> {
         let mut buckets = node.metrics.by_label("rollcall_log_flush_duration_seconds_bucket", "le");
         let fast = buckets.find(|(bound, _)| *bound == "0.1").map_or(count, |(_, fast)| fast);
         let is_known = node.health.warnings.iter().any(|warning| warning.name == "slow_flush");
-        !is_known && count >= FLUSHES_MIN && count - fast > SLOW_FLUSHES_MAX * count
+        !is_known && count - fast > SLOW_FLUSHES_MAX * count.max(FLUSHES_MIN)
     });
     let nodes: Vec<u64> = slow.map(|(id, _)| *id).collect();
     if nodes.is_empty() {
         return Vec::new();
     }
     let what =
-        format!("{}: more than 1 % of the flushes take over 100 ms, and writes wait for them", name_nodes(&nodes));
-    let help = "give `data_dir` a disk of its own; a leader whose flushes take 400 ms loses its leadership";
+        format!("{}: more than 1 % of the flushes take over 100 ms, and writes wait for them", facts.labels(&nodes));
+    let help = "give `data_dir` a disk of its own; slow flushes also delay elections";
     vec![Finding::new(Severity::Warning, "flushes_slow", what, help).at(nodes)]
 }
 

@@ -10,11 +10,15 @@ use serde::Serialize;
 use super::founders::Start;
 use super::metrics::Metrics;
 use crate::command::config::CheckedFile;
+use crate::command::contacts;
 
 /// The answers of a cluster.
 #[derive(Debug)]
 pub(super) struct Facts {
+    /// The status of the node that knows most, usually the leader.
     pub(super) cluster: Cluster,
+    /// The status of each other node that answered.
+    pub(super) other_views: Vec<Cluster>,
     pub(super) connections: ConnectionsResponse,
     /// The nodes that answered, by number.
     pub(super) nodes: BTreeMap<u64, Node>,
@@ -85,6 +89,11 @@ impl Finding {
 impl Facts {
     pub(super) fn voters(&self) -> impl Iterator<Item = &Member> {
         self.cluster.members.iter().filter(|member| member.role == Role::Voter)
+    }
+
+    /// `node 1 (n1 at 10.0.0.1:7901), node 2 (n2 at 10.0.0.2:7901)`.
+    pub(super) fn labels(&self, nodes: &[u64]) -> String {
+        nodes.iter().map(|node| contacts::label(&self.cluster, *node)).collect::<Vec<_>>().join(", ")
     }
 
     /// How many voters must agree.

@@ -8,6 +8,7 @@ use rollcall_api::node_name::host_and_port;
 use rollcall_client::api::{Member, Role};
 
 use super::facts::{Facts, Finding, Severity, group, name_nodes};
+use super::links::{self, Culprit};
 use crate::command::{contacts, format_duration};
 
 /// A member that lacks so many log entries will need a snapshot.
@@ -16,7 +17,7 @@ const LAG_ENTRIES_MAX: u64 = 10_000;
 pub(super) const RULES: &[fn(&Facts) -> Vec<Finding>] = &[
     leader,
     silent_members,
-    new_connections,
+    failing_links,
     number_of_voters,
     learners,
     lagging_members,
@@ -29,7 +30,13 @@ pub(super) const RULES: &[fn(&Facts) -> Vec<Finding>] = &[
 ];
 
 fn leader(facts: &Facts) -> Vec<Finding> {
-    let help = "bring back the missing voters; if too many are gone for good: `rollcall cluster recover`";
+    let help = match facts.voters().filter(|voter| links::runs(facts, voter.node_id)).count() >= facts.quorum() {
+        true => {
+            "enough voters run, so keep their data; check their disks (`rollcall_log_flush_duration_seconds`), and \
+             the firewalls and the MTU between their peer ports"
+        }
+        false => "bring back the missing voters; if too many are gone for good: `rollcall cluster recover`",
+    };
     let what = "no leader is known, so nothing can be written";
     let finding = || Finding::new(Severity::Critical, "no_leader", what, help);
     facts.cluster.leader_id.is_none().then(finding).into_iter().collect()
@@ -38,11 +45,10 @@ fn leader(facts: &Facts) -> Vec<Finding> {
 /// One finding for each node, because each may have another cause.
 fn silent_members(facts: &Facts) -> Vec<Finding> {
     let cluster = &facts.cluster;
-    // A node may answer questions and still take no entries from the leader.
+    let culprit = Culprit::find(facts);
     let is_silent = |member: &&Member| {
-        let mut silent = cluster.autopilot.iter().flat_map(|autopilot| &autopilot.findings);
-        let id = member.node_id;
-        !member.reachable || (cluster.last_error(id).is_some() && silent.any(|node| node.node_id == id))
+        links::is_silent(cluster, member)
+            && !culprit.as_ref().is_some_and(|culprit| culprit.cannot_call(member.node_id))
     };
     let (up, quorum) = (facts.voters().filter(|voter| !is_silent(voter)).count(), facts.quorum());
     let finding = |member: &Member| {
@@ -53,19 +59,33 @@ fn silent_members(facts: &Facts) -> Vec<Finding> {
             Role::Voter => (Severity::Warning, "the cluster survives fewer failures"),
         };
         let name = if member.role == Role::Voter { "voter_unreachable" } else { "learner_unreachable" };
-        let what = format!("{}; {effect}", contacts::silence(cluster, member.node_id));
-        Finding::new(severity, name, what, contacts::advice(cluster, member.node_id)).at(vec![member.node_id])
+        let id = member.node_id;
+        let mut what = contacts::silence(cluster, id);
+        if let Some(culprit) = culprit.as_ref().filter(|culprit| culprit.node == id) {
+            what += &format!("; {}", contacts::directions(cluster, id, &culprit.failures));
+        }
+        let help = match links::runs(facts, id) && member.last_error.as_ref().is_none_or(links::is_of_network) {
+            true => format!("{}; if they are right, check its disk", contacts::NETWORK_REMEDY),
+            false => contacts::advice(cluster, id),
+        };
+        Finding::new(severity, name, format!("{what}; {effect}"), help).at(vec![id])
     };
     cluster.members.iter().filter(is_silent).map(finding).collect()
 }
 
-fn new_connections(facts: &Facts) -> Vec<Finding> {
+fn failing_links(facts: &Facts) -> Vec<Finding> {
+    let cluster = &facts.cluster;
+    // `silent_members` reports the open connections of a silent node.
+    let is_silent =
+        |node| cluster.members.iter().any(|member| member.node_id == node && links::is_silent(cluster, member));
+    let culprit = Culprit::find(facts).filter(|culprit| !is_silent(culprit.node));
+    let failures = culprit.as_ref().map_or(&facts.connections.failures, |culprit| &culprit.failures);
     let finding = |contacts::CutOff { node, what, help }| {
         let votes = facts.voters().any(|voter| voter.node_id == node);
         let severity = if votes { Severity::Critical } else { Severity::Warning };
         Finding::new(severity, "cannot_reconnect", what, help).at(vec![node])
     };
-    contacts::cut_off(&facts.cluster, &facts.connections).into_iter().map(finding).collect()
+    contacts::cut_off(cluster, failures).into_iter().map(finding).collect()
 }
 
 fn number_of_voters(facts: &Facts) -> Vec<Finding> {

@@ -2,12 +2,13 @@
 //!
 //! [`collect`] asks the nodes, and changes nothing. Each rule is a function from [`facts`] to findings. The rules in
 //! [`members`] judge the cluster as a whole, those in [`founders`] what follows a lost disk, and those in
-//! [`condition`] its nodes and their work.
+//! [`condition`] its nodes and their work. [`links`] finds the faulty node among those that blame each other.
 
 mod collect;
 mod condition;
 mod facts;
 mod founders;
+mod links;
 mod members;
 mod metrics;
 mod notes;

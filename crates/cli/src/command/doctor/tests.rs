@@ -45,6 +45,7 @@ fn cluster(change: impl Fn(u64, String) -> String) -> Facts {
         connections: ConnectionsResponse::default(),
         cluster: serde_json::from_value(status).expect("a status"),
         nodes: (1..=3).map(node).collect(),
+        other_views: Vec::new(),
         strangers: Vec::new(),
         waiting: Vec::new(),
         sources: Vec::new(),
@@ -140,6 +141,56 @@ fn failed_connections_count_for_the_node_that_they_share() {
     }
 }
 
+/// All nodes answer this machine, and these calls between them fail. The status of `best` counts.
+fn with_failing_calls(best: u64, calls: &[(u64, u64)]) -> Facts {
+    let view = |node: u64| {
+        let mut view = healthy().cluster;
+        view.node_id = node;
+        for member in view.members.iter_mut().filter(|member| calls.contains(&(node, member.node_id))) {
+            member.reachable = false;
+            member.last_error = Some(PeerError::new(node, member.node_id, PeerCause::Network, "timed out".into()));
+        }
+        view
+    };
+    Facts { cluster: view(best), other_views: (1..=3).filter(|node| *node != best).map(view).collect(), ..healthy() }
+}
+
+#[test]
+fn node_of_all_failing_links_is_blamed_whichever_status_counts() {
+    for (calls, says) in [
+        (&[(1, 2), (1, 3)][..], "n1 cannot call n2, n3;"),
+        (&[(2, 1), (3, 1)], "n2, n3 cannot call n1;"),
+        (&[(1, 2), (1, 3), (2, 1)], "n1 cannot call n2, n3, and n2 cannot call n1;"),
+    ] {
+        for best in 1..=3 {
+            let name = if calls.contains(&(best, 1)) { "voter_unreachable" } else { "cannot_reconnect" };
+            let findings = expect(&with_failing_calls(best, calls), &[(Critical, name, &[1])]);
+            let Finding { what, help, .. } = &findings[0];
+            assert!(what.starts_with("node 1 (n1 at") && what.contains(says), "{what}");
+            assert!(help.starts_with("the node runs") && !help.contains("replace"), "{help}");
+        }
+    }
+}
+
+#[test]
+fn node_that_only_hears_its_leader_is_blamed_if_no_other_can_be_asked() {
+    let mut facts = Facts { other_views: Vec::new(), ..with_failing_calls(3, &[(3, 1), (3, 2)]) };
+    expect(&facts, &[(Critical, "voter_unreachable", &[1]), (Critical, "voter_unreachable", &[2])]);
+    let check = |name: &str, ok| ReadinessCheck { name: name.to_owned(), ok, detail: String::new() };
+    facts.nodes.entry(3).or_default().health.checks = vec![check("leader", true), check("leader_calls", false)];
+    expect(&facts, &[(Critical, "cannot_reconnect", &[3]), (Warning, "not_ready", &[3])]);
+}
+
+#[test]
+fn recovery_is_advised_only_if_no_majority_runs() {
+    let mut facts = with_failing_calls(1, &[(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)]);
+    facts.cluster.leader_id = None;
+    for running in [3, 2, 1] {
+        facts.other_views.truncate(running - 1);
+        assert_eq!(judge(&facts).iter().any(|finding| finding.help.contains("cluster recover")), running == 1);
+    }
+}
+
 #[test]
 fn number_of_voters_is_judged() {
     let mut facts = healthy();
@@ -231,13 +282,16 @@ fn warnings_of_nodes_have_a_remedy() {
     let check = |name: &str, ok| ReadinessCheck { name: name.to_owned(), ok, detail: format!("{name} is {ok}") };
     facts.nodes.entry(2).or_default().health.checks = vec![check("leader", true), check("caught_up", false)];
     let findings = expect(&facts, &[(Warning, "not_ready", &[2])]);
-    assert_eq!(findings[0].what, "node 2 is not ready: caught_up is false");
+    assert_eq!(findings[0].what, "node 2 (n2 at 10.0.0.2:7901) is not ready: caught_up is false");
 }
 
 #[test]
 fn metrics_of_nodes_are_judged() {
     let flushes = with_metric(&[2], "{le=\"0.1\"} 9999", "{le=\"0.1\"} 9800");
     expect(&flushes, &[(Warning, "flushes_slow", &[2])]);
+    let young = |fast| cluster(|_, metrics| metrics.replace("9999", fast).replace("10000", "50"));
+    expect(&young("45"), &[]);
+    expect(&young("30"), &[(Warning, "flushes_slow", &[1, 2, 3])]);
     expect(&with_metric(&[1], "open_fds 100", "open_fds 60000"), &[(Critical, "files_exhausted", &[1])]);
     let open = with_metric(&[1, 2], "{port=\"client\"} 0.0", "{port=\"client\"} 1.0");
     expect(&open, &[(Warning, "port_open", &[1, 2])]);
