@@ -197,6 +197,85 @@ async fn p2_removed_node_keeps_writes_that_its_cluster_lacks() {
     contradicted_node_stays_stopped(40, "", true).await;
 }
 
+/// Copies the directories of the running nodes in turn, with two writes before each. So the last node has the newest
+/// copy. Then stops all nodes, and puts the copies back.
+async fn machines_from_snapshots(flags: &str) -> Cluster {
+    let mut cluster = founders(flags).await;
+    for (index, node) in cluster.nodes.iter().enumerate() {
+        write(node, &format!("before-{index}"), 2).await;
+        node.stop();
+        succeeds(Command::new("cp").arg("-a").arg(node.data_dir()).arg(snapshot(node)));
+        node.cont();
+    }
+    write(&cluster.nodes[0], "after", 1).await;
+    put_snapshots_back(&mut cluster);
+    cluster
+}
+
+fn snapshot(node: &Node) -> std::path::PathBuf {
+    node.data_dir().with_extension("snapshot")
+}
+
+fn put_snapshots_back(cluster: &mut Cluster) {
+    cluster.nodes.iter_mut().filter(|node| node.is_running()).for_each(Node::kill9);
+    for node in &cluster.nodes {
+        fs::remove_dir_all(node.data_dir()).unwrap();
+        succeeds(Command::new("cp").arg("-a").arg(snapshot(node)).arg(node.data_dir()));
+    }
+}
+
+/// The steps 2 to 5 of "Snapshots of all machines" in `docs/operate/disks.md`.
+async fn recover_from_the_newest_snapshot(cluster: &mut Cluster) {
+    cluster.nodes.sort_by_cached_key(|node| {
+        let plan = recover(&node.data_dir(), "--dry-run");
+        let number =
+            |name| plan.split_once(name).unwrap().1.split([' ', ':']).next().unwrap().parse::<u64>().unwrap();
+        (number("cluster time "), number("log index "))
+    });
+    let [a, b, newest] = all(cluster);
+    recover(&newest.data_dir(), "--yes");
+    newest.start();
+    for node in [a, b] {
+        fs::rename(node.data_dir(), node.data_dir().with_extension("aside")).unwrap();
+        node.start();
+    }
+    let wait = "cluster wait --ready --voters 3 --timeout 90s --endpoint";
+    succeeds(rollcall().args(wait.split(' ')).arg(newest.client_address()));
+
+    for node in &cluster.nodes {
+        let kept = ["before-0-0", "before-0-1", "before-1-0", "before-1-1", "before-2-0", "before-2-1", "first"];
+        assert_eq!(ids(node).await, kept);
+        assert_ne!(node.api.status().await.unwrap()["epoch"], 0);
+    }
+    write(&cluster.nodes[0], "then", 1).await;
+    cluster.assert_equal_digests().await;
+}
+
+#[tokio::test]
+async fn p6_snapshots_of_all_machines_keep_all_of_the_newest() {
+    recover_from_the_newest_snapshot(&mut machines_from_snapshots("").await).await;
+}
+
+#[tokio::test]
+async fn p6_snapshots_of_all_machines_serve_again_after_the_newest_node_stopped() {
+    let mut cluster = machines_from_snapshots("--replace-lost --when-removed rejoin").await;
+    let [a, b, newest] = all(&mut cluster);
+    a.start();
+    b.start();
+    write(b, "later", 5).await;
+    newest.start();
+    // After an election between the snapshots, the node may only notice that its state differs.
+    let notices = || [ONLY_COPY, "differs from a peer's"].iter().any(|text| newest.log().contains(text));
+    wait_until("the node notices the conflict", DEADLINE, || async { notices().then_some(()) }).await;
+    succeeds(
+        rollcall()
+            .args(["cluster", "backup", "--endpoint", &b.client_address()])
+            .arg(b.data_dir().with_extension("backup")),
+    );
+    put_snapshots_back(&mut cluster);
+    recover_from_the_newest_snapshot(&mut cluster).await;
+}
+
 /// A sole voter on an old copy wins the same term again, so its entries have the ids of those that it lost. Its learner
 /// has these, and is stopped.
 async fn voter_that_repeats_its_term() -> Cluster {
