@@ -62,6 +62,11 @@ pub enum Flush {
     Fails,
     /// Reports success, and writes nothing.
     Ignored,
+    Slow {
+        delay_ms: u64,
+    },
+    /// Waits until the disk is set to something else.
+    Hangs,
 }
 
 /// The disk and the wall clock of one node.
@@ -109,6 +114,8 @@ impl Disk {
             Flush::Works => "honest",
             Flush::Fails => "fail",
             Flush::Ignored => "lie",
+            Flush::Slow { delay_ms } => &format!("d{delay_ms}"),
+            Flush::Hangs => "stall",
         };
         fs::write(&self.orders, word).expect("a writable file");
     }

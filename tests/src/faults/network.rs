@@ -75,6 +75,20 @@ pub struct Link {
     pub delay_ms_max: u64,
     /// Delays the first packet of each TCP connection, and no other.
     pub connect_delay_ms: u64,
+    /// Drops larger packets without a notice, as a wrong MTU does.
+    pub packet_bytes_max: Option<usize>,
+    /// Drops TCP packets to this port, as a firewall does. Answers from this port pass.
+    pub blocked_port: Option<u16>,
+}
+
+impl Link {
+    fn drops(&self, packet: &[u8]) -> bool {
+        self.cut
+            || self.packet_bytes_max.is_some_and(|bytes| packet.len() > bytes)
+            || self
+                .blocked_port
+                .is_some_and(|port| tcp_header(packet).is_some_and(|tcp| tcp[2..4] == port.to_be_bytes()))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -294,7 +308,7 @@ impl Switch {
         let mut rules = self.rules.lock().expect("no panic while the rules are locked");
         let link = rules.links[from][to];
         let counts = &mut rules.counts;
-        if link.cut {
+        if link.drops(packet) {
             counts.cut += 1;
             return Decision::Drop;
         }
@@ -342,8 +356,13 @@ impl Switch {
 
 /// Whether an IPv4 packet is TCP with SYN and without ACK.
 fn opens_connection(packet: &[u8]) -> bool {
-    let header_bytes = usize::from(packet[0] & 0x0f) * 4;
-    packet[9] == 6 && packet.get(header_bytes + 13).is_some_and(|flags| flags & 0x12 == 0x02)
+    tcp_header(packet).is_some_and(|tcp| tcp[13] & 0x12 == 0x02)
+}
+
+/// The fixed part of the TCP header, if an IPv4 packet has one.
+fn tcp_header(packet: &[u8]) -> Option<&[u8]> {
+    let start = usize::from(packet[0] & 0x0f) * 4;
+    packet.get(start..start + 20).filter(|_| packet[9] == 6)
 }
 
 /// If the queue of the device is full, the packet is lost.

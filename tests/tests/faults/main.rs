@@ -6,6 +6,7 @@ mod corrupted;
 mod disks;
 mod drill;
 mod edge;
+mod half_failures;
 mod name_servers;
 mod schemas;
 mod storms;

@@ -14,7 +14,8 @@
  *                                Without it, every sync copies the whole file
  *   ROLLCALL_POWER_LOSS_ORDERS   optional: a file that is read at each sync of a file. It decides by its first letter.
  *                                `f`: the sync fails with EIO. `l`: the sync succeeds, but makes nothing durable.
- *                                `s`: the sync waits until the file has another first letter
+ *                                `s`: the sync waits until the file has another first letter.
+ *                                `d450`: the sync takes 450 ms, or as many as the number says
  *
  * The model is the strictest that POSIX allows. A file's bytes are durable once the file was synced. A name, a rename
  * or a removal is durable once its directory was synced. A name without synced bytes is an empty file. sync_file_range
@@ -255,11 +256,21 @@ static char order(void) {
     return first;
 }
 
+static void delay(void) {
+    char text[16] = {0};
+    int fd = orders ? open(orders, O_RDONLY | O_CLOEXEC) : -1;
+    if (fd < 0) return;
+    ssize_t got = read(fd, text, sizeof text - 1);
+    close(fd);
+    if (got > 1 && text[0] == 'd') usleep(1000 * atoi(text + 1));
+}
+
 static int sync_fd(int fd, int (*real)(int)) {
     char path[PATH_MAX];
     struct stat info;
     if (!root[0] || fd_path(fd, path) || !below_root(path) || fstat(fd, &info)) return real(fd);
     while (S_ISREG(info.st_mode) && order() == 's') usleep(1000);
+    if (S_ISREG(info.st_mode)) delay();
     enter();
     step("sync", path);
     int result;
