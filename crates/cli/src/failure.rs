@@ -351,8 +351,9 @@ impl Failure {
                 Some("the cluster continues by itself; `rollcall cluster status` shows the progress".to_owned())
             }
             Self::NoQuorum { why, .. } => Some(format!(
-                "{why}: start the silent nodes; if they are gone for good, create a new cluster from the data of a \
-                 surviving node by `rollcall cluster recover`"
+                "{why}: start the silent nodes; if they run, `rollcall cluster doctor` finds the link that fails; if \
+                 they are gone for good, create a new cluster from the data of a surviving node by `rollcall cluster \
+                 recover`"
             )),
             Self::OutcomeUnknown { .. } => {
                 Some("`rollcall cluster status` shows the result; if the change was not made, repeat it".to_owned())

@@ -50,7 +50,7 @@ pub(crate) async fn check_acknowledged(core: &Core, Acknowledgement { vote, ackn
 }
 
 /// Where openraft is at this moment. Its metrics may lag behind.
-pub(super) struct Position {
+pub(crate) struct Position {
     pub vote: Vote,
     pub leads: bool,
     pub last_log_index: u64,
@@ -58,7 +58,7 @@ pub(super) struct Position {
 
 impl Position {
     /// None if openraft has stopped.
-    pub(super) async fn read(core: &Core) -> Option<Self> {
+    pub(crate) async fn read(core: &Core) -> Option<Self> {
         let (answer, answered) = oneshot::channel();
         let asked = core.raft.external_request(|state| {
             let last_log_index = state.log_ids.last().map_or(0, |last| last.index);

@@ -163,7 +163,7 @@ async fn vote(core: &Core, route: PeerRoute, body: &Bytes) -> Result<VoteRespons
     if request.last_log_id >= core.log_end.last() {
         core.network.known_commit.check_candidate(request.last_log_id).map_err(unavailable)?;
     }
-    let own = core.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(unavailable)?;
+    let own = quarantine::Position::read(core).await.ok_or_else(stopping)?.vote;
     // The lease of a leader that was given up must not stop a candidate whom this node could not beat itself.
     let is_welcome = core.link.has_given_up(own.leader_id.node_id)
         && request.vote > own

@@ -224,9 +224,14 @@ fn followers_go_on(faults: &[Fault], within: Duration) {
 #[test]
 fn quorum_with_slow_disks_elects() {
     for loss in [Fault::Kill(0), Fault::Vanish(0)] {
-        for (ms, within) in
-            [([0, 450], BOUND), ([450, 450], BOUND), ([1_000, 1_000], BOUND), ([2_000, 2_000], 2 * BOUND)]
-        {
+        for (ms, within) in [
+            ([0, 450], BOUND),
+            ([450, 450], BOUND),
+            ([1_000, 1_000], BOUND),
+            ([2_000, 2_000], 2 * BOUND),
+            ([0, 4_000], 3 * BOUND),
+            ([4_000, 4_000], 4 * BOUND),
+        ] {
             followers_go_on(&[Fault::FlushMs(1, ms[0]), Fault::FlushMs(2, ms[1]), loss], within);
         }
     }
