@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::failure::Failure;
 use crate::integrity::comparison::Comparisons;
+use crate::leader::callers::Callers;
 use crate::leader::clock::{ClockOptions, LeadershipClock, ReceivedClock};
 use crate::leader::election::Election;
 use crate::leader::link::Link;
@@ -53,6 +54,7 @@ pub(crate) struct Core {
     pub network: Network,
     pub election: Election,
     pub link: Link,
+    pub callers: Callers,
     pub queue: Queue,
     /// Locked while the driver proposes an entry, and while leadership is transferred.
     pub proposing: tokio::sync::Mutex<()>,

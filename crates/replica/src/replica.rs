@@ -27,6 +27,7 @@ use crate::core::{Core, Raft};
 use crate::failure::{Failure, StartError};
 use crate::integrity::comparison::{self, Comparisons};
 use crate::integrity::quarantine;
+use crate::leader::callers::Callers;
 use crate::leader::election::Election;
 use crate::leader::link::{self, Link};
 use crate::leader::outage::{self, Availability};
@@ -196,6 +197,7 @@ impl Replica {
             network,
             election,
             link: Link::default(),
+            callers: Callers::default(),
             queue,
             proposing: tokio::sync::Mutex::new(()),
             read_index_queue,

@@ -206,7 +206,7 @@ fn p18_leader_behind_a_wrong_mtu_gives_way() {
 }
 
 #[test]
-fn p18_leader_whose_disk_hangs_gives_way() {
+fn p18_writes_go_on_while_the_disk_of_the_leader_hangs() {
     with_testbed(3, 1, async |testbed| {
         let faulty = testbed.cluster.leader().await;
         testbed.disks[faulty].set_flush(Flush::Hangs);

@@ -1,9 +1,10 @@
 //! What `status`, `doctor` and `upgrade` say about nodes that do not reach each other.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use rollcall_api::{Cluster, ConnectionsResponse, PeerCause, PeerError};
+use rollcall_api::{Cluster, ConnectionsResponse, Member, PeerCause, PeerError, Role};
 use rollcall_client::{Client, Error};
 
 use super::{build, builder};
@@ -36,8 +37,23 @@ pub(super) fn client_of(global: &Global, endpoint: &str) -> Option<Client> {
     build(builder(global, global.tenant.as_deref()).ok()?.only_endpoint(endpoint)).ok()
 }
 
-/// Has the members try new connections. If the asked node is too old for that, asks one that was upgraded.
+/// Has the members try new connections.
 pub(super) async fn check(global: &Global, client: &Client) -> Result<ConnectionsResponse, Error> {
+    let found = check_once(global, client).await?;
+    let fails = |node| found.failures.iter().any(|error| error.to == node && error.cause == PeerCause::Network);
+    let has_host_name = |member: &Member| member.peer_address.parse::<SocketAddr>().is_err();
+    // If the first name server is silent, a lookup outlasts one test. The next one gets its result.
+    if !found.failures.is_empty()
+        && let Ok(cluster) = client.cluster_view().await
+        && cluster.members.iter().any(|member| fails(member.node_id) && has_host_name(member))
+    {
+        return Ok(check_once(global, client).await.unwrap_or(found));
+    }
+    Ok(found)
+}
+
+/// If the asked node is too old for the test, asks one that was upgraded.
+async fn check_once(global: &Global, client: &Client) -> Result<ConnectionsResponse, Error> {
     let found = client.check_connections().await?;
     if !found.checked.is_empty() {
         return Ok(found);
@@ -81,7 +97,14 @@ pub(super) fn silence(cluster: &Cluster, node: u64) -> String {
 /// What brings back a node that does not answer.
 pub(super) fn advice(cluster: &Cluster, node: u64) -> String {
     // Nodes before version 0.3 name no cause.
-    remedy(cluster.last_error(node).map_or(PeerCause::Down, |error| error.cause), &argument(cluster, node))
+    match cluster.last_error(node).map_or(PeerCause::Down, |error| error.cause) {
+        PeerCause::Down | PeerCause::Network if cluster.leader_id == Some(node) => format!(
+            "{} has just heard from it, but cannot call it; if this lasts, check the host names, and the firewalls \
+             between the peer ports",
+            label(cluster, cluster.node_id)
+        ),
+        cause => remedy(cause, &argument(cluster, node)),
+    }
 }
 
 pub(super) fn authority_remedy() -> String {
@@ -165,7 +188,15 @@ pub(super) fn cut_off(cluster: &Cluster, failures: &[PeerError]) -> Vec<CutOff> 
         let ends = left.iter().flat_map(|error| [(error.from, *error), (error.to, *error)]);
         let worst = ends.max_by_key(|(node, error)| {
             let failures = left.iter().filter(|other| involves(other, *node)).count();
-            (failures, error.cause != PeerCause::Network, error.to == *node, cluster.leader_id == Some(error.from))
+            // The voters reach each other, so the rules of a firewall probably lack the newcomer.
+            let is_learner = cluster.members.iter().any(|it| it.node_id == *node && it.role == Role::Learner);
+            (
+                failures,
+                error.cause != PeerCause::Network,
+                is_learner,
+                error.to == *node,
+                cluster.leader_id == Some(error.from),
+            )
         });
         let Some((node, error)) = worst else { return found };
         let own: Vec<_> = left.extract_if(.., |other| involves(other, node)).cloned().collect();

@@ -208,6 +208,9 @@ pub(super) async fn run(global: &Global, client: &Client, command: &Membership) 
         _ => Goal::Now,
     };
     let after = wait_for(global, client, goal).await?;
+    if let (Goal::Voter(id) | Goal::Replaced { successor: id, .. }, Some(after)) = (goal, &after) {
+        note_failed_callers(global, client, after, id).await;
+    }
     let answer = updated(answer, after.as_ref().map(|after| &after.status));
     let mut nodes = after.map(|after| after.nodes).unwrap_or_default();
     if nodes.is_empty() && !answer.dry_run && new_address(&change).is_some() {
@@ -358,6 +361,16 @@ async fn wait_for(global: &Global, client: &Client, goal: Goal) -> Result<Option
             return Err(Failure::ChangeIncomplete { timeout_ms: timeout.as_millis(), missing });
         }
         tokio::time::sleep(POLL_PAUSE).await;
+    }
+}
+
+/// A node catches up if only the leader can call it. The next leader may be one that cannot.
+async fn note_failed_callers(global: &Global, client: &Client, members: &Members, node: u64) {
+    // The change is made, so a failure here costs only this note.
+    let found = contacts::check(global, &client.with_timeout(EXPLAIN_TIMEOUT)).await;
+    for failure in found.iter().flat_map(|found| &found.failures).filter(|failure| failure.to == node) {
+        let (from, to) = (members.describe(failure.from), members.describe(node));
+        output::note(&format!("note: {from} cannot call {to}: {}", failure.detail));
     }
 }
 

@@ -8,6 +8,7 @@ use rollcall_registry::{ClusterTime, Command, Outcome, Term};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::core::{Core, LeaderTime};
+use crate::leader::callers;
 use crate::replica::Replica;
 use crate::write::queue::{Haste, Request};
 
@@ -149,6 +150,7 @@ async fn expire(core: &Core, time: LeaderTime, pace: &mut ExpiryPace) {
         && let (limit, written) = (pace.next_limit(Instant::now()), core.registry.read(|state| state.now()))
         && let Some(request) =
             expire_request(Term(leader.term), up_to, limit, written, |by| core.registry.next_due_by(by))
+        && !callers::have_just_stopped(core)
     {
         let deadline = Instant::now() + Duration::from_millis(core.options.election_timeout_ms_max);
         let applied_before = time_applying(core);

@@ -28,7 +28,7 @@ use crate::peer::network::with_sources;
 use crate::peer::{PeerRoute, probe};
 use crate::replica::Check;
 
-const INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A node that has started is ready only after a successful test, and a rolling restart waits for that.
 const INTERVAL_UNTESTED: Duration = Duration::from_millis(250);
@@ -62,7 +62,8 @@ enum Calls {
     #[default]
     Untested,
     Work,
-    Fail(String),
+    /// To this leader, for this reason.
+    Fail(NodeId, String),
 }
 
 impl Link {
@@ -70,17 +71,26 @@ impl Link {
         self.given_up.lock().is_some_and(|(leader, until)| leader == node && Instant::now() < until)
     }
 
+    /// If so, this node would probably be a bad leader.
+    pub(crate) fn calls_fail(&self) -> bool {
+        matches!(*self.calls.lock(), Calls::Fail(..))
+    }
+
     fn set_calls(&self, calls: Calls) {
         let mut known = self.calls.lock();
         match (&*known, &calls) {
-            (Calls::Untested | Calls::Work, Calls::Fail(why)) => {
-                tracing::warn!(why, "this node hears its leader but cannot call it, so it is not ready");
+            (Calls::Untested | Calls::Work, Calls::Fail(leader, why)) => {
+                tracing::warn!(leader, why, "this node hears its leader but cannot call it, so it is not ready");
             }
-            (Calls::Fail(_), Calls::Work) => tracing::info!("this node can call its leader again"),
+            (Calls::Fail(..), Calls::Work) => tracing::info!("this node can call its leader again"),
             _ => {}
         }
         *known = calls;
     }
+}
+
+pub(super) fn tolerance(core: &Core) -> Duration {
+    core.patience().wait(TOLERANCE, TOLERANCE_ROUND_TRIPS)
 }
 
 /// The condition for readiness, if it fails.
@@ -88,8 +98,12 @@ pub(crate) fn failed_check(core: &Core) -> Option<Check> {
     let leader = core.current_leader().filter(|leader| *leader != core.node_id)?;
     let detail = match &*core.link.calls.lock() {
         Calls::Work => return None,
-        Calls::Untested => format!("node {leader} leads, but has answered no call of this node yet"),
-        Calls::Fail(why) => format!("node {leader} leads, but this node cannot call it: {why}"),
+        Calls::Fail(called, why) if *called == leader => {
+            format!("node {leader} leads, but this node cannot call it: {why}")
+        }
+        Calls::Untested | Calls::Fail(..) => {
+            format!("node {leader} leads, but has answered no call of this node yet")
+        }
     };
     Some(Check { name: "leader_calls", ok: false, detail })
 }
@@ -118,7 +132,7 @@ pub(crate) async fn drive(core: Arc<Core>) {
 async fn follow(core: &Core, term: u64, leader: NodeId) {
     let (link, vote) = (&core.link, Vote::new_committed(term, leader));
     let timeout = core.patience().wait(CALL_TIMEOUT, CALL_ROUND_TRIPS);
-    let tolerance = core.patience().wait(TOLERANCE, TOLERANCE_ROUND_TRIPS);
+    let tolerance = tolerance(core);
     let (mut failed_for, mut starved_for, mut until_probe) = (Duration::ZERO, Duration::ZERO, 0_u32);
     let (mut judged_at, mut arrivals) = (Instant::now(), link.arrivals.mark());
     while core.leader_of(term) == Some(leader) {
@@ -142,7 +156,7 @@ async fn follow(core: &Core, term: u64, leader: NodeId) {
             Err(why) if is_heard => {
                 failed_for += period;
                 if failed_for >= tolerance {
-                    link.set_calls(Calls::Fail(why));
+                    link.set_calls(Calls::Fail(leader, why));
                 }
             }
             Err(_) => {}

@@ -1,8 +1,9 @@
 //! What only the leader does, and how another member takes its place.
 //!
-//! Read in this order: `clock`, `expiry`, `outage`, `backoff`, `election`, `transfer`, `takeover`, `link`.
+//! Read in this order: `clock`, `expiry`, `outage`, `backoff`, `election`, `transfer`, `takeover`, `link`, `callers`.
 
 pub(crate) mod backoff;
+pub(crate) mod callers;
 pub(crate) mod clock;
 pub(crate) mod election;
 pub(crate) mod expiry;

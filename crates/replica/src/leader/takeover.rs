@@ -77,7 +77,7 @@ async fn take_over(core: &Core, leader: NodeId) {
         let is_open = ![leader, core.node_id].contains(&vote.leader_id.node_id)
             || !core.election.vote_requests.is_idle()
             || core.election.check_decided().is_err();
-        if has_longest_log && !is_open {
+        if has_longest_log && !is_open && !core.link.calls_fail() {
             stand(core, vote).await;
         } else if core.raft.trigger().elect(true).await.is_err() {
             return;

@@ -13,11 +13,12 @@ use rollcall_storage::NodeId;
 use tokio::time::{Instant, timeout_at};
 
 use crate::core::Core;
+use crate::membership::info_timeout;
 use crate::membership::operate::{acknowledged, index, lag, nodes, voters};
 use crate::membership::operation::{Objection, OperateError, OperationOptions, OperationReport, refused};
 use crate::membership::quorum::majority;
-use crate::peer::PeerRoute;
 use crate::peer::raft_message::{TransferRequest, TransferResponse};
+use crate::peer::{PeerRoute, probe};
 
 /// How long a leader that stops waits until its successor is up to date. It avoids one that is far behind.
 const SHUTDOWN_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,16 +35,32 @@ pub(crate) enum TransferOutcome {
     NotTakenOver,
 }
 
-/// The voter other than this node that answers and has the longest log.
-pub(crate) fn best_successor(core: &Core, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+/// The voters other than this node that answer, those with the longest log first.
+fn candidates(core: &Core, voters: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let metrics = core.metrics();
-    let replication = metrics.replication.as_ref()?;
-    voters
-        .iter()
-        .filter(|id| **id != core.node_id && core.answered_within(**id, core.quorum_lease()))
-        .filter_map(|id| Some((replication.get(id)?.as_ref()?.index, *id)))
-        .max()
-        .map(|(_, id)| id)
+    let answering =
+        voters.iter().filter(|id| **id != core.node_id && core.answered_within(**id, core.quorum_lease()));
+    let by_log: BTreeSet<_> = answering.filter_map(|id| Some((acknowledged(&metrics, *id)?, *id))).collect();
+    by_log.into_iter().rev().map(|(_, id)| id).collect()
+}
+
+/// Why writes would not pass between this node and that leader.
+async fn link_fault(core: &Core, successor: NodeId) -> Option<String> {
+    match probe::ask(core, successor, 2 * info_timeout(core)).await {
+        Ok(answer) => answer?.calls_fail.then(|| format!("node {successor} cannot call node {}", core.node_id)),
+        Err(lost) => Some(lost.to_string()),
+    }
+}
+
+/// The first candidate with a sound link. If there is none, the fault may be this node's, so the first of all.
+pub(crate) async fn best_successor(core: &Core, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+    let candidates = candidates(core, voters);
+    for id in &candidates {
+        if link_fault(core, *id).await.is_none() {
+            return Some(*id);
+        }
+    }
+    candidates.first().copied()
 }
 
 /// Transfers leadership to a voter, so that clients wait for a few round trips instead of an election. `deadline`
@@ -184,11 +201,18 @@ pub(crate) async fn run(
             let answered = || core.answered_within(to, core.quorum_lease()).then_some(to);
             wait_for_answers(core, deadline, answered)
                 .await
-                .ok_or_else(|| refused(Objection::NodeUnreachable, format!("node {to} does not answer")))?
+                .ok_or_else(|| refused(Objection::NodeUnreachable, format!("node {to} does not answer")))?;
+            if let Some(fault) = link_fault(core, to).await {
+                return Err(refused(Objection::NodeUnreachable, format!("node {to} could not lead: {fault}")));
+            }
+            to
         }
-        None => wait_for_answers(core, deadline, || best_successor(core, &voters)).await.ok_or_else(|| {
-            refused(Objection::NodeUnreachable, "no other voter answers that could take over the lead")
-        })?,
+        None => {
+            wait_for_answers(core, deadline, || candidates(core, &voters).pop()).await;
+            best_successor(core, &voters).await.ok_or_else(|| {
+                refused(Objection::NodeUnreachable, "no other voter answers that could take over the lead")
+            })?
+        }
     };
     if options.dry_run {
         return Ok(report(successor));
@@ -221,7 +245,7 @@ pub(crate) async fn before_shutdown(core: &Core) {
         return;
     }
     let voters = metrics.membership_config.membership().voter_ids().collect();
-    if let Some(successor) = best_successor(core, &voters) {
+    if let Some(successor) = best_successor(core, &voters).await {
         transfer_to(core, successor, deadline).await;
     }
 }

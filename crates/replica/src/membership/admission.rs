@@ -208,6 +208,12 @@ pub(crate) async fn identify(core: &Core, peer_address: &str) -> Result<Identify
                 "TLS with {peer_address} fails: {why}; keep the node's data, and correct its peer certificates or \
                  the address: a member then returns by itself, and `rollcall cluster doctor` says how"
             ),
+            Cause::Network => format!(
+                "node {}, the leader, cannot call {peer_address} ({why}): check the address, the name servers, and the \
+                 firewall of that peer port; a new node must run there on an empty directory, with neither \
+                 --bootstrap nor --join",
+                core.node_id
+            ),
             _ => format!(
                 "no node waits at {peer_address} to be added ({why}): a member that has its data only needs to run \
                  and be reachable; for a new node, start `rollcall serve` there on an empty directory, with neither \

@@ -216,7 +216,7 @@ async fn execute(core: &Core, change: PendingChange) {
 /// Transfers leadership to one of the remaining voters. The next leader then completes the change. Returns whether
 /// there is one.
 async fn hand_over_to_remaining(core: &Core, remaining: &BTreeSet<NodeId>) -> bool {
-    let Some(next) = transfer::best_successor(core, remaining) else { return false };
+    let Some(next) = transfer::best_successor(core, remaining).await else { return false };
     match transfer::transfer_to(core, next, operate::change_deadline(core)).await {
         TransferOutcome::Done => true,
         TransferOutcome::Behind { .. } => false,

@@ -457,7 +457,7 @@ impl Change<'_> {
         if node_id != self.core.node_id {
             return Ok(());
         }
-        let Some(successor) = transfer::best_successor(self.core, after) else {
+        let Some(successor) = transfer::best_successor(self.core, after).await else {
             let reason = format!("node {node_id} leads, and no other voter answers that could take over");
             return Err(refused(Objection::QuorumAtRisk, reason));
         };

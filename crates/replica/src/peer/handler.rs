@@ -18,6 +18,7 @@ use tracing::Instrument;
 
 use crate::core::Core;
 use crate::integrity::{comparison, quarantine};
+use crate::leader::callers;
 use crate::membership;
 use crate::membership::founding::Standing;
 use crate::membership::{admission, announce, operate};
@@ -79,7 +80,7 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
             answer(&index.map_or_else(not_leader, ReadIndexResponse::Index))
         }
         PeerRoute::Info => {
-            let () = open(core, &body)?.body;
+            callers::note_call(core, open::<()>(core, &body)?.from);
             answer(&membership::info(core))
         }
         PeerRoute::Founding => {
@@ -146,7 +147,7 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
             answer(&contacts::answer(core, request).await)
         }
         PeerRoute::Probe => {
-            let _padding: Bytes = open(core, &body)?.body;
+            callers::note_probe(core, open::<Bytes>(core, &body)?.from);
             answer(&probe::answer(core))
         }
         PeerRoute::Question => {

@@ -23,6 +23,8 @@ pub(crate) struct ProbeResponse {
     pub has_uncommitted: bool,
     /// It hears no leader or has given that up, and waits for the result of no election.
     pub wants_election: bool,
+    /// Its calls to the leader fail.
+    pub calls_fail: bool,
     padding: Bytes,
 }
 
@@ -39,6 +41,7 @@ pub(crate) fn answer(core: &Core) -> ProbeResponse {
         has_uncommitted: last_log_id.is_some_and(|last| last.index() > core.committed_index()),
         wants_election: core.current_leader().is_none_or(|leader| core.link.has_given_up(leader))
             && core.election.check_decided().is_ok(),
+        calls_fail: core.link.calls_fail(),
         padding: Bytes::from_static(PADDING),
     }
 }

@@ -13,7 +13,7 @@ use rollcall_sim::random::Random;
 use rollcall_sim::seeds;
 use tokio::time::Instant;
 
-use crate::clients::{LINEARIZABLE, LONG_TTL_MS, id, tenant};
+use crate::clients::{LINEARIZABLE, LONG_TTL_MS, id, register, tenant};
 use crate::cluster::{Cluster, FLUSH};
 use crate::network::{LinkFault, PACKET_BYTES};
 use crate::{simulate, until};
@@ -319,4 +319,44 @@ fn learner_that_cannot_call_a_voter_is_promoted_only_by_force() {
         assert!(promote(true).await.expect("it is forced").voters.contains(&node_id));
         cluster.stop().await;
     });
+}
+
+#[test]
+fn p4_p18_leader_that_nobody_can_call_holds_expiries_back_for_a_while() {
+    // In the second case no other node can take over.
+    for other in [Fault::Link(2, 0, LinkFault::DoesNotOpen), Fault::Kill(2)] {
+        simulate(async {
+            let mut scene = Scene::start(3, Random::new(1)).await;
+            let follower = scene.replica(1);
+            let is_listed = || follower.registry().read(|state| state.get(&tenant(), &id(0)).is_some());
+            follower.submit(register(0, 0, 2_000, Condition::None), Instant::now() + BOUND).await.unwrap();
+            scene.inject([Fault::Link(1, 0, LinkFault::DoesNotOpen), other]).await;
+            until(Duration::from_secs(5)).await;
+            assert!(is_listed(), "no heartbeat could pass: {}", scene.describe());
+            until(Duration::from_secs(8)).await;
+            assert!(!is_listed(), "{}", scene.describe());
+            scene.end(1).await;
+        });
+    }
+}
+
+#[test]
+fn leader_does_not_hand_over_to_a_node_whose_link_fails() {
+    for (faulty, sound) in [(1, 2), (2, 1)] {
+        for fault in [LinkFault::DoesNotOpen, LinkFault::LosesLarge] {
+            simulate(async {
+                let mut scene = Scene::start(3, Random::new(1)).await;
+                scene.inject([Fault::Link(faulty, 0, fault), Fault::Link(faulty, sound, fault)]).await;
+                until(OBSERVED).await;
+                let leader = scene.replica(0);
+                let transfer = |to| {
+                    leader.operate(Operation::Transfer { to }, OperationOptions::default(), Instant::now() + BOUND)
+                };
+                let refusal = transfer(Some(scene.replica(faulty).node_id())).await.unwrap_err();
+                assert!(refusal.to_string().contains("could not lead"), "{refusal}");
+                assert_eq!(transfer(None).await.unwrap().leader_id, scene.replica(sound).node_id());
+                scene.end(0).await;
+            });
+        }
+    }
 }

@@ -30,7 +30,7 @@ pub(super) const FAST_FLUSH_MAX: Duration = Duration::from_millis(1);
 /// a node with work, the next write comes much sooner.
 const RECORD_AFTER: Duration = Duration::from_millis(100);
 
-/// A slower flush causes a warning. Every write waits for it, and after a few in a row the leader loses its lead.
+/// A slower flush causes a warning. Every write waits for it, and an election for several.
 const SLOW_FLUSH: Duration = Duration::from_millis(100);
 
 /// Minimum time between two warnings. Each one includes the number of slow flushes since the last.
