@@ -2,7 +2,7 @@
 //! they are small, and use a connection that the leader has opened.
 //!
 //! - If its calls fail for some seconds while it hears the leader, the follower is not ready, and gives the leader up.
-//! - It also gives up a leader that has uncommitted entries for as long, of which none arrives.
+//! - It also gives up a leader from which no entry arrives for as long, although it has further or uncommitted ones.
 //!
 //! Once a quorum has given the leader up or does not hear it, the one of them with the longest log stands for election,
 //! provided that its large messages reach the others. So a leader is replaced only by nodes that can do better. Slow
@@ -172,14 +172,15 @@ async fn follow(core: &Core, term: u64, leader: NodeId) {
     }
 }
 
-/// Calls the leader on the connection that writes use. Returns whether the probe found uncommitted entries there.
+/// Calls the leader on the connection that writes use. Returns whether the probe found entries there that must move.
 async fn test(core: &Core, leader: NodeId, with_probe: bool, timeout: Duration) -> Result<bool, String> {
     let address = core.peer_address(leader).ok_or("its address is unknown")?;
     let small = core.network.call::<_, InfoResponse>(leader, &address, PeerRoute::Info, (), timeout);
     let large = async { if with_probe { probe::ask(core, leader, timeout).await } else { Ok(None) } };
     let (small, large) = tokio::join!(small, large);
     small.map_err(|error| with_sources(&error))?;
-    Ok(large.map_err(|lost| lost.to_string())?.is_some_and(|leader| leader.has_uncommitted))
+    let leader = large.map_err(|lost| lost.to_string())?;
+    Ok(leader.is_some_and(|leader| leader.has_uncommitted || leader.last_log_id > core.log_end.last()))
 }
 
 /// Stands for election if a quorum wants one, and would vote for this node.

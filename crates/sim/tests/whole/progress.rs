@@ -269,6 +269,14 @@ fn p18_follower_that_does_not_hear_the_leader_helps_to_replace_it() {
 }
 
 #[test]
+fn p18_follower_that_gets_no_entries_helps_to_replace_a_leader_that_commits() {
+    followers_go_on(
+        &[Fault::Link(0, 1, LinkFault::LosesLargeCalls), Fault::Link(2, 0, LinkFault::DoesNotOpen)],
+        BOUND,
+    );
+}
+
+#[test]
 fn leader_stays_if_all_disks_are_slow() {
     simulate(async {
         let mut scene = Scene::start(3, Random::new(1)).await;
