@@ -8,7 +8,7 @@
 //! provided that its large messages reach the others. So a leader is replaced only by nodes that can do better. Slow
 //! disks never cause this, because entries still arrive at them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,8 +48,8 @@ const TOLERANCE_ROUND_TRIPS: u32 = 40;
 #[derive(Default)]
 pub(crate) struct Link {
     calls: Mutex<Calls>,
-    /// A leader, and until when that verdict holds. It outlasts the election, which that leader must not win.
-    given_up: Mutex<Option<(NodeId, Instant)>>,
+    /// Leaders, and until when that verdict holds. It outlasts the election, which they must not win.
+    given_up: Mutex<BTreeMap<NodeId, Instant>>,
     /// Appends with entries, and snapshots.
     pub(crate) arrivals: Activity,
     /// Notified at the first append of each leader.
@@ -68,7 +68,14 @@ enum Calls {
 
 impl Link {
     pub(crate) fn has_given_up(&self, node: NodeId) -> bool {
-        self.given_up.lock().is_some_and(|(leader, until)| leader == node && Instant::now() < until)
+        self.given_up.lock().get(&node).is_some_and(|until| Instant::now() < *until)
+    }
+
+    /// Renews the verdict on all leaders since the last good one. Otherwise two bad ones could take turns.
+    fn give_up(&self, leader: NodeId, until: Instant) {
+        let mut given_up = self.given_up.lock();
+        given_up.insert(leader, until);
+        given_up.values_mut().for_each(|end| *end = until);
     }
 
     /// If so, this node would probably be a bad leader.
@@ -151,7 +158,9 @@ async fn follow(core: &Core, term: u64, leader: NodeId) {
             Ok(_) => {
                 failed_for = Duration::ZERO;
                 link.set_calls(Calls::Work);
-                link.given_up.lock().take_if(|(given_up, _)| *given_up == leader && !is_starved);
+                if !is_starved {
+                    link.given_up.lock().retain(|node, until| *node != leader && Instant::now() < *until);
+                }
             }
             Err(why) if is_heard => {
                 failed_for += period;
@@ -162,7 +171,7 @@ async fn follow(core: &Core, term: u64, leader: NodeId) {
             Err(_) => {}
         }
         if is_heard && failed_for.max(starved_for) >= tolerance {
-            *link.given_up.lock() = Some((leader, Instant::now() + 2 * tolerance));
+            link.give_up(leader, Instant::now() + 2 * tolerance);
             // If this node leads next, leases need the grace of an outage (P5).
             core.availability.lock().forget();
             replace_if_agreed(core, vote, timeout).await;

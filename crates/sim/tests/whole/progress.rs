@@ -209,6 +209,12 @@ fn p1_p18_majority_takes_writes_in_many_seeds() {
         .unwrap();
 }
 
+/// In this seed, two of five nodes lose their large calls and have the longest logs, and the others have slow disks.
+#[test]
+fn two_bad_leaders_do_not_take_turns() {
+    simulate(run(356_932_611_104_844_410));
+}
+
 /// The two followers of three nodes must take writes under these faults, be ready, and keep their new leader.
 fn followers_go_on(faults: &[Fault], within: Duration) {
     simulate(async {
