@@ -31,6 +31,11 @@ pub struct History {
 }
 
 impl History {
+    /// Lets a result count towards the verdict.
+    pub(super) fn count(&mut self, found: Found) {
+        self.streak.add(found.map_or_else(|obstacle| obstacle.verdict(), |finding| finding.result));
+    }
+
     /// `checks` is how many the node has. Returns whether the last two results have the same fault.
     pub(super) fn add(&mut self, found: Found, at: WallTime, checks: usize) -> bool {
         let fault = found.ok().and_then(|finding| finding.fault());
@@ -38,7 +43,6 @@ impl History {
         match found {
             Ok(finding) => {
                 let kept = (ALL_RESULTS_MAX / checks.max(1)).clamp(1, RESULTS_MAX);
-                self.streak.add(finding.result);
                 self.results.truncate(kept - 1);
                 // Gives memory back if there are many more checks than before.
                 self.results.shrink_to(2 * kept);
@@ -47,7 +51,6 @@ impl History {
             }
             Err(obstacle) => {
                 let verdict = obstacle.verdict();
-                self.streak.add(verdict);
                 self.obstacle = self.obstacle.filter(|(_, known)| *known == verdict).or(Some((at, verdict)));
             }
         }
@@ -65,7 +68,9 @@ mod tests {
         let mut history = History::default();
         for n in 1..=57 {
             let outcome = if n % 10 == 0 { Err(Fault::NotListening) } else { Ok(()) };
-            history.add(Ok(Finding::new(&[(PartKind::Endpoint, outcome)], None)), WallTime(n), 1);
+            let found = Ok(Finding::new(&[(PartKind::Endpoint, outcome)], None));
+            history.count(found);
+            history.add(found, WallTime(n), 1);
         }
         assert_eq!((history.results.len(), history.results[0].at), (RESULTS_MAX, WallTime(57)));
         let in_a_row: Vec<_> = history.results.iter().take(9).map(|result| result.in_a_row).collect();

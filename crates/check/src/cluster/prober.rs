@@ -343,7 +343,7 @@ impl Prober {
         {
             return self.targets.remove_guest(lease);
         }
-        target.due = if target.needs_confirmation() { now + 1 } else { target.first_in_phase(now + 1) };
+        target.schedule(now);
         let alarm = Some(target.due);
         self.targets.set_alarm(conclusion.target, alarm);
     }

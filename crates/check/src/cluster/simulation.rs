@@ -179,7 +179,7 @@ impl Cluster {
         for instance in self.state.instances_after(None) {
             if heard.iter().max_by_key(|it| hash(**it, &instance.tenant, instance.id())) == Some(&(index as u64)) {
                 let key = CheckId::of(instance, Origin::Registration(instance.lease)).key;
-                node.prober.targets.set((*key).clone(), vec![wanted(instance)], self.now);
+                node.prober.targets.set((*key).clone(), vec![wanted(instance).awaiting(instance)], self.now);
             }
         }
         node.prober.targets.end_scan();

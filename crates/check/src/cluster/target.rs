@@ -22,6 +22,11 @@ const PATIENCE_MS: Ms = 500;
 /// One contradiction can also be an instance that has just started.
 const CONTRADICTIONS_NEEDED: u8 = 2;
 
+/// A starting instance is checked this often, so that it gets calls as soon as it serves. Its start ends when it passes,
+/// or after the second time.
+const START_INTERVAL_MS: Ms = 1_000;
+const START_MS_MAX: Ms = 60_000;
+
 pub type Key = Arc<(TenantId, Subject)>;
 
 /// Never used again within a process.
@@ -108,6 +113,8 @@ pub struct Wanted {
     standing: Standing,
     /// Whether the first round begins at once.
     pub(super) is_urgent: bool,
+    /// The lease of its instance, and when that was first registered. None for a machine.
+    incarnation: Option<(LeaseId, WallTime)>,
 }
 
 impl Wanted {
@@ -117,7 +124,7 @@ impl Wanted {
             Some(Verdict::Healthy) => Standing::Passing,
             Some(_) => Standing::Hanging,
         };
-        Self { origin: Origin::Registration(instance.lease), plan, standing, is_urgent: false }
+        Self { origin: Origin::Registration(instance.lease), plan, standing, is_urgent: false, incarnation: None }
     }
 
     pub fn named(check: &Check, plan: Plan) -> Self {
@@ -128,7 +135,13 @@ impl Wanted {
             CheckState::Critical | CheckState::Unchecked | CheckState::Expired => Standing::New,
         };
         // Its instance gets no traffic until the first result.
-        Self { origin: Origin::of(check), plan, standing, is_urgent: standing == Standing::New }
+        Self { origin: Origin::of(check), plan, standing, is_urgent: standing == Standing::New, incarnation: None }
+    }
+
+    /// Names the instance whose start the check awaits. A source is registered only once it serves.
+    pub fn awaiting(self, instance: &Instance) -> Self {
+        let is_source = self.origin.name() == Some(SOURCE_CHECK);
+        Self { incarnation: (!is_source).then_some((instance.lease, instance.registered_at)), ..self }
     }
 }
 
@@ -157,6 +170,12 @@ pub(super) struct Target {
     pub(super) due: Ms,
     /// The time within each interval at which results are due.
     phase: Ms,
+    lease: Option<LeaseId>,
+    /// Until when the instance counts as starting.
+    starts_until: Ms,
+    /// When the interval asks for the next result. A start has rounds before that, in which only a pass counts. So a
+    /// failure takes as long to become the verdict as the client has chosen.
+    regular_due: Ms,
     pub(super) round: Option<Round>,
     pub(super) patience_ms: Ms,
     /// This node's own attempt, which can outlast its round.
@@ -174,10 +193,14 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) fn new(key: Key, Wanted { origin, plan, standing, is_urgent }: Wanted, now: Ms) -> Self {
+    pub(super) fn new(key: Key, Wanted { origin, plan, standing, is_urgent, incarnation }: Wanted, now: Ms) -> Self {
         // Spreads the checks over their interval. All nodes choose the same times, so a handover postpones no check.
         // But the passes that admit an instance must be whole intervals apart.
         let phase = if is_urgent && plan.needed.passes > 1 { now } else { hash(1, &key.0, key.1.name()) };
+        // Another node may have had the check since the registration.
+        let starts_until = incarnation.map_or(0, |(_, registered_at)| {
+            START_MS_MAX + if standing == Standing::New { now } else { registered_at.0.min(now) }
+        });
         let mut target = Self {
             check: CheckId { key, origin },
             plan: Arc::new(plan),
@@ -185,6 +208,9 @@ impl Target {
             standing,
             due: now,
             phase,
+            lease: incarnation.map(|(lease, _)| lease),
+            starts_until: if standing == Standing::Passing { 0 } else { starts_until },
+            regular_due: now,
             round: None,
             patience_ms: 2 * PATIENCE_MS,
             attempt: None,
@@ -195,10 +221,38 @@ impl Target {
             contradictions: 0,
             guest_until: None,
         };
-        if !is_urgent {
+        let awaits_pass = standing == Standing::Hanging && now < target.starts_until;
+        if !is_urgent && !awaits_pass {
             target.due = target.first_in_phase(now);
         }
         target
+    }
+
+    /// A named check outlasts a new registration of its id, which is another start. Returns whether the instance now
+    /// waits for a pass.
+    pub(super) fn note_restart(&mut self, wanted: &Wanted, now: Ms) -> bool {
+        let lease = wanted.incarnation.map(|(lease, _)| lease);
+        if std::mem::replace(&mut self.lease, lease) == lease {
+            return false;
+        }
+        self.starts_until = now + START_MS_MAX;
+        self.standing != Standing::Passing
+    }
+
+    /// Sets when the next result is due, after the last one was written.
+    pub(super) fn schedule(&mut self, now: Ms) {
+        let was_early = self.due < self.regular_due;
+        if self.standing == Standing::Passing {
+            self.starts_until = 0;
+            if was_early && self.plan.needed.passes > 1 {
+                self.phase = now;
+            }
+        }
+        if !was_early || self.standing == Standing::Passing {
+            self.regular_due = if self.needs_confirmation() { now + 1 } else { self.first_in_phase(now + 1) };
+        }
+        let early = if now < self.starts_until { self.due + START_INTERVAL_MS } else { Ms::MAX };
+        self.due = self.regular_due.min(early).max(now + 1);
     }
 
     pub(super) fn first_in_phase(&self, from: Ms) -> Ms {
@@ -208,7 +262,7 @@ impl Target {
 
     /// Whether a source has refused the connection, and is still offered. That is no lost answer, so the next round need
     /// not wait. The client of any other check has chosen how long a failure must last.
-    pub(super) fn needs_confirmation(&self) -> bool {
+    fn needs_confirmation(&self) -> bool {
         self.check.name() == Some(SOURCE_CHECK)
             && matches!(self.last, Some(Ok(finding)) if finding.fault() == Some(Fault::NotListening))
             && self.history.streak.in_a_row() < self.plan.needed.failures
@@ -235,14 +289,16 @@ impl Target {
     /// `checks` is how many the node has.
     pub(super) fn conclude(&mut self, id: TargetId, opinion: Opinion, at: WallTime, checks: usize) -> Conclusion {
         let found = opinion.found.or_else(|obstacle| judge_obstacle(&self.plan, obstacle));
+        let passes = found.is_ok_and(|it| it.result < self.plan.rigor.failure() && it.response_ms.is_some());
+        if passes || self.due >= self.regular_due {
+            self.history.count(found);
+        }
         let repeats_fault = self.history.add(found, at, checks);
         let (timeout_ms, streak) = (Ms::from(self.plan.timeout_ms), self.history.streak);
         let is_known =
             self.standing == Standing::Hanging || found.is_err() || streak.in_a_row() >= self.plan.needed.failures;
         self.standing = match found {
-            Ok(finding) if finding.result < self.plan.rigor.failure() && finding.response_ms.is_some() => {
-                Standing::Passing
-            }
+            _ if passes => Standing::Passing,
             _ if is_known && opinion.took_ms >= timeout_ms / 2 => Standing::Hanging,
             _ => Standing::Failing,
         };

@@ -73,9 +73,9 @@ impl Targets {
             is_kept
         });
         for wanted in wanted {
-            if !ids.iter().any(|id| self.by_id[id].0.check.origin == wanted.origin)
-                && self.make_room(&key.0, ids.len())
-            {
+            if let Some(kept) = ids.iter().copied().find(|id| self.by_id[id].0.check.origin == wanted.origin) {
+                self.keep(kept, &wanted, now);
+            } else if self.make_room(&key.0, ids.len()) {
                 ids.push(self.add(Target::new(key.clone(), wanted, now)));
             }
         }
@@ -85,6 +85,15 @@ impl Targets {
             tenant.by_key.insert(key, (ids, self.scan));
         }
         if self.refused == refused { Insertion::Accepted } else { Insertion::Full }
+    }
+
+    fn keep(&mut self, id: TargetId, wanted: &Wanted, now: Ms) {
+        let Some((target, _)) = self.by_id.get_mut(&id) else { return };
+        // A round or a write in progress was due in the past, and schedules the next round itself.
+        if target.note_restart(wanted, now) && target.due > now {
+            target.due = now;
+            self.set_alarm(id, Some(now));
+        }
     }
 
     /// `more` of the tenant's checks are not listed at the moment.

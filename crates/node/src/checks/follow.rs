@@ -206,7 +206,7 @@ impl Shared {
         let own = plan.map(|plan| Wanted::of_registration(instance, plan));
         let key = key_of(instance);
         let named = self.named_targets(progress, &key, instance.rare.checks());
-        self.set_targets(progress, key, own.into_iter().chain(named).collect());
+        self.set_targets(progress, key, own.into_iter().chain(named).map(|it| it.awaiting(instance)).collect());
     }
 
     pub(super) fn set_targets(&self, progress: &mut Progress, key: (TenantId, Subject), wanted: Vec<Wanted>) {

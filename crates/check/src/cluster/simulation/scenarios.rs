@@ -263,3 +263,46 @@ fn refused_connection_of_a_source_is_confirmed_at_once() {
         assert!(active.contains(&cluster.active(&ids)), "{id}: {}", cluster.active(&ids));
     }
 }
+
+#[test]
+fn starting_instance_is_offered_a_second_after_it_serves() {
+    for (meets, start_ms, fault) in
+        [(Meets::ClosedPort, 2_300, None), (Meets::Error, 55_000, None), (Meets::Error, 20_000, Some(Frozen))]
+    {
+        let mut cluster = Cluster::new(1, &[true; 3]);
+        let ids = cluster.register_all("a", 20, false, 3_600_000, meets);
+        cluster.run(2_000, |_| ());
+        cluster.fault = fault.map(|fault| (1, fault, cluster.now));
+        cluster.run(start_ms, |it| assert_eq!(it.active(&ids), 0));
+        cluster.set(&ids, QUICK);
+        cluster.run(1_400, |_| ());
+        assert_eq!(cluster.active(&ids), 20, "{meets:?} for {start_ms} ms, {fault:?}");
+        cluster.set(&ids, meets);
+        cluster.run(3_000, |it| assert_eq!(it.active(&ids), 20, "the pass has ended the start"));
+    }
+}
+
+#[test]
+fn start_ends_after_a_minute_and_begins_again_with_a_new_registration() {
+    let mut cluster = Cluster::new(1, &[true; 3]);
+    // An obstacle removes no instance.
+    cluster.register("a", false, 3_600_000, Meets::Obstacle(Obstacle::NoRoute));
+    cluster.run(63_000, |_| ());
+    cluster.set(&["a".to_owned()], QUICK);
+    cluster.run(5_000, |it| assert!(!it.is_active("a")));
+    let registration = cluster.instance("a").unwrap().registration.clone();
+    cluster.apply(vec![Command::register(tenant("a"), registration, Condition::NewIncarnation)]);
+    cluster.nodes.iter_mut().for_each(|node| node.divided.0.clear());
+    cluster.run(500, |_| ());
+    assert!(cluster.is_active("a"));
+}
+
+#[test]
+fn rounds_of_a_start_hasten_no_failure() {
+    let mut cluster = Cluster::new(1, &[true; 3]);
+    // These checks need three failures, which are two intervals apart.
+    let ids = cluster.register_all("a", 20, true, 10_000, Meets::Error);
+    cluster.run(19_000, |it| assert_eq!(it.active(&ids), 20));
+    cluster.run(7_000, |_| ());
+    assert!(cluster.active(&ids) < 20 && cluster.listed(&ids) == 20);
+}
