@@ -47,6 +47,7 @@ pub mod segment;
 pub mod selection;
 pub mod service;
 pub mod signature;
+pub mod stop;
 pub mod watch;
 
 pub use access_token::{

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use rollcall_api::lease::LeaseGrant;
-use rollcall_api::{Instance, QuotaKind, Registered, ServiceObject};
+use rollcall_api::{HeartbeatRequest, Instance, QuotaKind, Registered, ServiceObject};
 use rollcall_signature::statement::SIGNATURE;
 use serde::Serialize;
 use serde_json::Value;
@@ -23,6 +23,9 @@ use crate::token::Token;
 /// Timeout of the final deregistration, with all its requests. A program that ends must not wait for a cluster that
 /// is down: containers are killed after ten seconds, and the lease expires anyway.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What is left of that time if a stop has already tried in vain to reach a node.
+const WITHDRAW_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 /// Pauses between registration attempts at the start. The longest is short for a user who waits, and long enough for
 /// a cluster that thousands of agents wait for.
@@ -94,7 +97,7 @@ impl Client {
         };
         match registered {
             Some(registered) => Ok(Some(KeepAlive::new(registration, registered))),
-            None => registration.withdraw(None).await.map(|()| None),
+            None => registration.withdraw(None, WITHDRAW_TIMEOUT).await.map(|()| None),
         }
     }
 }
@@ -156,8 +159,8 @@ impl Registration {
     }
 
     /// Deregisters the instance. `lease` is its last known id and lease.
-    async fn withdraw(&self, lease: Option<(&str, u64)>) -> Result<(), Error> {
-        let client = self.client.with_timeout(WITHDRAW_TIMEOUT.min(self.client.timeout()));
+    async fn withdraw(&self, lease: Option<(&str, u64)>, timeout: Duration) -> Result<(), Error> {
+        let client = self.client.with_timeout(timeout.min(self.client.timeout()));
         let withdrawn = async {
             if self.outcome_unknown {
                 // Registering the same content again returns the lease of the registration that may have been made.
@@ -214,7 +217,9 @@ impl KeepAlive {
         }
         let Registered { service, lease, .. } = registered;
         let (renewed_at, state) = (registration.sent_at, StateReport::new());
-        let (reporter, reports) = Reporter::new();
+        let (reporter, reports) =
+            Reporter::new(registration.document["status"].as_str().and_then(|it| it.parse().ok()));
+        reporter.end_inherited_stop(&service.metadata);
         Self {
             registration,
             service: service.clone().into(),
@@ -238,7 +243,8 @@ impl KeepAlive {
         self.lease
     }
 
-    /// Lets other tasks report the instance's status and metadata while [`run`](Self::run) runs.
+    /// Lets other tasks report the instance's status and metadata, or [stop](Reporter::stop) it, while
+    /// [`run`](Self::run) runs.
     pub fn reporter(&self) -> Reporter {
         self.reporter.clone()
     }
@@ -339,12 +345,12 @@ impl KeepAlive {
     /// without it renews the lease.
     async fn renew_alone(&mut self) -> Answer {
         let reported = if self.has_news { self.reports.borrow_and_update().clone() } else { Reported::default() };
-        let answer = self.send_heartbeat(reported).await;
+        let answer = self.send_heartbeat(&reported, Reported::heartbeat).await;
         if let Renewal::Failed(refusal) = &answer.renewal
             && self.has_news
             && refuses_report(refusal)
         {
-            let answer = self.send_heartbeat(Reported::default()).await;
+            let answer = self.send_heartbeat(&reported, Reported::bare_heartbeat).await;
             if matches!(answer.renewal, Renewal::Renewed) {
                 tracing::warn!(id = self.instance.id, error = with_sources(refusal), "a node refuses a report");
                 self.has_news = false;
@@ -355,15 +361,22 @@ impl KeepAlive {
         answer
     }
 
-    async fn send_heartbeat(&self, reported: Reported) -> Answer {
+    async fn send_heartbeat(&self, reported: &Reported, request: fn(&Reported, u64) -> HeartbeatRequest) -> Answer {
         let Registration { client, cluster, .. } = &self.registration;
         let (client, sent_at) = (client.for_heartbeats(self.lease.ttl_ms).for_leases_of(cluster), Instant::now());
-        let response = client.heartbeat(&self.instance.id, &reported.heartbeat(self.lease.id)).await;
+        let response = client.heartbeat(&self.instance.id, &request(reported, self.lease.id)).await;
+        if response.is_ok() {
+            self.reporter.confirm(reported);
+        }
         Answer { sent_at, renewal: Renewal::of_one(response) }
     }
 
     /// Returns when the next heartbeat is due, or the next attempt.
     async fn register_again(&mut self) -> Result<Instant, KeepAliveError> {
+        if self.reports.borrow().is_stopping() {
+            // A new registration would offer the instance again.
+            return std::future::pending().await;
+        }
         let client = self.registration.client.for_heartbeats(self.lease.ttl_ms);
         // A new token may be another client's. The id is then forbidden to it until the old lease has expired.
         let follows_file = client.token().is_some_and(Token::may_be_renewed);
@@ -391,7 +404,8 @@ impl KeepAlive {
     }
 
     async fn deregister(mut self) -> Result<(), KeepAliveError> {
-        let withdrawn = self.registration.withdraw(Some((&self.instance.id, self.lease.id))).await;
+        let timeout = WITHDRAW_TIMEOUT.saturating_sub(self.reporter.unheard_for()).max(WITHDRAW_TIMEOUT_MIN);
+        let withdrawn = self.registration.withdraw(Some((&self.instance.id, self.lease.id)), timeout).await;
         self.enter(LeaseState::Closed, withdrawn.as_ref().err());
         withdrawn.map_err(|source| KeepAliveError::Deregister { id: self.instance.id, source })
     }

@@ -121,6 +121,7 @@ mod leases;
 mod node_search;
 mod operator;
 mod overview;
+mod own_address;
 mod own_writes;
 mod pick;
 mod pools;

@@ -54,7 +54,12 @@ impl Pools {
         let _ = self.names.lookup(endpoint.url()).await;
     }
 
-    /// The same in the background.
+    /// The addresses of an endpoint. None if its name is unknown.
+    pub(crate) async fn addresses(&self, url: &Url) -> Vec<IpAddr> {
+        self.names.lookup(url).await.iter().flat_map(|found| found.iter().map(SocketAddr::ip)).collect()
+    }
+
+    /// Looks up an endpoint's name in the background.
     pub(crate) fn resolve_soon(&self, endpoint: Endpoint) {
         let names = self.names.clone();
         tokio::spawn(async move { names.lookup(endpoint.url()).await });

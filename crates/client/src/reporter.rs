@@ -1,10 +1,18 @@
-//! What a kept instance reports about itself.
+//! What a kept instance reports about itself, and how it stops without failed calls.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use rollcall_api::stop::STOPPING;
 use rollcall_api::{HeartbeatRequest, Status};
 use serde_json::{Map, Value};
 use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// How long a stop waits until a node knows that the instance takes no more calls. With the default pause, a stop takes
+/// less than 7 s, which leaves a program 3 s until Docker kills it.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Reports the status and metadata of an instance that a [`KeepAlive`](crate::KeepAlive) keeps registered, from any
 /// task.
@@ -12,39 +20,138 @@ use tokio::sync::watch;
 /// The `KeepAlive` sends a report with its next heartbeat, which then follows at once. If no node answers, or if the
 /// registry has lost the lease, it sends the values again later.
 #[derive(Clone, Debug)]
-pub struct Reporter(Arc<watch::Sender<Reported>>);
+pub struct Reporter(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    reported: watch::Sender<Reported>,
+    /// The last stage that a node has accepted.
+    confirmed: watch::Sender<Stage>,
+}
+
+/// How far a stop has come. It never goes back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    #[default]
+    Serving,
+    /// Callers prefer other instances, but the program still serves.
+    Pausing,
+    Withdrawn,
+}
 
 /// Everything that the program has reported so far.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Reported {
+    /// The status in the registration.
+    registered: Option<Status>,
     status: Option<Status>,
     metadata: Map<String, Value>,
+    stage: Stage,
+    stop_began: Option<Instant>,
 }
 
 impl Reporter {
-    pub(crate) fn new() -> (Self, watch::Receiver<Reported>) {
-        let (sender, receiver) = watch::channel(Reported::default());
-        (Self(Arc::new(sender)), receiver)
+    /// The pause of [`stop`](Self::stop). DNS answers are valid for 5 s by default, and nginx keeps them for up to a
+    /// second more.
+    pub const STOP_PAUSE: Duration = Duration::from_millis(6_500);
+
+    pub(crate) fn new(registered: Option<Status>) -> (Self, watch::Receiver<Reported>) {
+        let (reported, receiver) = watch::channel(Reported { registered, ..Reported::default() });
+        (Self(Arc::new(Shared { reported, confirmed: watch::Sender::default() })), receiver)
     }
 
     pub fn set_status(&self, status: Status) {
-        self.0.send_modify(|reported| reported.status = Some(status));
+        self.0.reported.send_modify(|reported| reported.status = Some(status));
     }
 
     /// Adds a value to the instance's metadata, or replaces the one with this key.
     pub fn set_metadata(&self, key: impl Into<String>, value: impl Into<Value>) {
         let (key, value) = (key.into(), value.into());
-        self.0.send_modify(|reported| drop(reported.metadata.insert(key, value)));
+        self.0.reported.send_modify(|reported| drop(reported.metadata.insert(key, value)));
+    }
+
+    /// Takes the instance out of service without failed calls. Call it at SIGTERM, and keep serving until it returns.
+    ///
+    /// The instance reports `degraded`, marked as stopping, so callers prefer other instances and no alert is raised.
+    /// After [a pause](Self::STOP_PAUSE), it reports `maintenance`. No later report undoes that. This takes less than
+    /// 7 s, also if no node answers. [`KeepAlive::run`](crate::KeepAlive::run) must run meanwhile.
+    pub async fn stop(&self) {
+        self.stop_after(Self::STOP_PAUSE).await;
+    }
+
+    /// As [`stop`](Self::stop), with another pause.
+    pub async fn stop_after(&self, pause: Duration) {
+        if !pause.is_zero() {
+            self.advance(Stage::Pausing);
+            tokio::time::sleep(pause).await;
+        }
+        self.advance(Stage::Withdrawn);
+        let mut confirmed = self.0.confirmed.subscribe();
+        // After the timeout, the heartbeats go on trying.
+        let _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, confirmed.wait_for(|it| *it == Stage::Withdrawn)).await;
+    }
+
+    fn advance(&self, stage: Stage) {
+        self.0.reported.send_modify(|reported| {
+            reported.stage = reported.stage.max(stage);
+            reported.stop_began.get_or_insert_with(Instant::now);
+        });
+    }
+
+    /// A registration with the same id and content inherits the reports of a process that was killed while it stopped.
+    /// `metadata` is what the registry shows.
+    pub(crate) fn end_inherited_stop(&self, metadata: &BTreeMap<String, Value>) {
+        if metadata.get(STOPPING).is_some_and(|mark| mark != "") {
+            self.0.reported.send_modify(|reported| {
+                reported.status = Some(reported.own_status());
+                reported.metadata.insert(STOPPING.to_owned(), "".into());
+            });
+        }
+    }
+
+    /// A node has accepted this report.
+    pub(crate) fn confirm(&self, reported: &Reported) {
+        self.0.confirmed.send_modify(|stage| *stage = reported.stage.max(*stage));
+    }
+
+    /// For how long a stop has reached no node at all.
+    pub(crate) fn unheard_for(&self) -> Duration {
+        let began = self.0.reported.borrow().stop_began.filter(|_| *self.0.confirmed.borrow() == Stage::Serving);
+        began.map_or(Duration::ZERO, |began| began.elapsed())
     }
 }
 
 impl Reported {
     pub(crate) fn is_empty(&self) -> bool {
-        *self == Self::default()
+        self.status.is_none() && self.metadata.is_empty() && !self.is_stopping()
     }
 
-    pub(crate) fn heartbeat(self, lease_id: u64) -> HeartbeatRequest {
-        let metadata = (!self.metadata.is_empty()).then_some(self.metadata);
-        HeartbeatRequest { lease_id: Some(lease_id), status: self.status, metadata }
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stage != Stage::Serving
+    }
+
+    fn own_status(&self) -> Status {
+        self.status.or(self.registered).unwrap_or(Status::Active)
+    }
+
+    /// A stop brings no calls to an instance that has said that it takes none.
+    fn stop_status(&self) -> Option<Status> {
+        match (self.stage, self.own_status()) {
+            (Stage::Serving, _) => None,
+            (Stage::Pausing, Status::Active | Status::Degraded) => Some(Status::Degraded),
+            (Stage::Pausing | Stage::Withdrawn, _) => Some(Status::Maintenance),
+        }
+    }
+
+    pub(crate) fn heartbeat(&self, lease_id: u64) -> HeartbeatRequest {
+        let mut metadata = self.metadata.clone();
+        metadata.extend(self.is_stopping().then(|| (STOPPING.to_owned(), "true".into())));
+        let metadata = (!metadata.is_empty()).then_some(metadata);
+        HeartbeatRequest { lease_id: Some(lease_id), status: self.stop_status().or(self.status), metadata }
+    }
+
+    /// For a node that refuses the report. Callers must learn of a stop even if a quota leaves no room for its mark.
+    pub(crate) fn bare_heartbeat(&self, lease_id: u64) -> HeartbeatRequest {
+        HeartbeatRequest { lease_id: Some(lease_id), status: self.stop_status(), metadata: None }
     }
 }

@@ -42,7 +42,7 @@ impl Problems {
         let found = view.page(&search.sorted(Sort::Worst).page(None, PROBLEMS_MAX), None);
         // Only an earlier revision can be forgotten.
         let mut page = found.unwrap_or_default().page;
-        // These only await their first check.
+        // These only await their first check, or stop.
         let harmless =
             page.found.extract_if(.., |view| InstanceCondition::for_instance(&view.instance).is_harmless());
         self.total += page.total - harmless.count() as u64;

@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rollcall_api::copy_keys;
+use rollcall_api::copy_keys::STARTING;
+use rollcall_api::stop::STOPPING;
 use rollcall_registry::state::InstanceKey;
 use rollcall_registry::{Change, ChangeKind, Instance, MetadataValue, Revision, Status, WallTime};
 
@@ -36,8 +37,9 @@ impl InstanceCondition {
     pub(super) fn for_instance(instance: &Instance) -> Self {
         match instance.known_status() {
             Status::Active | Status::Maintenance => Self::Fine,
+            Status::Degraded if is_marked(instance, STOPPING) => Self::Fine,
             Status::Degraded => Self::Degraded,
-            Status::Error if is_starting(instance) => Self::Fine,
+            Status::Error if is_marked(instance, STARTING) => Self::Fine,
             Status::Error => Self::Error,
             Status::Offline => Self::Offline,
         }
@@ -54,9 +56,8 @@ impl InstanceCondition {
     }
 }
 
-/// `rollcall sync` marks a copy so while its original awaits its first success.
-fn is_starting(instance: &Instance) -> bool {
-    matches!(instance.metadata_value(copy_keys::STARTING), Some(MetadataValue::Text(since)) if !since.is_empty())
+fn is_marked(instance: &Instance, key: &str) -> bool {
+    matches!(instance.metadata_value(key), Some(MetadataValue::Text(mark)) if !mark.is_empty())
 }
 
 /// A change of the registry that may cause an alert.
@@ -313,6 +314,19 @@ mod tests {
         assert_eq!(world.at(70_000, Some(change(HealthChange::PutCheck(check.into())))), []);
         let fail = HealthChange::Report { id: "c".into(), state: CheckState::Critical, output: "".into() };
         assert_eq!(world.at(71_000, Some(change(fail))), [(InstanceCondition::Fine, InstanceCondition::Error)]);
+    }
+
+    #[test]
+    fn degraded_causes_no_alert_while_the_instance_is_marked_as_stopping() {
+        let degraded = |mark| {
+            let metadata = Some(rollcall_registry::Metadata::new([(STOPPING, MetadataValue::Text(mark))]));
+            let status = Some(Status::Degraded);
+            Some(Command::Heartbeat { tenant: tenant(), id: id(), lease: None, status, metadata, by: None })
+        };
+        let mut world = World::new();
+        world.at(0, Some(register(600_000)));
+        assert_eq!(world.at(70_000, degraded("true")), []);
+        assert_eq!(world.at(71_000, degraded("")), [(InstanceCondition::Fine, InstanceCondition::Degraded)]);
     }
 
     #[test]
