@@ -11,6 +11,7 @@ mod instance;
 mod mdns;
 mod node_directory;
 mod operator;
+mod run;
 mod sign;
 pub(crate) mod sync;
 pub(crate) mod template;
@@ -46,6 +47,7 @@ pub(crate) use operator::{
     Access, Alerts, Checks, Drain, Maintenance, Pick, Protection, Quota, RankFlags, Ranking, Tenant, Trust,
 };
 pub(crate) use rollcall_server::settings::Value;
+pub(crate) use run::Run;
 pub(crate) use sign::{OwnerKey, Sign, SignCommand, SignKey, Signatures};
 pub(crate) use tls::{Tls, TlsInit, TlsRenew};
 pub(crate) use token::{Token, TokenCreate, TokenReset, TokenRotate};
@@ -135,8 +137,8 @@ pub(crate) struct Global {
     /// Format of the output
     #[arg(short, long, global = true, value_enum, default_value = "table")]
     pub(crate) output: Format,
-    /// Timeout of a request with all its retries: `10s`, `500ms`, `2m`, or a number of seconds. `watch` and `register
-    /// --keep-alive` repeat their first request until a node accepts it [default: 10s]
+    /// Timeout of a request with all its retries: `10s`, `500ms`, `2m`, or a number of seconds. `run`, `watch` and
+    /// `register --keep-alive` repeat their first request until a node accepts it [default: 10s]
     #[arg(long, global = true, value_parser = parse_positive_duration)]
     pub(crate) timeout: Option<Duration>,
 }
@@ -160,6 +162,9 @@ pub(crate) enum Command {
     /// Show and manage the cluster
     #[command(subcommand)]
     Cluster(Cluster),
+    /// Run a program, and offer it to callers while it serves
+    #[command(after_help = run::EXAMPLES)]
+    Run(Box<Run>),
     /// Register an instance
     #[command(after_help = instance::REGISTER_EXAMPLES)]
     Register(Box<Register>),
@@ -260,7 +265,7 @@ impl Command {
             Self::Register(args) => args.keep_alive,
             Self::Template(args) => !args.once,
             Self::Sync(sync::SyncCommand::Copy(source)) => source.keeps_running(),
-            Self::Watch(_) | Self::Mdns(Mdns::Import(_)) => true,
+            Self::Run(_) | Self::Watch(_) | Self::Mdns(Mdns::Import(_)) => true,
             _ => false,
         }
     }

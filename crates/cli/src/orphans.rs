@@ -20,6 +20,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// [`wait`] did. The thread reaps only while it holds this lock.
 static STARTED: Mutex<Vec<(Pid, Option<ExitStatus>)>> = Mutex::new(Vec::new());
 
+/// Asks for the orphans of this program's children. A zombie still belongs to its process group, so the end of a group
+/// would otherwise depend on process 1.
+pub(crate) fn adopt() {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
+}
+
 /// Starts a thread that reaps every child, if the kernel gives orphans to this process.
 pub(crate) fn reap_all() -> io::Result<()> {
     if receives_orphans() {

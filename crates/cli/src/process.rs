@@ -1,6 +1,7 @@
 //! Signals, and child processes that must not outlive this one.
 
 use std::process::{ExitStatus, Stdio};
+use std::task::Poll;
 use std::time::Duration;
 
 use rustix::fs::Mode;
@@ -41,6 +42,26 @@ pub(crate) fn hangups() -> Result<unix::Signal, Failure> {
     unix::signal(SignalKind::hangup()).map_err(|source| Failure::Signals { source })
 }
 
+/// The signals by which servers reload their configuration, reopen their logs or print their threads.
+pub(crate) struct ReloadSignals(Vec<(Signal, unix::Signal)>);
+
+impl ReloadSignals {
+    pub(crate) fn new() -> Result<Self, Failure> {
+        let listen = |signal: Signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?));
+        let all = [Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2].into_iter().map(listen);
+        all.collect::<Result<_, _>>().map(Self).map_err(|source| Failure::Signals { source })
+    }
+
+    pub(crate) async fn next(&mut self) -> Signal {
+        std::future::poll_fn(|context| {
+            let arrived =
+                self.0.iter_mut().find_map(|(signal, it)| it.poll_recv(context).is_ready().then_some(*signal));
+            arrived.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+}
+
 /// A child process in its own process group. A terminal's Ctrl-C does not reach it directly, so it gets each signal once.
 pub(crate) struct ChildProcess {
     program: String,
@@ -66,6 +87,28 @@ impl ChildProcess {
         let _ = rustix::process::kill_process_group(self.group, signal);
     }
 
+    /// Sends a signal only to the program, which may still need its workers and subprocesses.
+    pub(crate) fn signal_alone(&self, signal: Signal) {
+        // After the program was waited for, another process may get its id.
+        if self.child.id().is_some() {
+            let _ = rustix::process::kill_process(self.group, signal);
+        }
+    }
+
+    /// Ends the processes that the program has left in its group, and kills them after the timeout.
+    pub(crate) async fn end_group(&self, timeout: Duration) {
+        self.signal(Signal::TERM);
+        let is_empty = async {
+            while rustix::process::test_kill_process_group(self.group).is_ok() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        if tokio::time::timeout(timeout, is_empty).await.is_err() {
+            tracing::warn!(program = self.program, "the program's children did not end after SIGTERM; killing them");
+            self.signal(Signal::KILL);
+        }
+    }
+
     pub(crate) async fn wait(&mut self) -> Result<ExitStatus, Failure> {
         let ended = orphans::wait(self.group, &mut self.child).await;
         ended.map_err(|source| Failure::WaitForProgram { program: self.program.clone(), source })
@@ -77,6 +120,11 @@ impl ChildProcess {
         if let Ok(ended) = tokio::time::timeout(timeout, self.wait()).await {
             return ended;
         }
+        self.kill().await
+    }
+
+    /// Kills a program that has had its time to end, and its group.
+    pub(crate) async fn kill(&mut self) -> Result<ExitStatus, Failure> {
         tracing::warn!(program = self.program, "the program did not end in time after SIGTERM; killing it");
         self.signal(Signal::KILL);
         self.wait().await

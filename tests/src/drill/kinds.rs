@@ -79,6 +79,13 @@ pub static KINDS: &[Kind] = &[
     kind("Python SDK", |agent| agent.python(Given::AllFrom).boxed()),
     kind("Rust SDK, one address", |agent| agent.keep_alive(Given::Only, TOKEN.to_owned()).boxed()),
     kind("Python SDK, one address", |agent| agent.python(Given::Only).boxed()),
+    // With its default lease, and one instance for each node's address.
+    Kind {
+        offered_ms_max: 10_000,
+        listed_ms_max: 10_000,
+        steady: 3,
+        ..kind("rollcall run", |agent| agent.run().boxed())
+    },
     kind("JWT", |agent| agent.clone().keep_alive(Given::AllFrom, agent.world.jwt.clone()).boxed()),
     // The rhythm of Spring Cloud Consul: one lost heartbeat is one too many. One is due in any outage of 3 s.
     Kind {
@@ -148,6 +155,17 @@ impl Agent {
             command.args(["register", "--keep-alive", "--visibility", "internal", "--ttl-ms", &TTL_MS.to_string()]);
             command.args(["--id", &self.id(), "--name", &self.service, "--url", &self.url()]);
             command.env("ROLLCALL_TOKEN", &token);
+            command
+        })
+        .await;
+    }
+
+    /// The backend is not a process, so a program that does nothing stands for it.
+    async fn run(self) {
+        self.supervise(|| {
+            let mut command = self.world.rollcall(Given::Only(self.first));
+            command.args(["run", "--id", &self.id(), "--name", &self.service, "--url", &self.url()]);
+            command.args(["--visibility", "internal", "--", "sleep", "infinity"]);
             command
         })
         .await;

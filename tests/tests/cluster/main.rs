@@ -37,6 +37,7 @@ mod protection;
 mod quotas;
 mod reads;
 mod restart;
+mod run;
 mod search_model;
 mod secured;
 mod signed;

@@ -34,10 +34,11 @@ fn steps(page: &str) -> Vec<Step> {
     steps
 }
 
-/// A [`Port`] occupies its UDP port at 127.0.0.1, which DNS would need. So the nodes get the next address.
+/// A [`Port`] occupies its UDP port at 127.0.0.1, which DNS would need. So DNS gets the next address.
 fn with_addresses(page: &str, ports: &[Port]) -> String {
+    let page = page.replace("--dns-listen 127.0.0.1", "--dns-listen 127.0.0.2").replace("@127.0.0.1", "@127.0.0.2");
     let mut text = String::new();
-    for piece in page.replace("127.0.0.1", "127.0.0.2").replace("7f000001", "7f000002").split_inclusive(is_no_digit) {
+    for piece in page.split_inclusive(is_no_digit) {
         let number = piece.trim_end_matches(is_no_digit);
         match PORTS.iter().position(|port| *port == number) {
             Some(at) => text += &piece.replace(number, &ports[at].number().to_string()),

@@ -4,7 +4,7 @@ use clap::Command;
 
 const GROUPS: &[(&str, &[&str])] = &[
     ("Run a cluster", &["dev", "serve", "cluster", "config", "bench"]),
-    ("Register instances", &["register", "heartbeat", "deregister"]),
+    ("Register instances", &["run", "register", "heartbeat", "deregister"]),
     ("Find instances", &["services", "discover", "get", "pick", "watch"]),
     ("Manage health and traffic", &["maintenance", "drain", "checks", "alerts", "protection", "ranking", "trust"]),
     (
@@ -57,8 +57,9 @@ mod tests {
     }
 
     #[test]
-    fn examples_of_register_are_valid() {
-        for example in super::super::instance::REGISTER_EXAMPLES.lines().skip(1) {
+    fn examples_are_valid() {
+        let texts = [super::super::instance::REGISTER_EXAMPLES, super::super::run::EXAMPLES];
+        for example in texts.iter().flat_map(|text| text.lines().skip(1)) {
             Cli::command().try_get_matches_from(example.split_whitespace()).expect(example);
         }
     }

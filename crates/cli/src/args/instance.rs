@@ -1,6 +1,7 @@
 //! Arguments of `rollcall register`, `rollcall heartbeat` and `rollcall deregister`.
 
 use std::collections::HashMap;
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
@@ -11,7 +12,6 @@ use super::SignKey;
 pub(super) const REGISTER_EXAMPLES: &str = "\
 Examples:
   rollcall register --name web --url http://web.example:8080 --check /health --keep-alive
-  rollcall register --name web --url http://web.example:8080 --keep-alive -- ./web-server
   rollcall register --mcp http://tools.example:8000/mcp
   rollcall register web.json";
 
@@ -48,10 +48,10 @@ pub(crate) struct Register {
     /// one does
     #[arg(long)]
     pub(crate) keep_alive: bool,
-    /// Program to run, and to keep registered while it runs. `rollcall` forwards signals to it and exits with its code. A
-    /// refused registration stops the program
+    /// Program to run, and to keep registered while it runs. Prefer `rollcall run`, which waits for the program's port,
+    /// and lets callers move away before it stops the program
     #[arg(last = true, value_name = "COMMAND", requires = "keep_alive")]
-    pub(crate) command: Vec<String>,
+    pub(crate) command: Vec<OsString>,
 }
 
 #[derive(Args, Debug, Default)]

@@ -26,6 +26,7 @@ mod operator;
 mod owner_key;
 mod register;
 mod restore_choice;
+mod run;
 mod search;
 mod serve;
 mod services;
@@ -39,6 +40,7 @@ mod token_reset;
 mod upgrade;
 mod watch;
 mod whoami;
+mod wrapper;
 
 use std::future::Future;
 use std::path::Path;
@@ -61,8 +63,11 @@ use crate::output;
 const FEATURE_LEVEL: u64 = rollcall_server::offline::FEATURE_LEVEL.0;
 
 /// Runs the command and returns the exit code. That is 0, except after `bench` with errors, or the code of a program that
-/// `register` ran.
+/// `run` or `register` ran.
 pub(crate) fn run(cli: Cli) -> Result<u8, Failure> {
+    if matches!(cli.command, Command::Run(_)) {
+        orphans::adopt();
+    }
     orphans::reap_all().map_err(|source| Failure::Runtime { source })?;
     let Cli { mut global, command } = cli;
     if !command.is_local() {
@@ -84,6 +89,7 @@ pub(crate) fn run(cli: Cli) -> Result<u8, Failure> {
         Command::Man { dir } => man::run(&dir).map(done),
         Command::Dev(args) => block_on(dev::run(&global, &args)).map(done),
         Command::Cluster(args) => block_on(cluster::run(&global, &args)).map(done),
+        Command::Run(args) => block_on(run::run(&global, *args)),
         Command::Register(args) => block_on(register::run(&global, *args)),
         Command::Heartbeat(args) => block_on(instance::heartbeat(&global, args)).map(done),
         Command::Deregister(args) => block_on(instance::deregister(&global, &args)).map(done),

@@ -1,23 +1,18 @@
 //! `rollcall register`: registers an instance once, or keeps it registered until a signal or while a program runs.
 
 use std::path::Path;
-use std::time::Duration;
 
-use rollcall_client::{Client, Condition, KeepAlive, with_sources};
+use rollcall_client::{Client, Condition, KeepAlive};
 use rollcall_text_file as text_file;
-use rustix::process::Signal;
 use serde_json::{Map, Value};
-use tokio::process::Command;
 use tokio::sync::oneshot;
 
+use super::wrapper::{Stop, Wrapper};
 use super::{attempt, sign};
 use crate::args::{Global, Register, RegistrationFields};
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::process::{ChildProcess, Signals, shell_code};
-
-/// How long a program gets to end after its registration was refused or lost.
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::process::Signals;
 
 pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> {
     let client = sign::client(global, &args.key)?;
@@ -54,16 +49,10 @@ pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> 
         })?;
         return Ok(0);
     }
-    let mut signals = Signals::new()?;
-    match args.command.split_first() {
-        None => keep_alive(&client, &document, global.output, &mut signals).await.map(|()| 0),
-        Some((program, arguments)) => {
-            let mut command = Command::new(program);
-            command.args(arguments);
-            let program = ChildProcess::start(command)?;
-            keep_alive_while(&client, &document, global.output, &mut signals, program).await
-        }
+    if args.command.is_empty() {
+        return keep_alive(&client, &document, global.output, &mut Signals::new()?).await.map(|()| 0);
     }
+    Wrapper { client, document, format: global.output, stop: Stop::AtOnce }.run(&args.command, async {}).await
 }
 
 /// Registers the instance, and sends heartbeats until a signal arrives.
@@ -98,70 +87,7 @@ async fn keep_alive(client: &Client, document: &Value, format: Format, signals: 
     presence.run(shutdown).await.map_err(|source| Failure::KeepAlive { source })
 }
 
-/// Keeps the instance registered while the program runs. An outage of the cluster does not stop the program, not even
-/// before the registration. Only a refused registration does, or one that a newer registration replaced.
-async fn keep_alive_while(
-    client: &Client,
-    document: &Value,
-    format: Format,
-    signals: &mut Signals,
-    mut program: ChildProcess,
-) -> Result<u8, Failure> {
-    let mut has_ended = false;
-    let until_it_ends = async {
-        // The call of `wait` below returns the same error.
-        let _ = until_end(&mut program, signals).await;
-        has_ended = true;
-    };
-    let presence = match client.keep_alive_unless(document, until_it_ends).await {
-        Ok(Some(presence)) => presence,
-        Ok(None) => return program.wait().await.map(shell_code),
-        Err(error) if has_ended => {
-            let error = with_sources(&error);
-            tracing::warn!(error, "the program ended; if it was registered, its lease will expire");
-            return program.wait().await.map(shell_code);
-        }
-        Err(source) => {
-            program.stop(STOP_TIMEOUT).await?;
-            return attempt("register", Err(source));
-        }
-    };
-    if let Err(failure) = announce(&presence, format) {
-        program.stop(STOP_TIMEOUT).await?;
-        return Err(failure);
-    }
-
-    let mut ended = None;
-    let until_it_ends = async {
-        ended = Some(until_end(&mut program, signals).await);
-    };
-    let kept = presence.run(until_it_ends).await;
-    match ended {
-        Some(status) => {
-            if let Err(error) = kept {
-                tracing::warn!(%error, "the program ended, but its instance was not deregistered");
-            }
-            status.map(shell_code)
-        }
-        None => {
-            program.stop(STOP_TIMEOUT).await?;
-            kept.map(|()| 0).map_err(|source| Failure::KeepAlive { source })
-        }
-    }
-}
-
-/// Forwards signals to the program until it ends.
-async fn until_end(program: &mut ChildProcess, signals: &mut Signals) -> Result<std::process::ExitStatus, Failure> {
-    loop {
-        let signal: Signal = tokio::select! {
-            status = program.wait() => return status,
-            signal = signals.next() => signal,
-        };
-        program.signal(signal);
-    }
-}
-
-fn announce(presence: &KeepAlive, format: Format) -> Result<(), Failure> {
+pub(super) fn announce(presence: &KeepAlive, format: Format) -> Result<(), Failure> {
     let lease = presence.lease();
     output::show(format, presence.instance(), |service| {
         registered(&service.id, service.revision, lease.id, lease.ttl_ms)
@@ -173,7 +99,7 @@ fn registered(id: &str, revision: u64, lease: u64, ttl_ms: u32) -> String {
 }
 
 /// Builds the registration from the file and the flags, which override the file. The node validates it.
-fn document(file: Option<&Path>, fields: RegistrationFields) -> Result<Value, Failure> {
+pub(super) fn document(file: Option<&Path>, fields: RegistrationFields) -> Result<Value, Failure> {
     let mut document = match file {
         None => Map::new(),
         Some(path) => read_document(path)?,

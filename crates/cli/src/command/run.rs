@@ -1,0 +1,109 @@
+//! `rollcall run`: finds the address of a program, and offers the program once that address accepts connections.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::select_ok;
+use rollcall_api::address::{Address, Host};
+use rollcall_client::{Client, Reporter};
+use rollcall_signature::statement::SIGNATURE;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::wrapper::{Stop, Wrapper};
+use super::{register, sign};
+use crate::args::{Global, Run};
+use crate::failure::Failure;
+use crate::output::{note, printable};
+
+/// A killed program is offered for at most this time. It leaves a heartbeat enough time to get past a frozen node.
+const TTL_MS: u32 = 10_000;
+
+/// Short, because a deploy may stop the next replica as soon as this one answers.
+const CONNECT_PAUSE: Duration = Duration::from_millis(100);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// When the command first says why it still waits. Each further time is twice as late.
+const FIRST_REMINDER: Duration = Duration::from_secs(5);
+
+pub(super) async fn run(global: &Global, args: Run) -> Result<u8, Failure> {
+    let client = sign::client(global, &args.key)?;
+    let mut document = register::document(args.file.as_deref(), args.fields)?;
+    // A file with a signature must stay as it is.
+    if document["ttl_ms"].is_null() && document[SIGNATURE].is_null() {
+        document["ttl_ms"] = TTL_MS.into();
+    }
+    if args.port.is_some() || args.no_wait && document["url"].is_null() {
+        document["url"] = own_url(&client, args.port).await?.into();
+    }
+    let address = (!args.no_wait).then(|| tcp_address(document["url"].as_str())).transpose();
+    let address = address.map_err(|what| Failure::Usage { what })?;
+    let serves = async {
+        if let Some(address) = &address {
+            until_it_accepts(address).await;
+        }
+    };
+    let stop = Stop::AfterPause(args.stop_pause.unwrap_or(Reporter::STOP_PAUSE));
+    Wrapper { client, document, format: global.output, stop }.run(&args.command, serves).await
+}
+
+async fn own_url(client: &Client, port: Option<u16>) -> Result<String, Failure> {
+    let unknown = |error| Failure::Usage { what: format!("cannot find this machine's address: {error}; give --url") };
+    let own = client.own_address().await.map_err(unknown)?;
+    let host = Host::Ip(own);
+    let url = port.map_or_else(|| format!("process://{host}"), |port| format!("http://{host}:{port}"));
+    if own.is_loopback() {
+        note(&format!(
+            "{url} is on loopback, like the node, so other machines cannot call it; --url names another address"
+        ));
+    }
+    Ok(url)
+}
+
+/// Returns `HOST:PORT`.
+fn tcp_address(url: Option<&str>) -> Result<String, String> {
+    let url = url.ok_or("give the program's --port or --url, or --no-wait if it has no port")?;
+    let shown = printable(url);
+    match Address::parse(url) {
+        Some(address) if !address.is_usable() => {
+            Err(format!("callers cannot connect to {shown}; --port instead of --url finds this machine's address"))
+        }
+        Some(Address { host, port: Some(port), .. }) => Ok(format!("{host}:{port}")),
+        _ => {
+            Err(format!("{shown} has no host and port to wait for; write it like http://HOST:PORT, or add --no-wait"))
+        }
+    }
+}
+
+async fn until_it_accepts(address: &str) {
+    note(&format!("waiting until {address} accepts connections"));
+    let (began, mut reminder) = (Instant::now(), FIRST_REMINDER);
+    while let Err(error) = connect(address).await {
+        if began.elapsed() >= reminder {
+            reminder *= 2;
+            note(&format!("still waiting for {address}: {error}; does the program listen at this address and port?"));
+        }
+        sleep(CONNECT_PAUSE).await;
+    }
+}
+
+/// Tries all addresses of a name at once, because one of them may hang.
+async fn connect(address: &str) -> io::Result<()> {
+    let attempts: Vec<_> = lookup_host(address).await?.map(|address| Box::pin(connect_to(address))).collect();
+    if attempts.is_empty() {
+        return Err(io::Error::other("the name has no address"));
+    }
+    timeout(CONNECT_TIMEOUT, select_ok(attempts)).await?.map(drop)
+}
+
+async fn connect_to(address: SocketAddr) -> io::Result<()> {
+    let stream = TcpStream::connect(address).await?;
+    // If the kernel happens to choose the closed port as the source, the socket connects to itself.
+    if stream.local_addr()? == address {
+        // The port must be free for the program at once.
+        rustix::net::sockopt::set_socket_linger(&stream, Some(Duration::ZERO))?;
+        return Err(io::ErrorKind::ConnectionRefused.into());
+    }
+    Ok(())
+}

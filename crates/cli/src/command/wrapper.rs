@@ -1,0 +1,192 @@
+//! Keeps an instance registered while its program runs, for `rollcall run` and `rollcall register --keep-alive`.
+//!
+//! An outage of the cluster does not stop the program, not even before the registration. Only a refused registration
+//! does, or one that a newer registration replaced.
+
+use std::cell::OnceCell;
+use std::ffi::OsString;
+use std::pin::pin;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use rollcall_client::{Client, Reporter, with_sources};
+use rustix::process::Signal;
+use serde_json::Value;
+use tokio::process::Command;
+use tokio::sync::{Notify, watch};
+
+use super::attempt;
+use super::register::announce;
+use crate::failure::Failure;
+use crate::output::{self, Format};
+use crate::process::{ChildProcess, ReloadSignals, Signals, shell_code};
+
+/// How long processes get to end if no service manager waits to kill them: a program whose registration was refused or
+/// lost, and what a program has left behind.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Wrapper {
+    pub(super) client: Client,
+    pub(super) document: Value,
+    pub(super) format: Format,
+    pub(super) stop: Stop,
+}
+
+/// What follows SIGTERM.
+#[derive(Clone, Copy)]
+pub(super) enum Stop {
+    /// The program's whole group gets the signal.
+    AtOnce,
+    /// Callers get this time to move away. Then the program gets the signal, and after its end its group.
+    AfterPause(Duration),
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    #[default]
+    Running,
+    Stopping,
+    Ended,
+}
+
+/// What the registration and the program know of each other.
+#[derive(Default)]
+struct Link {
+    stage: watch::Sender<Stage>,
+    /// Set once the instance is registered.
+    reporter: OnceCell<Reporter>,
+    lost: Notify,
+}
+
+impl Link {
+    async fn reaches(&self, stage: Stage) {
+        // This fails only without a sender.
+        let _ = self.stage.subscribe().wait_for(|now| *now >= stage).await;
+    }
+
+    async fn withdraw_after(&self, pause: Duration) {
+        // An instance that was never offered has no callers.
+        let Some(reporter) = self.reporter.get() else { return };
+        if !pause.is_zero() {
+            output::note(&format!("stopping the program in {} s, after its callers have moved", pause.as_secs_f32()));
+        }
+        reporter.stop_after(pause).await;
+    }
+}
+
+impl Wrapper {
+    /// Starts the program, registers it once `serves` resolves, and returns its exit code.
+    pub(super) async fn run(self, words: &[OsString], serves: impl Future<Output = ()>) -> Result<u8, Failure> {
+        let (mut program, link) = (Program::start(words)?, Link::default());
+        let registration = async {
+            let Err(failure) = self.keep_registered(&link, serves).await else { return Ok(()) };
+            if *link.stage.borrow() == Stage::Running {
+                link.lost.notify_one();
+                return Err(failure);
+            }
+            tracing::warn!(
+                error = with_sources(&failure),
+                "if the instance is still registered, its lease will expire"
+            );
+            Ok(())
+        };
+        let life = async {
+            let status = program.supervise(&link, self.stop).await;
+            link.stage.send_replace(Stage::Ended);
+            if let Stop::AfterPause(_) = self.stop {
+                program.process.end_group(STOP_TIMEOUT).await;
+            }
+            status
+        };
+        let (kept, status) = tokio::join!(registration, life);
+        kept.and(status).map(shell_code)
+    }
+
+    async fn keep_registered(&self, link: &Link, serves: impl Future<Output = ()>) -> Result<(), Failure> {
+        tokio::select! {
+            () = serves => {}
+            () = link.reaches(Stage::Stopping) => return Ok(()),
+        }
+        let registered = self.client.keep_alive_unless(&self.document, link.reaches(Stage::Stopping)).await;
+        let Some(presence) = attempt("register", registered)? else { return Ok(()) };
+        announce(&presence, self.format)?;
+        link.reporter.get_or_init(|| presence.reporter());
+        presence.run(link.reaches(Stage::Ended)).await.map_err(|source| Failure::KeepAlive { source })
+    }
+}
+
+struct Program {
+    process: ChildProcess,
+    stops: Signals,
+    reloads: ReloadSignals,
+}
+
+enum Event {
+    Ended(ExitStatus),
+    Signal(Signal),
+    /// The work that the caller gave is done.
+    Done,
+}
+
+impl Program {
+    fn start(words: &[OsString]) -> Result<Self, Failure> {
+        let (name, arguments) = words.split_first().expect("the command line has a program");
+        let (stops, mut command) = (Signals::new()?, Command::new(name));
+        command.args(arguments);
+        let process = ChildProcess::start(command)?;
+        // Only now, so that the program inherits which of them are ignored, as SIGHUP is under `nohup`.
+        Ok(Self { process, stops, reloads: ReloadSignals::new()? })
+    }
+
+    /// Returns when the program has ended, by itself or by a stop.
+    async fn supervise(&mut self, link: &Link, stop: Stop) -> Result<ExitStatus, Failure> {
+        let (signal, timeout) = match self.next(link.lost.notified()).await? {
+            Event::Ended(status) => return Ok(status),
+            Event::Signal(signal) => (signal, Duration::MAX),
+            Event::Done => (Signal::TERM, STOP_TIMEOUT),
+        };
+        link.stage.send_replace(Stage::Stopping);
+        match stop {
+            Stop::AtOnce => self.process.signal(signal),
+            // A terminal sends Ctrl-C to the whole group, and shells rely on that.
+            Stop::AfterPause(_) if signal == Signal::INT => {
+                link.withdraw_after(Duration::ZERO).await;
+                self.process.signal(signal);
+            }
+            Stop::AfterPause(pause) => {
+                match self.next(link.withdraw_after(pause)).await? {
+                    Event::Ended(status) => return Ok(status),
+                    Event::Signal(_) => link.withdraw_after(Duration::ZERO).await,
+                    Event::Done => {}
+                }
+                self.process.signal_alone(signal);
+            }
+        }
+        let mut overdue = pin!(async {
+            if let Stop::AtOnce = stop {
+                link.withdraw_after(Duration::ZERO).await;
+            }
+            tokio::time::sleep(timeout).await;
+        });
+        loop {
+            match self.next(&mut overdue).await? {
+                Event::Ended(status) => return Ok(status),
+                Event::Signal(signal) => self.process.signal(signal),
+                Event::Done => return self.process.kill().await,
+            }
+        }
+    }
+
+    /// Passes on reload signals until something else happens.
+    async fn next(&mut self, work: impl Future<Output = ()>) -> Result<Event, Failure> {
+        let mut work = pin!(work);
+        loop {
+            tokio::select! {
+                status = self.process.wait() => return status.map(Event::Ended),
+                signal = self.stops.next() => return Ok(Event::Signal(signal)),
+                () = &mut work => return Ok(Event::Done),
+                signal = self.reloads.next() => self.process.signal_alone(signal),
+            }
+        }
+    }
+}
