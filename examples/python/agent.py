@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 import uvicorn
 from fastapi import FastAPI
 from pydantic import BaseModel
-from rollcall_client import AsyncClient
+from rollcall_client import AsyncClient, stop_on_sigterm
 
 PORT = int(os.environ.get("PORT", "8080"))
 
@@ -23,6 +23,7 @@ class Task(BaseModel):
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
+    stop_on_sigterm()
     async with (
         AsyncClient() as client,
         client.register(
@@ -30,6 +31,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
             client.own_url(PORT),
             type="agent",
             capabilities=["count-words"],
+            ttl=10,
             wait=False,
             on_state=tell,
         ),

@@ -6,12 +6,21 @@ use std::process::Stdio;
 use rollcall_tests::{Missing, binary_path, python_command, python_tool, skip, workspace};
 
 /// The tests that start further interpreters. They take about as long as all others together.
-const WITH_PROGRAMS: [&str; 5] =
-    ["test_examples.py", "test_killed_replicas.py", "test_package.py", "test_processes.py", "test_servers.py"];
+const WITH_PROGRAMS: [&str; 6] = [
+    "test_examples.py",
+    "test_killed_replicas.py",
+    "test_package.py",
+    "test_processes.py",
+    "test_servers.py",
+    "test_stops.py",
+];
 
-/// Runs the tests that start programs, or all others. Many tests wait until a lease expires or a request times out. So
-/// two interpreters share them, each with its own nodes.
-fn run_tests(with_programs: bool) {
+/// These need nginx.
+const DEPLOYS: &str = "test_deploys.py";
+
+/// Runs the files that are wanted. Many tests wait until a lease expires or a request times out. So several
+/// interpreters share them, each with its own nodes.
+fn run_tests(is_wanted: fn(&str) -> bool) {
     let Some(python) = python_tool("python-sdk", "python") else {
         return skip("the Python SDK", Missing::Tool("pytest"));
     };
@@ -23,7 +32,7 @@ fn run_tests(with_programs: bool) {
     let tests = home.join("tests").read_dir().expect("the tests").map(|entry| entry.expect("an entry").path());
     let is_chosen = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        name.starts_with("test_") && WITH_PROGRAMS.contains(&&*name) == with_programs
+        name.starts_with("test_") && is_wanted(&name)
     };
     let mut files: Vec<_> = tests.filter(is_chosen).collect();
     files.sort();
@@ -34,10 +43,15 @@ fn run_tests(with_programs: bool) {
 
 #[test]
 fn tests_with_programs_pass() {
-    run_tests(true);
+    run_tests(|name| WITH_PROGRAMS.contains(&name));
 }
 
 #[test]
 fn other_tests_pass() {
-    run_tests(false);
+    run_tests(|name| !WITH_PROGRAMS.contains(&name) && name != DEPLOYS);
+}
+
+#[test]
+fn rolling_deploys_lose_no_call() {
+    run_tests(|name| name == DEPLOYS);
 }

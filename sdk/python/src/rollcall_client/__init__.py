@@ -32,7 +32,7 @@ from .errors import (
 from .identity import Identity
 from .registration import AsyncRegistration, Registration
 from .service import Change, ChangeKind, SearchResult, Service, Status
-from .signals import exit_on_sigterm
+from .signals import exit_on_sigterm, stop_on_sigterm
 from .transport import Transport
 from .watch import AsyncWatch, Watch
 
@@ -69,4 +69,5 @@ __all__ = [
     "Watch",
     "__version__",
     "exit_on_sigterm",
+    "stop_on_sigterm",
 ]

@@ -8,6 +8,7 @@ from ._core import fork
 from ._core.closing import AsyncClosing, Closing
 from ._core.core import Core
 from ._core.lease import Lease, LeaseState
+from ._core.stop import PAUSE, checked_pause
 from .arguments import Fields
 from .errors import RollcallError
 from .service import Service, Status
@@ -103,6 +104,20 @@ class Registration(_Base, Closing):
         """
         return self.state if self._lease.is_final else self._core.wait(self._lease.wait(timeout))
 
+    def stop(self, pause: float = PAUSE) -> None:
+        """Takes the instance out of service without failed calls. Keep serving until this returns.
+
+        The instance reports `degraded`, marked as stopping, so callers prefer other instances and no alert is raised.
+        After `pause` seconds it reports `maintenance`, until `close`. By default this takes less than 7 s, also if
+        no node answers. `stop_on_sigterm` calls it for you.
+
+        >>> me.stop(pause=0)
+        >>> client.get(me.id).status
+        'maintenance'
+        """
+        if not self._lease.is_final:
+            self._core.wait(self._core.leases.stop(checked_pause(pause), self._lease))
+
     def close(self) -> None:
         """Deregisters the instance.
 
@@ -128,6 +143,11 @@ class AsyncRegistration(_Base, AsyncClosing):
     async def wait(self, timeout: float | None = None) -> LeaseState:
         """Does as `Registration.wait`: `state = await me.wait()`."""
         return self.state if self._lease.is_final else await self._core.join(self._lease.wait(timeout))
+
+    async def stop(self, pause: float = PAUSE) -> None:
+        """Does as `Registration.stop`: `await me.stop()`."""
+        if not self._lease.is_final:
+            await self._core.join(self._core.leases.stop(checked_pause(pause), self._lease))
 
     async def close(self) -> None:
         """Deregisters the instance."""

@@ -1,8 +1,43 @@
 """Turns SIGTERM into an ordinary end of the program."""
 
+import asyncio
+import logging
 import signal
 import sys
+import threading
 from types import FrameType
+
+from ._core.sigterm import DelayedSigterm
+from ._core.stop import PAUSE, checked_pause
+
+log = logging.getLogger("rollcall_client")
+
+
+def stop_on_sigterm(pause: float = PAUSE) -> None:
+    """Lets SIGTERM take all instances of this process out of service before it stops the program.
+
+    The program goes on serving during `Registration.stop`. Then the present handler of SIGTERM gets the signal, or
+    `SystemExit(143)` is raised if there is none. So call this after a web server has set its handler, such as in
+    the lifespan. A second signal skips the pause.
+
+    >>> stop_on_sigterm()
+    """
+    pause, handler = checked_pause(pause), signal.getsignal(signal.SIGTERM)
+    if isinstance(handler, DelayedSigterm):
+        handler = handler.handler
+    if threading.current_thread() is not threading.main_thread():
+        # Test clients run the lifespan in a thread, so this is no error.
+        log.warning("stop_on_sigterm() works only in the main thread; call stop() of the registration instead")
+    elif handler is None or _is_of_event_loop(handler):
+        log.warning("stop_on_sigterm() cannot delay this server's signals; start the program by `rollcall run`")
+    elif handler is not signal.SIG_IGN:
+        signal.signal(signal.SIGTERM, DelayedSigterm(handler if callable(handler) else _exit, pause))
+
+
+def _is_of_event_loop(handler: object) -> bool:
+    """After `add_signal_handler`, a loop learns of the signal through a file, whichever handler Python has."""
+    is_method = isinstance(getattr(handler, "__self__", None), asyncio.AbstractEventLoop)
+    return is_method or getattr(handler, "__module__", None) == "asyncio.unix_events"
 
 
 def exit_on_sigterm() -> None:

@@ -18,10 +18,12 @@ FIRST_PORT, PORTS = 15_000, 15_000
 
 
 class Node:
-    def __init__(self, directory: Path, flags: list[str]) -> None:
+    def __init__(self, directory: Path, flags: list[str], with_dns: bool = False) -> None:
         self._block = ExitStack()
-        self.port, self.peer_port = (self._block.enter_context(_reserved_port()) for _ in range(2))
+        self.port, self.peer_port = (self._block.enter_context(reserved_port()) for _ in range(2))
         self.endpoint = f"http://127.0.0.1:{self.port}"
+        self.dns = f"127.0.0.2:{self.port}"
+        flags = [*flags, "--dns-listen", self.dns] if with_dns else flags
         self._log = directory / "log"
         self._command = [
             os.environ["ROLLCALL_BIN"],
@@ -59,13 +61,13 @@ class Node:
 
 
 class Nodes:
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, with_dns: bool = False) -> None:
         self.nodes: list[Node] = []
         for number in range(3):
             home = directory / f"node-{number + 1}"
             home.mkdir()
             member = ["--join", f"127.0.0.1:{self.nodes[0].peer_port}"] if self.nodes else ["--bootstrap"]
-            self.nodes.append(Node(home, member))
+            self.nodes.append(Node(home, member, with_dns))
             self.nodes[-1].start()
         self.wait_until_ready()
 
@@ -83,9 +85,9 @@ class Nodes:
 
 
 @contextmanager
-def three_nodes() -> Generator[Nodes]:
+def three_nodes(with_dns: bool = False) -> Generator[Nodes]:
     with tempfile.TemporaryDirectory(prefix="rollcall-python-") as directory:
-        nodes = Nodes(Path(directory))
+        nodes = Nodes(Path(directory), with_dns)
         try:
             yield nodes
         finally:
@@ -93,7 +95,7 @@ def three_nodes() -> Generator[Nodes]:
 
 
 @contextmanager
-def _reserved_port() -> Generator[int]:
+def reserved_port() -> Generator[int]:
     """Reserves a TCP port by the UDP port of the same number, as the other tests of clusters do."""
     start = os.getpid() * 37 + time.monotonic_ns() // 1000
     for step in range(PORTS):

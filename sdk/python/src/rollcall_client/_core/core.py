@@ -170,11 +170,16 @@ def _close_if_not_begun(*coroutines: Coroutine[Any, Any, Any]) -> None:
             coroutine.close()
 
 
+def open_clients() -> list[Core]:
+    """Returns the clients of this process that may have registrations."""
+    fork.notice()
+    return [client for client in tuple(fork.running) if isinstance(client, Core) and not client.is_closed]
+
+
 @atexit.register
 def _close_all() -> None:
     """At the interpreter's end, the remaining registrations end too."""
-    fork.notice()
-    clients = [client for client in tuple(fork.running) if isinstance(client, Core) and not client.is_closed]
+    clients = open_clients()
     wait([client.start(client.finish()) for client in clients], CLOSE_TIMEOUT + 1)
     for client in clients:
         client.stop()

@@ -11,6 +11,7 @@ from typing import Any, Literal
 from ..errors import RollcallError
 from ..service import Service
 from .granting_cluster import GrantingCluster
+from .stop import MARK, Stage
 
 LeaseState = Literal["waiting", "held", "at_risk", "lapsed", "superseded", "refused", "closed"]
 """The state of a registration. The last three are final.
@@ -53,8 +54,11 @@ class Lease:
         """The cluster that granted the lease."""
         self.reported: dict[str, Any] = {}
         """Status and metadata from `report`. They are sent again after the registry has lost the lease."""
-        self.is_draining = False
-        """Whether the program's web server is shutting down."""
+        self.stage = Stage.SERVING
+        """How far the program has stopped the instance. It never goes back."""
+        self.server_stage = Stage.SERVING
+        """How far the program's web server has shut down. The program may go on without it."""
+        self._sends_mark = False
         self.has_news = False
         """Whether no node has these values yet."""
         self.outcome_unknown = False
@@ -92,12 +96,27 @@ class Lease:
     @property
     def news(self) -> dict[str, Any]:
         """What the nodes must know. No report of the program brings traffic back to a closed port."""
-        return {**self.reported, "status": "maintenance"} if self.is_draining else self.reported
+        news = dict(self.reported)
+        if stage := max(self.stage, self.server_stage):
+            news["status"] = stage.status(self._own_status)
+        if self._sends_mark:
+            news["metadata"] = {**news.get("metadata", {}), MARK: "true" if stage else ""}
+        elif stage:
+            news.pop("metadata", None)
+        return news
 
-    def drain(self, is_draining: bool) -> None:
+    @property
+    def _own_status(self) -> str:
+        return self.reported.get("status") or self.document.get("status") or "active"
+
+    def tell_stage(self) -> None:
         """Lets a heartbeat take the instance out of service now, or give it its own status again."""
-        self.is_draining, self.has_news, self.due_at = is_draining, True, 0.0
-        self.reported = {"status": self.document.get("status") or "active", **self.reported}
+        self._sends_mark, self.has_news, self.due_at = True, True, 0.0
+        self.reported = {**self.reported, "status": self._own_status}
+
+    def news_refused(self) -> None:
+        """Gives the news up. But callers must learn of a stop even if a quota leaves no room for its mark."""
+        self.has_news, self._sends_mark = self._sends_mark, False
 
     def enter(self, state: LeaseState, error: RollcallError | None = None) -> None:
         """Changes the state, and tells the program and the log if it is another one."""
@@ -129,6 +148,9 @@ class Lease:
         self.renewed(sent_at)
         # Programs that start together do not stay in step.
         self.due_at = sent_at + self.interval * random.uniform(0.5, 1)
+        # The same id and content inherit the reports of a process that was killed while it stopped.
+        if self.service.metadata.get(MARK):
+            self.tell_stage()
 
     def renewed(self, sent_at: float) -> None:
         """A node accepted a heartbeat. The lease runs from when it was sent, however late the answer arrives."""

@@ -15,6 +15,7 @@ from .answers import is_other_cluster, is_refusal, is_transient
 from .lease import Lease
 from .nodes import Nodes
 from .registrar import Registrar
+from .stop import CONFIRMATION_TIMEOUT, Stage
 
 log = logging.getLogger("rollcall_client")
 
@@ -101,7 +102,7 @@ class Leases:
         try:
             await self._send_news(lease)
         except RefusedError:
-            lease.reported, lease.has_news = before, lease.is_draining
+            lease.reported, lease.has_news = before, bool(lease.stage or lease.server_stage)
             raise
 
     async def change(self, lease: Lease, members: dict[str, Any]) -> None:
@@ -110,7 +111,8 @@ class Leases:
             before = lease.document, lease.reported
             lease.document = {**lease.document, **members}
             lease.reported = {name: value for name, value in lease.reported.items() if name not in members}
-        if lease.lease_id is None:
+        # A new registration would offer an instance again that the program has stopped.
+        if lease.lease_id is None or lease.stage:
             return
         try:
             await self._registrar.try_lease(lease, self._time_for([lease]))
@@ -123,6 +125,28 @@ class Leases:
             return
         self._expect(lease.due_at)
         await self._report_again(lease)
+
+    async def stop(self, pause: float, only: Lease | None = None) -> None:
+        """Takes one instance out of service, or all. They stay registered for the requests that still run."""
+        leases = [only] if only else list(self._kept)
+        # An instance that was never offered has no callers.
+        if pause and any(lease.service for lease in leases):
+            self._advance(leases, Stage.PAUSING)
+            await asyncio.sleep(pause)
+        self._advance(leases, Stage.WITHDRAWN)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CONFIRMATION_TIMEOUT):
+                while any(lease.has_news and lease.state == "held" for lease in leases):  # noqa: ASYNC110
+                    await asyncio.sleep(0.01)
+
+    def _advance(self, leases: Sequence[Lease], stage: Stage) -> None:
+        for lease in leases:
+            if lease.registering is not None:
+                lease.registering.cancel()
+            if lease.stage < stage:
+                lease.stage = stage
+                lease.tell_stage()
+                self._expect(lease.due_at)
 
     async def close(self, lease: Lease, until: float | None = None) -> None:
         """Deregisters the instance."""
@@ -193,14 +217,14 @@ class Leases:
                 self._closed(lease)
 
     async def _send_heartbeats(self) -> None:
-        ahead, is_stopping = time() - monotonic(), False
+        ahead, stage = time() - monotonic(), Stage.SERVING
         while True:
             now = monotonic()
             # The monotonic clock stands still while the machine sleeps, but leases expire.
             slept, ahead = time() - now - ahead > LOOK_EVERY, time() - now
-            was_stopping, is_stopping = is_stopping, web_server.is_stopping()
-            if was_stopping or is_stopping:
-                self._drain(is_stopping)
+            before, stage = stage, web_server.stage()
+            if before or stage:
+                self._follow_server(stage)
             if slept or self._due_at <= now:
                 self._renew_due(now, slept)
             self._wake.clear()
@@ -210,11 +234,12 @@ class Leases:
             except TimeoutError:
                 continue
 
-    def _drain(self, is_draining: bool) -> None:
+    def _follow_server(self, stage: Stage) -> None:
         """The instances stay registered, because requests that still run may use their registrations."""
         for lease in self._kept:
-            if lease.is_draining != is_draining:
-                lease.drain(is_draining)
+            if lease.server_stage != stage:
+                lease.server_stage = stage
+                lease.tell_stage()
                 self._expect(lease.due_at)
 
     def _expect(self, due_at: float) -> None:
@@ -280,6 +305,8 @@ class Leases:
                     lease.has_news = lease.reported is not reported[lease_id]
                 if lease_id in refused:
                     log.warning("a node refuses what %s reports: %s", lease.id, refused[lease_id])
+                    if not lease.has_news:
+                        lease.news_refused()
                 if lease.has_news:
                     self._start(self._deliver_news(lease))
 
@@ -299,7 +326,8 @@ class Leases:
             await self._send_news(lease)
         except RefusedError as error:
             # After a rate limit, the next heartbeat repeats the report.
-            lease.has_news = is_transient(error)
+            if not is_transient(error):
+                lease.news_refused()
             log.warning("a node refuses what %s reports: %s", lease.id, error)
 
     async def _send_news(self, lease: Lease) -> None:
@@ -340,7 +368,8 @@ class Leases:
 
     def _register_soon(self, lease: Lease) -> None:
         lease.lease_id = None
-        lease.registering = self._start(self._register(lease))
+        if not lease.stage:
+            lease.registering = self._start(self._register(lease))
 
     async def _register(self, lease: Lease) -> None:
         try:

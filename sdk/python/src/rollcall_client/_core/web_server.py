@@ -10,6 +10,8 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
+from .stop import Stage
+
 
 def _uvicorn(server: Any) -> bool:
     # After `--limit-max-requests`, it closes its ports without `should_exit`.
@@ -24,9 +26,24 @@ _IS_STOPPING: Mapping[str, Callable[[Any], bool]] = {
 }
 
 
+def _server() -> object:
+    return getattr(signal.getsignal(signal.SIGTERM), "__self__", None)
+
+
+def stage() -> Stage:
+    """How far the web server of this process has shut down."""
+    if not is_stopping():
+        return Stage.SERVING
+    server: Any = _server()
+    with suppress(AttributeError):  # only uvicorn has `--timeout-lame-duck`
+        if server.config.timeout_lame_duck and any(port.is_serving() for port in server.servers):
+            return Stage.PAUSING
+    return Stage.WITHDRAWN
+
+
 def is_stopping() -> bool:
-    """Whether this process runs a web server that takes no more connections."""
-    server: object = getattr(signal.getsignal(signal.SIGTERM), "__self__", None)
+    """Whether this process runs a web server that has begun to shut down."""
+    server = _server()
     for kind in type(server).__mro__:
         if ask := _IS_STOPPING.get(f"{kind.__module__}.{kind.__name__}"):
             with suppress(AttributeError):  # it is still starting
