@@ -1,7 +1,7 @@
 //! The address of an instance, for protocols that need host and port instead of a URL.
 //!
 //! Nodes accept URLs that no client can connect to, and a proxy rejects a whole list for one of them. So each list of
-//! addresses has only those that [`Address::is_usable`] accepts.
+//! addresses has only those that [`Address::is_usable`] accepts, and a pick takes another one only as its last resort.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -122,6 +122,15 @@ impl Address {
         let host = bare.parse().map_or_else(|_| Host::Name(host.to_owned()), Host::Ip);
         let (port, is_secured) = terms_of(url.scheme());
         Some(Self { host, port: url.port().or(port), is_secured })
+    }
+}
+
+/// Whether a URL names an address that no client can connect to. One without a host, such as `urn:x`, is no mistake:
+/// its callers know another way.
+pub fn has_unusable_address(url: &str) -> bool {
+    match Address::parse(url) {
+        Some(address) => !address.is_usable(),
+        None => url.contains("://") && Url::parse(url).is_err(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use rollcall_api::address::has_unusable_address;
 use rollcall_api::selection::selectable;
 use rollcall_registry::{
     ClusterTime, ForeignOrigin, InstanceView as Instance, LeaseId, PickStrategy, Picked, Query, Selection, State,
@@ -48,6 +49,8 @@ impl View<'_> {
     /// Chooses an active instance, or a degraded one if none is active. If the search names statuses, chooses among
     /// those instead. Chooses a suspect only if there is no other instance. With `split`, `random` first chooses a
     /// range of versions by weight. Ranges without instances do not count.
+    ///
+    /// An unusable address is the last resort, because `0.0.0.0` works for a caller on the same machine.
     pub fn choose(
         &self,
         search: Search,
@@ -56,17 +59,18 @@ impl View<'_> {
         draw: PickStrategy,
     ) -> Option<Choice> {
         let federated_at = search.federated.then(|| self.now());
-        Pool { state: self.state, federated_at }.choose(search.query, split, random, draw)
+        Pool::new(self.state, federated_at).choose(search.query, split, random, draw)
     }
 
-    /// The instances from which [`Self::choose`] chooses, for protocols whose clients choose for themselves.
+    /// The instances from which [`Self::choose`] chooses, for protocols whose clients choose for themselves. They have
+    /// no unusable address.
     pub fn selectable(&self, search: &Search) -> Selection<'_> {
-        let federated_at = search.federated.then(|| self.now());
+        let pool = Pool::new(self.state, search.federated.then(|| self.now()));
         let mut query = search.query.clone();
         let groups = status_groups(std::mem::take(&mut query.filter.statuses)).into_iter();
         let selections = groups.map(|statuses| {
             query.filter.statuses = statuses;
-            Vec::from_iter(Some(self.state.select(&query, federated_at)).filter(|found| !found.is_empty()))
+            Vec::from_iter(Some(pool.select(&query)).filter(|found| !found.is_empty()))
         });
         selectable(selections, Selection::is_doubtful).pop().unwrap_or_else(|| Selection::empty(self.state))
     }
@@ -91,9 +95,15 @@ struct Pool<'a> {
     state: &'a State,
     /// Set if other clusters' instances count too. Instances that are stale at this time are fallbacks.
     federated_at: Option<ClusterTime>,
+    /// Says which URLs do not count.
+    is_unusable: fn(&str) -> bool,
 }
 
-impl Pool<'_> {
+impl<'a> Pool<'a> {
+    fn new(state: &'a State, federated_at: Option<ClusterTime>) -> Self {
+        Self { state, federated_at, is_unusable: has_unusable_address }
+    }
+
     fn choose(
         self,
         mut query: Query,
@@ -101,12 +111,14 @@ impl Pool<'_> {
         random: u64,
         draw: PickStrategy,
     ) -> Option<Choice> {
-        let groups = status_groups(std::mem::take(&mut query.filter.statuses)).into_iter();
-        let choices = groups.map(|statuses| {
-            query.filter.statuses = statuses;
-            Vec::from_iter(self.choose_matching(&mut query, split, random, draw))
-        });
-        selectable(choices, |choice| self.is_fallback(choice)).pop()
+        let groups = status_groups(std::mem::take(&mut query.filter.statuses));
+        [self, Self { is_unusable: |_| false, ..self }].into_iter().find_map(|pool| {
+            let choices = groups.iter().map(|statuses| {
+                query.filter.statuses.clone_from(statuses);
+                Vec::from_iter(pool.choose_matching(&mut query, split, random, draw))
+            });
+            selectable(choices, |choice| pool.is_fallback(choice)).pop()
+        })
     }
 
     /// Chooses an instance with one of the statuses in the query.
@@ -122,7 +134,7 @@ impl Pool<'_> {
             split => Some(self.draw_range(query, split, random)?),
         };
         query.filter.versions.extend(range.clone());
-        let picked = self.pick(query, draw);
+        let picked = self.select(query).pick(query, draw);
         if range.is_some() {
             query.filter.versions.clear();
         }
@@ -135,11 +147,8 @@ impl Pool<'_> {
         picked.score.suspect || origin.as_ref().is_some_and(is_stale)
     }
 
-    fn pick(self, query: &Query, draw: PickStrategy) -> Option<(Picked, Option<ForeignOrigin>)> {
-        match self.federated_at {
-            Some(now) => self.state.pick_federated(query, draw, now),
-            None => self.state.pick(query, draw).map(|picked| (picked, None)),
-        }
+    fn select(self, query: &Query) -> Selection<'a> {
+        self.state.select_usable(query, self.federated_at, self.is_unusable)
     }
 
     /// Chooses one of the ranges that have instances, with a probability in proportion to its weight.
@@ -147,11 +156,7 @@ impl Pool<'_> {
         let has_instances = |range: &VersionRange| {
             let mut query = query.clone();
             query.filter.versions = vec![range.clone()];
-            let count = match self.federated_at {
-                Some(now) => self.state.count_federated(&query, now),
-                None => self.state.count(&query),
-            };
-            count > 0
+            !self.select(&query).is_empty()
         };
         let available: Vec<_> = split.iter().filter(|(range, weight)| *weight > 0 && has_instances(range)).collect();
         let sum: u64 = available.iter().map(|(_, weight)| u64::from(*weight)).sum();
@@ -197,7 +202,7 @@ mod tests {
     }
 
     fn own(state: &State) -> Pool<'_> {
-        Pool { state, federated_at: None }
+        Pool::new(state, None)
     }
 
     fn query() -> Query {
@@ -270,6 +275,35 @@ mod tests {
         assert_eq!(own(&state).choose(query, &[], 0, PickStrategy::Best).unwrap().picked.view.instance.id(), "d");
     }
 
+    /// The index spares most URLs the rule, so this compares the two.
+    #[test]
+    fn unusable_address_is_the_last_resort() {
+        let mut state = state();
+        ["a", "b", "c", "d"].into_iter().for_each(|id| heartbeat(&mut state, id, Status::Degraded));
+        let (label, name) = ("a".repeat(64), ["abc"; 64].join("."));
+        let hosts = "a a_b a-b -a a- a..b a. 3f a.0x1f 0 10.0.0.7 10.0.0.300 0.0.0.0 224.0.0.1 255.255.255.255 [::] [::1] \
+                     [fd00::7] [ff02::1] [::ffff:0.0.0.0] u:1@0 xn--a ${HOST}";
+        for host in hosts.split(' ').chain([&*label, &*name]) {
+            for url in ["", ":80/a:0", ":0", ":00", ":0?a:1", ":65536"].map(|end| format!("http://{host}{end}")) {
+                let (id, name) = (InstanceId::parse("x").unwrap(), ServiceName::parse("web").unwrap());
+                let registration =
+                    Registration { version: Some("3.0.0".into()), ..Registration::new(id, name, &url, 10_000) };
+                let commands = vec![Command::register(tenant(), registration.pack(), Condition::None)];
+                state.apply(
+                    Term(1),
+                    &Proposal { stamp: ClusterTime(0), wall: WallTime(0), commands, once: Vec::new() },
+                );
+                let is_picked = |split: &[_]| {
+                    own(&state).choose(query(), split, 0, PickStrategy::Best).unwrap().picked.view.instance.id()
+                        == "x"
+                };
+                assert_eq!(is_picked(&[]), !has_unusable_address(&url), "{url}");
+                assert_eq!(is_picked(&[range("^3", 1), range("^1", 1)]), is_picked(&[]), "{url}");
+                assert!(is_picked(&[range("^3", 1)]), "{url}");
+            }
+        }
+    }
+
     fn report_load(state: &mut State, id: &str, load: MetadataValue<'_>) {
         let (tenant, id) = (tenant(), InstanceId::parse(id).unwrap());
         let metadata = Some(Metadata::new([("load", load)]));
@@ -338,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn round_robin_reaches_every_instance() {
+    fn round_robin_reaches_every_instance_with_a_weight() {
         let (state, round_robin) = (state(), RoundRobin::default());
         let search = Search::new(tenant(), Filter::default());
         let next = || {
@@ -347,8 +381,8 @@ mod tests {
                 .unwrap()
                 .picked
         };
-        let mut seen: Vec<String> = (0..4).map(|_| next().view.instance.id().into()).collect();
+        let mut seen: Vec<String> = (0..3).map(|_| next().view.instance.id().into()).collect();
         seen.sort();
-        assert_eq!(seen, ["a", "b", "c", "d"]);
+        assert_eq!(seen, ["a", "b", "d"]);
     }
 }

@@ -117,18 +117,17 @@ pub struct Page {
 #[error("revision {0} is no longer kept")]
 pub struct Forgotten(pub Revision);
 
-/// How to choose one of the matching instances.
+/// How to choose one of the matching instances. Each strategy chooses weight 0 only if all weights are 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PickStrategy {
     /// The instance with the best score.
     Best,
-    /// A random instance. Its probability is proportional to its weight, so weight 0 is chosen only if all weights
-    /// are 0. The caller passes a random number.
+    /// A random instance. Its probability is proportional to its weight. The caller passes a random number.
     Weighted(u64),
     /// Each instance in turn, in an order of this node. The caller passes a number that rises by one with each call.
     RoundRobin(u64),
-    /// The instance with the lowest load. Equals take turns, so instances that report no load get equal shares. An
-    /// instance of weight 0 is chosen only if all weights are 0. The caller passes a number as for `RoundRobin`.
+    /// The instance with the lowest load. Equals take turns, so instances that report no load get equal shares.
+    /// The caller passes a number as for `RoundRobin`.
     LeastLoaded(u64),
 }
 
@@ -136,7 +135,7 @@ pub enum PickStrategy {
 pub struct Picked {
     pub view: InstanceView,
     pub score: Score,
-    /// The number of instances from which it was chosen.
+    /// The number of instances from which it was chosen, including those of weight 0.
     pub candidates: u64,
 }
 

@@ -318,7 +318,7 @@ pub(crate) struct FirstFields<'a> {
     id: &'a str,
     ttl_ms: u32,
     reap_after_ms: u32,
-    weight: u32,
+    pub(crate) weight: u32,
     pub(crate) kind: Kind,
     pub(crate) protocol: Protocol,
     pub(crate) visibility: Visibility,

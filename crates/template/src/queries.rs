@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use futures_util::future::{pending, select_all};
 use minijinja::Value;
+use rollcall_client::api::address::has_unusable_address;
 use rollcall_client::api::selection::{STATUSES, selectable};
-use rollcall_client::api::{Address, ServiceObject, Status};
+use rollcall_client::api::{ServiceObject, Status};
 use rollcall_client::{Client, Directory, Error, Filters, Updates};
 
 use crate::instance;
@@ -149,7 +150,7 @@ impl Query {
     /// Without a status in the query, returns the instances from which `pick` chooses.
     fn select<'s>(&self, services: &'s Services) -> Vec<&'s ServiceObject> {
         // An active instance at an unusable address must not hide the degraded ones.
-        let counts = |service: &&ServiceObject| Address::parse(&service.url).is_none_or(|it| it.is_usable());
+        let counts = |service: &&ServiceObject| !has_unusable_address(&service.url);
         let all = services.iter().map(|service| &**service).filter(counts);
         if !self.filters.statuses.is_empty() {
             return all.collect();

@@ -57,6 +57,15 @@ last check    healthy 58 times in a row, at T (only one of its checks)
 }
 
 #[test]
+fn get_says_why_an_active_instance_gets_no_calls() {
+    for url in ["http://0.0.0.0:8000", "http://[::]", "grpc://a:0"] {
+        assert_says(&get(Some(json!({"url": url})), None), &format!("the address of {url} is unusable"));
+    }
+    assert_says(&get(Some(json!({"weight": 0})), None), "its weight is 0");
+    assert!(!get(Some(json!({"url": "urn:x"})), None).contains("no calls"));
+}
+
+#[test]
 fn failed_request_for_details_is_shown_as_unknown() {
     let instance = json!({
         "capabilities": [], "metadata": {"rollcall-copied-from": "files:x"},

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
+use rollcall_api::address::has_unusable_address;
 use rollcall_registry::{Filter, Instance, InstanceId, Lookup, PeerName, PrincipalId, Status};
 
 use super::fit::Fit;
@@ -31,9 +32,13 @@ pub fn agent_key(instance: &Instance, origin: Option<&PeerName>) -> u64 {
     ))
 }
 
-/// One of several replicas of equal rank. One that is not active, or has the weight 0, gets no turn beside others.
+/// One of several replicas of equal rank. One that has an unusable address, is not active, or has the weight 0, gets no
+/// turn beside others.
 pub fn take_turn<T>(mut equals: Vec<T>, turn: u64, instance: impl Fn(&T) -> &Instance) -> Option<T> {
-    let class = |one: &T| (instance(one).status() != Status::Active, instance(one).registration().weight == 0);
+    let class = |one: &T| {
+        let (status, registration) = (instance(one).status(), instance(one).registration());
+        (has_unusable_address(registration.url), status != Status::Active, registration.weight == 0)
+    };
     let best = equals.iter().map(class).min()?;
     equals.retain(|one| class(one) == best);
     Some(equals.swap_remove((turn % equals.len() as u64) as usize))

@@ -106,7 +106,6 @@ impl Cluster {
         let found = self.state.query_federated(&query(100), None).unwrap();
         let shown = names(&found);
         assert_eq!(shown.len() as u64, found.page.total + found.foreign);
-        assert_eq!(shown.len() as u64, self.state.count_federated(&query(100), self.now));
         for (id, whose) in &shown {
             let (_, origin) =
                 self.state.get_federated(&tenant(), &InstanceId::from_checked(id), &Viewer::All).unwrap();
@@ -144,11 +143,12 @@ fn federated_query_prefers_live_peer() {
     assert_eq!(cluster.shown(), pairs([("i", "near")]), "the instance has moved");
     cluster.send("far", i(Status::Active));
     cluster.now.0 += STALE_AFTER_MS + 1;
-    let picked = cluster.state.pick_federated(&query(1), PickStrategy::Best, cluster.now).unwrap();
+    let picked = cluster.state.select(&query(1), Some(cluster.now)).pick(&query(1), PickStrategy::Best).unwrap();
     assert_eq!(picked.1.unwrap().peer.as_str(), "far", "both peers are stale");
     cluster.send("near", i(Status::Active));
     assert_eq!(cluster.shown(), pairs([("i", "near")]));
-    let (picked, origin) = cluster.state.pick_federated(&query(1), PickStrategy::Best, cluster.now).unwrap();
+    let (picked, origin) =
+        cluster.state.select(&query(1), Some(cluster.now)).pick(&query(1), PickStrategy::Best).unwrap();
     assert_eq!((picked.candidates, origin.unwrap().peer.as_str()), (1, "near"));
     cluster.send("far", i(Status::Active));
     assert_eq!(cluster.shown(), pairs([("i", "far")]), "the instance is back");

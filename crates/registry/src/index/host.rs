@@ -1,6 +1,6 @@
 //! What kind of host a URL names. The index has it, so that a search by address reads no other instances.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,26 @@ impl HostKind {
         let is_ipv4 = host.ends_with(|c: char| c.is_ascii_digit()) && host.parse::<Ipv4Addr>().is_ok();
         Some(if is_ipv4 { Self::Ipv4 } else { Self::Name })
     }
+}
+
+/// Whether a URL has one of the usual addresses, which are certainly usable. The rule for the others needs a full parser,
+/// so the caller of [`State::select_usable`](crate::State::select_usable) judges them.
+pub(crate) fn is_plain_address(url: &str) -> bool {
+    let Some(rest) = url.split_once(':').and_then(|(_, rest)| rest.strip_prefix("//")) else { return true };
+    let address = rest.split_once('/').map_or(rest, |(address, _)| address);
+    let host = match address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
+        Some((host, port)) if !port.starts_with(['0', '+']) && port.parse::<u16>().is_ok() => host,
+        Some(_) => return false,
+        None => address,
+    };
+    if let Some(ip) = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        return ip.parse::<Ipv6Addr>().is_ok_and(|ip| ip.segments()[0] != 0 && !ip.is_multicast());
+    }
+    if host.rsplit('.').next().is_some_and(|last| last.starts_with(|c: char| c.is_ascii_digit())) {
+        return host.parse::<Ipv4Addr>().is_ok_and(|ip| (1..224).contains(&ip.octets()[0]));
+    }
+    let is_word = |word: &str| !word.is_empty() && word.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_');
+    host.len() <= 253 && host.split('.').all(|label| label.len() <= 63 && label.split('-').all(is_word))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
 use crate::ids::PrincipalId;
 use crate::index::folding::{other_case, other_label};
-use crate::index::host::HostKind;
+use crate::index::host::{HostKind, is_plain_address};
 use crate::instance::Instance;
 use crate::metadata::Metadata;
 use crate::registration::{FirstFields, Kind, Protocol, RegistrationView, Status, Visibility};
@@ -41,10 +41,13 @@ pub(crate) enum Property<'a> {
     Suspect,
     /// The name in lower case, if it differs from the name.
     LowerCaseName(&'a str),
+    /// The URL's address may be unusable.
+    OddAddress,
+    ZeroWeight,
 }
 
 impl<'a> Property<'a> {
-    pub(crate) const FIELDS: usize = 23;
+    pub(crate) const FIELDS: usize = 25;
 
     /// Calls `each` with every property of an instance. It may repeat some.
     pub(crate) fn for_each(
@@ -61,6 +64,12 @@ impl<'a> Property<'a> {
         }
         if let Some(host) = HostKind::from_url(registration.url) {
             each(Property::Host(host));
+        }
+        if !is_plain_address(registration.url) {
+            each(Property::OddAddress);
+        }
+        if registration.weight == 0 {
+            each(Property::ZeroWeight);
         }
         each(Property::Kind(registration.kind));
         each(Property::Status(instance.status()));
@@ -128,6 +137,8 @@ impl<'a> Property<'a> {
             Self::Host(_) => 20,
             Self::Suspect => 21,
             Self::LowerCaseName(_) => 22,
+            Self::OddAddress => 23,
+            Self::ZeroWeight => 24,
         }
     }
 
@@ -140,7 +151,7 @@ impl<'a> Property<'a> {
             Self::Visibility(v) => v.as_str(),
             Self::Protocol(v) => v.as_str(),
             Self::Host(v) => v.as_str(),
-            Self::Suspect => "",
+            Self::Suspect | Self::OddAddress | Self::ZeroWeight => "",
             Self::Name(v)
             | Self::Tag(v)
             | Self::Capability(v)
@@ -173,14 +184,14 @@ pub(crate) fn content_key(seeds: &Seeds, instance: &Instance) -> (u64, u32) {
     let seed = seeds.0[Property::FIELDS];
     let hash = |text: &str| xxh3_128_with_seed(text.as_bytes(), seed);
     let (first, [lists, metadata], extras) = instance.registration.in_parts();
-    let FirstFields { kind, protocol, visibility, name, url, .. } = first;
+    let FirstFields { kind, protocol, visibility, name, url, weight, .. } = first;
     let reported = instance.rare.reported_metadata().map(Metadata::as_packed);
     let registrant = visibility::registrant(instance, visibility).map(PrincipalId::as_str);
     let texts = [Some(lists), Some(metadata), Some(name), extras.region, extras.zone, reported, registrant];
     let host = HostKind::from_url(url).map_or(0, |host| host as u8 + 1);
-    let suspect = u8::from(instance.is_suspect());
-    let words = [kind as u8, protocol as u8, visibility as u8, instance.status() as u8, host, suspect];
-    let words = words.into_iter().fold(0, |all, word| all << 8 | u128::from(word));
+    let flags = [instance.is_suspect(), is_plain_address(url), weight == 0].map(u8::from);
+    let words = [kind as u8, protocol as u8, visibility as u8, instance.status() as u8, host];
+    let words = words.into_iter().chain(flags).fold(0, |all, word| all << 8 | u128::from(word));
     let mut content = [0; size_of::<[u128; 8]>()];
     let numbers = texts.into_iter().map(|text| text.map_or(0, hash)).chain([words]);
     content.chunks_exact_mut(size_of::<u128>()).zip(numbers).for_each(|(part, number)| {

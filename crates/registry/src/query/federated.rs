@@ -140,11 +140,6 @@ impl State {
         found.within(slots)
     }
 
-    /// The number of current matches, with copies.
-    pub fn count_federated(&self, query: &Query, now: ClusterTime) -> u64 {
-        self.count(query) + self.shown_copies(query, self.revision(), now).len()
-    }
-
     /// The peer of a copy, unless an operator has removed the peer.
     fn peer_of(&self, entry: &ForeignInstance) -> Option<&Peer> {
         self.peer(&entry.peer).filter(|peer| !peer.leaving)

@@ -37,6 +37,8 @@ pub(crate) fn mark_bits(property: Property<'_>, hash: u64) -> u64 {
         | Property::FoldedTag(_)
         | Property::FoldedCapability(_)
         | Property::Suspect
+        | Property::OddAddress
+        | Property::ZeroWeight
         | Property::LowerCaseName(_) => 0,
         _ => 1 << (u64::from(NAME_BITS) + hash % PROPERTY_BITS),
     }

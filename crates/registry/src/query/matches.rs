@@ -1,8 +1,8 @@
 //! The instances that match a filter, before they are read.
 
-use crate::index::Index;
 use crate::index::property::Property;
 use crate::index::slots::{Posting, Slots};
+use crate::index::{Index, Slot};
 
 /// The matches of a filter, as groups of instances with the same properties. So it can be narrowed without touching
 /// single instances.
@@ -56,6 +56,20 @@ impl<'s> Matches<'s> {
         let postings = any_of.into_iter().filter_map(|property| self.index?.posting(property));
         matches.groups.intersect(&postings.collect::<Vec<Posting<'_>>>());
         matches
+    }
+
+    /// Removes the matches that have this property and are unwanted. It asks only about those that have it.
+    pub(crate) fn except(self, property: Property<'_>, is_unwanted: impl FnMut(Slot) -> bool) -> Self {
+        if self.index.is_none_or(|index| index.posting(property).is_none()) {
+            return self;
+        }
+        let unwanted = self.with([property]).slots().filter(is_unwanted);
+        if unwanted.is_empty() {
+            return self;
+        }
+        let mut slots = self.slots();
+        slots.subtract(Posting::List(&unwanted));
+        self.within(slots)
     }
 
     /// The matches that do not have this property. None if no instance has it.

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 
 use super::selection::{Candidate, Candidates};
 use super::{ForeignOrigin, PickStrategy, Picked, Query, Selection, Sorter, Source};
-use crate::ids::ClusterTime;
 use crate::index::numbers::Numbers;
 use crate::rank::Ranker;
 use crate::state::State;
@@ -15,28 +14,20 @@ impl State {
     pub fn pick(&self, query: &Query, strategy: PickStrategy) -> Option<Picked> {
         self.select(query, None).pick(query, strategy).map(|(picked, _)| picked)
     }
-
-    /// Like [`Self::pick`], with copies. It chooses suspects and stale copies only if there are no others.
-    pub fn pick_federated(
-        &self,
-        query: &Query,
-        strategy: PickStrategy,
-        now: ClusterTime,
-    ) -> Option<(Picked, Option<ForeignOrigin>)> {
-        self.select(query, Some(now)).pick(query, strategy)
-    }
 }
 
 impl Selection<'_> {
-    fn pick(&self, query: &Query, strategy: PickStrategy) -> Option<(Picked, Option<ForeignOrigin>)> {
-        let (all, ranker) = (self.candidates(), self.state.ranker(query));
+    /// Chooses one instance. The query gives the ranking.
+    pub fn pick(&self, query: &Query, strategy: PickStrategy) -> Option<(Picked, Option<ForeignOrigin>)> {
+        let weighted = self.with_weight();
+        let pool = weighted.as_ref().unwrap_or(self);
+        let (all, ranker) = (pool.candidates(), self.state.ranker(query));
         let nth = |n: u64| all.iter_from(n.checked_rem(all.len())?).next();
         let chosen = match strategy {
-            PickStrategy::Best => self.best(&all, query, &ranker),
+            PickStrategy::Best => pool.best(&all, query, &ranker),
             PickStrategy::RoundRobin(turn) => nth(turn),
             PickStrategy::LeastLoaded(turn) => {
-                let load = |numbers: &Numbers| u32::from(numbers.weight == 0) << u16::BITS | u32::from(numbers.load);
-                nth(lowest_in_turn(&self.values(&all, load), turn)?)
+                nth(lowest_in_turn(&self.values(&all, |numbers| u32::from(numbers.load)), turn)?)
             }
             PickStrategy::Weighted(random) => {
                 nth(draw(&self.values(&all, |numbers| numbers.weight), random).unwrap_or(random))
@@ -44,7 +35,8 @@ impl Selection<'_> {
         };
         let (view, origin) = chosen?.view(self.state);
         let score = ranker.score(&view.instance);
-        Some((Picked { view, score, candidates: all.len() }, origin))
+        let candidates = if weighted.is_some() { self.len() } else { all.len() };
+        Some((Picked { view, score, candidates }, origin))
     }
 
     /// A value for each candidate, in their order.

@@ -1,12 +1,13 @@
 //! The instances from which a pick chooses, for protocols whose clients choose for themselves.
 
 use super::federated::view_with_origin;
-use super::{ForeignOrigin, InstanceView, Query};
+use super::{ForeignOrigin, InstanceView, Query, Source};
 use crate::ids::ClusterTime;
 use crate::index::Slot;
 use crate::index::host::HostKind;
 use crate::index::property::Property;
 use crate::index::slots::{Posting, Slots};
+use crate::instance::Instance;
 use crate::query::matches::Matches;
 use crate::state::State;
 
@@ -60,13 +61,26 @@ impl Candidate {
 }
 
 impl State {
-    /// The instances from which [`Self::pick`] chooses. With `federated_at`, those from which
-    /// [`Self::pick_federated`] chooses at this time.
+    /// The instances from which [`Self::pick`] chooses. With `federated_at`, copies count too, but those that are
+    /// stale at this time only if there are no others.
     pub fn select(&self, query: &Query, federated_at: Option<ClusterTime>) -> Selection<'_> {
+        self.select_usable(query, federated_at, |_| false)
+    }
+
+    /// Like [`Self::select`], as if the instances with unusable URLs did not exist. It asks only about unusual URLs.
+    pub fn select_usable(
+        &self,
+        query: &Query,
+        federated_at: Option<ClusterTime>,
+        is_unusable: fn(&str) -> bool,
+    ) -> Selection<'_> {
+        let is_unusable = |instance: &Instance| is_unusable(instance.registration().url);
         let own = self.find(&query.tenant, &query.filter);
+        let own = own.except(Property::OddAddress, |slot| is_unusable(self.instance_at(slot)));
         let (mut copies, mut fresh) = (Matches::default(), Matches::default());
         if let Some(now) = federated_at {
             copies = self.shown_copies(query, self.revision(), now);
+            copies = copies.except(Property::OddAddress, |slot| is_unusable(self.foreign().instance_at(slot)));
             let mut slots = copies.slots();
             let stale = self.peers().filter(|peer| peer.is_stale(now));
             let stale = stale.filter_map(|peer| self.foreign().slots_of(peer.name()));
@@ -93,6 +107,15 @@ impl<'s> Selection<'s> {
 
     pub(super) fn candidates(&self) -> Candidates {
         Candidates { own: self.own.slots(), copies: self.copies.slots() }
+    }
+
+    /// Without the instances of weight 0. None if that leaves none, or if no instance has this weight.
+    pub(super) fn with_weight(&self) -> Option<Self> {
+        let (own, copies) = match [&self.own, &self.copies].map(|all| all.without(Property::ZeroWeight)) {
+            [None, None] => return None,
+            [own, copies] => (own.unwrap_or_else(|| self.own.clone()), copies.unwrap_or_else(|| self.copies.clone())),
+        };
+        Some(Self { own, copies, ..*self }).filter(|left| !left.is_empty())
     }
 
     pub fn is_empty(&self) -> bool {

@@ -121,7 +121,8 @@ fn federated_pick_chooses_stale_copies_last() {
     let chosen = |receiver: &super::Cluster, turn: u64| {
         let (picked, origin) = receiver
             .state
-            .pick_federated(&all(), PickStrategy::RoundRobin(turn), receiver.now)
+            .select(&all(), Some(receiver.now))
+            .pick(&all(), PickStrategy::RoundRobin(turn))
             .expect("there are matches");
         (picked.view.instance.id().to_owned(), origin.is_some(), picked.candidates)
     };
@@ -133,7 +134,6 @@ fn federated_pick_chooses_stale_copies_last() {
     };
     let of = |id: &str, is_foreign: bool, candidates: u64| (id.to_owned(), is_foreign, candidates);
     assert_eq!(around(&receiver), [of("own", false, 4), of("x", false, 4), of("y", true, 4), of("z", true, 4)]);
-    assert_eq!(receiver.state.count_federated(&all(), receiver.now), 4);
     receiver.now = ClusterTime(receiver.now.0 + 31_000);
     assert_eq!(around(&receiver), [of("own", false, 2), of("x", false, 2)]);
     for id in ["own", "x"] {

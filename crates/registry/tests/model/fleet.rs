@@ -125,7 +125,8 @@ fn picks_follow_scores_loads_and_weights() {
     churn(&mut state);
     let [_, filter, _] = filters();
     let query = query(filter, Sort::Rank);
-    let all = sorted(&state, &query);
+    let mut all = sorted(&state, &query);
+    all.retain(|each| each.registration().weight > 0);
     let picks = |strategy: fn(u64) -> PickStrategy, mut expected: Vec<_>| {
         let turns = 0..expected.len() as u64;
         let mut picked: Vec<_> =
@@ -138,7 +139,7 @@ fn picks_follow_scores_loads_and_weights() {
     picks(PickStrategy::RoundRobin, all.iter().map(|each| each.lease).collect());
     let shares = all.iter().flat_map(|each| vec![each.lease; each.registration().weight as usize]);
     picks(PickStrategy::Weighted, shares.collect());
-    let idle = all.iter().filter(|each| each.load() == 0 && each.registration().weight > 0);
+    let idle = all.iter().filter(|each| each.load() == 0);
     picks(PickStrategy::LeastLoaded, idle.map(|each| each.lease).collect());
 }
 

@@ -103,7 +103,7 @@ async fn forgotten_instance_has_no_replicas() {
 #[tokio::test]
 async fn exclusion_without_a_task_is_a_filter() {
     let node = Node::start().await;
-    office(&node, "a,1", json!({})).await;
+    office(&node, "a,1", json!({"url": "http://a"})).await;
     office(&node, "b", json!({"status": "degraded"})).await;
     for (query, expected) in [
         ("exclude=never", "a,1"),

@@ -1,5 +1,6 @@
 //! Names what decides the status of an instance, in the order of the rules in `registry/src/health.rs`.
 
+use rollcall_api::address::has_unusable_address;
 use rollcall_api::{Instance, InstanceOrder, OrderAuthor, Status, Verdict, copy_keys};
 use rollcall_sync::COPIED_FROM;
 
@@ -24,6 +25,18 @@ pub(super) fn apart_from_lease(instance: &Instance, reported: Status, finding: O
         Status::Degraded if fails => check,
         Status::Degraded | Status::Offline | Status::Maintenance | Status::Error => Some(report(instance, reported)),
     })
+}
+
+/// Why callers pass over an instance, whatever its status.
+pub(super) fn of_no_calls(instance: &Instance) -> Option<String> {
+    if has_unusable_address(&instance.url) {
+        return Some(format!(
+            "the address of {} is unusable, so DNS and templates omit it, and picks prefer any other instance; \
+             register the host and port that callers connect to",
+            instance.url
+        ));
+    }
+    (instance.weight == 0).then(|| "its weight is 0, so picks prefer the other instances with its status".to_owned())
 }
 
 fn expiry(instance: &Instance, finding: Option<&Finding>) -> String {

@@ -40,6 +40,7 @@ pub(super) fn describe(service: &Instance, details: &Details) -> String {
         ("status", service.status.to_string()),
         ("because", cause::of(service, finding).unwrap_or_default()),
         ("since", since(service).unwrap_or_default()),
+        ("no calls", cause::of_no_calls(service).unwrap_or_default()),
     ];
     pairs.extend(checks::lines(service, finding).into_iter().map(|line| ("check", line)));
     pairs.extend(source::describe(service).map(|source| ("source", source)));

@@ -9,7 +9,7 @@ use rollcall_node::{
     Address, Caller, Error, Load, Node, Prepared, RequestContext, RequestTrace, RequiredReach, Search, View,
 };
 use rollcall_registry::{
-    Epoch, Filter, FoldedText, HostKind, InstanceView, LeaseId, Protocol, Revision, Selection, Status, TenantId,
+    Epoch, Filter, FoldedText, HostKind, InstanceView, LeaseId, Protocol, Revision, Selection, TenantId,
 };
 
 use super::hosts::Hosts;
@@ -21,9 +21,6 @@ use crate::protocols::machine_host;
 
 /// The fewest instances in a window, so that some that share an address leave no gap in the answer.
 const WINDOW_MIN: usize = 256;
-
-/// How many instances a query reads to find one with a usable address. The largest answer has about as many.
-const UNUSABLE_MAX: usize = 4_096;
 
 /// As in Consul, this service has the nodes themselves, unless instances have its name.
 const OWN_SERVICE: &str = "consul";
@@ -191,14 +188,9 @@ impl<'a> Lookup<'a> {
         }
     }
 
-    /// The instances that `pick` chooses from. But active ones at unusable addresses hide no degraded ones.
+    /// The instances that `pick` chooses from.
     fn select<'v>(&self, view: &'v View<'_>, filter: &Filter) -> Selection<'v> {
-        let best = view.selectable(&self.by.search(filter.clone()));
-        let with_host = best.with_host(&WITH_HOST);
-        if with_host.is_empty() || has_usable(&with_host) {
-            return best;
-        }
-        view.selectable(&self.by.search(Filter { statuses: vec![Status::Degraded], ..filter.clone() }))
+        view.selectable(&self.by.search(filter.clone()))
     }
 
     /// The instances that speak a protocol. None if there are none.
@@ -207,7 +199,7 @@ impl<'a> Lookup<'a> {
         let filter = Filter { protocols: vec![protocol], folded, ..Filter::default() };
         self.node.read(&self.by, |view| {
             let found = self.select(view, &filter).with_host(&WITH_HOST);
-            has_usable(&found).then(|| {
+            (!found.is_empty()).then(|| {
                 let mut window = self.window(view, &found, room);
                 window.instances.retain(is_usable);
                 if window.is_whole {
@@ -234,9 +226,6 @@ impl<'a> Lookup<'a> {
         // A window with all instances has the same order for all clients, because the node keeps its records for them.
         let start = if is_whole { 0 } else { start_of(self.place, found.len() as usize) as u64 };
         let instances = found.window(start, limit);
-        if !is_whole && limit < UNUSABLE_MAX && !instances.iter().any(is_usable) {
-            return self.window(view, found, UNUSABLE_MAX);
-        }
         Window { instances, is_whole, rule: self.ttl_rule(view) }
     }
 
@@ -249,11 +238,6 @@ fn is_usable(view: &InstanceView) -> bool {
     Address::usable(view.instance.registration().url).is_some()
 }
 
-/// The index knows only the kind of a host. Nearly always, the first instance tells.
-fn has_usable(found: &Selection<'_>) -> bool {
-    !found.is_empty() && [1, UNUSABLE_MAX].into_iter().any(|limit| found.window(0, limit).iter().any(is_usable))
-}
-
 impl Matches {
     /// `window` takes so many instances from a selection that the room is used.
     fn new(
@@ -263,12 +247,12 @@ impl Matches {
         window: impl Fn(&Selection<'_>, usize) -> Window,
     ) -> Self {
         // `pick` chooses from the whole selection. So the kinds of hosts must not influence it.
-        let with = |kind| Some(selection.with_host(&[kind])).filter(has_usable).map(|it| (kind, it));
+        let with = |kind| Some(selection.with_host(&[kind])).filter(|it| !it.is_empty()).map(|it| (kind, it));
         let [ipv4, ipv6, name] = WITH_HOST;
         let first = match record_type {
             Rtype::SRV => {
                 let found = selection.with_host(&WITH_HOST);
-                return if has_usable(&found) { Self::Services(window(&found, room)) } else { Self::None };
+                return if found.is_empty() { Self::None } else { Self::Services(window(&found, room)) };
             }
             Rtype::AAAA => with(ipv6).or_else(|| with(ipv4)),
             _ => with(ipv4).or_else(|| with(ipv6)),
