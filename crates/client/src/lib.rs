@@ -69,7 +69,7 @@
 //!     ..Filters::default()
 //! };
 //! let directory = Directory::start(&client, translators);
-//! let http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).build()?;
+//! let http = Directory::http_client().build()?;
 //! let response = directory.call(|translator| http.post(&translator.url).body("Hallo").send()).await?;
 //! # Ok(())
 //! # }

@@ -55,12 +55,25 @@ def test_strategies_of_pick(faked: Cluster) -> None:
         client.register_once("web", URL, id=id, weight=weight)
     with client.directory() as directory:
         in_turn = [directory.pick("round_robin").id for _ in range(6)]
-        assert in_turn[:3] == in_turn[3:]
-        assert set(in_turn) == {"a", "b", "c"}
+        assert in_turn == in_turn[:2] * 3
+        assert set(in_turn) == {"b", "c"}
         drawn = Counter(directory.pick("weighted").id for _ in range(4000))
         # 1,000 are expected, and one standard deviation is 27.
         assert set(drawn) == {"b", "c"}
         assert 800 < drawn["b"] < 1200
+
+
+def test_directories_and_nodes_agree_on_usable_addresses(cluster: Cluster) -> None:
+    unusable = "0.0.0.0:80 0 [::] [::ffff:0.0.0.0] 127.0.0.1:0 224.0.0.1 255.255.255.255 a..example -a ${HOST}"
+    usable = "127.1 [::1]:80 shop_web_1 Box.example. bücher.example user:0@a"
+    cases = {f"http://{host}": host in usable.split() for host in f"{unusable} {usable}".split()}
+    client = cluster.client()
+    client.register_once("web", URL, status="degraded", ttl=600)
+    for url, is_usable in (cases | {"grpc://127.0.0.300:1": False, "grpc://a": True}).items():
+        odd = client.register_once("web", url, id="odd", tags="odd")
+        with client.directory() as directory:
+            assert {directory.pick().url, client.pick().url} == {odd.url if is_usable else URL}, url
+        assert client.pick(tags="odd").id == "odd", "there is no other"
 
 
 def test_least_loaded_instances_are_picked_in_turn(faked: Cluster) -> None:
@@ -297,7 +310,7 @@ def test_only_calls_avoid_under_every_strategy(faked: Cluster) -> None:
     client.register_once("web", "http://c", id="c", status="degraded")
     directory = client.directory()
     directory.report_failure(failed)
-    assert {directory.pick("round_robin").id for _ in range(2)} == {"a", "b"}
+    assert {directory.pick("round_robin").id for _ in range(2)} == {"a"}
     assert directory.pick("weighted").id == directory.pick("least_loaded").id == directory.pick(exclude="b").id == "a"
     assert directory.pick().id == directory.call(lambda web: web.id, strategy="weighted") == "b"
 

@@ -97,10 +97,10 @@ def test_directory_of_a_result_has_only_its_replicas(cluster: Cluster) -> None:
     register("skill", capabilities=[{**skill, "description": "Refuses"}])
     register("b", capabilities=[skill, "more"])
     until("the replica is known", lambda: by_task.get("b"))
-    for directory in (by_task, client.directory(result)):
-        assert [each.id for each in directory.services] == ["a", "b"]
-    register("a", owner="them")
-    client.deregister("b")
+    assert [each.id for each in client.directory(result).services] == ["a", "b"]
+    assert [each.id for each in by_task.services] == ["a", "b", "skill", "version"]
+    for each in by_task.services:
+        register(each.id, owner="them")
     until("none is left", lambda: not by_task.services)
     with pytest.raises(TypeError, match="not a SearchResult"):
         client.directory(client.search(TASK))  # type: ignore[arg-type]

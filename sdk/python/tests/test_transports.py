@@ -1,7 +1,8 @@
-"""The transport for httpx2, and the adapter for requests."""
+"""The transport for httpx2 and httpx, and the adapter for requests."""
 
 import asyncio
 import os
+import socket
 import ssl
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -9,6 +10,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+import httpx
 import httpx2
 import pytest
 import requests
@@ -21,8 +23,8 @@ from rollcall_client import Directory, NobodyFitsError
 
 Connect = Callable[..., Callable[..., Any]]
 
-FAILED = (httpx2.TransportError, requests.RequestException)
-UNREACHED = (httpx2.ConnectError, requests.ConnectionError)
+FAILED = (httpx2.TransportError, httpx.TransportError, requests.RequestException)
+UNREACHED = (httpx2.ConnectError, httpx.ConnectError, requests.ConnectionError)
 WEB = "http://web/"
 
 
@@ -42,7 +44,7 @@ def directory_of(cluster: Cluster, *urls: str) -> Directory:
     return client.directory(name="web")
 
 
-@pytest.fixture(params=["httpx2", "async", "requests"])
+@pytest.fixture(params=["httpx2", "async httpx2", "httpx", "async httpx", "requests"])
 def connect(request: pytest.FixtureRequest) -> Iterator[Connect]:
     """Returns a client's function `post`, which also takes a `method`."""
 
@@ -61,12 +63,13 @@ def connect(request: pytest.FixtureRequest) -> Iterator[Connect]:
             "follow_redirects": True,
             "timeout": 60,
         }
-        if request.param == "httpx2":
-            client = block.enter_context(httpx2.Client(**settings))
+        library: Any = httpx2 if "httpx2" in request.param else httpx
+        if "async" not in request.param:
+            client = block.enter_context(library.Client(**settings))
             return lambda url, method="POST", **more: client.request(method, url, **more)
 
-        async def post(url: str, method: str = "POST", **more: Any) -> httpx2.Response:
-            async with httpx2.AsyncClient(**settings) as http:
+        async def post(url: str, method: str = "POST", **more: Any) -> Any:
+            async with library.AsyncClient(**settings) as http:
                 return await http.request(method, url, **more)
 
         return lambda url, **more: asyncio.run(post(url, **more))
@@ -95,7 +98,7 @@ def test_avoided_instance_returns(
     busy = [stub(lambda *_: (503, {})).endpoint for _ in range(2)]
     post = connect(directory_of(faked, *busy))
     assert [post(WEB).headers["Rollcall-Instance"] for _ in range(3)] == ["0", "1", "0"]
-    monkeypatch.setattr("rollcall_client._core.selection.FORGOTTEN_AFTER", 0)
+    monkeypatch.setattr("rollcall_client._core.avoidance.FORGOTTEN_AFTER", 0)
     assert post(WEB).headers["Rollcall-Instance"] == "0"
 
 
@@ -240,10 +243,10 @@ def test_threads_and_a_forked_child_use_one_transport(faked: Cluster, stub: Star
     with httpx2.Client(transport=transport, timeout=60) as http:
         with ThreadPoolExecutor(8) as threads:
             assert len(set(threads.map(lambda _: http.get(WEB).headers["Rollcall-Instance"], range(32)))) == 1
-        pool = transport._pool.get()
+        pool = transport._pools.get()
         if (child := os.fork()) == 0:
             try:
-                os._exit(0 if http.get(WEB).is_success and transport._pool.get() is not pool else 1)
+                os._exit(0 if http.get(WEB).is_success and transport._pools.get() is not pool else 1)
             finally:
                 os._exit(2)
         assert os.waitpid(child, 0)[1] == 0
@@ -289,6 +292,73 @@ def test_url_of_an_instance_goes_there_first(faked: Cluster, stub: Start, connec
     until("it is gone", lambda: not directory.get("1"))
     assert [post(leader.endpoint).status_code for _ in range(3)] == [200, 503, 200]
     assert (leader.lines, len(other.seen)) == (["POST /job", "POST /", "POST /next", "POST /"], 2)
+
+
+@pytest.mark.parametrize("filters", [{}, {"status": "active"}])
+@pytest.mark.parametrize("status", ["degraded", "maintenance"])
+def test_url_of_a_stopping_instance_leads_elsewhere(faked: Cluster, stub: Start, status: Any, filters: Any) -> None:
+    client, own = faked.client(), stub(ok).endpoint
+    client.register_once("web", stub(ok).endpoint, id="other")
+    old, directory = client.register("web", own, id="old"), client.directory(**filters)
+    with (
+        httpx2.Client(transport=directory.transport()) as http,
+        httpx2.Client(transport=directory.transport(pin="old")) as pinned,
+    ):
+        old.report(status=status)
+        until("calls move on", lambda: http.post(own).headers["Rollcall-Instance"] == "other")
+        assert pinned.post(own).headers["Rollcall-Instance"] == "old"
+        client.register_once("web", own, id="new")
+        old.report(status="error")
+        until("the successor is known", lambda: directory.get("new"))
+        assert {http.post(own).headers["Rollcall-Instance"] for _ in range(4)} == {"new"}
+
+
+def test_redirect_reaches_a_degraded_leader(faked: Cluster, stub: Start, connect: Connect) -> None:
+    leader = stub(ok)
+    faked.client().register_once("web", leader.endpoint, status="degraded")
+    connect(directory_of(faked, stub(lambda *_: head(307, f"location: {leader.endpoint}/job")).endpoint))(WEB)
+    assert leader.lines == ["POST /job"]
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+def test_connecting_is_bounded_while_another_instance_is_left(
+    faked: Cluster, stub: Start, connect: Connect, monkeypatch: pytest.MonkeyPatch, scheme: str
+) -> None:
+    monkeypatch.setattr("rollcall_client._core.routing.CONNECT_TIMEOUT", 0.1)
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as silent, socket.socket() as filler:
+        # The kernel ignores connections while the queue is full. With room in it, the handshake of TLS hangs.
+        if scheme == "http":
+            filler.connect(silent.getsockname())
+        post = connect(directory_of(faked, f"{scheme}://127.0.0.1:{silent.getsockname()[1]}", stub(ok).endpoint))
+        assert post(WEB, timeout=30).elapsed.total_seconds() < 30
+
+
+def test_bound_spares_the_upload_and_the_last_instance(
+    faked: Cluster, stub: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    timeouts = list[tuple[str, float | None]]()
+
+    def record(name: str) -> None:
+        def recorded(connection: socket.socket, argument: object) -> object:
+            if connection.gettimeout():
+                timeouts.append((name, connection.gettimeout()))
+            return original(connection, argument)
+
+        original = getattr(socket.socket, name)
+        monkeypatch.setattr(socket.socket, name, recorded)
+
+    directory = directory_of(faked, stub(ok).endpoint, stub(ok).endpoint)
+    record("connect")
+    record("sendall")
+    for adapter, limit in (
+        (directory.adapter(), 2),
+        (directory.adapter(attempts=1), 60),
+        (directory.adapter(pin="0"), 60),
+    ):
+        with requests.Session() as session:
+            session.mount(WEB, adapter)
+            session.post(WEB, timeout=60)
+        assert timeouts[-2:] == [("connect", limit), ("sendall", 60)]
 
 
 def test_old_url_leads_to_an_instance_that_moved(faked: Cluster, stub: Start, connect: Connect) -> None:

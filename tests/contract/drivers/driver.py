@@ -1,10 +1,12 @@
 """Lets the scenarios drive the Python SDK. ../README.md describes the orders."""
 
+import asyncio
 import json
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import httpx2
 from rollcall_client import Client, RollcallError, Watch
 
 
@@ -50,9 +52,40 @@ class Driver:
                 return {"changes": self.changes}
             case "staleness":
                 return {"stale": self.directory.staleness is not None}
+            case "open":
+                self._open(order)
+            case "instances":
+                return {"statuses": {found.id: found.status for found in self.directory.services}}
+            case "call":
+                return {"outcomes": asyncio.run(self._call(order["count"], order["cancel_ms"] / 1000))}
+            case "pick":
+                return {
+                    "ids": [self.directory.pick().id, self.client.pick(name=order["name"], strategy="round_robin").id]
+                }
             case unknown:
                 raise ValueError(f"unknown order {unknown}")
         return {}
+
+    def _open(self, order: dict[str, Any]) -> None:
+        match order["by"]:
+            case "name":
+                self.directory = self.client.directory(name=order["text"])
+            case "task":
+                self.directory = self.client.directory(task=order["text"], cache_file=order["cache_file"])
+            case _:
+                self.directory = self.client.directory(self.client.search(order["text"])[0])
+
+    async def _call(self, count: int, patience: float) -> list[str]:
+        outcomes = []
+        async with httpx2.AsyncClient(transport=self.directory.transport(host="agent"), timeout=None) as http:
+            for _ in range(count):
+                try:
+                    outcomes.append((await asyncio.wait_for(http.post("http://agent"), patience)).text)
+                except TimeoutError:
+                    outcomes.append("cancelled")
+                except httpx2.TransportError:
+                    outcomes.append("failed")
+        return outcomes
 
     def _follow(self, watch: Watch) -> None:
         for change in watch:

@@ -1,11 +1,12 @@
 //! Lets the scenarios drive the Rust SDK. `../README.md` describes the orders.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use rollcall_client::api::PickStrategy;
 use rollcall_client::{
-    Client, Directory, Error, Filters, InstanceEvent, InstanceWatch, KeepAlive, KeepAliveError, LeaseState, Reporter,
-    UpdateType, with_sources,
+    Client, Directory, DiscoverQuery, Error, Filters, InstanceEvent, InstanceWatch, KeepAlive, KeepAliveError,
+    LeaseState, PickQuery, Reporter, Strategy, UpdateType, with_sources,
 };
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -101,9 +102,52 @@ impl Driver {
             }
             "changes" => return Ok(json!({"changes": self.watched.borrow().changes})),
             "staleness" => return Ok(json!({"stale": self.directory().staleness().is_some()})),
+            "open" => self.directory = Some(self.open(order).await?),
+            "instances" => {
+                let services = self.directory().services();
+                return Ok(json!({"statuses": BTreeMap::from_iter(services.iter().map(|it| (&it.id, it.status)))}));
+            }
+            "call" => return Ok(json!({"outcomes": self.call(order).await})),
+            "pick" => {
+                let own = self.directory().pick(Strategy::RoundRobin).expect("an instance");
+                let query = PickQuery { filters: filters(), ..PickQuery::default() };
+                let picked = self.client.picker(&query).strategy(PickStrategy::RoundRobin).pick().await?;
+                return Ok(json!({"ids": [own.id, picked.service.id]}));
+            }
             unknown => panic!("unknown order {unknown}"),
         }
         Ok(json!({}))
+    }
+
+    async fn open(&self, order: &Value) -> Result<Directory, Error> {
+        let (client, wanted) = (&self.client, text(&order["text"]));
+        let directory = match text(&order["by"]) {
+            "name" => Directory::start(client, Filters { names: vec![wanted.to_owned()], ..Filters::default() }),
+            "task" => {
+                let builder = Directory::builder(client, Filters::default()).cache_file(text(&order["cache_file"]));
+                builder.start_for(wanted).await?
+            }
+            _ => {
+                let found = client.instances_for(wanted, &DiscoverQuery::default()).await?;
+                Directory::start_replicas(client, &found.services[0])
+            }
+        };
+        directory.ready().await.expect("a complete directory");
+        Ok(directory)
+    }
+
+    async fn call(&self, order: &Value) -> Vec<String> {
+        let [count, cancel_ms] = ["count", "cancel_ms"].map(|name| order[name].as_u64().expect("a number"));
+        let (http, mut outcomes) = (Directory::http_client().no_proxy().build().expect("a client"), Vec::new());
+        for _ in 0..count {
+            let call = self.directory().call(|it| http.post(&it.url).send());
+            outcomes.push(match tokio::time::timeout(Duration::from_millis(cancel_ms), call).await {
+                Ok(Ok(response)) => response.text().await.expect("a whole body"),
+                Ok(Err(_)) => "failed".to_owned(),
+                Err(_) => "cancelled".to_owned(),
+            });
+        }
+        outcomes
     }
 
     fn kept(&mut self) -> &mut Kept {
@@ -111,7 +155,7 @@ impl Driver {
     }
 
     fn directory(&self) -> &Directory {
-        self.directory.as_ref().expect("`watch` came first")
+        self.directory.as_ref().expect("`watch` or `open` came first")
     }
 }
 

@@ -11,7 +11,7 @@ from .machine import Processes, expect
 
 Json = dict[str, Any]
 URL = "http://127.0.0.1:9"
-"""Nothing calls the instances."""
+"""For the instances that nothing calls."""
 
 
 def drivers(rust: Path) -> dict[str, list[str]]:

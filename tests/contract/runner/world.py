@@ -12,6 +12,7 @@ from .front import Front
 from .machine import DEADLINE, Processes, new_host
 from .nodes import PEER_PORT, RELAY_PORT, Cluster, Node
 from .partition import Partition
+from .replica import Replica
 from .wire import Listener
 
 
@@ -38,6 +39,7 @@ class World:
         self.nodes: dict[str, Node] = {}
         self.fronts: dict[str, Front] = {}
         self.relays: dict[str, Listener] = {}
+        self.replicas: dict[str, Replica] = {}
         self.clients: list[Client] = []
         self.leases: dict[str, int] = {}
         self.orders: set[str] = set()
@@ -79,3 +81,5 @@ class World:
         await self.processes.close()
         for listener in (*self.relays.values(), *(front.listener for front in self.fronts.values())):
             listener.close()
+        for replica in self.replicas.values():
+            replica.listener.close()

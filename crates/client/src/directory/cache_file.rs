@@ -3,8 +3,8 @@
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::digest::{self, SHA256};
@@ -18,6 +18,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::follow::State;
+use super::replicas::BestMatch;
 use crate::client::Client;
 
 /// Between two writes.
@@ -33,12 +34,16 @@ struct Header {
     token_sha256: Option<String>,
     instances_sha256: String,
     current_at: SystemTime,
+    /// For a directory by task. The instances cannot stand for it, because there may be none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    best_match: Option<BestMatch>,
 }
 
 pub(super) struct CacheFile {
     path: PathBuf,
     client: Client,
     filters_sha256: String,
+    best_match: OnceLock<BestMatch>,
     /// So that a full disk causes one warning.
     is_failing: AtomicBool,
 }
@@ -51,7 +56,13 @@ impl CacheFile {
     pub(super) fn new(path: PathBuf, client: Client, filters: &Value) -> Self {
         // The program may change its directory.
         let path = std::path::absolute(&path).unwrap_or(path);
-        Self { path, client, filters_sha256: sha256(&filters.to_string()), is_failing: AtomicBool::new(false) }
+        Self {
+            path,
+            client,
+            filters_sha256: sha256(&filters.to_string()),
+            best_match: OnceLock::new(),
+            is_failing: AtomicBool::new(false),
+        }
     }
 
     /// A file stands for all its tokens, but only if the tenant does not depend on them.
@@ -63,10 +74,15 @@ impl CacheFile {
         })
     }
 
-    /// The instances, and when they were current. Warns if there is a file that this directory cannot use.
+    /// The instances, and when they were current.
     pub(super) async fn load(self: Arc<Self>) -> Option<(Vec<ServiceObject>, SystemTime)> {
+        self.read_or_warn().await.map(|(header, services)| (services, header.current_at))
+    }
+
+    /// Warns if there is a file that this directory cannot use.
+    async fn read_or_warn(self: Arc<Self>) -> Option<(Header, Vec<ServiceObject>)> {
         let load = move || match self.read() {
-            Ok((header, services)) => Some((services, header.current_at)),
+            Ok(content) => Some(content),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => {
                 tracing::warn!(path = %self.path.display(), %error, "a directory ignores its cache file");
@@ -74,6 +90,21 @@ impl CacheFile {
             }
         };
         spawn_blocking(load).await.ok()?
+    }
+
+    /// The saved match of a task, and the age of the file.
+    pub(super) async fn load_best_match(self: Arc<Self>) -> Option<(BestMatch, Duration)> {
+        let (header, _) = self.read_or_warn().await?;
+        Some((header.best_match?, header.current_at.elapsed().unwrap_or(Duration::MAX)))
+    }
+
+    pub(super) fn keep_best_match(&self, best: &BestMatch) {
+        self.best_match.get_or_init(|| best.clone());
+    }
+
+    /// Deletes the file if this directory could use it.
+    pub(super) async fn withdraw(self: Arc<Self>) {
+        self.save(State { is_denied: true, ..State::default() }).await;
     }
 
     fn read(&self) -> io::Result<(Header, Vec<ServiceObject>)> {
@@ -136,6 +167,7 @@ impl CacheFile {
             token_sha256: self.token_sha256(),
             instances_sha256: sha256(&services),
             current_at,
+            best_match: self.best_match.get().cloned(),
         })?;
         replace(&self.path, &format!("{header}\n{services}"))
     }

@@ -1,15 +1,27 @@
 //! Calls an instance of a directory, and another one if the request did not arrive.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rollcall_api::ServiceObject;
+use tower::BoxError;
+use tower::util::MapFutureLayer;
 
+use super::avoidance::Failure;
 use super::outcome::{blames_instance, is_unreached};
 use super::view::View;
 use super::{Directory, Strategy};
 use crate::error::Error;
+
+/// How long an attempt may connect while another instance is left. TCP repeats a lost first packet after 1 s.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+tokio::task_local! {
+    /// Whether the attempt that is being polled can go elsewhere. reqwest has no other way to its connector.
+    static HAS_ANOTHER: bool;
+}
 
 /// Settings for [`Directory::call_with`].
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +42,8 @@ impl Default for CallOptions {
 impl CallOptions {
     /// Default: in turn.
     pub fn strategy(self, strategy: Strategy) -> Self {
+        // Calls avoid failures under every strategy, and doing so twice would leave only a quarter.
+        let strategy = if strategy == Strategy::LeastRecentlyFailed { Strategy::RoundRobin } else { strategy };
         Self { strategy: Some(strategy), ..self }
     }
 
@@ -43,7 +57,8 @@ impl CallOptions {
         Self { attempts, ..self }
     }
 
-    /// The request does no harm if it arrives twice. So it is also repeated after a timeout, a dropped connection or 503.
+    /// The request does no harm if it arrives twice. So it is also repeated after a timeout, a dropped connection, or
+    /// a status from 502 to 504.
     pub fn idempotent(self) -> Self {
         Self { is_idempotent: true, ..self }
     }
@@ -66,33 +81,57 @@ pub enum CallError<E> {
 /// Reports its instance when it is dropped. A caller with a timeout of its own drops an attempt that hangs.
 struct Attempt<'a> {
     directory: &'a Directory,
-    id: &'a str,
+    /// The state at its start, so that a successor at the same address inherits no failure.
+    view: Arc<View>,
+    instance: Arc<ServiceObject>,
     began: Duration,
-    has_failed: bool,
+    outcome: Outcome,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Answered,
+    Failed,
+    Unreached,
 }
 
 impl Attempt<'_> {
-    fn end(mut self, has_failed: bool) {
-        self.has_failed = has_failed;
+    fn end<T: 'static, E: std::error::Error + 'static>(mut self, result: &Result<T, E>) -> Outcome {
+        self.outcome = match result {
+            Err(error) if is_unreached(error) => Outcome::Unreached,
+            _ if blames_instance(result) => Outcome::Failed,
+            _ => Outcome::Answered,
+        };
+        self.outcome
     }
 }
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
-        if self.has_failed {
-            self.directory.report_failure(self.id);
-        } else if !self.directory.view().has_failed_since(self.id, self.began) {
-            self.directory.report_success(self.id);
+        if self.outcome == Outcome::Answered {
+            self.view.succeeded(&self.instance.id, self.began);
+        } else {
+            let (at, is_unreachable) = (self.directory.started.elapsed(), self.outcome == Outcome::Unreached);
+            self.view.failed(&self.instance.id, Failure { at, is_unreachable });
         }
     }
 }
 
 impl Directory {
+    /// Begins an HTTP client for [`call`](Self::call). While another instance is left, it gives up connecting after 2 s.
+    /// It follows no redirects, because a refused one would look as if the first request had not arrived.
+    pub fn http_client() -> reqwest::ClientBuilder {
+        reqwest::Client::builder()
+            .redirect(reqwest::redirect::Policy::none())
+            .connector_layer(MapFutureLayer::new(connect))
+    }
+
     /// Lets `send` call an instance, and another one if it got [no connection](is_unreached). So `send` should make one
-    /// request, and follow no redirect after a write.
+    /// request, with [`http_client`](Self::http_client). Any other client needs a short timeout for connecting, and must
+    /// follow no redirect after a write.
     ///
-    /// For 30 s, later calls avoid an instance that was not reached, hung, dropped the connection, or answered 503 or
-    /// `UNAVAILABLE`, unless no other is left. A call that is dropped counts as hung.
+    /// For 30 s, later calls avoid an instance that was not reached, hung, dropped the connection, or answered 502 to 504 or
+    /// `UNAVAILABLE`, but at most half of the reachable ones. A call that is dropped counts as hung.
     ///
     /// # Errors
     /// If the directory does not become ready, has no instance, or the last attempt fails.
@@ -114,17 +153,20 @@ impl Directory {
     ) -> Result<T, CallError<E>> {
         self.ready_in_time().await.map_err(CallError::NotReady)?;
         let mut tried = Vec::new();
-        let mut instance = self.choose(options, &tried).ok_or(CallError::NoInstance)?;
+        let mut attempt = self.begin(options, &tried).ok_or(CallError::NoInstance)?;
         loop {
-            let attempt =
-                Attempt { directory: self, id: &instance.id, began: self.started.elapsed(), has_failed: true };
-            let result = send(Arc::clone(&instance)).await;
-            let has_failed = blames_instance(&result);
-            attempt.end(has_failed);
+            let instance = Arc::clone(&attempt.instance);
             tried.push(Arc::clone(&instance));
-            let may_repeat = has_failed && options.is_idempotent || result.as_ref().is_err_and(|it| is_unreached(it));
-            match (may_repeat && tried.len() < options.attempts).then(|| self.choose(options, &tried)).flatten() {
-                Some(other) => instance = other,
+            let has_attempts = tried.len() < options.attempts;
+            let has_another = has_attempts && attempt.view.offered().any(|it| is_untried(it, &tried));
+            let result = HAS_ANOTHER.scope(has_another, send(Arc::clone(&instance))).await;
+            let may_repeat = match attempt.end(&result) {
+                Outcome::Answered => false,
+                Outcome::Failed => options.is_idempotent,
+                Outcome::Unreached => true,
+            };
+            match (may_repeat && has_attempts).then(|| self.begin(options, &tried)).flatten() {
+                Some(next) => attempt = next,
                 None => return result.map_err(|source| CallError::Failed { instance, source }),
             }
         }
@@ -138,18 +180,30 @@ impl Directory {
         }
     }
 
-    fn choose(&self, options: CallOptions, tried: &[Arc<ServiceObject>]) -> Option<Arc<ServiceObject>> {
-        let (mut view, now) = (self.view(), self.started.elapsed());
-        let mut turn = self.turn.fetch_add(usize::from(tried.is_empty()), Ordering::Relaxed);
-        if !tried.is_empty() {
-            view = Arc::new(view.without(|it| tried.iter().any(|tried| server(&tried.url) == server(&it.url))));
-            turn = rand::random_range(0..usize::MAX);
-        }
-        view.pick_unfailed(turn, now, |view: &View, turn| match options.strategy {
+    fn begin(&self, options: CallOptions, tried: &[Arc<ServiceObject>]) -> Option<Attempt<'_>> {
+        let (view, now) = (self.view(), self.started.elapsed());
+        let pick = |view: &View, turn| match options.strategy {
             Some(strategy) => view.pick(strategy, turn, now),
             None => view.pick_least_loaded(turn),
-        })
+        };
+        let instance = match tried {
+            [] => view.pick_unavoided(self.turn.fetch_add(1, Ordering::Relaxed), now, pick)?,
+            _ => pick(&view.for_retry(|it| is_untried(it, tried), now), rand::random_range(0..usize::MAX))?,
+        };
+        Some(Attempt { directory: self, view, instance, began: now, outcome: Outcome::Failed })
     }
+}
+
+async fn connect<C>(connection: impl Future<Output = Result<C, BoxError>>) -> Result<C, BoxError> {
+    if HAS_ANOTHER.try_with(|has_another| *has_another).unwrap_or_default() {
+        tokio::time::timeout(CONNECT_TIMEOUT, connection).await.map_err(io::Error::from)?
+    } else {
+        connection.await
+    }
+}
+
+fn is_untried(instance: &ServiceObject, tried: &[Arc<ServiceObject>]) -> bool {
+    tried.iter().all(|tried| server(&tried.url) != server(&instance.url))
 }
 
 /// A URL without its path. The workers of a server share it, and so do its agents.

@@ -10,7 +10,7 @@ use rollcall_api::ServiceObject;
 use tokio::sync::watch;
 
 use super::cache_file::CacheFile;
-use super::replicas::is_replica;
+use super::replicas::Followed;
 use super::view::{Entry, View};
 use crate::client::Client;
 use crate::error::{Error, with_sources};
@@ -64,7 +64,9 @@ pub(super) async fn update_state(
     builder.state = sender.borrow().clone();
     let saved = OptionFuture::from(file.clone().map(CacheFile::load)).await.flatten();
     builder.cached = saved.map(|(services, current_at)| {
-        let view = View::new(services.into_iter().map(|it| Entry::new(it, None)), builder.any_status);
+        // The last search for a task may have found another provider.
+        let admitted = services.into_iter().filter(|it| builder.admits(it));
+        let view = View::new(admitted.map(|it| Entry::new(it, None)), builder.any_status);
         // If the clock went back, the age is unknown.
         (Arc::new(view), Age::new(current_at.elapsed().unwrap_or(Duration::MAX)))
     });
@@ -104,15 +106,15 @@ pub(super) struct StateBuilder {
     view_outdated: bool,
     /// Whether the filters name statuses.
     any_status: bool,
-    replicas_of: Option<ServiceObject>,
+    followed: Option<Followed>,
     age: DataAge,
     /// The content of the cache file, until a node has newer instances or refuses.
     cached: Option<(Arc<View>, Age)>,
 }
 
 impl StateBuilder {
-    pub(super) fn new(filters: &Filters, replicas_of: Option<ServiceObject>, age: DataAge) -> Self {
-        Self { any_status: !filters.statuses.is_empty(), replicas_of, age, ..Self::default() }
+    pub(super) fn new(filters: &Filters, followed: Option<Followed>, age: DataAge) -> Self {
+        Self { any_status: !filters.statuses.is_empty(), followed, age, ..Self::default() }
     }
 
     fn handle(&mut self, event: Result<WatchEvent, Error>) {
@@ -153,7 +155,7 @@ impl StateBuilder {
     }
 
     fn admits(&self, service: &ServiceObject) -> bool {
-        self.replicas_of.as_ref().is_none_or(|found| is_replica(service, found))
+        self.followed.as_ref().is_none_or(|followed| followed.admits(service))
     }
 
     /// A node has the same entries.

@@ -1,14 +1,16 @@
 //! Client-side discovery: keeps matching instances in memory, and picks one for each call.
 //!
 //! [`Directory`] is the public type. `follow` is the task that updates it, and `view` is one immutable state, which picks
-//! instances.
+//! instances. `call` tries several, and `avoidance` learns from their failures.
 
+mod avoidance;
 mod cache_file;
 mod call;
 mod changes;
 mod follow;
 mod outcome;
 mod replicas;
+mod task;
 mod view;
 
 use std::path::PathBuf;
@@ -17,7 +19,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rollcall_api::{Instance, ServiceObject};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -27,8 +29,10 @@ use crate::error::Error;
 use crate::query::{Filters, WatchQuery};
 use crate::staleness::Age;
 use crate::watch::DataAge;
+use avoidance::Failure;
 use cache_file::CacheFile;
 use follow::{State, StateBuilder, update_state};
+use replicas::Followed;
 use view::View;
 
 pub use call::{CallError, CallOptions};
@@ -61,7 +65,7 @@ pub struct Directory {
 pub struct DirectoryBuilder {
     client: Client,
     query: WatchQuery,
-    replicas_of: Option<ServiceObject>,
+    followed: Option<Followed>,
     cache_file: Option<PathBuf>,
 }
 
@@ -73,10 +77,15 @@ impl DirectoryBuilder {
     }
 
     /// See [`Directory::start_replicas`]. The filters apply too, except their names.
-    pub fn replicas_of(mut self, found: &Instance) -> Self {
+    pub fn replicas_of(self, found: &Instance) -> Self {
+        self.follow(Followed::Release(found.clone().into()))
+    }
+
+    fn follow(mut self, followed: Followed) -> Self {
+        let found = followed.found();
         self.query.filters.names = vec![Filters::escape(&found.name)];
         self.query.federated |= found.origin.is_some();
-        Self { replicas_of: Some(found.clone().into()), ..self }
+        Self { followed: Some(followed), ..self }
     }
 
     /// Keeps the last state in this file, and starts from it if no node answers. [`Directory::staleness`] then says how
@@ -91,17 +100,25 @@ impl DirectoryBuilder {
     /// # Panics
     /// Outside a tokio runtime.
     pub fn start(self) -> Directory {
-        let Self { client, query, replicas_of, cache_file } = self;
+        let file = self.file(&json!(self.followed.as_ref().map(|followed| replicas::describe(followed.found()))));
+        self.start_with(file)
+    }
+
+    /// `wanted` is what selects the instances besides the filters.
+    fn file(&self, wanted: &Value) -> Option<Arc<CacheFile>> {
+        let (path, filters) = (self.cache_file.clone()?, json!([self.query.parameters(), wanted]));
+        Some(Arc::new(CacheFile::new(path, self.client.clone(), &filters)))
+    }
+
+    fn start_with(self, file: Option<Arc<CacheFile>>) -> Directory {
+        let Self { client, query, followed, .. } = self;
         let (sender, state) = watch::channel(State::default());
-        let file = cache_file.map(|path| {
-            let filters = json!([query.parameters(), replicas_of.as_ref().map(replicas::describe)]);
-            let file = Arc::new(CacheFile::new(path, client.clone(), &filters));
+        if let Some(file) = &file {
             // It outlives the directory by its last write.
-            tokio::spawn(Arc::clone(&file).keep(state.clone()));
-            file
-        });
+            tokio::spawn(Arc::clone(file).keep(state.clone()));
+        }
         let age = DataAge::default();
-        let builder = StateBuilder::new(&query.filters, replicas_of, age.clone());
+        let builder = StateBuilder::new(&query.filters, followed, age.clone());
         let task = tokio::spawn(update_state(client.with_monotonic_watches(), query, builder, file, sender));
         // A random start, so that clients that start together do not all pick the same instance first.
         let turn = AtomicUsize::new(rand::random_range(0..usize::MAX / 2));
@@ -148,8 +165,18 @@ impl Directory {
         Self::builder(client, Filters::default()).replicas_of(found).start()
     }
 
+    /// Searches for a task once, and starts the directory of the best match's provider: the instances with its name,
+    /// owner, cluster, transport and skills. It follows them through new versions and texts, and never moves on to the
+    /// next-best agent.
+    ///
+    /// # Errors
+    /// 404 `nobody_fits` if the best match is weak, or there is none. Otherwise as [`Client::instances_for`].
+    pub async fn start_for(client: &Client, task: &str) -> Result<Self, Error> {
+        Self::builder(client, Filters::default()).start_for(task).await
+    }
+
     pub fn builder(client: &Client, filters: Filters) -> DirectoryBuilder {
-        DirectoryBuilder { client: client.clone(), query: filters.into(), replicas_of: None, cache_file: None }
+        DirectoryBuilder { client: client.clone(), query: filters.into(), followed: None, cache_file: None }
     }
 
     /// Waits until all matching instances are known. Returns at once if they are.
@@ -188,7 +215,8 @@ impl Directory {
     /// Picks one of the matching instances. Returns none if there are none.
     ///
     /// It picks `active` instances, or `degraded` ones if there are none, unless the filters name statuses. It never
-    /// picks an instance while an operator's order applies to it.
+    /// picks an instance while an operator's order applies to it. Weight 0 and unusable addresses, such as `0.0.0.0`,
+    /// are not picked beside others.
     pub fn pick(&self, strategy: Strategy) -> Option<Arc<ServiceObject>> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         self.view().pick(strategy, turn, self.started.elapsed())
@@ -203,8 +231,7 @@ impl Directory {
     /// Picks the instance with the lowest `load`, a number from 0 to 1 that agents report in their metadata. Otherwise as
     /// [`pick`](Self::pick).
     ///
-    /// Instances that report none count as half busy, and equals are picked in turn. Instances with weight 0 are picked
-    /// only if all have weight 0.
+    /// Instances that report none count as half busy, and equals are picked in turn.
     pub fn pick_least_loaded(&self) -> Option<Arc<ServiceObject>> {
         self.view().pick_least_loaded(self.turn.fetch_add(1, Ordering::Relaxed))
     }
@@ -213,12 +240,12 @@ impl Directory {
     /// is forgotten after a success, after 30 seconds, or when the instance registers again. It also counts
     /// for others with the same URL.
     pub fn report_failure(&self, id: &str) {
-        self.view().set_failed(id, Some(self.started.elapsed()));
+        self.view().failed(id, Failure { at: self.started.elapsed(), is_unreachable: true });
     }
 
     /// Reports a successful call to an instance.
     pub fn report_success(&self, id: &str) {
-        self.view().set_failed(id, None);
+        self.view().succeeded(id, self.started.elapsed());
     }
 
     /// Why the directory is not being updated. None while it is.

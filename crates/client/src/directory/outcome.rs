@@ -25,16 +25,17 @@ pub fn is_unreached(error: &(dyn Error + 'static)) -> bool {
     })
 }
 
-/// Whether the instance was not reached, hung, dropped the connection, or said that it is unavailable.
+/// Whether the instance hung, dropped the connection, or said that it is unavailable.
 pub(super) fn blames_instance<T: Any, E: Error + 'static>(result: &Result<T, E>) -> bool {
-    const UNAVAILABLE: Option<StatusCode> = Some(StatusCode::SERVICE_UNAVAILABLE);
+    // A proxy before a broken instance answers 502 or 504.
+    let is_unavailable = |status: Option<StatusCode>| status.is_some_and(|it| matches!(it.as_u16(), 502..=504));
     let error = match result {
-        Ok(answer) => return (answer as &dyn Any).downcast_ref().map(reqwest::Response::status) == UNAVAILABLE,
+        Ok(answer) => return is_unavailable((answer as &dyn Any).downcast_ref().map(reqwest::Response::status)),
         Err(error) => error,
     };
     let is_failure = |cause: &(dyn Error + 'static)| {
         if let Some(error) = cause.downcast_ref::<reqwest::Error>() {
-            error.is_timeout() || error.is_request() || error.is_body() || error.status() == UNAVAILABLE
+            error.is_timeout() || error.is_request() || error.is_body() || is_unavailable(error.status())
         } else if let Some(status) = cause.downcast_ref::<tonic::Status>() {
             // A status that a server has sent has no source.
             matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
@@ -58,5 +59,5 @@ pub(super) fn blames_instance<T: Any, E: Error + 'static>(result: &Result<T, E>)
             cause.is::<tokio::time::error::Elapsed>()
         }
     };
-    is_unreached(error) || causes(error).any(is_failure)
+    causes(error).any(is_failure)
 }

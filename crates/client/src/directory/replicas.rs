@@ -3,10 +3,47 @@
 use std::collections::BTreeSet;
 
 use rollcall_api::ServiceObject;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// The metadata that says how to speak to an agent.
 const TRANSPORTS: [&str; 2] = ["mcp.transport", "a2a.binding"];
+
+/// The search result that a directory follows.
+#[derive(Clone, Debug)]
+pub(super) enum Followed {
+    /// A program that chose the result itself has approved only this version with these texts.
+    Release(ServiceObject),
+    Provider(BestMatch),
+}
+
+/// What a search for a task has found. Cache files contain it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct BestMatch {
+    pub(super) instance: ServiceObject,
+    /// The one that fits the task best.
+    pub(super) skill: Option<String>,
+}
+
+impl Followed {
+    pub(super) fn found(&self) -> &ServiceObject {
+        match self {
+            Self::Release(instance) | Self::Provider(BestMatch { instance, .. }) => instance,
+        }
+    }
+
+    pub(super) fn admits(&self, other: &ServiceObject) -> bool {
+        identity(other) == identity(self.found())
+            && match self {
+                Self::Release(found) => is_replica(other, found),
+                // A rollback takes added skills away again. Within a version, a missing one means another program.
+                Self::Provider(BestMatch { instance, skill: Some(skill) }) if other.version != instance.version => {
+                    skill_names(other).contains(skill.as_str())
+                }
+                Self::Provider(best) => skill_names(other).is_superset(&skill_names(&best.instance)),
+            }
+    }
+}
 
 /// Whose instance it is, and how to speak to it.
 fn identity(it: &ServiceObject) -> Value {
@@ -23,12 +60,15 @@ fn skills(service: &ServiceObject) -> BTreeSet<(Option<&str>, Option<&str>)> {
     all.map(|it| (it.as_str().or(it["capability_name"].as_str()), it["description"].as_str())).collect()
 }
 
+fn skill_names(service: &ServiceObject) -> BTreeSet<&str> {
+    skills(service).into_iter().filter_map(|(name, _)| name).collect()
+}
+
 /// Names alone do not tell: many MCP servers have that of their framework.
-pub(super) fn is_replica(other: &ServiceObject, found: &ServiceObject) -> bool {
-    let (own, needed) = (skills(other), skills(found));
+fn is_replica(other: &ServiceObject, found: &ServiceObject) -> bool {
     // The instance itself may change its texts, but another agent may also have taken its id.
-    let is_itself = other.id == found.id && needed.iter().all(|(name, _)| own.iter().any(|it| it.0 == *name));
-    identity(other) == identity(found) && (is_itself || purpose(other) == purpose(found) && own.is_superset(&needed))
+    let is_itself = other.id == found.id && skill_names(other).is_superset(&skill_names(found));
+    is_itself || purpose(other) == purpose(found) && skills(other).is_superset(&skills(found))
 }
 
 /// Equal for instances that are replicas of each other.

@@ -1,15 +1,12 @@
 //! One state of a directory, from which instances are picked.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use rollcall_api::ServiceObject;
-use rollcall_api::selection::{self, selectable};
+use rollcall_api::address::has_unusable_address;
+use rollcall_api::{ServiceObject, Status, selection};
 
-/// A failure older than this is ignored. Otherwise an instance that failed once would not be tried again until
-/// another one fails.
-const FAILURE_FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
+use super::avoidance::{self, Failure, LastFailure, prefer};
 
 /// How one of several instances is picked. Programs match these without an arm for others, so a new variant would keep
 /// them from compiling. Other ways to pick are functions of [`Directory`](crate::Directory).
@@ -17,51 +14,46 @@ const FAILURE_FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 pub enum Strategy {
     /// In turn.
     RoundRobin,
-    /// At random, in proportion to `weight`. Instances with weight 0 are picked only if all have weight 0.
+    /// At random, in proportion to `weight`.
     Weighted,
-    /// The instance whose last failure is the oldest. Instances without a failure come first, in turn.
+    /// In turn, without the instances that [calls avoid](crate::Directory::call).
     LeastRecentlyFailed,
 }
 
-/// Times of the last failed calls, as 1 plus the milliseconds since the directory's start. 0 if there is none.
-#[derive(Debug, Default)]
-struct Failures {
-    /// Of any instance with the same URL: the workers of a server share one, and fail together.
-    url: AtomicU64,
-    own: AtomicU64,
-}
-
-impl Failures {
-    /// Orders instances by their last failures. Those that are forgotten are 0.
-    fn recent(&self, now: Duration) -> [u64; 2] {
-        let forgotten = ms(now.saturating_sub(FAILURE_FORGOTTEN_AFTER));
-        [&self.url, &self.own].map(|time| time.load(Ordering::Relaxed).saturating_sub(forgotten))
-    }
-}
-
-type FailedAt = Arc<Failures>;
-
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
-    service: Arc<ServiceObject>,
-    failed_at: FailedAt,
+    pub(super) service: Arc<ServiceObject>,
+    pub(super) failure: Arc<LastFailure>,
+    /// The lowest is the best, in the order of [`selection::selectable`].
+    pub(super) tier: Tier,
+    is_usable: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Tier {
+    is_doubtful: bool,
+    has_worse_status: bool,
 }
 
 impl Entry {
-    /// Takes over the failure time of `before` if it was the same registration.
+    /// Takes over the failure of `before` if it was the same registration.
     pub(super) fn new(service: ServiceObject, before: Option<&Self>) -> Self {
         let same = before.filter(|before| before.service.lease.id == service.lease.id);
-        let failed_at = same.map(|before| Arc::clone(&before.failed_at)).unwrap_or_default();
-        Self { service: Arc::new(service), failed_at }
+        let failure = same.map(|before| Arc::clone(&before.failure)).unwrap_or_default();
+        let is_doubtful = service.suspect || service.stale == Some(true);
+        let tier = Tier { is_doubtful, has_worse_status: service.status != Status::Active };
+        Self { is_usable: !has_unusable_address(&service.url), service: Arc::new(service), failure, tier }
     }
 }
 
-/// Sorted by id. Both lists have the same length.
+/// Each list is sorted by id.
 #[derive(Debug, Default)]
 pub(super) struct View {
+    entries: Vec<Entry>,
     services: Arc<[Arc<ServiceObject>]>,
-    failed_at: Vec<FailedAt>,
-    /// Indexes of the instances that can be picked: the best of those that can take traffic.
+    /// The instances that may get calls.
+    offered: Vec<Entry>,
+    /// Indexes of the offered instances that get them while nothing fails.
     candidates: Vec<usize>,
     /// For each candidate, the sum of the weights up to and including its own.
     weights: Vec<u64>,
@@ -73,38 +65,41 @@ pub(super) struct View {
 impl View {
     /// The entries must be sorted by id. `any_status` is for a caller that has named the statuses that it wants.
     pub(super) fn new(entries: impl IntoIterator<Item = Entry>, any_status: bool) -> Self {
-        let (services, failed_at): (Vec<_>, Vec<_>) =
-            entries.into_iter().map(|entry| (entry.service, entry.failed_at)).unzip();
-        let groups = selection::STATUSES.into_iter().map(|status| {
-            let has_status =
-                |it: &ServiceObject| takes_traffic(it, any_status) && (any_status || it.status == status);
-            (0..services.len()).filter(|at| has_status(&services[*at])).collect()
-        });
-        let candidates = selectable(groups, |at: &usize| services[*at].suspect || services[*at].stale == Some(true));
+        let entries = Vec::from_iter(entries);
+        let services = entries.iter().map(|entry| Arc::clone(&entry.service)).collect();
+        let mut offered: Vec<_> =
+            entries.iter().filter(|it| takes_traffic(&it.service, any_status)).cloned().collect();
+        prefer(&mut offered, |entry| entry.is_usable);
+        offered.iter_mut().for_each(|entry| entry.tier.has_worse_status &= !any_status);
+        let best = offered.iter().map(|entry| entry.tier).min();
+        let mut candidates: Vec<_> = (0..offered.len()).filter(|at| Some(offered[*at].tier) == best).collect();
+        prefer(&mut candidates, |at| offered[*at].service.weight > 0);
         let mut sum = 0;
         let weights = candidates.iter().map(|at| {
-            sum += u64::from(services[*at].weight);
+            sum += u64::from(offered[*at].service.weight);
             sum
         });
         let weights = weights.collect();
-        let loads = candidates.iter().map(|at| {
-            let service = &services[*at];
-            (service.weight == 0, selection::load(service.metadata.get(selection::LOAD)))
-        });
-        let loads: Vec<_> = loads.collect();
+        let load = |at: &usize| selection::load(offered[*at].service.metadata.get(selection::LOAD));
+        let loads: Vec<_> = candidates.iter().map(load).collect();
         let lowest = loads.iter().min();
         let least_loaded = (0..loads.len()).filter(|index| Some(&loads[*index]) == lowest).collect();
-        Self { services: services.into(), failed_at, candidates, weights, least_loaded, any_status }
+        Self { entries, services, offered, candidates, weights, least_loaded, any_status }
     }
 
     /// The same state without some instances. So worse ones may become candidates.
     pub(super) fn without(&self, is_excluded: impl Fn(&ServiceObject) -> bool) -> Self {
-        Self::new(self.entries().filter(|entry| !is_excluded(&entry.service)), self.any_status)
+        Self::new(self.entries.iter().filter(|entry| !is_excluded(&entry.service)).cloned(), self.any_status)
     }
 
-    fn entries(&self) -> impl Iterator<Item = Entry> {
-        let pairs = self.services.iter().cloned().zip(self.failed_at.iter().cloned());
-        pairs.map(|(service, failed_at)| Entry { service, failed_at })
+    /// The state from which a further attempt of a call chooses.
+    pub(super) fn for_retry(&self, is_untried: impl Fn(&ServiceObject) -> bool, now: Duration) -> Self {
+        let left: Vec<_> = self.offered.iter().filter(|entry| is_untried(&entry.service)).cloned().collect();
+        Self::new(avoidance::candidates(&left, now, true), self.any_status)
+    }
+
+    pub(super) fn offered(&self) -> impl Iterator<Item = &ServiceObject> {
+        self.offered.iter().map(|entry| &*entry.service)
     }
 
     pub(super) fn candidates(&self) -> impl Iterator<Item = Arc<ServiceObject>> {
@@ -116,41 +111,30 @@ impl View {
     }
 
     pub(super) fn get(&self, id: &str) -> Option<Arc<ServiceObject>> {
-        self.position(id).map(|at| Arc::clone(&self.services[at]))
+        self.entry(id).map(|entry| Arc::clone(&entry.service))
     }
 
-    pub(super) fn has_failed_since(&self, id: &str, since: Duration) -> bool {
-        self.position(id).is_some_and(|at| self.failed_at[at].url.load(Ordering::Relaxed) > ms(since))
+    /// Ignores unknown ids, as does the next.
+    pub(super) fn failed(&self, id: &str, failure: Failure) {
+        if let Some(entry) = self.entry(id) {
+            avoidance::record(entry, &self.offered, Some(failure));
+        }
     }
 
-    /// Sets or clears the time of an instance's last failure. Ignores unknown ids.
-    pub(super) fn set_failed(&self, id: &str, failed_at: Option<Duration>) {
-        let Some(at) = self.position(id) else { return };
-        let time = failed_at.map_or(0, |failed_at| ms(failed_at) + 1);
-        self.failed_at[at].own.store(time, Ordering::Relaxed);
-        // Most calls are successes after successes, and need no search.
-        if self.failed_at[at].url.load(Ordering::Relaxed) != time {
-            for (service, failures) in self.services.iter().zip(&self.failed_at) {
-                if service.url == self.services[at].url {
-                    failures.url.store(time, Ordering::Relaxed);
-                }
-            }
+    pub(super) fn succeeded(&self, id: &str, began: Duration) {
+        if let Some(entry) = self.entry(id) {
+            avoidance::record_success(entry, &self.offered, began);
         }
     }
 
     pub(super) fn pick(&self, strategy: Strategy, turn: usize, now: Duration) -> Option<Arc<ServiceObject>> {
-        if self.candidates.is_empty() {
-            return None;
+        match (strategy, *self.weights.last()?) {
+            (Strategy::Weighted, sum @ 1..) => Some(self.candidate(self.at_weight(rand::random_range(0..sum)))),
+            (Strategy::Weighted | Strategy::RoundRobin, _) => Some(self.candidate(turn % self.candidates.len())),
+            (Strategy::LeastRecentlyFailed, _) => {
+                self.pick_unavoided(turn, now, |view, turn| view.pick(Strategy::RoundRobin, turn, now))
+            }
         }
-        let index = match strategy {
-            Strategy::RoundRobin => turn % self.candidates.len(),
-            Strategy::Weighted => match self.weights.last() {
-                Some(&sum) if sum > 0 => self.at_weight(rand::random_range(0..sum)),
-                _ => turn % self.candidates.len(),
-            },
-            Strategy::LeastRecentlyFailed => return self.least_recently_failed(turn, now),
-        };
-        Some(self.candidate(index))
     }
 
     /// Picks one of the instances with the lowest load.
@@ -160,7 +144,7 @@ impl View {
     }
 
     fn candidate(&self, index: usize) -> Arc<ServiceObject> {
-        Arc::clone(&self.services[self.candidates[index]])
+        Arc::clone(&self.offered[self.candidates[index]].service)
     }
 
     /// Returns the candidate into whose part of the summed weights `drawn` falls.
@@ -168,50 +152,29 @@ impl View {
         self.weights.partition_point(|&sum| sum <= drawn)
     }
 
-    /// Visits all instances only if all candidates have failed recently.
-    fn least_recently_failed(&self, turn: usize, now: Duration) -> Option<Arc<ServiceObject>> {
-        let count = self.candidates.len();
-        let mut indexes = (0..count).map(|step| (turn % count + step) % count);
-        match indexes.find(|index| self.failed_at[self.candidates[*index]].recent(now) == [0, 0]) {
-            Some(index) => Some(self.candidate(index)),
-            None => self.with_oldest_failures(now).pick(Strategy::RoundRobin, turn, now),
-        }
-    }
-
-    /// Lets `pick` choose among the instances without a recent failure, or else among those with the oldest.
-    pub(super) fn pick_unfailed(
+    /// Lets `pick` choose an instance that is not avoided. Visits all instances only if its first choice has failed.
+    pub(super) fn pick_unavoided(
         &self,
         turn: usize,
         now: Duration,
         pick: impl Fn(&Self, usize) -> Option<Arc<ServiceObject>>,
     ) -> Option<Arc<ServiceObject>> {
         let picked = pick(self, turn)?;
-        if self.failed_at[self.position(&picked.id)?].recent(now) == [0, 0] {
+        if self.entry(&picked.id)?.failure.get(now).is_none() {
             return Some(picked);
         }
-        // With the same turn, one instance could get all calls of a failed one.
-        pick(&self.with_oldest_failures(now), rand::random_range(0..usize::MAX))
+        let left = Self::new(avoidance::candidates(&self.offered, now, false), self.any_status);
+        // With the same turn, one instance could get all calls of an avoided one.
+        pick(&left, rand::random_range(0..usize::MAX))
     }
 
-    fn with_oldest_failures(&self, now: Duration) -> Self {
-        let in_service = self.entries().filter(|entry| takes_traffic(&entry.service, self.any_status));
-        // Read once, because other calls report meanwhile.
-        let all: Vec<_> = in_service.map(|entry| (entry.failed_at.recent(now), entry)).collect();
-        let oldest = all.iter().map(|(at, _)| *at).min();
-        Self::new(all.into_iter().filter(|(at, _)| Some(*at) == oldest).map(|(_, entry)| entry), self.any_status)
-    }
-
-    fn position(&self, id: &str) -> Option<usize> {
-        self.services.binary_search_by(|service| service.id.as_str().cmp(id)).ok()
+    fn entry(&self, id: &str) -> Option<&Entry> {
+        self.entries.binary_search_by(|entry| entry.service.id.as_str().cmp(id)).ok().map(|at| &self.entries[at])
     }
 }
 
 fn takes_traffic(service: &ServiceObject, any_status: bool) -> bool {
     service.operator.is_none() && (any_status || selection::STATUSES.contains(&service.status))
-}
-
-fn ms(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX - 1)
 }
 
 #[cfg(test)]
@@ -223,6 +186,8 @@ pub(super) mod tests {
     use super::*;
 
     const NOW: Duration = Duration::from_secs(100);
+
+    const FAILURE: Failure = Failure { at: NOW, is_unreachable: false };
 
     const STRATEGIES: [Strategy; 3] = [Strategy::RoundRobin, Strategy::Weighted, Strategy::LeastRecentlyFailed];
 
@@ -278,7 +243,7 @@ pub(super) mod tests {
         let view = View::new(entries.clone(), false);
         assert_eq!(picks(&view, Strategy::RoundRobin, 3, NOW).concat(), "aaa");
         assert_eq!(picks(&view.without(|it| it.id == "a"), Strategy::RoundRobin, 3, NOW).concat(), "ddd");
-        view.set_failed("a", Some(NOW));
+        view.failed("a", FAILURE);
         assert_eq!(picks(&view, Strategy::LeastRecentlyFailed, 3, NOW).concat(), "ddd");
         assert_eq!(picks(&View::new(entries, true), Strategy::RoundRobin, 5, NOW).concat(), "ademo");
     }
@@ -314,14 +279,13 @@ pub(super) mod tests {
     #[test]
     fn round_robin_picks_instances_in_turn() {
         let view = view(&[("a", 1), ("b", 9), ("c", 0)]);
-        assert_eq!(picks(&view, Strategy::RoundRobin, 5, NOW), ["a", "b", "c", "a", "b"]);
+        assert_eq!(picks(&view, Strategy::RoundRobin, 5, NOW), ["a", "b", "a", "b", "a"]);
     }
 
     #[test]
     fn weighted_pick_follows_the_weights_and_skips_zero() {
         let weighted = view(&[("a", 0), ("b", 1), ("c", 0), ("d", 3), ("e", 0)]);
-        let drawn: Vec<_> = (0..4).map(|drawn| weighted.services[weighted.at_weight(drawn)].id.as_str()).collect();
-        assert_eq!(weighted.candidates, [0, 1, 2, 3, 4]);
+        let drawn: Vec<_> = (0..4).map(|drawn| weighted.candidate(weighted.at_weight(drawn)).id.clone()).collect();
         assert_eq!(drawn, ["b", "d", "d", "d"]);
 
         let shares_of = |view: &View| shares(picks(view, Strategy::Weighted, 8_000, NOW));
@@ -336,19 +300,19 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn least_recently_failed_prefers_instances_without_a_failure() {
+    fn least_recently_failed_avoids_the_latest_failures_up_to_half() {
         let view = view(&[("a", 1), ("b", 1), ("c", 1)]);
         let pick = |count, now| picks(&view, Strategy::LeastRecentlyFailed, count, now);
         assert_eq!(pick(4, NOW), ["a", "b", "c", "a"]);
-        view.set_failed("a", Some(NOW));
-        view.set_failed("nobody", Some(NOW));
-        assert_eq!(pick(4, NOW), ["b", "c", "b", "c"]);
-        view.set_failed("c", Some(NOW - Duration::from_secs(2)));
-        view.set_failed("b", Some(NOW - Duration::from_secs(1)));
-        assert_eq!(pick(3, NOW), ["c", "c", "c"]);
-        view.set_failed("b", None);
-        assert_eq!(pick(3, NOW), ["b", "b", "b"]);
-        let later = NOW + FAILURE_FORGOTTEN_AFTER + Duration::from_millis(1);
+        view.failed("a", FAILURE);
+        view.failed("nobody", FAILURE);
+        let earlier = NOW - Duration::from_secs(1);
+        view.failed("b", Failure { at: earlier, ..FAILURE });
+        view.succeeded("a", earlier);
+        assert_eq!(String::from_iter(shares(pick(300, NOW)).into_keys()), "bc");
+        view.succeeded("a", NOW);
+        assert_eq!(String::from_iter(shares(pick(300, NOW)).into_keys()), "ac");
+        let later = NOW + avoidance::FORGOTTEN_AFTER + Duration::from_millis(1);
         assert_eq!(pick(3, later), ["a", "b", "c"], "failures are forgotten");
     }
 
@@ -373,10 +337,10 @@ pub(super) mod tests {
     fn failure_is_kept_for_the_same_registration_only() {
         let before = Entry::new(service("a", 1, 1), None);
         let view: View = [before.clone()].into_iter().collect();
-        view.set_failed("a", Some(NOW));
+        view.failed("a", FAILURE);
         let changed = Entry::new(service("a", 1, 5), Some(&before));
-        assert!(Arc::ptr_eq(&changed.failed_at, &before.failed_at));
+        assert!(changed.failure.get(NOW).is_some());
         let anew = Entry::new(service("a", 2, 1), Some(&before));
-        assert_eq!(anew.failed_at.own.load(Ordering::Relaxed), 0);
+        assert!(anew.failure.get(NOW).is_none());
     }
 }

@@ -1,6 +1,8 @@
 """Lets requests call the instances of a directory. Only `Directory.adapter` imports this, as requests is optional."""
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any, cast
 from urllib.parse import urlsplit
 from urllib.request import getproxies
@@ -8,6 +10,8 @@ from urllib.request import getproxies
 import requests
 from requests.adapters import BaseAdapter, HTTPAdapter
 from requests.structures import CaseInsensitiveDict
+from urllib3.connection import HTTPConnection
+from urllib3.exceptions import ConnectTimeoutError
 
 from ._core.fork import PerProcess
 from ._core.routing import Route, Router
@@ -17,6 +21,9 @@ from .service import Service
 SERVERS_KEPT = 100
 """With requests' default of 10, calls that take turns among 11 servers would never use a connection again."""
 
+_sent: ContextVar[Route | None] = ContextVar("route", default=None)
+"""urllib3 has no other way from a request to its connection."""
+
 
 class Adapter(BaseAdapter):
     """What `Directory.adapter` returns."""
@@ -24,7 +31,7 @@ class Adapter(BaseAdapter):
     def __init__(self, router: Router, pool_maxsize: int) -> None:
         super().__init__()
         self._router = router
-        self._pool = PerProcess(lambda: HTTPAdapter(SERVERS_KEPT, pool_maxsize))
+        self._pool = PerProcess(lambda: _pool(pool_maxsize))
 
     @property
     def pinned(self) -> Service | None:
@@ -46,7 +53,7 @@ class Adapter(BaseAdapter):
             return pool.send(request, stream, timeout, verify, cert, proxies)
         # The session has applied NO_PROXY to the directory's name, which says nothing about the instance.
         proxies = dict(proxies.items() - getproxies().items()) if proxies else {}
-        with route.sending() as attempts:
+        with route.sending() as attempts, _connecting_for(route):
             for attempt in attempts:
                 with attempt:
                     try:
@@ -86,6 +93,46 @@ class Adapter(BaseAdapter):
         # Authentication by a challenge sends its second request through this.
         response.connection = cast(HTTPAdapter, self)
         return response
+
+
+class _BoundedConnection(HTTPConnection):
+    """A shorter `timeout` would not do, because urllib3 applies that for connecting to the upload too."""
+
+    def connect(self) -> None:
+        route, given = _sent.get(), self.timeout
+        if route is None:
+            super().connect()
+            return
+        self.timeout = route.connect_timeout(given)
+        try:
+            super().connect()
+        except TimeoutError as error:
+            # urllib3 would report a read timeout, which rules out another attempt.
+            raise ConnectTimeoutError(self, f"the TLS handshake with {self.host} timed out") from error
+        finally:
+            self.timeout = given
+        cast(Any, self).sock.settimeout(given)
+
+
+def _bounded(pool: Any) -> type:
+    connection = type(pool.ConnectionCls.__name__, (_BoundedConnection, pool.ConnectionCls), {})
+    return type(pool.__name__, (pool,), {"ConnectionCls": connection})
+
+
+def _pool(maxsize: int) -> HTTPAdapter:
+    pool = HTTPAdapter(SERVERS_KEPT, maxsize)
+    manager = cast(Any, pool).poolmanager
+    manager.pool_classes_by_scheme = {name: _bounded(usual) for name, usual in manager.pool_classes_by_scheme.items()}
+    return pool
+
+
+@contextmanager
+def _connecting_for(route: Route) -> Generator[None]:
+    token = _sent.set(route)
+    try:
+        yield
+    finally:
+        _sent.reset(token)
 
 
 def _outgoing(route: Route, request: requests.PreparedRequest) -> requests.PreparedRequest:

@@ -132,8 +132,9 @@ class Client(BaseClient, Closing):
     ) -> Directory:
         """Opens a directory, which keeps the matching instances in memory.
 
-        With a result of a search, it has only that result's replicas. With `task`, it has those of the best match,
-        and raises `NobodyFitsError` if that is weak. With `cache_file`, it also opens while no node answers.
+        With a result of a search, it has only that result's replicas. With `task`, it follows the best match through
+        new versions and texts, and raises `NobodyFitsError` if that match is weak. With `cache_file`, it also opens
+        while no node answers.
 
         >>> with client.directory(capabilities="translate") as translators:
         ...     len(translators.services)

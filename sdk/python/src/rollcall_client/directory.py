@@ -35,7 +35,7 @@ class _Base:
     @property
     def services(self) -> tuple[Service, ...]:
         """All matching instances, sorted by id."""
-        return self._current().views()[0]
+        return self._current().views().all
 
     @property
     def error(self) -> RollcallError | None:
@@ -64,9 +64,7 @@ class _Base:
         'translator'
         """
         ids = set(excluded(exclude))
-        return self._current().pick(
-            strategy, fits=(lambda service: service.id not in ids) if ids else None, for_call=False
-        )
+        return self._current().pick(strategy, (lambda service: service.id not in ids) if ids else None)
 
     def transport(
         self,
@@ -77,7 +75,7 @@ class _Base:
         pin: Pin = False,
         **options: Any,
     ) -> Transport:
-        """Returns a transport for `httpx2.Client` or `httpx2.AsyncClient`, which sends each request as `call` does.
+        """Returns a transport for any client of httpx2 or httpx, which sends each request as `call` does.
 
         In URLs, `host` stands for the directory. The default is the `name` by which it was opened, or else `agent`
         and the names of its instances. An MCP session stays with its instance. With `pin`, all requests do: with the
@@ -112,19 +110,21 @@ class _Base:
 
         >>> translators.report_failure(translators.pick())
         """
-        self._current().chooser.failed(service)
+        mirror = self._current()
+        mirror.avoidance.failed(service, mirror.views().offered, is_unreachable=True)
 
     def report_success(self, service: Service) -> None:
         """A call to this instance succeeded.
 
         >>> translators.report_success(translators.pick())
         """
-        self._current().chooser.succeeded(service)
+        mirror = self._current()
+        mirror.avoidance.succeeded(service, mirror.views().offered)
 
     def _attempts(self, strategy: Strategy, count: int, retry_on: Errors) -> Attempts:
         check_options(strategy, count)
         mirror = self._current()
-        return Attempts(mirror.chooser, partial(mirror.pick, strategy), count, retry_on)
+        return Attempts(mirror, partial(mirror.pick_for_call, strategy), count, retry_on)
 
     def _current(self) -> Mirror:
         if self._process != os.getpid():
@@ -156,7 +156,8 @@ class Directory(_Base, Closing):
 
         That is certain if the connection was refused or not made in time, or if the host is unknown. `retry_on` adds
         errors, for calls that may happen twice. `fn` should send one request. For 30 s, later calls avoid an instance
-        that was not reached, hung, dropped the connection or answered 503.
+        that was not reached, hung, dropped the connection or answered 502 to 504, but at most half of the reachable
+        ones. Give `fn` a short timeout for connecting: only a transport or an adapter can set one for you.
 
         >>> translators.call(lambda agent: f"{agent.url}/translate")
         'http://10.0.0.7:8080/translate'

@@ -17,7 +17,7 @@ The numbers of rules mean those of `docs/reference/client-rules.md`.
 | `follower`, `inbox`, `mirror` | receive these changes for watches and directories |
 | `opening`, `replicas` | open a directory; decide which instances stand for a search result |
 | `cached_mirror`, `cache_file` | keep a directory in a file |
-| `selection` | chooses one of several instances |
+| `selection`, `usable`, `avoidance` | choose one of several instances; judge its address; remember its failures |
 | `attempts`, `failures` | try several instances; tell what an error says about one |
 | `routing`, `urls` | lead the program's own HTTP requests to instances, in the program's threads |
 | `core` | ties them together, and survives a fork |

@@ -9,8 +9,9 @@ from typing import Self, TypeVar, get_args
 
 from ..errors import NobodyFitsError
 from ..service import Service
-from .failures import is_broken, is_unavailable, is_unreached
-from .selection import Chooser, Strategy
+from .failures import is_broken, is_unreached, unavailable_status
+from .mirror import Mirror
+from .selection import Strategy, server_of
 
 log = logging.getLogger("rollcall_client")
 
@@ -33,19 +34,18 @@ def check_options(strategy: Strategy, attempts: int) -> None:
 class Attempts:
     """Yields itself for each attempt. As a context manager, it provides the instance, and decides about errors."""
 
-    def __init__(self, chooser: Chooser, pick: Pick, count: int, retry_on: Errors = ()) -> None:
-        self.service = pick(())
+    def __init__(self, mirror: Mirror, pick: Pick, count: int, retry_on: Errors = ()) -> None:
         self.may_have_arrived = False
         """Rules out another attempt, whatever the error says."""
         self.awaits_answer = True
         """Whether a cancellation counts as a hang. A timeout around the call looks like any other cancellation."""
         self.can_end_avoidance = True
-        self._chooser = chooser
+        self._mirror = mirror
         self._pick = pick
         self._count = count
         self._retry_on = retry_on
         self._tried: list[Service] = []
-        self._began = monotonic()
+        self._begin()
 
     def __iter__(self) -> Iterator[Self]:
         while True:
@@ -63,27 +63,35 @@ class Attempts:
             self.may_have_arrived = True
             self.interrupted(error)
             return False
-        self._avoid(type(error).__name__)
+        self._avoid(type(error).__name__, is_unreachable=is_unreached(error))
         self._tried.append(self.service)
         if len(self._tried) >= self._count:
             return False
         try:
-            self.service = self._pick(self._tried)
+            self._begin()
         except NobodyFitsError:
             return False
         return True
 
+    def has_another(self, fits: Callable[[Service], bool]) -> bool:
+        """Whether another server would get the call if this attempt got no connection."""
+        if len(self._tried) + 1 >= self._count:
+            return False
+        servers = set(map(server_of, (*self._tried, self.service)))
+        return any(server_of(other) not in servers and fits(other) for other in self._offered)
+
     def pick_again(self) -> None:
         """Lets a failure count that became known just before the first attempt."""
-        self.service, self.can_end_avoidance = self._pick(()), False
+        self._begin()
+        self.can_end_avoidance = False
 
     def answered(self, result: R) -> R:
         """Learns from the result of an attempt, and returns it."""
         self.may_have_arrived = True
-        if is_unavailable(result):
-            self._avoid("status 503")
+        if status := unavailable_status(result):
+            self._avoid(f"status {status}")
         elif self.can_end_avoidance:
-            self._chooser.succeeded(self.service, self._began)
+            self._mirror.avoidance.succeeded(self.service, self._offered, self._began)
         return result
 
     def interrupted(self, error: BaseException) -> None:
@@ -91,11 +99,15 @@ class Attempts:
         if self.awaits_answer if isinstance(error, asyncio.CancelledError) else is_broken(error):
             self._avoid(type(error).__name__)
 
+    def _begin(self) -> None:
+        self.service = self._pick(self._tried)
+        self._offered, self._began = self._mirror.views().offered, monotonic()
+
     def _allows_another(self, error: BaseException) -> bool:
         if self.may_have_arrived or not isinstance(error, Exception):
             return False
         return is_unreached(error) or isinstance(error, self._retry_on)
 
-    def _avoid(self, reason: str) -> None:
+    def _avoid(self, reason: str, *, is_unreachable: bool = False) -> None:
         log.info("calls avoid the instance %s after %s", self.service.id, reason)
-        self._chooser.failed(self.service)
+        self._mirror.avoidance.failed(self.service, self._offered, is_unreachable=is_unreachable)

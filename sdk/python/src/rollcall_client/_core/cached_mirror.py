@@ -8,12 +8,13 @@ from time import monotonic
 
 from ..arguments import Params
 from ..errors import NotAllowedError, RollcallError, UnavailableError
-from ..service import Change, Service
+from ..service import Change
 from . import answers, fork
 from .cache_file import CacheFile, State
 from .feed import Feed
 from .mirror import Mirror
 from .nodes import Nodes
+from .replicas import Followed
 from .tasks import discard, in_thread
 
 log = logging.getLogger("rollcall_client")
@@ -45,8 +46,8 @@ async def fallback(
 class CachedMirror(Mirror):
     """Writes only what came from a node, so that the age in the file holds over any number of restarts."""
 
-    def __init__(self, nodes: Nodes, filters: Params, result: Service | None, file: CacheFile) -> None:
-        super().__init__(nodes, filters, result)
+    def __init__(self, nodes: Nodes, filters: Params, followed: Followed | None, file: CacheFile) -> None:
+        super().__init__(nodes, filters, followed)
         self._nodes = nodes
         self._filters = filters
         self._file = file
@@ -103,7 +104,7 @@ class CachedMirror(Mirror):
         with self._file_lock.get():
             with fork.lock:
                 is_unsaved, self._is_unsaved = self._is_unsaved, False
-                services, current_at, token = self.views()[0], self._feed.current_at, self._feed.token
+                services, current_at, token = self.views().all, self._feed.current_at, self._feed.token
                 is_denied = self._is_denied
             if is_unsaved and is_denied:
                 self._file.withdraw(self._nodes.token.last)
@@ -111,7 +112,9 @@ class CachedMirror(Mirror):
                 # Another process may have reached a better node.
                 saved = None if self.staleness is None else self._file.read(token)
                 if saved is None or saved.current_at <= current_at:
-                    self._file.write(State(services, self._result, current_at), token)
+                    self._file.write(
+                        State(services, self._followed.result if self._followed else None, current_at), token
+                    )
 
     async def flush(self) -> None:
         """Does as `save` in a thread, so that a slow disk delays no heartbeat."""

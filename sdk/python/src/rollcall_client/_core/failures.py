@@ -44,6 +44,9 @@ INTERRUPTED = frozenset(
 LOCAL = frozenset({"LocalProtocolError", "PoolTimeout"})
 """These look like the ones above, but are the caller's own fault."""
 
+UNAVAILABLE = (502, 503, 504)
+"""A proxy before a broken instance answers 502 or 504. None of the three proves that the request had no effect."""
+
 MCP_CODES = (-32000, -32001)
 """The client of MCP has these for a closed connection and a timeout."""
 
@@ -51,7 +54,7 @@ MCP_BEFORE_TOOL = ("server/discover", "initialize", "notifications/initialized",
 """The client of MCP may send any other request after a tool has run, such as `tools/list` for its result's schema."""
 
 AGENTS_UNREACHED = r"^Failed to connect to MCP server .*: Could not reach the server\.$"
-AGENTS_BROKEN = r"^Failed to .*MCP server .*: (Connection (lost|timeout)|Request failed|HTTP error 503)"
+AGENTS_BROKEN = r"^Failed to .*MCP server .*: (Connection (lost|timeout)|Request failed|HTTP error 50[234])"
 """openai-agents drops the cause of its `UserError`, and leaves only these texts."""
 
 AFTER_ANSWER = frozenset({"resolve_redirects", "http_error_302", "_handle_reconnection"})
@@ -87,26 +90,27 @@ def is_unreached(error: BaseException) -> bool:
 
 
 def is_broken(error: BaseException) -> bool:
-    """Whether the other program was not reached, hung, dropped the connection, or answered 503."""
+    """Whether the other program was not reached, hung, dropped the connection, or answered 502 to 504."""
     causes = list(_causes(error))
     return not any(_is_named(cause, LOCAL) for cause in causes) and any(
         isinstance(cause, (TimeoutError, ConnectionError, ssl.SSLError))
         or _is_named(cause, INTERRUPTED | UNREACHED)
         or (_is_named(cause, {"MCPError"}) and getattr(cause, "code", None) in MCP_CODES)
         or _agents_say(cause, AGENTS_BROKEN)
-        or is_unavailable(cause)
-        or is_unavailable(getattr(cause, "response", None))
+        or unavailable_status(cause)
+        or unavailable_status(getattr(cause, "response", None))
         or any(map(is_broken, _members(cause)))
         for cause in causes
     )
 
 
-def is_unavailable(response: object) -> bool:
-    """Whether this is a response with the status 503, or an error that stands for one."""
+def unavailable_status(response: object) -> int | None:
+    """The status of a response, or of an error that stands for one, if it is one of `UNAVAILABLE`."""
     # It may be any result of the program, whose attributes can raise anything.
     with suppress(Exception):
-        return bool((getattr(response, "status_code", None) or getattr(response, "status", None)) == 503)
-    return False
+        status = getattr(response, "status_code", None) or getattr(response, "status", None)
+        return status if status in UNAVAILABLE else None
+    return None
 
 
 def _is_named(error: BaseException, names: Container[str]) -> bool:

@@ -21,8 +21,8 @@ class McpCalls:
         self._open: WeakValueDictionary[object, Attempts] = WeakValueDictionary()
 
     def note(self, request: httpx2.Request, attempts: Attempts) -> None:
-        """Remembers a call, or learns of its cancellation."""
-        if "Mcp-Protocol-Version" not in request.headers or not isinstance(request.stream, httpx2.ByteStream):
+        """Remembers a call, or learns of its cancellation. The body must be in memory."""
+        if "Mcp-Protocol-Version" not in request.headers:
             return
         with suppress(ValueError, LookupError, TypeError):
             message, session = json.loads(request.read()), request.headers.get(SESSION)

@@ -3,41 +3,57 @@
 import asyncio
 import random
 from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import NamedTuple
 
 from ..arguments import Params
 from ..errors import DeadlineError, NobodyFitsError, RollcallError
 from ..service import Change, Service
 from . import fork
+from .avoidance import Avoidance
 from .feed import Feed
 from .follower import Follower
 from .nodes import Nodes
 from .recent import Recent
-from .replicas import is_replica
-from .selection import Chooser, Strategy, selectable, server_of
+from .replicas import Followed
+from .selection import Chooser, Strategy, offered, selectable, server_of, tiers
 from .urls import base_url
 
 REFUSED_PAUSE = 5.0
 """A refusal may end, such as that of an expired token. So a complete directory tries again."""
 
+Fits = Callable[[Service], bool]
+
+
+class Views(NamedTuple):
+    """One state of a directory. Each list is sorted by id."""
+
+    all: tuple[Service, ...]
+    offered: list[Service]
+    """Those that may get calls."""
+    selectable: list[Service]
+    """Those that get them while nothing fails."""
+
 
 class Mirror(Follower):
     """The client's loop writes it, and any thread reads it."""
 
-    def __init__(self, nodes: Nodes, filters: Params, result: Service | None) -> None:
+    def __init__(self, nodes: Nodes, filters: Params, followed: Followed | None) -> None:
         super().__init__(Feed(nodes, filters))
         self.error: RollcallError | None = None
         """Why no updates arrive now."""
-        self.chooser = Chooser()
-        self.names = {text.lower() for name, text in filters if name == "name" and result is None}
+        self.avoidance = Avoidance()
+        self.names = {text.lower() for name, text in filters if name == "name" and followed is None}
         """The names by which the program opened it."""
         self.sessions: Recent[Service] = Recent()
         """The instance of each MCP session."""
         self._addresses: Recent[Service] | None = None
-        self._result = result
+        self._chooser = Chooser()
+        self._followed = followed
         self._any_status = "status" in dict(filters)
         self._services: dict[str, Service] = {}
-        self._views: tuple[tuple[Service, ...], list[Service]] | None = None
-        """All instances, sorted by id, and those to choose from. None after a change."""
+        self._views: Views | None = None
+        """None after a change."""
         self._complete = asyncio.Event()
         self._answered = asyncio.Event()
         """Whether the feed has delivered data or an error in this process."""
@@ -73,61 +89,77 @@ class Mirror(Follower):
         with fork.lock:
             if self._addresses is None:
                 self._addresses = Recent()
-                self._replace(self.views()[0])
+                self._replace(self.views().all)
             return self._addresses
 
     def has_had(self, name: str) -> bool:
         """Whether one of `addresses` has this name, in lower case."""
         return self.addresses().get(f"name {name}") is not None
 
-    def views(self) -> tuple[tuple[Service, ...], list[Service]]:
-        """Returns all instances, sorted by id, and those to choose from."""
+    def views(self) -> Views:
+        """Returns the present state."""
         with fork.lock:
             if self._views is None:
                 services = tuple(self._services[id] for id in sorted(self._services))
-                self._views = services, selectable(services, self._any_status)
+                self._views = Views(
+                    services, offered(services, self._any_status), selectable(services, self._any_status)
+                )
             return self._views
 
-    def pick(
-        self,
-        strategy: Strategy,
-        tried: Sequence[Service] = (),
-        fits: Callable[[Service], bool] | None = None,
-        *,
-        for_call: bool = True,
-    ) -> Service:
-        """Chooses an instance that fits and was not tried, if possible at another server.
+    def pick(self, strategy: Strategy, fits: Fits | None) -> Service:
+        """Chooses an instance for the program. Only one strategy heeds failures, and only within the best status."""
+        services = self.views().selectable
+        if strategy == "least_recently_failed" and self.avoidance.recent():
+            ranked = tiers(self._untried((), fits), self._any_status)
+            services = self.avoidance.candidates(ranked[0] if ranked else (), self._any_status, is_retry=False)
+            return self._choose_unavoided(services, strategy)
+        if fits is not None:
+            services = selectable(self._untried((), fits), self._any_status)
+        return self._choose(services, strategy)
 
-        For a call, a failure outweighs status and strategy.
-        """
-        services, candidates = self.views()
-        if candidates and not tried and not self.chooser.avoids_any and (fits is None or all(map(fits, candidates))):
-            return self.chooser.choose(candidates, strategy)
-        ids, servers = {(service.id, service.url) for service in tried}, {server_of(service) for service in tried}
-        offered = (service for service in services if self._any_status or service.status in ("active", "degraded"))
-        left = [
-            service for service in offered if (service.id, service.url) not in ids and (fits is None or fits(service))
-        ]
-        if not left:
-            fault = "is left: they are excluded, or their URLs have another scheme" if candidates else "is active"
-            found = f"none of the {len(services)} matching instances {fault}" if services else "no instance matches"
-            outage = f", and the directory gets no updates: {self.error}" if self.error else ""
-            raise NobodyFitsError(404, "nobody_fits", found + outage)
+    def pick_for_call(self, strategy: Strategy, tried: Sequence[Service], fits: Fits | None = None) -> Service:
+        """Chooses one of the `candidates`."""
+        return self._choose_unavoided(self.candidates(tried, fits), strategy)
+
+    def candidates(self, tried: Sequence[Service], fits: Fits | None) -> list[Service]:
+        """The instances for the next attempt of a call. Here a failure outweighs status and strategy."""
+        best = self.views().selectable
+        if not tried and not self.avoidance.recent() and (fits is None or all(map(fits, best))):
+            return best
+        left, servers = self._untried(tried, fits), set(map(server_of, tried))
         if tried:
             left = [service for service in left if server_of(service) not in servers] or left
-        if for_call:
-            left = self.chooser.least_recently_failed(left)
-        left = selectable(left, self._any_status)
-        if strategy == "least_recently_failed":
-            left = self.chooser.least_recently_failed(left)
-        return self.chooser.choose(left, strategy)
+        return self.avoidance.candidates(left, self._any_status, is_retry=bool(tried))
+
+    def _untried(self, tried: Sequence[Service], fits: Fits | None) -> list[Service]:
+        """The offered instances that fit and were not tried."""
+        ids, services = {(service.id, service.url) for service in tried}, list(filter(fits, self.views().all))
+        return [service for service in offered(services, self._any_status) if (service.id, service.url) not in ids]
+
+    def _choose_unavoided(self, candidates: list[Service], strategy: Strategy) -> Service:
+        # Broken instances displace each other from the avoided half. In step with the turns, they get all calls.
+        if self.avoidance.has_failed(*candidates):
+            candidates = random.sample(candidates, len(candidates))
+        return self._choose(candidates, strategy)
+
+    def _choose(self, candidates: Sequence[Service], strategy: Strategy) -> Service:
+        if candidates:
+            return self._chooser.choose(candidates, strategy)
+        services, serving, _ = self.views()
+        fault = "is left: they are excluded, or their URLs have another scheme" if serving else "is active"
+        found = f"none of the {len(services)} matching instances {fault}" if services else "no instance matches"
+        outage = f", and the directory gets no updates: {self.error}" if self.error else ""
+        raise NobodyFitsError(404, "nobody_fits", found + outage)
 
     def receive(self, changes: Sequence[Change], point: str) -> None:
         """Applies changes."""
         for change in changes:
-            self._services.pop(change.service.id, None)
+            known = self._services.pop(change.service.id, None)
             if not change.is_gone:
                 self._add(change.service)
+            elif known and change.kind == "left":
+                # This is all that a directory with a filter for the status sees of a drain.
+                self._keep_address(replace(known, status="maintenance"))
         if changes:
             self._views = None
         self.error = None
@@ -140,11 +172,14 @@ class Mirror(Follower):
         self._answered.set()
 
     def _add(self, service: Service) -> None:
-        if self._result is None or is_replica(service, self._result):
+        if self._followed is None or self._followed.admits(service):
             self._services[service.id] = service
-            if self._addresses is not None and (base := base_url(service.url)):
-                self._addresses.put(base.prefix, service)
-                self._addresses.put(f"name {service.name.lower()}", service)
+            self._keep_address(service)
+
+    def _keep_address(self, service: Service) -> None:
+        if self._addresses is not None and (base := base_url(service.url)):
+            self._addresses.put(base.prefix, service)
+            self._addresses.put(f"name {service.name.lower()}", service)
 
     def _replace(self, services: Sequence[Service]) -> None:
         self._services, self._views = {}, None

@@ -8,13 +8,14 @@ from .cache_file import CacheFile, State
 from .cached_mirror import CachedMirror, fallback
 from .mirror import Mirror
 from .nodes import Nodes
+from .replicas import Followed
 from .staleness import age
 from .tasks import in_thread
 
 
 async def open_mirror(nodes: Nodes, filters: Params, result: Service | None, file: CacheFile | None) -> Mirror:
     """A task is searched only once, so that the directory never moves on to the next-best agent."""
-    if "task" in dict(filters):
+    if is_by_task := "task" in dict(filters):
         try:
             found = await calls.search(nodes, filters, 1, None, None)
         except RollcallError as error:
@@ -25,8 +26,8 @@ async def open_mirror(nodes: Nodes, filters: Params, result: Service | None, fil
         if file and staleness and (state := await fallback(nodes, file, None, staleness)):
             return await _from_file(nodes, filters, file, state, None)
         result = await _best_match(nodes, found, file)
-    watched = _watched(filters, result)
-    mirror = CachedMirror(nodes, watched, result, file) if file else Mirror(nodes, watched, result)
+    watched, followed = _watched(filters, result), Followed(result, is_by_task) if result else None
+    mirror = CachedMirror(nodes, watched, followed, file) if file else Mirror(nodes, watched, followed)
     try:
         await mirror.open(nodes.timeout)
     except BaseException:
@@ -38,7 +39,8 @@ async def open_mirror(nodes: Nodes, filters: Params, result: Service | None, fil
 async def _from_file(
     nodes: Nodes, filters: Params, file: CacheFile, state: State, error: RollcallError | None
 ) -> Mirror:
-    mirror = CachedMirror(nodes, _watched(filters, state.result), state.result, file)
+    followed = Followed(state.result, is_by_task=True) if state.result else None
+    mirror = CachedMirror(nodes, _watched(filters, state.result), followed, file)
     await mirror.open_from(state, error)
     return mirror
 

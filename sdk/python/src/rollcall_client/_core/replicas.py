@@ -1,8 +1,31 @@
 """Which instances may take the calls for a search result. The Rust SDK has the same rule."""
 
+from dataclasses import dataclass
 from typing import Any
 
 from ..service import Service, capability_name
+
+
+@dataclass(frozen=True)
+class Followed:
+    """The search result that a directory follows."""
+
+    result: Service
+    is_by_task: bool
+    """A program that chose the result itself has approved only this version with these texts."""
+
+    def admits(self, service: Service) -> bool:
+        """Whether the instance belongs in the directory."""
+        return (_does_same_task if self.is_by_task else is_replica)(service, self.result)
+
+
+def _does_same_task(service: Service, result: Service) -> bool:
+    """Another version needs only the skill that fits best, because a rollback takes added skills away again.
+
+    Within a version, a missing skill means another program: many MCP servers have the name of their framework.
+    """
+    best = result.matched_skills[:1] if service.version != result.version else ()
+    return _provider(service) == _provider(result) and set(best or result.capabilities) <= set(service.capabilities)
 
 
 def is_replica(service: Service, result: Service) -> bool:

@@ -11,6 +11,7 @@ from ..errors import NobodyFitsError
 from ..service import Service
 from . import fork
 from .attempts import Attempts, check_options
+from .failures import UNAVAILABLE
 from .mirror import Mirror
 from .recent import Recent
 from .selection import Strategy
@@ -29,6 +30,9 @@ CARDS = ("/.well-known/agent-card.json", "/.well-known/agent.json")
 
 FIRST_EVENT_BYTES_MAX = 8192
 """Enough for the URL with which a stream of MCP's transport `sse` begins."""
+
+CONNECT_TIMEOUT = 2.0
+"""How long an attempt may connect while another instance is left. TCP repeats a lost first packet after 1 s."""
 
 Pin = bool | Service | str
 
@@ -85,10 +89,12 @@ class Router:
         """Chooses the instance for a request that is bound to none."""
         mirror = self._current()
         if not self._pins_first:
-            return mirror.pick(self._strategy, tried, fits)
+            return mirror.pick_for_call(self._strategy, tried, fits)
         with fork.lock:
-            if self._candidate is None or mirror.chooser.avoids(self._candidate) or not fits(self._candidate):
-                self._candidate = mirror.pick(self._strategy, tried, fits)
+            kept = self._candidate
+            if kept and mirror.avoidance.has_failed(kept):
+                kept = next((other for other in mirror.candidates(tried, fits) if other.id == kept.id), None)
+            self._candidate = kept if kept and fits(kept) else mirror.pick_for_call(self._strategy, tried, fits)
             return self._candidate
 
     def reached(self, service: Service) -> None:
@@ -114,7 +120,7 @@ class Route:
         self._is_declined = False
         self._first_event: bytes | None = None
         """What has arrived of it. None if the response is no event stream, or is past that event."""
-        self.attempts = Attempts(mirror.chooser, self._pick, router.attempts)
+        self.attempts = Attempts(mirror, self._pick, router.attempts)
         # An instance whose tool hangs still answers the request that ends the session.
         self.attempts.can_end_avoidance = self._bound is None
         # Cancellation is the ordinary end of a stream of notifications.
@@ -140,6 +146,12 @@ class Route:
         session = {SESSION: self._session.partition(ISSUED_BY)[0]} if self._session else {}
         return {"Host": self.target.host, **session}
 
+    def connect_timeout(self, given: float | None) -> float | None:
+        """How long the present attempt may connect. The last one gets all the time that the program gave."""
+        if self._bound is not None or not self.attempts.has_another(self._fits):
+            return given
+        return CONNECT_TIMEOUT if given is None else min(given, CONNECT_TIMEOUT)
+
     def looks_further(self, status: int) -> bool:
         """Whether to ask for an A2A card one level higher. The nearest counts: the root may have another agent's."""
         if not self._asks_for_card or status not in (404, 405) or self.target.path in CARDS:
@@ -161,7 +173,7 @@ class Route:
         self.attempts.answered(response)
         service, status, headers = self.attempts.service, response.status_code, response.headers
         headers[INSTANCE] = quote(service.id, safe="")
-        self._is_declined = status == 503
+        self._is_declined = status in UNAVAILABLE
         if status < 300 and self._method == "DELETE":
             self._mirror.sessions.forget(self._session)
         elif status < 300 and headers.get(SESSION):
@@ -214,7 +226,13 @@ class Route:
     def _redirect(self, text: str, id: str) -> str:
         """Keeps a redirect within the origin that the client knows. Otherwise it would drop its credentials."""
         location = Url.parse(text, self.target)
-        if location is None or location.origin != self.target.origin or (self._named and self.target == self._url):
+        if location is not None and location.origin != self.target.origin:
+            # A follower sends writes to its leader, whatever that one's status. Moving on would go in circles.
+            other = _named_instance(self._mirror, location)
+            if other and other == self._mirror.get(other.id) and not self._serving_at(other):
+                return str(replace(location, query=(*location.query, REDIRECTED + quote(other.id, safe=""))))
+            return text
+        if location is None or (self._named and self.target == self._url):
             return text
         marked = replace(location.at(self._url), query=(*location.query, REDIRECTED + id))
         returns_here = self._named is None or _named_instance(self._mirror, marked)
@@ -232,15 +250,22 @@ class Route:
 
     def _pick(self, tried: Sequence[Service]) -> Service:
         if self._bound is None and self._named is not None and not tried:
-            if self._mirror.chooser.avoids(self._named):
-                with suppress(NobodyFitsError):
-                    return self._router.pick(tried, self._fits)
+            with suppress(NobodyFitsError):
+                return self._serving_at(self._named) or self._router.pick(tried, self._fits)
             return self._named
         if self._bound is None:
             return self._router.pick(tried, self._fits)
         if tried or not self._fits(self._bound):
             raise NobodyFitsError(404, "nobody_fits", f"{self._bound.id} cannot be called by {self._url.scheme}")
         return self._bound
+
+    def _serving_at(self, named: Service) -> Service | None:
+        """The instance at this one's URL, which may be a successor. None if its calls should go elsewhere."""
+        mirror = self._mirror
+        if any(service.url == named.url for service in mirror.views().all):
+            return next((service for service in mirror.candidates((), self._fits) if service.url == named.url), None)
+        # An instance that left without a warning may only have lost its lease.
+        return named if named.status == "active" and not mirror.avoidance.has_failed(named) else None
 
     def _fits(self, service: Service) -> bool:
         """A request for https never travels in clear text."""

@@ -1,37 +1,44 @@
 """Chooses one of several instances, in memory."""
 
 import itertools
-import math
 import random
 import re
 from collections.abc import Sequence
-from time import monotonic
 from typing import Literal
 
 from ..service import Service
 from ..settings import is_number
-from . import fork
+from .usable import has_unusable_address
 
 Strategy = Literal["least_recently_failed", "round_robin", "weighted", "least_loaded"]
 
 LOAD_UNKNOWN = 0.5
 """The load of an instance that reports none."""
 
-FORGOTTEN_AFTER = 30.0
-"""After this time, a failure no longer counts. Otherwise an instance that failed once would stay unused."""
+
+def offered(services: Sequence[Service], any_status: bool) -> list[Service]:
+    """Returns the instances that may get calls at all. If the search names statuses, all of them count."""
+    serving = [service for service in services if any_status or service.status in ("active", "degraded")]
+    return [service for service in serving if not has_unusable_address(service.url)] or serving
+
+
+def tiers(services: Sequence[Service], any_status: bool) -> list[list[Service]]:
+    """Groups offered instances, the best first: active, degraded, and the suspects of each status."""
+    groups: dict[tuple[bool, bool], list[Service]] = {}
+    for service in services:
+        groups.setdefault((service.suspect, not any_status and service.status != "active"), []).append(service)
+    return [groups[key] for key in sorted(groups)]
+
+
+def with_weight(tier: list[Service]) -> list[Service]:
+    """Instances of weight 0 count only if all have weight 0."""
+    return [service for service in tier if service.weight] or tier
 
 
 def selectable(services: Sequence[Service], any_status: bool) -> list[Service]:
-    """Returns the instances to choose from: the active ones, else the degraded ones, with suspects last.
-
-    The cluster has the same rule (`crates/api/src/selection.rs`). If the search names statuses, all of them count.
-    """
-    groups = (
-        [services] if any_status else [[s for s in services if s.status == name] for name in ("active", "degraded")]
-    )
-    sound = ([service for service in group if not service.suspect] for group in groups)
-    none: list[Service] = []
-    return next((list(group) for group in (*sound, *groups) if group), none)
+    """Returns the instances to choose from. The cluster has the same rule (`crates/node/src/pick.rs`)."""
+    found = tiers(offered(services, any_status), any_status)
+    return with_weight(found[0]) if found else []
 
 
 def server_of(service: Service) -> str:
@@ -41,8 +48,8 @@ def server_of(service: Service) -> str:
 
 
 def least_loaded(services: Sequence[Service]) -> list[Service]:
-    """Returns the instances with the lowest load. Those of weight 0 count only if all have weight 0."""
-    loads = [(service.weight == 0, _load(service.metadata.get("load"))) for service in services]
+    """Returns the instances with the lowest load."""
+    loads = [_load(service.metadata.get("load")) for service in services]
     lowest = min(loads)
     return [service for service, load in zip(services, loads, strict=True) if load == lowest]
 
@@ -57,13 +64,11 @@ def _load(reported: object) -> int:
 
 
 class Chooser:
-    """Chooses in turn, by weight, by load, or by past failures."""
+    """Chooses in turn, by weight or by load."""
 
     def __init__(self) -> None:
         # A random start, so that programs that start together do not all choose the same instance first.
         self._turns = itertools.count(random.randrange(1 << 30))
-        self._failures: dict[tuple[str, int], float] = {}
-        """When a call to an instance failed last. An instance that registers again has another lease."""
 
     def choose(self, services: Sequence[Service], strategy: Strategy) -> Service:
         """Returns one of the instances. There must be at least one."""
@@ -72,40 +77,3 @@ class Chooser:
         if strategy == "weighted" and any(service.weight for service in services):
             return random.choices(services, [service.weight for service in services])[0]
         return services[next(self._turns) % len(services)]
-
-    @property
-    def avoids_any(self) -> bool:
-        """Whether a failure still counts."""
-        return max(self._failures.values(), default=-math.inf) > monotonic() - FORGOTTEN_AFTER
-
-    def avoids(self, service: Service) -> bool:
-        """Whether a failure of this instance still counts."""
-        return self._failures.get(_key(service), -math.inf) > monotonic() - FORGOTTEN_AFTER
-
-    def least_recently_failed(self, services: Sequence[Service]) -> list[Service]:
-        """Returns the instances without a recent failure, else the one whose failure is the oldest."""
-        failures, recent = self._failures, monotonic() - FORGOTTEN_AFTER
-        # The workers of a server have one URL, and fail together.
-        by_url: dict[str, float] = {}
-        for service in services:
-            by_url[service.url] = max(by_url.get(service.url, recent), failures.get(_key(service), recent))
-        times = [(by_url[service.url], max(failures.get(_key(service), recent), recent)) for service in services]
-        oldest = min(times)
-        return [service for service, time in zip(services, times, strict=True) if time == oldest]
-
-    def failed(self, service: Service) -> None:
-        """A call to the instance failed."""
-        now = monotonic()
-        with fork.lock:
-            recent = {key: at for key, at in self._failures.items() if now - at < FORGOTTEN_AFTER}
-            self._failures = {**recent, _key(service): now}
-
-    def succeeded(self, service: Service, began: float = math.inf) -> None:
-        """A call to the instance succeeded. That says nothing about a failure after the call began."""
-        if self._failures.get(_key(service), math.inf) < began:
-            with fork.lock:
-                self._failures = {key: at for key, at in self._failures.items() if key != _key(service)}
-
-
-def _key(service: Service) -> tuple[str, int]:
-    return service.id, service.lease_id
