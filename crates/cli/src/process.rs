@@ -95,17 +95,9 @@ impl ChildProcess {
         }
     }
 
-    /// Ends the processes that the program has left in its group, and kills them after the timeout.
-    pub(crate) async fn end_group(&self, timeout: Duration) {
-        self.signal(Signal::TERM);
-        let is_empty = async {
-            while rustix::process::test_kill_process_group(self.group).is_ok() {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        if tokio::time::timeout(timeout, is_empty).await.is_err() {
-            tracing::warn!(program = self.program, "the program's children did not end after SIGTERM; killing them");
-            self.signal(Signal::KILL);
+    pub(crate) async fn until_group_is_empty(&self) {
+        while rustix::process::test_kill_process_group(self.group).is_ok() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 

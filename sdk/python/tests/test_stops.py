@@ -72,6 +72,18 @@ def test_server_serves_during_the_pause_and_a_second_signal_ends_it(recipe: str,
     assert client.find(consistency="linearizable") == []
 
 
+def test_gunicorn_offers_no_application_that_fails_to_load(client: Client) -> None:
+    pytest.importorskip("gunicorn")
+    changes = {"0.0.0.0:8080": "127.0.0.1:0", "stop_on_sigterm()": "print('it registers')"}
+    Path("gunicorn.conf.py").write_text(example("sdk/python/docs/register.md", "when_ready", changes))
+    Path("main.py").write_text("raise RuntimeError('a broken version')")
+    command = [sys.executable, "-m", "gunicorn", "main:app"]
+    with run_command(command, [os.environ["ROLLCALL_ENDPOINTS"]], {}) as program:
+        _, output = program.finish()
+    assert "a broken version" in output
+    assert "it registers" not in output
+
+
 def test_program_without_a_handler_exits_after_the_pause(client: Client) -> None:
     with stopping("plain", "stop_on_sigterm(0.5)", client) as program:
         assert program.finish()[0] == 143

@@ -37,6 +37,10 @@ class Driver:
                 self.kept = self.client.register(order["name"], order["url"], id=order["id"])
             case "report":
                 self.kept.report(status=order["status"])
+            case "stop":
+                stopping = ThreadPoolExecutor().submit(self.kept.stop, order["pause_ms"] / 1000)
+                if not order["pause_ms"]:
+                    stopping.result()
             case "state":
                 return {"state": self.kept.state}
             case "end":

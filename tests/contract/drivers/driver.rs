@@ -82,6 +82,14 @@ impl Driver {
             "report" => {
                 self.kept().reporter.set_status(serde_json::from_value(order["status"].clone()).expect("a status"));
             }
+            "stop" => {
+                let pause = Duration::from_millis(order["pause_ms"].as_u64().expect("a number"));
+                let reporter = self.kept().reporter.clone();
+                let stopping = tokio::spawn(async move { reporter.stop_after(pause).await });
+                if pause.is_zero() {
+                    stopping.await.expect("no panic");
+                }
+            }
             "state" => return Ok(json!({"state": self.kept().state.borrow().as_str()})),
             "end" => {
                 self.kept().stop.cancel();

@@ -39,6 +39,13 @@ class Client(ABC):
     async def call(self, order: str, **arguments: Any) -> Json:
         """Returns the answer, which may be an error."""
 
+    async def kill(self) -> None:
+        """Ends its process without a warning."""
+        assert self._process
+        self._process.kill()
+        await self._process.wait()
+        self._process = None
+
     async def do(self, order: str, **arguments: Any) -> Json:
         """Returns the answer to an order that must succeed."""
         answer = await self.call(order, **arguments)

@@ -163,6 +163,15 @@ async fn program_that_was_killed_while_it_stopped_is_offered_after_a_restart() {
 }
 
 #[tokio::test]
+async fn restart_with_the_same_id_is_a_new_registration() {
+    let cluster = Cluster::start(1).await;
+    let mut old = Wrapped::offered(&cluster, RUN).await;
+    let before = old.is("active").await;
+    old.process.kill9();
+    assert_ne!(Wrapped::offered(&cluster, RUN).await.is("active").await["lease"]["id"], before["lease"]["id"]);
+}
+
+#[tokio::test]
 async fn program_whose_id_was_taken_gets_its_pause_too() {
     let cluster = Cluster::start(1).await;
     let mut web = Wrapped::offered(&cluster, "run --no-wait --stop-pause 200ms").await;

@@ -228,15 +228,25 @@ impl Target {
         target
     }
 
-    /// A named check outlasts a new registration of its id, which is another start. Returns whether the instance now
-    /// waits for a pass.
+    /// A named check outlasts a new registration of its id, which is another start. Returns whether the next round is
+    /// now due earlier.
     pub(super) fn note_restart(&mut self, wanted: &Wanted, now: Ms) -> bool {
         let lease = wanted.incarnation.map(|(lease, _)| lease);
         if std::mem::replace(&mut self.lease, lease) == lease {
             return false;
         }
         self.starts_until = now + START_MS_MAX;
-        self.standing != Standing::Passing
+        let soon = now.max(self.attempted_at + START_INTERVAL_MS);
+        // A round or a write in progress was due in the past, and schedules the next round itself.
+        if self.due <= soon {
+            return false;
+        }
+        self.due = soon;
+        if self.standing == Standing::Passing {
+            // That pass was the predecessor's.
+            self.regular_due = soon;
+        }
+        true
     }
 
     /// Sets when the next result is due, after the last one was written.

@@ -89,10 +89,9 @@ impl Targets {
 
     fn keep(&mut self, id: TargetId, wanted: &Wanted, now: Ms) {
         let Some((target, _)) = self.by_id.get_mut(&id) else { return };
-        // A round or a write in progress was due in the past, and schedules the next round itself.
-        if target.note_restart(wanted, now) && target.due > now {
-            target.due = now;
-            self.set_alarm(id, Some(now));
+        if target.note_restart(wanted, now) {
+            let due = target.due;
+            self.set_alarm(id, Some(due));
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use rollcall_api::address::has_unusable_address;
 use rollcall_client::{Client, Condition, KeepAlive};
 use rollcall_text_file as text_file;
 use serde_json::{Map, Value};
@@ -34,6 +35,7 @@ pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> 
     if !args.headers.is_empty() {
         return Err(Failure::Usage { what: "--header needs --mcp or --a2a".to_owned() });
     }
+    warn_of_unusable_address(&document);
     if !args.keep_alive {
         let condition = match args.if_revision {
             Some(revision) => Some(Condition::Revision(revision)),
@@ -52,7 +54,16 @@ pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> 
     if args.command.is_empty() {
         return keep_alive(&client, &document, global.output, &mut Signals::new()?).await.map(|()| 0);
     }
-    Wrapper { client, document, format: global.output, stop: Stop::AtOnce }.run(&args.command, async {}).await
+    Wrapper { client, format: global.output, stop: Stop::AtOnce }.run(&args.command, async { document }).await
+}
+
+pub(super) fn warn_of_unusable_address(document: &Value) {
+    if let Some(url) = document["url"].as_str().filter(|url| has_unusable_address(url)) {
+        let url = output::printable(url);
+        output::write_stderr(&format!(
+            "warning: callers cannot connect to {url}, so they prefer any other instance\n"
+        ));
+    }
 }
 
 /// Registers the instance, and sends heartbeats until a signal arrives.

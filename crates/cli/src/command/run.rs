@@ -4,10 +4,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures_util::future::select_ok;
+use futures_util::future::{OptionFuture, select_ok};
 use rollcall_api::address::{Address, Host};
-use rollcall_client::{Client, Reporter};
+use rollcall_client::{Client, Consistency, Federated, Reporter};
 use rollcall_signature::statement::SIGNATURE;
+use serde_json::Value;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -24,6 +25,10 @@ const TTL_MS: u32 = 10_000;
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The key of the metadata that tells two starts with one id apart.
+const STARTED: &str = "rollcall-started";
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// When the command first says why it still waits. Each further time is twice as late.
 const FIRST_REMINDER: Duration = Duration::from_secs(5);
 
@@ -39,13 +44,32 @@ pub(super) async fn run(global: &Global, args: Run) -> Result<u8, Failure> {
     }
     let address = (!args.no_wait).then(|| tcp_address(document["url"].as_str())).transpose();
     let address = address.map_err(|what| Failure::Usage { what })?;
-    let serves = async {
-        if let Some(address) = &address {
-            until_it_accepts(address).await;
-        }
-    };
+    register::warn_of_unusable_address(&document);
+    if let Some(address) = &address
+        && matches!(timeout(CONNECT_PAUSE, connect(address)).await, Ok(Ok(())))
+    {
+        note(&format!("another process already accepts connections at {address}; if that is a proxy, use --check"));
+    }
     let stop = Stop::AfterPause(args.stop_pause.unwrap_or(Reporter::STOP_PAUSE));
-    Wrapper { client, document, format: global.output, stop }.run(&args.command, serves).await
+    let wrapper = Wrapper { client: client.clone(), format: global.output, stop };
+    let document = async {
+        let serves = OptionFuture::from(address.as_deref().map(until_it_accepts));
+        tokio::join!(serves, differ_from_predecessor(&client, &mut document));
+        document
+    };
+    wrapper.run(&args.command, document).await
+}
+
+/// A killed process may have left its instance behind. The same content would only renew that lease, so its last status
+/// would stay, and the nodes would not check this start.
+async fn differ_from_predecessor(client: &Client, document: &mut Value) {
+    let Some(id) = document["id"].as_str().filter(|_| document[SIGNATURE].is_null()) else { return };
+    let found = client.with_timeout(LOOKUP_TIMEOUT).instance(id, Consistency::default(), Federated::No).await;
+    let is_free = found.is_err_and(|error| error.code() == Some("not_found"));
+    // The node refuses any other metadata.
+    if !is_free && matches!(document["metadata"], Value::Null | Value::Object(_)) {
+        document["metadata"][STARTED] = jiff::Timestamp::now().to_string().into();
+    }
 }
 
 async fn own_url(client: &Client, port: Option<u16>) -> Result<String, Failure> {
@@ -53,7 +77,7 @@ async fn own_url(client: &Client, port: Option<u16>) -> Result<String, Failure> 
     let own = client.own_address().await.map_err(unknown)?;
     let host = Host::Ip(own);
     let url = port.map_or_else(|| format!("process://{host}"), |port| format!("http://{host}:{port}"));
-    if own.is_loopback() {
+    if own.is_loopback() && port.is_some() {
         note(&format!(
             "{url} is on loopback, like the node, so other machines cannot call it; --url names another address"
         ));

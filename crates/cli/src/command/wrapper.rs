@@ -5,6 +5,7 @@
 
 use std::cell::OnceCell;
 use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt;
 use std::pin::pin;
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -27,7 +28,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Wrapper {
     pub(super) client: Client,
-    pub(super) document: Value,
     pub(super) format: Format,
     pub(super) stop: Stop,
 }
@@ -75,11 +75,11 @@ impl Link {
 }
 
 impl Wrapper {
-    /// Starts the program, registers it once `serves` resolves, and returns its exit code.
-    pub(super) async fn run(self, words: &[OsString], serves: impl Future<Output = ()>) -> Result<u8, Failure> {
+    /// Starts the program, registers it once `document` resolves, and returns its exit code.
+    pub(super) async fn run(self, words: &[OsString], document: impl Future<Output = Value>) -> Result<u8, Failure> {
         let (mut program, link) = (Program::start(words)?, Link::default());
         let registration = async {
-            let Err(failure) = self.keep_registered(&link, serves).await else { return Ok(()) };
+            let Err(failure) = self.keep_registered(&link, document).await else { return Ok(()) };
             if *link.stage.borrow() == Stage::Running {
                 link.lost.notify_one();
                 return Err(failure);
@@ -94,7 +94,9 @@ impl Wrapper {
             let status = program.supervise(&link, self.stop).await;
             link.stage.send_replace(Stage::Ended);
             if let Stop::AfterPause(_) = self.stop {
-                program.process.end_group(STOP_TIMEOUT).await;
+                // A shell dies of the signal. Its child is then the server, and needs as long as a program would get.
+                let was_shell = status.as_ref().is_ok_and(|status| status.signal() == Some(Signal::TERM.as_raw()));
+                program.end_group(if was_shell { program.timeout } else { STOP_TIMEOUT }).await;
             }
             status
         };
@@ -102,12 +104,12 @@ impl Wrapper {
         kept.and(status).map(shell_code)
     }
 
-    async fn keep_registered(&self, link: &Link, serves: impl Future<Output = ()>) -> Result<(), Failure> {
-        tokio::select! {
-            () = serves => {}
+    async fn keep_registered(&self, link: &Link, document: impl Future<Output = Value>) -> Result<(), Failure> {
+        let document = tokio::select! {
+            document = document => document,
             () = link.reaches(Stage::Stopping) => return Ok(()),
-        }
-        let registered = self.client.keep_alive_unless(&self.document, link.reaches(Stage::Stopping)).await;
+        };
+        let registered = self.client.keep_alive_unless(&document, link.reaches(Stage::Stopping)).await;
         let Some(presence) = attempt("register", registered)? else { return Ok(()) };
         announce(&presence, self.format)?;
         link.reporter.get_or_init(|| presence.reporter());
@@ -119,6 +121,8 @@ struct Program {
     process: ChildProcess,
     stops: Signals,
     reloads: ReloadSignals,
+    /// How long it gets to end. After a signal, the sender decides that.
+    timeout: Duration,
 }
 
 enum Event {
@@ -135,7 +139,7 @@ impl Program {
         command.args(arguments);
         let process = ChildProcess::start(command)?;
         // Only now, so that the program inherits which of them are ignored, as SIGHUP is under `nohup`.
-        Ok(Self { process, stops, reloads: ReloadSignals::new()? })
+        Ok(Self { process, stops, reloads: ReloadSignals::new()?, timeout: STOP_TIMEOUT })
     }
 
     /// Returns when the program has ended, by itself or by a stop.
@@ -145,6 +149,7 @@ impl Program {
             Event::Signal(signal) => (signal, Duration::MAX),
             Event::Done => (Signal::TERM, STOP_TIMEOUT),
         };
+        self.timeout = timeout;
         link.stage.send_replace(Stage::Stopping);
         match stop {
             Stop::AtOnce => self.process.signal(signal),
@@ -162,11 +167,17 @@ impl Program {
                 self.process.signal_alone(signal);
             }
         }
+        // The kernel suspends a group in the background when it reads from the terminal.
+        self.process.signal(Signal::CONT);
         let mut overdue = pin!(async {
             if let Stop::AtOnce = stop {
                 link.withdraw_after(Duration::ZERO).await;
             }
-            tokio::time::sleep(timeout).await;
+            tokio::time::sleep(STOP_TIMEOUT).await;
+            if let Stop::AfterPause(_) = stop {
+                output::note("the program still runs; a start script must pass signals on, or end with `exec`");
+            }
+            tokio::time::sleep(timeout - STOP_TIMEOUT).await;
         });
         loop {
             match self.next(&mut overdue).await? {
@@ -175,6 +186,18 @@ impl Program {
                 Event::Done => return self.process.kill().await,
             }
         }
+    }
+
+    /// Ends the processes that the program has left in its group. The timeout or a further signal kills them.
+    async fn end_group(&mut self, timeout: Duration) {
+        self.process.signal(Signal::TERM);
+        tokio::select! {
+            () = self.process.until_group_is_empty() => return,
+            () = tokio::time::sleep(timeout) => {}
+            _ = self.stops.next() => {}
+        }
+        tracing::warn!("the program's children did not end after SIGTERM; killing them");
+        self.process.signal(Signal::KILL);
     }
 
     /// Passes on reload signals until something else happens.

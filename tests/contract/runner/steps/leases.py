@@ -64,10 +64,33 @@ async def _leases_last(world: World, may_change: bool = False) -> None:
     await until(check)
 
 
-@step(r"agents report (\w+)")
-async def _report(world: World, status: str) -> None:
-    await world.each("report", lambda client: client.do("report", status=status))
+@step(r"agents (begin to stop|stop at once)")
+async def _stop(world: World, how: str) -> None:
+    await world.each("stop", lambda client: client.do("stop", pause_ms=0 if "once" in how else 3_600_000))
+
+
+@step(r"agents are (active|degraded|maintenance)(, marked as stopping)?")
+async def _status(world: World, status: str, marked: str) -> None:
     await _registered(world, "", status)
+    instances = await world.home.instances()
+    marks = {id: instances[id]["metadata"].get("rollcall-stopping") for id in world.leases}
+    assert set(map(bool, marks.values())) == {bool(marked)}, f"the marks are {marks}"
+
+
+@step(r"agents are killed")
+async def _kill(world: World) -> None:
+    await world.each("keep", lambda client: client.kill())
+
+
+@step(r"the quota of bytes is full")
+async def _fill_quota(world: World) -> None:
+    await world.home.ask("PUT /api/quota", {"bytes_max": 1})
+
+
+@step(r"agents report (\w+)( in vain)?")
+async def _report(world: World, status: str, in_vain: str) -> None:
+    await world.each("report", lambda client: client.do("report", status=status))
+    await (_leases_last(world) if in_vain else _registered(world, "", status))
 
 
 @step(r"agents say (\w+)")

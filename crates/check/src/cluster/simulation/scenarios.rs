@@ -290,11 +290,14 @@ fn start_ends_after_a_minute_and_begins_again_with_a_new_registration() {
     cluster.run(63_000, |_| ());
     cluster.set(&["a".to_owned()], QUICK);
     cluster.run(5_000, |it| assert!(!it.is_active("a")));
-    let registration = cluster.instance("a").unwrap().registration.clone();
-    cluster.apply(vec![Command::register(tenant("a"), registration, Condition::NewIncarnation)]);
-    cluster.nodes.iter_mut().for_each(|node| node.divided.0.clear());
-    cluster.run(500, |_| ());
-    assert!(cluster.is_active("a"));
+    for meets in [QUICK, Meets::Error] {
+        cluster.set(&["a".to_owned()], meets);
+        let registration = cluster.instance("a").unwrap().registration.clone();
+        cluster.apply(vec![Command::register(tenant("a"), registration, Condition::NewIncarnation)]);
+        cluster.nodes.iter_mut().for_each(|node| node.divided.0.clear());
+        cluster.run(1_400, |_| ());
+        assert_eq!(cluster.is_active("a"), meets == QUICK);
+    }
 }
 
 #[test]

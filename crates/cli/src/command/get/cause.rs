@@ -1,6 +1,7 @@
 //! Names what decides the status of an instance, in the order of the rules in `registry/src/health.rs`.
 
 use rollcall_api::address::has_unusable_address;
+use rollcall_api::stop::STOPPING;
 use rollcall_api::{Instance, InstanceOrder, OrderAuthor, Status, Verdict, copy_keys};
 use rollcall_sync::COPIED_FROM;
 
@@ -84,7 +85,8 @@ fn report(instance: &Instance, reported: Status) -> String {
         (None, Some(source)) => format!("its source {source}"),
         (None, None) => "the instance".to_owned(),
     };
-    with_detail(&format!("{reporter} reports {reported}"), metadata(instance, copy_keys::REASON))
+    let stop = metadata(instance, STOPPING).map(|_| "its program is stopping");
+    with_detail(&format!("{reporter} reports {reported}"), stop.or(metadata(instance, copy_keys::REASON)))
 }
 
 /// Why an instance is active although nothing shows that it works.

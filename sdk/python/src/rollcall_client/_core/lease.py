@@ -58,6 +58,8 @@ class Lease:
         """How far the program has stopped the instance. It never goes back."""
         self.server_stage = Stage.SERVING
         """How far the program's web server has shut down. The program may go on without it."""
+        self.unheard_since: float | None = None
+        """When the program began a stop that has reached no node yet."""
         self._sends_mark = False
         self.has_news = False
         """Whether no node has these values yet."""
@@ -154,7 +156,7 @@ class Lease:
 
     def renewed(self, sent_at: float) -> None:
         """A node accepted a heartbeat. The lease runs from when it was sent, however late the answer arrives."""
-        self.expires_at = sent_at + self.ttl
+        self.expires_at, self.unheard_since = sent_at + self.ttl, None
         self.due_at = sent_at + self.interval
         self.enter("held")
 

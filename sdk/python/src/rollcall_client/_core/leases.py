@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import math
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from itertools import islice
 from time import monotonic, time
@@ -34,11 +34,20 @@ TIMEOUT_MIN = 1.0
 CLOSE_TIMEOUT = 3.0
 """A program that ends must not wait for a cluster that is down: containers are killed after ten seconds."""
 
+CLOSE_TIMEOUT_MIN = 0.1
+"""What is left of that time if a stop has already tried in vain to reach a node."""
+
 CLOSING_MAX = 32
 """How many instances are deregistered at the same time."""
 
 LOOK_EVERY = 1.0
 """How often the client compares the clocks and looks at the web server, in seconds."""
+
+
+def _close_deadline(leases: Iterable[Lease]) -> float:
+    now = monotonic()
+    began = max((lease.unheard_since or now for lease in leases), default=now)
+    return max(began + CLOSE_TIMEOUT, now + CLOSE_TIMEOUT_MIN)
 
 
 class Leases:
@@ -144,13 +153,14 @@ class Leases:
             if lease.registering is not None:
                 lease.registering.cancel()
             if lease.stage < stage:
+                lease.unheard_since = lease.unheard_since if lease.stage else monotonic()
                 lease.stage = stage
                 lease.tell_stage()
                 self._expect(lease.due_at)
 
     async def close(self, lease: Lease, until: float | None = None) -> None:
         """Deregisters the instance."""
-        until = until or monotonic() + CLOSE_TIMEOUT
+        until = until or _close_deadline([lease])
         lease.is_closing = True
         if lease.registering is not None:
             lease.registering.cancel()
@@ -176,7 +186,7 @@ class Leases:
 
     async def close_all(self) -> None:
         """Deregisters all instances."""
-        until, turn = monotonic() + CLOSE_TIMEOUT, asyncio.Semaphore(CLOSING_MAX)
+        until, turn = _close_deadline(self._kept), asyncio.Semaphore(CLOSING_MAX)
         ready = [lease for lease in self._kept if lease.can_close_with_others]
         if len(ready) > 1 and not self._registrar.signs:
             for batch in self._batches(ready):
