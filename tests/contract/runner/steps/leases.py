@@ -84,7 +84,7 @@ async def _kill(world: World) -> None:
 
 @step(r"the quota of bytes is full")
 async def _fill_quota(world: World) -> None:
-    await world.home.ask("PUT /api/quota", {"bytes_max": 1})
+    await world.home.ask("PUT /api/quota", {"bytes": 1})
 
 
 @step(r"agents report (\w+)( in vain)?")
