@@ -19,7 +19,7 @@ mod words;
 use std::sync::Arc;
 
 use rollcall_registry::query::LIMIT_MAX;
-use rollcall_registry::{ForeignOrigin, Instance, InstanceId, InstanceView, Lookup, Revision, Score};
+use rollcall_registry::{ForeignOrigin, Instance, InstanceId, InstanceView, Lookup, PeerName, Revision, Score};
 
 use crate::caller::Caller;
 use crate::embeddings::WordsOnly;
@@ -30,7 +30,7 @@ use crate::readers::{assert_measured, pause};
 use crate::view::Search;
 use fit::Fits;
 pub(crate) use kept::TextIndexes;
-use replicas::Excluded;
+use replicas::{Drawbacks, Excluded, relieves};
 pub use replicas::{agent_key, take_turn};
 use results::{Purpose, Results};
 pub use texts::{DocumentReader, DocumentTexts, SkillTexts};
@@ -84,6 +84,12 @@ pub struct Relevant {
     pub replicas: usize,
 }
 
+impl Relevant {
+    fn peer(&self) -> Option<&PeerName> {
+        self.origin.as_ref().map(|origin| &origin.peer)
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct TaskResult {
     /// The best first. Equal ones are in the order of their ranks, then of their ids. Suspects come last.
@@ -97,9 +103,17 @@ pub struct TaskResult {
 }
 
 impl TaskResult {
+    fn best_if_all_have_drawbacks(&self) -> Option<&Relevant> {
+        let drawbacks = |one: &&Relevant| Drawbacks::of(&one.view.instance);
+        if self.found.iter().any(|one| drawbacks(&one) == Drawbacks::default()) {
+            return None;
+        }
+        self.found.iter().min_by_key(drawbacks)
+    }
+
     /// Among a result and its replicas of the same rank, the one whose turn it is.
     pub async fn replica_in_turn<'a>(&'a self, of: &'a Relevant, turn: u64) -> &'a Relevant {
-        let key = |one: &Relevant| agent_key(&one.view.instance, one.origin.as_ref().map(|origin| &origin.peer));
+        let key = |one: &Relevant| agent_key(&one.view.instance, one.peer());
         let (agent, mut equals) = (key(of), Vec::new());
         for one in self.found.iter().filter(|one| one.score.total == of.score.total) {
             equals.extend((key(one) == agent).then_some(one));
@@ -126,7 +140,18 @@ impl Node {
         let mut selectable = search.clone();
         selectable.query.filter.statuses = status_groups(search.filter().statuses.clone()).concat();
         let task = Task { limit: LIMIT_MAX, groups_replicas: false, ..task };
-        let result = self.search_by_task(by, &selectable, task, Purpose::Pick).await?;
+        let mut result = self.search_by_task(by, &selectable, task, Purpose::Pick).await?;
+        // In a deploy, the texts of the release that stops may fit a little better than those of its successor.
+        while let Some(best) = result.best_if_all_have_drawbacks() {
+            let fits = |it: &Instance| relieves(it, &best.view.instance) && task.fits.is_none_or(|fits| fits(it));
+            let task = Task { fits: Some(&fits), ..task };
+            let mut relief = self.search_by_task(by, &selectable, task, Purpose::Pick).await?;
+            relief.found.retain(|one| one.peer() == best.peer() && !one.score.suspect);
+            if relief.found.is_empty() {
+                break;
+            }
+            result = relief;
+        }
         let mut ids: Vec<_> = result.found.iter().map(|one| Lookup::Id(one.view.instance.id().into())).collect();
         // Round robin counts by the filter, which must not change with the ranks.
         ids.sort_unstable();

@@ -22,23 +22,55 @@ static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 /// Equal for replicas. The directories of the SDKs must accept all instances that this puts together.
 pub fn agent_key(instance: &Instance, origin: Option<&PeerName>) -> u64 {
     let registration = instance.registration();
+    let release = (registration.version, metadata(instance, DESCRIPTION), registration.capabilities.as_packed());
+    HASHER.hash_one((provider_key(instance), origin, release))
+}
+
+/// Equal for all releases of an agent.
+fn provider_key(instance: &Instance) -> u64 {
+    let registration = instance.registration();
     // Two teams can run the same program, and name no owner.
     let is_unowned = registration.owner.is_none() && registration.extras.public_key.is_none();
     HASHER.hash_one((
         instance.rare.registered_by().filter(|_| is_unowned).map(PrincipalId::as_str),
-        (registration.name, registration.owner, registration.extras.public_key, origin),
+        (registration.name, registration.owner, registration.extras.public_key),
         (registration.protocol, SPEAKS.map(|key| metadata(instance, key))),
-        (registration.version, metadata(instance, DESCRIPTION), registration.capabilities.as_packed()),
     ))
 }
 
-/// One of several replicas of equal rank. One that has an unusable address, is not active, or has the weight 0, gets no
-/// turn beside others.
+/// Why callers would rather use another replica. The least is the best.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Drawbacks {
+    has_unusable_address: bool,
+    is_not_active: bool,
+    has_no_weight: bool,
+}
+
+impl Drawbacks {
+    pub(super) fn of(instance: &Instance) -> Self {
+        let registration = instance.registration();
+        Self {
+            has_unusable_address: has_unusable_address(registration.url),
+            is_not_active: instance.status() != Status::Active,
+            has_no_weight: registration.weight == 0,
+        }
+    }
+}
+
+/// Whether `other` is a release of the same agent with all its skills, and has fewer drawbacks.
+pub(super) fn relieves(other: &Instance, instance: &Instance) -> bool {
+    fn skills(instance: &Instance) -> BTreeSet<&str> {
+        instance.registration().capabilities.map(|capability| capability.name).collect()
+    }
+    other.registration().name == instance.registration().name
+        && provider_key(other) == provider_key(instance)
+        && Drawbacks::of(other) < Drawbacks::of(instance)
+        && skills(other).is_superset(&skills(instance))
+}
+
+/// One of several replicas of equal rank. One with drawbacks gets no turn beside others.
 pub fn take_turn<T>(mut equals: Vec<T>, turn: u64, instance: impl Fn(&T) -> &Instance) -> Option<T> {
-    let class = |one: &T| {
-        let (status, registration) = (instance(one).status(), instance(one).registration());
-        (has_unusable_address(registration.url), status != Status::Active, registration.weight == 0)
-    };
+    let class = |one: &T| Drawbacks::of(instance(one));
     let best = equals.iter().map(class).min()?;
     equals.retain(|one| class(one) == best);
     Some(equals.swap_remove((turn % equals.len() as u64) as usize))

@@ -71,6 +71,27 @@ async fn equal_replicas_take_turns_unless_the_caller_asks_for_rank() {
 }
 
 #[tokio::test]
+async fn release_that_fits_less_relieves_one_with_drawbacks() {
+    let node = Node::start().await;
+    let release = |version, text| json!({"version": version, "metadata": {"description": text}});
+    let pick = async || pick(&node, "task=refund+an+invoice+quickly").await;
+    office(&node, "stranger", json!({"owner": "others"})).await;
+    for (member, value) in [("status", json!("degraded")), ("weight", json!(0)), ("url", json!("http://0.0.0.0:1"))] {
+        let mut old = release("1.0.0", "Refunds an invoice quickly");
+        office(&node, "old", old.clone()).await;
+        office(&node, "new", release("1.1.0", "Pays back")).await;
+        assert_eq!(pick().await, "old");
+        old[member] = value;
+        node.delete("/api/services/old").await;
+        office(&node, "old", old).await;
+        assert_eq!(pick().await, "new", "{member}");
+        node.delete("/api/services/new").await;
+        assert_eq!(pick().await, "old", "{member}");
+        node.delete("/api/services/old").await;
+    }
+}
+
+#[tokio::test]
 async fn exclusion_leads_to_no_other_agent_whatever_became_of_the_instance() {
     let node = populated(Node::founder()).await;
     let client = Client::builder().endpoints([node.base.clone()]).build().unwrap();
