@@ -304,7 +304,7 @@ def test_url_of_a_stopping_instance_leads_elsewhere(faked: Cluster, stub: Start,
         httpx2.Client(transport=directory.transport()) as http,
         httpx2.Client(transport=directory.transport(pin="old")) as pinned,
     ):
-        old.report(status=status)
+        old.report(status=status, metadata={"rollcall-stopping": "true"} if status == "degraded" else {})
         until("calls move on", lambda: http.post(own).headers["Rollcall-Instance"] == "other")
         assert pinned.post(own).headers["Rollcall-Instance"] == "old"
         client.register_once("web", own, id="new")
@@ -313,18 +313,44 @@ def test_url_of_a_stopping_instance_leads_elsewhere(faked: Cluster, stub: Start,
         assert {http.post(own).headers["Rollcall-Instance"] for _ in range(4)} == {"new"}
 
 
-def test_redirect_reaches_a_degraded_leader(faked: Cluster, stub: Start, connect: Connect) -> None:
+@pytest.mark.parametrize("traits", [{"weight": 0}, {"status": "degraded"}])
+def test_url_of_an_instance_that_serves_stays(faked: Cluster, stub: Start, connect: Connect, traits: Any) -> None:
+    own = faked.client().register_once("web", stub(ok).endpoint, id="own", **traits)
+    assert connect(directory_of(faked, stub(ok).endpoint))(own.url).headers["Rollcall-Instance"] == "own"
+
+
+def test_redirect_reaches_a_drained_leader_unchanged(faked: Cluster, stub: Start, connect: Connect) -> None:
     leader = stub(ok)
-    faked.client().register_once("web", leader.endpoint, status="degraded")
-    connect(directory_of(faked, stub(lambda *_: head(307, f"location: {leader.endpoint}/job")).endpoint))(WEB)
-    assert leader.lines == ["POST /job"]
+    faked.client().register_once("web", leader.endpoint, status="maintenance")
+    directory = directory_of(faked, stub(lambda *_: head(307, f"location: {leader.endpoint}/job")).endpoint)
+    connect(directory)(WEB)
+    with requests.Session() as session:
+        session.mount(WEB, directory.adapter())
+        session.post(WEB)
+    assert leader.lines == ["POST /job"] * 2
+
+
+def test_idle_broken_instances_leave_calls_to_a_busy_one(faked: Cluster, stub: Start, connect: Connect) -> None:
+    broken = [stub(lambda *_: (503, {})).endpoint for _ in range(2)]
+    post = connect(directory_of(faked, *broken, stub(ok).endpoint))
+    assert any(post(WEB).status_code == 200 for _ in range(40))
+
+
+def test_directory_by_task_says_why_it_is_empty(faked: Cluster) -> None:
+    client = faked.client()
+    client.register_once("office", "http://a", id="a", capabilities=["refund", "print"])
+    directory = client.directory(task="refund")
+    client.register_once("office", "http://a", id="a", capabilities=["refund", "erase"])
+    until("it is left out", lambda: not directory.services)
+    with pytest.raises(NobodyFitsError, match="1 of the same name cannot stand in"):
+        directory.pick()
 
 
 @pytest.mark.parametrize("scheme", ["http", "https"])
 def test_connecting_is_bounded_while_another_instance_is_left(
     faked: Cluster, stub: Start, connect: Connect, monkeypatch: pytest.MonkeyPatch, scheme: str
 ) -> None:
-    monkeypatch.setattr("rollcall_client._core.routing.CONNECT_TIMEOUT", 0.1)
+    monkeypatch.setattr("rollcall_client._core.attempts.CONNECT_TIMEOUT", 0.1)
     with socket.create_server(("127.0.0.1", 0), backlog=0) as silent, socket.socket() as filler:
         # The kernel ignores connections while the queue is full. With room in it, the handshake of TLS hangs.
         if scheme == "http":

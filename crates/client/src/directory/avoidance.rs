@@ -73,8 +73,13 @@ pub(super) fn candidates(offered: &[Entry], now: Duration, is_retry: bool) -> Ve
     }
     // The limit holds within the tier too. Otherwise idle degraded instances would count as the half that is left.
     let best = spared(&left).iter().map(|it| it.tier).min();
-    left.retain(|(it, _)| Some(it.tier) == best);
-    spared(&left).into_iter().cloned().collect()
+    let tier: Vec<_> = left.iter().filter(|(it, _)| Some(it.tier) == best).copied().collect();
+    let mut chosen = spared(&tier);
+    // If the whole tier is broken, a worse instance that works must not stay idle.
+    left.retain(|(_, failure)| failure.is_none());
+    let working = left.iter().map(|(it, _)| it.tier).min().filter(|tier| Some(*tier) != best);
+    chosen.extend(left.iter().map(|(it, _)| *it).filter(|it| Some(it.tier) == working));
+    chosen.into_iter().cloned().collect()
 }
 
 /// Leaves out the instances with the latest failures, but at most half.

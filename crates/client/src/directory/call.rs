@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rollcall_api::ServiceObject;
@@ -19,8 +19,9 @@ use crate::error::Error;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 tokio::task_local! {
-    /// Whether the attempt that is being polled can go elsewhere. reqwest has no other way to its connector.
-    static HAS_ANOTHER: bool;
+    /// Set if the attempt that is being polled can go elsewhere. The connector, to which reqwest has no other way, says
+    /// here whether it has given up.
+    static GAVE_UP: Option<Arc<AtomicBool>>;
 }
 
 /// Settings for [`Directory::call_with`].
@@ -152,20 +153,32 @@ impl Directory {
         mut send: impl FnMut(Arc<ServiceObject>) -> F,
     ) -> Result<T, CallError<E>> {
         self.ready_in_time().await.map_err(CallError::NotReady)?;
-        let mut tried = Vec::new();
+        let (mut tried, mut attempts, mut hurried) = (Vec::new(), options.attempts, None);
         let mut attempt = self.begin(options, &tried).ok_or(CallError::NoInstance)?;
         loop {
             let instance = Arc::clone(&attempt.instance);
             tried.push(Arc::clone(&instance));
-            let has_attempts = tried.len() < options.attempts;
+            let has_attempts = tried.len() < attempts;
             let has_another = has_attempts && attempt.view.offered().any(|it| is_untried(it, &tried));
-            let result = HAS_ANOTHER.scope(has_another, send(Arc::clone(&instance))).await;
+            let gave_up = has_another.then(Arc::<AtomicBool>::default);
+            let result = GAVE_UP.scope(gave_up.clone(), send(Arc::clone(&instance))).await;
+            if gave_up.is_some_and(|it| it.load(Ordering::Relaxed)) {
+                hurried.get_or_insert_with(|| Arc::clone(&instance));
+            } else if self.started.elapsed() >= attempt.began + CONNECT_TIMEOUT {
+                // The program's own time for connecting is spent only once.
+                hurried = None;
+            }
             let may_repeat = match attempt.end(&result) {
                 Outcome::Answered => false,
                 Outcome::Failed => options.is_idempotent,
                 Outcome::Unreached => true,
             };
-            match (may_repeat && has_attempts).then(|| self.begin(options, &tried)).flatten() {
+            let next = (may_repeat && has_attempts).then(|| self.begin(options, &tried)).flatten().or_else(|| {
+                // No other instance took the call, and this one may only be slow.
+                attempts = 0;
+                hurried.take().filter(|_| may_repeat).map(|slow| self.attempt(self.view(), slow))
+            });
+            match next {
                 Some(next) => attempt = next,
                 None => return result.map_err(|source| CallError::Failed { instance, source }),
             }
@@ -190,16 +203,19 @@ impl Directory {
             [] => view.pick_unavoided(self.turn.fetch_add(1, Ordering::Relaxed), now, pick)?,
             _ => pick(&view.for_retry(|it| is_untried(it, tried), now), rand::random_range(0..usize::MAX))?,
         };
-        Some(Attempt { directory: self, view, instance, began: now, outcome: Outcome::Failed })
+        Some(self.attempt(view, instance))
+    }
+
+    fn attempt(&self, view: Arc<View>, instance: Arc<ServiceObject>) -> Attempt<'_> {
+        Attempt { directory: self, view, instance, began: self.started.elapsed(), outcome: Outcome::Failed }
     }
 }
 
 async fn connect<C>(connection: impl Future<Output = Result<C, BoxError>>) -> Result<C, BoxError> {
-    if HAS_ANOTHER.try_with(|has_another| *has_another).unwrap_or_default() {
-        tokio::time::timeout(CONNECT_TIMEOUT, connection).await.map_err(io::Error::from)?
-    } else {
-        connection.await
-    }
+    let Ok(Some(gave_up)) = GAVE_UP.try_with(Clone::clone) else { return connection.await };
+    let result = tokio::time::timeout(CONNECT_TIMEOUT, connection).await;
+    gave_up.store(result.is_err(), Ordering::Relaxed);
+    result.map_err(io::Error::from)?
 }
 
 fn is_untried(instance: &ServiceObject, tried: &[Arc<ServiceObject>]) -> bool {

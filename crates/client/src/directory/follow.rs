@@ -155,7 +155,14 @@ impl StateBuilder {
     }
 
     fn admits(&self, service: &ServiceObject) -> bool {
-        self.followed.as_ref().is_none_or(|followed| followed.admits(service))
+        let is_admitted = self.followed.as_ref().is_none_or(|followed| followed.admits(service));
+        if !is_admitted {
+            tracing::debug!(
+                id = service.id,
+                "a directory leaves out an instance whose provider, skills or release differ"
+            );
+        }
+        is_admitted
     }
 
     /// A node has the same entries.

@@ -36,13 +36,19 @@ impl Followed {
         identity(other) == identity(self.found())
             && match self {
                 Self::Release(found) => is_replica(other, found),
-                // A rollback takes added skills away again. Within a version, a missing one means another program.
-                Self::Provider(BestMatch { instance, skill: Some(skill) }) if other.version != instance.version => {
-                    skill_names(other).contains(skill.as_str())
-                }
-                Self::Provider(best) => skill_names(other).is_superset(&skill_names(&best.instance)),
+                Self::Provider(best) => does_same_task(other, best),
             }
     }
+}
+
+fn does_same_task(other: &ServiceObject, BestMatch { instance, skill }: &BestMatch) -> bool {
+    let (skills, found) = (skill_names(other), skill_names(instance));
+    if found.is_empty() && !skills.is_empty() {
+        return instance.owner.is_some() || other.metadata.get("description") == instance.metadata.get("description");
+    }
+    // A rollback takes added skills away again. Another program would have skills of its own too.
+    let is_rollback = other.version != instance.version && skills.is_subset(&found);
+    skills.is_superset(&found) || is_rollback && skill.as_deref().is_some_and(|best| skills.contains(best))
 }
 
 /// Whose instance it is, and how to speak to it.

@@ -163,9 +163,14 @@ impl View {
         if self.entry(&picked.id)?.failure.get(now).is_none() {
             return Some(picked);
         }
-        let left = Self::new(avoidance::candidates(&self.offered, now, false), self.any_status);
+        let left = avoidance::candidates(&self.offered, now, false);
         // With the same turn, one instance could get all calls of an avoided one.
-        pick(&left, rand::random_range(0..usize::MAX))
+        let turn = rand::random_range(0..usize::MAX);
+        // Broken instances displace each other from the avoided half. By load or weight, they may get all calls.
+        if left.iter().any(|entry| entry.failure.get(now).is_some()) {
+            return Some(Arc::clone(&left[turn % left.len()].service));
+        }
+        pick(&Self::new(left, self.any_status), turn)
     }
 
     fn entry(&self, id: &str) -> Option<&Entry> {
@@ -314,6 +319,15 @@ pub(super) mod tests {
         assert_eq!(String::from_iter(shares(pick(300, NOW)).into_keys()), "ac");
         let later = NOW + avoidance::FORGOTTEN_AFTER + Duration::from_millis(1);
         assert_eq!(pick(3, later), ["a", "b", "c"], "failures are forgotten");
+    }
+
+    #[test]
+    fn heavy_broken_instances_leave_calls_to_a_light_one() {
+        let view = view(&[("a", 1_000_000), ("b", 1_000_000), ("c", 1)]);
+        view.failed("a", FAILURE);
+        view.failed("b", FAILURE);
+        let pick = |turn| view.pick_unavoided(turn, NOW, |view, turn| view.pick(Strategy::Weighted, turn, NOW));
+        assert!((0..40).filter_map(pick).any(|picked| picked.id == "c"));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 """Steps about the replicas of the service `counter`, which the clients call through a directory."""
 
+import asyncio
 from collections import Counter
 
 from ..clients import Client, Json
@@ -32,6 +33,8 @@ async def _register(world: World, ids: str, traits: str) -> None:
                     fields["weight"] = int(weight)
                 case ["skills", *names]:
                     skills = names
+                case ["no", "skills"]:
+                    skills = []
                 case ["new", "texts"]:
                     text += "."
                 case ["the", "address", "of", other]:
@@ -44,7 +47,7 @@ async def _register(world: World, ids: str, traits: str) -> None:
                     field, value = words
                     fields[field] = value
         fields["metadata"] = {"description": text}
-        fields["capabilities"] = [{"capability_name": skills[0], "description": text}, *skills[1:]]
+        fields["capabilities"] = [{"capability_name": skills[0], "description": text}, *skills[1:]] if skills else []
         await world.home.ask("POST /api/services/register", fields)
 
 
@@ -115,6 +118,16 @@ async def _go_to(world: World, least: str, ids: str, failing: str) -> None:
         assert sum(outcomes[id] > 1 for id in answered) >= int(least or len(wanted)), f"got {outcomes}"
 
     await world.each("call", check)
+
+
+@step(r"calls go to ([a-z]), which drops packets for the first (\d+) s")
+async def _go_to_slow(world: World, id: str, seconds: str) -> None:
+    async def recover() -> None:
+        await asyncio.sleep(int(seconds))
+        await _behave(world, id, "works")
+
+    await _behave(world, id, "drops packets")
+    await asyncio.gather(recover(), _go_to(world, "", id, ""))
 
 
 @step(rf"picks offer only {IDS}")

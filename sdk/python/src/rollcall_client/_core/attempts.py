@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from time import monotonic
 from types import TracebackType
 from typing import Self, TypeVar, get_args
@@ -14,6 +15,9 @@ from .mirror import Mirror
 from .selection import Strategy, server_of
 
 log = logging.getLogger("rollcall_client")
+
+CONNECT_TIMEOUT = 2.0
+"""How long an attempt may connect while another instance is left. TCP repeats a lost first packet after 1 s."""
 
 R = TypeVar("R")
 
@@ -45,6 +49,8 @@ class Attempts:
         self._count = count
         self._retry_on = retry_on
         self._tried: list[Service] = []
+        self._hurried: Service | None = None
+        """The first instance that got no connection within `CONNECT_TIMEOUT`."""
         self._begin()
 
     def __iter__(self) -> Iterator[Self]:
@@ -65,20 +71,29 @@ class Attempts:
             return False
         self._avoid(type(error).__name__, is_unreachable=is_unreached(error))
         self._tried.append(self.service)
-        if len(self._tried) >= self._count:
+        if monotonic() - self._began >= CONNECT_TIMEOUT:
+            # The program's own time for connecting is spent only once.
+            self._hurried = (self._hurried or self.service) if self._is_bounded else None
+        if len(self._tried) < self._count:
+            with suppress(NobodyFitsError):
+                self._begin()
+                return True
+        if self._hurried is None:
             return False
-        try:
-            self._begin()
-        except NobodyFitsError:
-            return False
+        # No other instance took the call, and this one may only be slow.
+        self._begin(self._hurried)
+        self._hurried, self._count = None, 0
         return True
 
-    def has_another(self, fits: Callable[[Service], bool]) -> bool:
-        """Whether another server would get the call if this attempt got no connection."""
-        if len(self._tried) + 1 >= self._count:
-            return False
+    def connect_timeout(self, given: float | None, fits: Callable[[Service], bool]) -> float | None:
+        """Bounds the program's time for connecting while another server would get the call."""
         servers = set(map(server_of, (*self._tried, self.service)))
-        return any(server_of(other) not in servers and fits(other) for other in self._offered)
+        self._is_bounded = (
+            (given is None or given > CONNECT_TIMEOUT)
+            and len(self._tried) + 1 < self._count
+            and any(server_of(other) not in servers and fits(other) for other in self._offered)
+        )
+        return CONNECT_TIMEOUT if self._is_bounded else given
 
     def pick_again(self) -> None:
         """Lets a failure count that became known just before the first attempt."""
@@ -99,8 +114,8 @@ class Attempts:
         if self.awaits_answer if isinstance(error, asyncio.CancelledError) else is_broken(error):
             self._avoid(type(error).__name__)
 
-    def _begin(self) -> None:
-        self.service = self._pick(self._tried)
+    def _begin(self, service: Service | None = None) -> None:
+        self.service, self._is_bounded = service or self._pick(self._tried), False
         self._offered, self._began = self._mirror.views().offered, monotonic()
 
     def _allows_another(self, error: BaseException) -> bool:

@@ -49,12 +49,15 @@ class Avoidance:
         reachable = [service for service in offered if _key(service) not in unreachable] or offered
         ranked = [with_weight(tier) for tier in tiers(reachable, any_status)]
         counted = [service for tier in ranked for service in tier]
-        if is_retry and (unfailed := [service for service in counted if _key(service) not in failures]):
-            return tiers(unfailed, any_status)[0]
+        unfailed = tiers([service for service in counted if _key(service) not in failures], any_status)
+        if is_retry and unfailed:
+            return unfailed[0]
         # The limit holds within the tier too. Otherwise idle degraded instances would count as the half that is left.
         spared = set(map(_key, _spared(counted, failures)))
         best = [tier for tier in ranked if not spared.isdisjoint(map(_key, tier))]
-        return _spared(best[0], failures) if best else []
+        left = _spared(best[0], failures) if best else []
+        # If the whole tier is broken, a worse instance that works must not stay idle.
+        return left + unfailed[0] if unfailed and all(_key(service) in failures for service in left) else left
 
     def failed(self, service: Service, offered: Sequence[Service], *, is_unreachable: bool) -> None:
         """`offered` is from the start of the attempt, so that a successor at the same address inherits nothing."""

@@ -52,6 +52,8 @@ class Mirror(Follower):
         self._followed = followed
         self._any_status = "status" in dict(filters)
         self._services: dict[str, Service] = {}
+        self._left_out: set[str] = set()
+        """The ids of the instances that `followed` does not admit."""
         self._views: Views | None = None
         """None after a change."""
         self._complete = asyncio.Event()
@@ -137,9 +139,9 @@ class Mirror(Follower):
         return [service for service in offered(services, self._any_status) if (service.id, service.url) not in ids]
 
     def _choose_unavoided(self, candidates: list[Service], strategy: Strategy) -> Service:
-        # Broken instances displace each other from the avoided half. In step with the turns, they get all calls.
+        # Broken instances displace each other from the avoided half. By turns, load or weight, they get all calls.
         if self.avoidance.has_failed(*candidates):
-            candidates = random.sample(candidates, len(candidates))
+            return random.choice(candidates)
         return self._choose(candidates, strategy)
 
     def _choose(self, candidates: Sequence[Service], strategy: Strategy) -> Service:
@@ -148,6 +150,11 @@ class Mirror(Follower):
         services, serving, _ = self.views()
         fault = "is left: they are excluded, or their URLs have another scheme" if serving else "is active"
         found = f"none of the {len(services)} matching instances {fault}" if services else "no instance matches"
+        if self._left_out and not serving:
+            found += (
+                f"; {len(self._left_out)} of the same name cannot stand in for the search result, because their"
+                " provider, skills or release differ (open the directory again for a new search)"
+            )
         outage = f", and the directory gets no updates: {self.error}" if self.error else ""
         raise NobodyFitsError(404, "nobody_fits", found + outage)
 
@@ -155,6 +162,7 @@ class Mirror(Follower):
         """Applies changes."""
         for change in changes:
             known = self._services.pop(change.service.id, None)
+            self._left_out.discard(change.service.id)
             if not change.is_gone:
                 self._add(change.service)
             elif known and change.kind == "left":
@@ -175,6 +183,8 @@ class Mirror(Follower):
         if self._followed is None or self._followed.admits(service):
             self._services[service.id] = service
             self._keep_address(service)
+        else:
+            self._left_out.add(service.id)
 
     def _keep_address(self, service: Service) -> None:
         if self._addresses is not None and (base := base_url(service.url)):

@@ -20,12 +20,15 @@ class Followed:
 
 
 def _does_same_task(service: Service, result: Service) -> bool:
-    """Another version needs only the skill that fits best, because a rollback takes added skills away again.
-
-    Within a version, a missing skill means another program: many MCP servers have the name of their framework.
-    """
-    best = result.matched_skills[:1] if service.version != result.version else ()
-    return _provider(service) == _provider(result) and set(best or result.capabilities) <= set(service.capabilities)
+    """Names alone do not tell, because many MCP servers have the name of their framework."""
+    skills, found = set(service.capabilities), set(result.capabilities)
+    if _provider(service) != _provider(result):
+        return False
+    if skills and not found:
+        return bool(result.owner) or service.metadata.get("description") == result.metadata.get("description")
+    # A rollback takes added skills away again. Another program would have skills of its own too.
+    is_rollback = service.version != result.version and skills < found
+    return skills >= found or (is_rollback and not skills.isdisjoint(result.matched_skills[:1]))
 
 
 def is_replica(service: Service, result: Service) -> bool:

@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Generator, Mapping, MutableMapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from time import monotonic
 from typing import Protocol
 from urllib.parse import quote, unquote
 
@@ -15,6 +16,7 @@ from .failures import UNAVAILABLE
 from .mirror import Mirror
 from .recent import Recent
 from .selection import Strategy
+from .stop import MARK
 from .urls import Url, base_url
 
 SESSION = "Mcp-Session-Id"
@@ -31,8 +33,8 @@ CARDS = ("/.well-known/agent-card.json", "/.well-known/agent.json")
 FIRST_EVENT_BYTES_MAX = 8192
 """Enough for the URL with which a stream of MCP's transport `sse` begins."""
 
-CONNECT_TIMEOUT = 2.0
-"""How long an attempt may connect while another instance is left. TCP repeats a lost first packet after 1 s."""
+REDIRECT_LASTS = 5.0
+"""A client follows a redirect within this time."""
 
 Pin = bool | Service | str
 
@@ -61,6 +63,8 @@ class Router:
         self.pinned = None if isinstance(pin, bool) else _instance(current(), pin)
         self.streams: Recent[tuple[Service, Url | None]] = Recent()
         """The MCP sessions of the transport `sse`, by the URL for their messages: the instance, and the real URL."""
+        self.redirects: Recent[float] = Recent()
+        """Until when a request to each URL may be one that an instance has redirected there."""
         self._current = current
         self._strategy: Strategy = strategy
         self._host = host
@@ -148,9 +152,7 @@ class Route:
 
     def connect_timeout(self, given: float | None) -> float | None:
         """How long the present attempt may connect. The last one gets all the time that the program gave."""
-        if self._bound is not None or not self.attempts.has_another(self._fits):
-            return given
-        return CONNECT_TIMEOUT if given is None else min(given, CONNECT_TIMEOUT)
+        return given if self._bound else self.attempts.connect_timeout(given, self._fits)
 
     def looks_further(self, status: int) -> bool:
         """Whether to ask for an A2A card one level higher. The nearest counts: the root may have another agent's."""
@@ -228,9 +230,7 @@ class Route:
         location = Url.parse(text, self.target)
         if location is not None and location.origin != self.target.origin:
             # A follower sends writes to its leader, whatever that one's status. Moving on would go in circles.
-            other = _named_instance(self._mirror, location)
-            if other and other == self._mirror.get(other.id) and not self._serving_at(other):
-                return str(replace(location, query=(*location.query, REDIRECTED + quote(other.id, safe=""))))
+            self._router.redirects.put(location.prefix, monotonic() + REDIRECT_LASTS)
             return text
         if location is None or (self._named and self.target == self._url):
             return text
@@ -263,7 +263,11 @@ class Route:
         """The instance at this one's URL, which may be a successor. None if its calls should go elsewhere."""
         mirror = self._mirror
         if any(service.url == named.url for service in mirror.views().all):
-            return next((service for service in mirror.candidates((), self._fits) if service.url == named.url), None)
+            if monotonic() < (self._router.redirects.get(self._url.prefix) or 0):
+                return named
+            there = [service for service in mirror.views().offered if service.url == named.url]
+            sound = [each for each in there if not (each.metadata.get(MARK) or mirror.avoidance.has_failed(each))]
+            return next((each for each in sound or mirror.candidates((), self._fits) if each.url == named.url), None)
         # An instance that left without a warning may only have lost its lease.
         return named if named.status == "active" and not mirror.avoidance.has_failed(named) else None
 
