@@ -152,6 +152,10 @@ pub struct CheckDetails {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub id: Option<String>,
+    /// What the nodes request: scheme, host, port and path, without user, password and query.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub target: Option<String>,
 }
 
 /// Why an instance cannot be checked.

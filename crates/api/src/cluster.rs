@@ -57,6 +57,11 @@ impl Cluster {
         self.members.iter().map(Member::named).collect()
     }
 
+    /// Adds the members' names to a message that has their numbers.
+    pub fn with_names(&self, message: &str) -> String {
+        crate::node_name::with_names(message, &self.nodes())
+    }
+
     /// The name of a member. For another node, its number.
     pub fn name(&self, node_id: u64) -> String {
         self.member(node_id).map_or_else(|| node_id.to_string(), |member| member.named().name)

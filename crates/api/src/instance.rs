@@ -217,4 +217,9 @@ pub struct InstanceCheck {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub node: Option<String>,
+    /// What the nodes request: scheme, host, port and path, without user, password and query. Only when a single
+    /// instance is read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub target: Option<String>,
 }

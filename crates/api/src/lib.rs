@@ -26,6 +26,7 @@ pub mod cluster;
 pub mod cluster_report;
 pub mod copy_keys;
 pub mod discovery;
+pub mod down;
 pub mod federation;
 pub mod group;
 pub mod header;
@@ -36,6 +37,7 @@ pub mod lease;
 pub mod member_list;
 pub mod node_name;
 pub mod operator;
+pub mod order_filter;
 pub mod problem;
 pub mod protection;
 pub mod quota;
@@ -72,6 +74,7 @@ pub use cluster::{
 };
 pub use cluster_report::{ConnectionsResponse, PeerCause, PeerError};
 pub use discovery::{FederatedAnswer, FederatedSource, InstancePage};
+pub use down::{Dismissed, DownService, DownServices};
 pub use federation::{
     AddPeerRequest, Direction, FederationKeyResponse, FederationResponse, KlpChanges, KlpMessage, KlpMetadata,
     KlpReceived, KlpRequest, KlpResponse, KlpResult, KlpResync, KlpStream, Offered, PeerInfo, PropagationRecord,
@@ -90,6 +93,7 @@ pub use member_list::MemberList;
 pub use operator::{
     HealthInfo, InstanceOrder, OrderAuthor, OrderList, OrderOutcome, OrderRequest, Orders, OrdersEntry, Verdict,
 };
+pub use order_filter::{FilterOrder, FilterOrderOutcome, FilterOrderRequest, OrderFilter};
 pub use problem::{Fault, Problem, ReadinessCheck, WriteOutcome};
 pub use protection::{ProtectionRequest, ProtectionResponse, ProtectionRule};
 pub use quota::{QuotaExceeded, QuotaKind, QuotaLimits, QuotaResponse, QuotaUsage, TenantInfo, TenantsResponse};

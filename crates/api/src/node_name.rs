@@ -127,6 +127,38 @@ fn list<'a>(nodes: impl Iterator<Item = &'a NamedNode>) -> String {
     nodes.map(NamedNode::to_string).collect::<Vec<_>>().join(", ")
 }
 
+/// A node's number and name: `5 (n4)`. None if it has no name that tells it from the nodes at other addresses.
+pub fn number_and_name(nodes: &[NamedNode], node_id: u64) -> Option<String> {
+    let NamedNode { name, peer_address, .. } = nodes.iter().find(|node| node.node_id == node_id)?;
+    let is_shared = nodes.iter().any(|other| other.name == *name && other.peer_address != *peer_address);
+    (is_name(name) && !is_shared).then(|| format!("{node_id} ({name})"))
+}
+
+/// Adds the names to a message that says `node 5`, `nodes 1, 2 and 5` or `silent: 2, 5`.
+///
+/// It works on finished text, because messages also come from nodes of earlier releases. A number before a parenthesis
+/// stays, so a second call changes nothing. So do `its node 5` and `node 5 of …`, which may count another cluster's nodes.
+pub fn with_names(message: &str, nodes: &[NamedNode]) -> String {
+    let words: Vec<&str> = message.split(' ').collect();
+    let (mut named, mut expects_number, mut is_list) = (Vec::new(), false, false);
+    for (at, word) in words.iter().copied().enumerate() {
+        let next = words.get(at + 1).copied().unwrap_or_default();
+        let digits = word.trim_end_matches([',', ';', ':', '.', ')', '\n']);
+        let (number, end) = (digits.parse::<u64>().ok().filter(|_| expects_number), &word[digits.len()..]);
+        let stays = end.is_empty() && (next.starts_with('(') || next == "of");
+        let name = number.filter(|_| !stays).and_then(|number| number_and_name(nodes, number));
+        named.push(name.map_or_else(|| word.to_owned(), |name| name + end));
+        (expects_number, is_list) = match word.trim_start_matches('(') {
+            "node" => (!words[..at].ends_with(&["its"]), false),
+            "nodes" | "silent:" => (true, true),
+            "and" => (is_list, false),
+            _ if is_list && number.is_some() => (end == ",", true),
+            _ => (false, false),
+        };
+    }
+    named.join(" ")
+}
+
 /// Whether a text can be a node's name. A number cannot, because it would mean another node.
 pub fn is_name(text: &str) -> bool {
     text.len() <= NAME_BYTES_MAX
@@ -196,6 +228,21 @@ mod tests {
                 let found = find(&nodes, text).map(|node| node.node_id).map_err(|error| error.is_ambiguous());
                 assert_eq!(found, expected, "{text}");
             }
+        }
+    }
+
+    #[test]
+    fn message_gets_the_names_of_members_once() {
+        let nodes = [(1, Some("n1")), (2, None), (5, Some("n4"))]
+            .map(|(id, name)| NamedNode::new(id, name, &format!("10.0.0.{id}:7901"), ""));
+        for named in [
+            "node 5 (n4) is 1 entry behind node 1 (n1), 5 times",
+            "nodes 1 (n1), 2 and 5 (n4): 1.0.0 (node 5 (n4))",
+            "1 of 5 (silent: 2, 5 (n4))",
+            "node 2, node 7, node 1.2.3.4, --node 1, node 1 (n1 at a:1), its node 5, node 5 of another cluster",
+        ] {
+            assert_eq!(with_names(&named.replace(" (n1)", "").replace(" (n4)", ""), &nodes), named);
+            assert_eq!(with_names(named, &nodes), named);
         }
     }
 

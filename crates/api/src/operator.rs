@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::order_filter::{FilterOrder, OrderFilter};
 pub use crate::released::instances::{OperatorOrders, OrderInfo, OrderResponse, OrdersResponse, StandingOrders};
 use crate::service::{Status, UnknownWord, words};
 
@@ -38,6 +39,10 @@ pub struct InstanceOrder {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(inline, nullable = false)]
     pub by: Option<OrderAuthor>,
+    /// Set if an operator gave the order for a host or a service, and not for this id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub filter: Option<OrderFilter>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// RFC 3339, by the leader's clock. For people to read.
@@ -101,5 +106,8 @@ pub struct OrdersEntry {
 pub struct OrderList {
     /// Sorted by id.
     pub orders: Vec<OrdersEntry>,
+    /// The maintenance of hosts and services. The instances that it covers are in `orders` too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub filters: Vec<FilterOrder>,
     pub revision: u64,
 }

@@ -158,6 +158,11 @@ impl Target {
         let path = path_of(url);
         Ok(Self { host: bare.into(), port, tls, authority: authority.into(), path: path.into() })
     }
+
+    fn address(&self) -> String {
+        let Self { host, port, .. } = self;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
 }
 
 /// Path and query of a URL, as requests name them.
@@ -347,13 +352,24 @@ impl Plan {
         })
     }
 
+    /// What the check requests first, for every reader of the instance. It lacks the query, which may have a secret.
+    pub fn shown_target(&self) -> String {
+        let ([plain, secure], path) = match self.check_type {
+            CheckType::Http => (["http", "https"], self.endpoint.as_deref().unwrap_or(&self.target.path)),
+            CheckType::Grpc => (["grpc", "grpcs"], ""),
+            CheckType::Tcp => (["tcp", "tls"], ""),
+        };
+        let scheme = if self.target.tls { secure } else { plain };
+        format!("{scheme}://{}{}", self.target.address(), path.split_once('?').map_or(path, |(path, _)| path))
+    }
+
     /// What a user must know if the check gets no connection, although its URL works on the instance's machine.
     pub fn failure_hint(&self) -> Option<String> {
-        let Target { host, port, .. } = &self.target;
+        let host = &self.target.host;
         let is_localhost =
             host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip| LOCALHOST.contains(&ip));
         (self.options.replaces_loopback && !is_localhost).then(|| {
-            let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+            let address = self.target.address();
             format!(
                 "the nodes tried {address}; if the service listens only on loopback, check it by `rollcall sync files` \
                  on its machine"

@@ -7,10 +7,12 @@ mod cluster_init;
 mod doctor;
 mod federation;
 mod help;
+mod history;
 mod instance;
 mod mdns;
 mod node_directory;
 mod operator;
+mod orders;
 mod run;
 mod sign;
 pub(crate) mod sync;
@@ -40,12 +42,12 @@ pub(crate) use cluster::{
 pub(crate) use cluster_init::ClusterInit;
 pub(crate) use doctor::Doctor;
 pub(crate) use federation::{DirectionArg, Federation, FederationAdd, OfferArg};
+pub(crate) use history::History;
 pub(crate) use instance::{Deregister, Heartbeat, Register, RegistrationFields};
 pub(crate) use mdns::{DeviceFlags, Mdns, MdnsImport, MdnsList};
 pub(crate) use node_directory::NodeDirectory;
-pub(crate) use operator::{
-    Access, Alerts, Checks, Drain, Maintenance, Pick, Protection, Quota, RankFlags, Ranking, Tenant, Trust,
-};
+pub(crate) use operator::{Access, Alerts, Checks, Pick, Protection, Quota, RankFlags, Ranking, Tenant, Trust};
+pub(crate) use orders::{Drain, Maintenance, OrderArgs, OrderTarget};
 pub(crate) use rollcall_server::settings::Value;
 pub(crate) use run::Run;
 pub(crate) use sign::{OwnerKey, Sign, SignCommand, SignKey, Signatures};
@@ -172,9 +174,9 @@ pub(crate) enum Command {
     Heartbeat(Heartbeat),
     /// Deregister an instance
     Deregister(Deregister),
-    /// Show one instance and why it has its status, or why it is gone
+    /// Show one instance and why it has its status, or why an instance or a service is gone
     Get(Get),
-    /// List the services, and count their instances by status
+    /// List the services, first those that are down, and count their instances by status
     #[command(visible_aliases = ["list", "ls"])]
     Services(Box<Services>),
     /// List the instances that match filters, or search by task
@@ -183,11 +185,19 @@ pub(crate) enum Command {
     Pick(Box<Pick>),
     /// Print the instances that match filters, and then each change, until a signal
     Watch(Box<Watch>),
+    /// List past changes of instances with their causes, the newest first
+    History(Box<History>),
     /// Take instances out of service, whatever status they report
     #[command(subcommand)]
     Maintenance(Maintenance),
-    /// Let an instance finish its work, and give it no new work
+    /// Let instances finish their work, and give them no new work
     Drain(Drain),
+    /// Stop reporting that a service is down
+    Dismiss {
+        /// Names of the services
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+    },
     /// Set how far owners are trusted, which affects the ranking
     #[command(subcommand)]
     Trust(Trust),
@@ -312,7 +322,7 @@ pub(crate) struct Dev {
 
 #[derive(Args, Debug)]
 pub(crate) struct Get {
-    /// Id of the instance. `rollcall discover --name NAME` lists those of a service
+    /// Id of the instance. For the name of a service, the command says what became of it, and exits with 3
     pub(crate) id: String,
     #[command(flatten)]
     pub(crate) federated: FederatedFlag,
@@ -379,7 +389,7 @@ pub(crate) struct FilterFlags {
     /// Capabilities, all of which an instance must have
     #[arg(long, visible_alias = "capability", value_name = "CAPABILITY")]
     capabilities: Vec<String>,
-    /// active, degraded, maintenance, error or offline. Without it, only `services` includes offline instances
+    /// active, degraded, maintenance, error or offline. Without it, only `services` and `history` include offline instances
     #[arg(long)]
     status: Vec<String>,
     /// private, internal, restricted or public
@@ -400,6 +410,9 @@ pub(crate) struct FilterFlags {
     /// Event that the instance produces
     #[arg(long, value_name = "EVENT")]
     produced_event: Vec<String>,
+    /// Host in the instance's URL, or the machine that `rollcall sync` names for it
+    #[arg(long)]
+    pub(crate) host: Vec<String>,
     /// Region in which the instance runs
     #[arg(long)]
     region: Vec<String>,
@@ -411,6 +424,7 @@ pub(crate) struct FilterFlags {
     selector: Vec<String>,
 }
 
+/// `Filters` has no hosts. `command::client_for_filters` applies them.
 impl From<FilterFlags> for Filters {
     fn from(flags: FilterFlags) -> Self {
         Self {
@@ -438,7 +452,7 @@ pub(crate) struct Discover {
     #[arg(long, value_name = "TEXT")]
     pub(crate) task: Option<String>,
     #[command(flatten)]
-    filters: FilterFlags,
+    pub(crate) filters: FilterFlags,
     /// Maximum number of results, 1 to 1,000 [default: 50]
     #[arg(long, help_heading = "Paging")]
     limit: Option<u32>,
@@ -509,7 +523,7 @@ impl From<Discover> for DiscoverQuery {
 #[derive(Args, Debug)]
 pub(crate) struct Watch {
     #[command(flatten)]
-    filters: FilterFlags,
+    pub(crate) filters: FilterFlags,
     /// Print the changes after this point, instead of starting with the current instances. A point is EPOCH-REVISION, as
     /// `-o json` prints it, or only a REVISION
     #[arg(long, value_name = "POINT", value_parser = parse_start, help_heading = "Start")]

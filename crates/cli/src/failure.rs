@@ -1,11 +1,13 @@
 //! Why a command failed, with the exit code and the next step for the user.
 
+mod request;
+
 use std::fmt::Write as _;
 use std::io;
 use std::path::PathBuf;
 
 use rollcall_bench::{Error as BenchError, RequestError};
-use rollcall_client::{BuildError, Error as ClientError, KeepAliveError, SearchError, TlsTrouble, with_sources};
+use rollcall_client::{BuildError, Error as ClientError, KeepAliveError, with_sources};
 use rollcall_mdns::MdnsError;
 use rollcall_server::RunError;
 use rollcall_server::config::ConfigError;
@@ -16,6 +18,8 @@ use rollcall_sync::Error as SyncError;
 use rollcall_template::Error as TemplateError;
 
 use crate::output::printable;
+use request::client_next_step;
+pub(crate) use request::is_unknown_to_node;
 
 /// The exit codes of all commands. Scripts depend on the numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -461,83 +465,6 @@ fn data_dir_next_step(error: &DataDirError) -> Option<String> {
         DataDirError::InUse { .. } => "stop the node that runs on it",
         DataDirError::Taken { .. } | DataDirError::Foreign { .. } => "name a directory that is new or empty",
         DataDirError::NoIdentity { .. } => "name the data directory of a node",
-        _ => return None,
-    };
-    Some(step.to_owned())
-}
-
-fn tls_next_step(trouble: TlsTrouble) -> Option<&'static str> {
-    Some(match trouble {
-        TlsTrouble::NotTls => {
-            "the port speaks no TLS: is it the client port, and does the node have tls_cert and tls_key?"
-        }
-        TlsTrouble::NotHttp => {
-            "the port refuses HTTP, as the peer port of a node does: name the client port, which the setting `listen` has"
-        }
-        TlsTrouble::UnknownAuthority => {
-            "name the authority of its certificate: after `cluster init` or `tls init` that is client-ca.pem, not \
-             peer-ca.pem; check which file --ca, ROLLCALL_CA or the client configuration names"
-        }
-        TlsTrouble::WrongName => {
-            "use a name that is in the node's certificate, or give the node a certificate for this name"
-        }
-        TlsTrouble::Expired => "renew the node's certificate, and check both clocks",
-        TlsTrouble::ClientCertificate => {
-            "use --client-cert and --client-key, with a certificate of the node's tls_client_ca"
-        }
-        _ => return None,
-    })
-}
-
-fn client_next_step(error: &ClientError) -> Option<String> {
-    if let Some(step) = error.tls_trouble().and_then(tls_next_step) {
-        return Some(step.to_owned());
-    }
-    let step = match error {
-        ClientError::Unreachable { .. } => NO_NODE,
-        ClientError::Search { source: SearchError::NoNode { .. } } => {
-            "nodes announce themselves with the setting `mdns`; name others with --endpoint or ROLLCALL_ENDPOINTS"
-        }
-        ClientError::Timeout { .. } => "ask another node with --endpoint, or wait longer with --timeout",
-        ClientError::Refused { problem, .. } => match problem.code.as_str() {
-            // The node is not a member yet, so it has no cluster status.
-            "not_ready" if problem.errors.iter().any(|check| check.field == "member") => {
-                "ask a member with --endpoint; `rollcall cluster doctor` says what each node waits for"
-            }
-            "no_leader" | "not_ready" => "see `rollcall cluster status` for the members that are missing",
-            // With another status, a proxy probably answers in place of the right port.
-            "not_a_rollcall_answer" if matches!(problem.status, 400 | 404 | 405) => {
-                "name the client port of a node with --endpoint: the setting `listen` has it"
-            }
-            "not_found"
-                if ["Service not found", "no such instance"].iter().any(|it| problem.detail.starts_with(it)) =>
-            {
-                "`rollcall discover --name NAME` lists the ids of a service, and `rollcall get ID` says why one is gone"
-            }
-            "nobody_fits" => {
-                "`rollcall discover` lists instances, also with --status offline; `rollcall get ID` says why one is down"
-            }
-            "lease_not_found" => "register the instance again; `rollcall get ID` says what became of it",
-            // Without an administrator, `token create` cannot help.
-            _ if problem.status == 401 && problem.detail.contains("token reset") => {
-                "run `rollcall token reset` on the machine of a node, and use the token that it prints"
-            }
-            "token_missing" => {
-                "use --token-file, --token or ROLLCALL_TOKEN; the token of a client configuration is only for the \
-                 endpoints that it names"
-            }
-            "token_invalid" | "token_expired" | "token_revoked" => {
-                "use another token; an administrator can create one by `rollcall token create`"
-            }
-            "signature_required" => "sign with the owner's key, by --sign-key",
-            "owner_key_mismatch" => {
-                "sign with the owner's key, or ask an operator to replace it: `rollcall owner-key replace`"
-            }
-            "tls_required" => "use https:// instead of http://, and name the authority with --ca or ROLLCALL_CA",
-            "too_many_watchers" => "name another node with --endpoint, or try again later",
-            "cursor_expired" => "start again without --cursor",
-            _ => return None,
-        },
         _ => return None,
     };
     Some(step.to_owned())

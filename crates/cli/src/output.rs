@@ -39,6 +39,17 @@ pub(crate) fn note(text: &str) {
     write_stderr(&format!("rollcall: {text}\n"));
 }
 
+/// Prints a warning on standard error. The text may come from clients.
+pub(crate) fn warn(text: &str) {
+    write_stderr(&format!("warning: {}\n", printable(text)));
+}
+
+/// Quotes a text for a command that people copy into a shell.
+pub(crate) fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|c| c.is_alphanumeric() || "-_.:/".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 pub(crate) fn write_stderr(text: &str) {
     // If standard error is closed, there is no place left to report that.
     let _ = write!(io::stderr(), "{text}");

@@ -53,6 +53,8 @@ pub struct Client {
     cluster: Option<GrantingCluster>,
     /// None if each watch has its own.
     floor: Option<Floor>,
+    /// A filter for all queries. `Filters` is exhaustive, so it cannot have this one.
+    hosts: Arc<[String]>,
 }
 
 #[derive(Debug)]
@@ -93,7 +95,13 @@ impl Client {
     }
 
     fn new(shared: Arc<Shared>, timeout: Option<Duration>) -> Self {
-        Self { shared, timeout: timeout.unwrap_or(TIMEOUT_DEFAULT), cluster: None, floor: None }
+        Self {
+            shared,
+            timeout: timeout.unwrap_or(TIMEOUT_DEFAULT),
+            cluster: None,
+            floor: None,
+            hosts: Arc::default(),
+        }
     }
 
     /// Returns the same client with another timeout.
@@ -107,6 +115,20 @@ impl Client {
     #[must_use]
     pub fn with_monotonic_watches(&self) -> Self {
         Self { floor: Some(self.floor()), ..self.clone() }
+    }
+
+    /// Returns the same client with one more filter wherever it takes [`Filters`](crate::Filters): an instance must run
+    /// on one of these hosts. That is the host in its URL, or the machine that `rollcall sync` names for it. An empty list
+    /// does not filter. Nodes up to version 0.4 refuse such queries with 400.
+    #[must_use]
+    pub fn with_host_filter(&self, hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { hosts: hosts.into_iter().map(Into::<String>::into).collect(), ..self.clone() }
+    }
+
+    /// Adds the filter by host to the parameters of a query.
+    pub(crate) fn on_hosts(&self, mut parameters: Vec<(&'static str, String)>) -> Vec<(&'static str, String)> {
+        parameters.extend(self.hosts.iter().map(|host| ("host", host.clone())));
+        parameters
     }
 
     /// Returns the same client for requests about leases that this cluster granted.
@@ -169,7 +191,7 @@ impl Client {
 
     pub(crate) async fn instances_as<T: DeserializeOwned>(&self, query: &DiscoverQuery) -> Result<T, Error> {
         let request = Request::new(Method::GET, &["api", "services"], Repeat::Safe).accept_compressed();
-        self.send(&request.after_own_writes(query.consistency).query(query.parameters())).await
+        self.send(&request.after_own_writes(query.consistency).query(self.on_hosts(query.parameters()))).await
     }
 
     /// Streams all changes to the instances that match a query. The stream reconnects by itself.

@@ -50,7 +50,8 @@ pub enum KeepAliveError {
         #[source]
         source: Error,
     },
-    /// The instance could not be deregistered. Its lease will expire.
+    /// The instance could not be deregistered, or no node accepted the report of its [failure](Reporter::fail).
+    /// Its lease will expire.
     #[error("deregister `{id}`")]
     Deregister {
         id: String,
@@ -97,7 +98,7 @@ impl Client {
         };
         match registered {
             Some(registered) => Ok(Some(KeepAlive::new(registration, registered))),
-            None => registration.withdraw(None, WITHDRAW_TIMEOUT).await.map(|()| None),
+            None => registration.withdraw(None, &Reported::default(), WITHDRAW_TIMEOUT).await.map(|()| None),
         }
     }
 }
@@ -159,17 +160,22 @@ impl Registration {
     }
 
     /// Deregisters the instance. `lease` is its last known id and lease.
-    async fn withdraw(&self, lease: Option<(&str, u64)>, timeout: Duration) -> Result<(), Error> {
+    async fn withdraw(
+        &self,
+        lease: Option<(&str, u64)>,
+        reported: &Reported,
+        timeout: Duration,
+    ) -> Result<(), Error> {
         let client = self.client.with_timeout(timeout.min(self.client.timeout()));
         let withdrawn = async {
             if self.outcome_unknown {
                 // Registering the same content again returns the lease of the registration that may have been made.
                 let cluster = GrantingCluster::default();
                 let new = client.for_leases_of(&cluster).register_instance(&self.document).await?;
-                return client.depart(&new.registration_id, new.lease.id, &cluster).await;
+                return leave(&client, &new.registration_id, new.lease.id, &cluster, reported).await;
             }
             match lease {
-                Some((id, lease)) => client.depart(id, lease, &self.cluster).await,
+                Some((id, lease)) => leave(&client, id, lease, &self.cluster, reported).await,
                 None => Ok(()),
             }
         };
@@ -219,7 +225,7 @@ impl KeepAlive {
         let (renewed_at, state) = (registration.sent_at, StateReport::new());
         let (reporter, reports) =
             Reporter::new(registration.document["status"].as_str().and_then(|it| it.parse().ok()));
-        reporter.end_inherited_stop(&service.metadata);
+        reporter.end_inherited_reports(&service);
         Self {
             registration,
             service: service.clone().into(),
@@ -405,7 +411,9 @@ impl KeepAlive {
 
     async fn deregister(mut self) -> Result<(), KeepAliveError> {
         let timeout = WITHDRAW_TIMEOUT.saturating_sub(self.reporter.unheard_for()).max(WITHDRAW_TIMEOUT_MIN);
-        let withdrawn = self.registration.withdraw(Some((&self.instance.id, self.lease.id)), timeout).await;
+        let reported = self.reports.borrow().clone();
+        let withdrawn =
+            self.registration.withdraw(Some((&self.instance.id, self.lease.id)), &reported, timeout).await;
         self.enter(LeaseState::Closed, withdrawn.as_ref().err());
         withdrawn.map_err(|source| KeepAliveError::Deregister { id: self.instance.id, source })
     }
@@ -427,6 +435,29 @@ impl KeepAlive {
     fn retry_at(&self) -> Instant {
         Instant::now() + (self.interval() / 4).mul_f64(rand::random_range(0.5..=1.0))
     }
+}
+
+/// Deregisters an instance, but after a failure only if a node knows of that. Otherwise the expiry tells of it.
+async fn leave(
+    client: &Client,
+    id: &str,
+    lease: u64,
+    cluster: &GrantingCluster,
+    reported: &Reported,
+) -> Result<(), Error> {
+    let granting = client.for_leases_of(cluster);
+    if reported.has_failed()
+        && let Err(error) = granting.heartbeat(id, &reported.heartbeat(lease)).await
+    {
+        if matches!(error.code(), Some("lease_not_found" | "lease_superseded")) || error.is_other_cluster() {
+            return Ok(());
+        }
+        if refuses_report(&error) {
+            granting.heartbeat(id, &reported.bare_heartbeat(lease)).await?;
+        }
+        return Err(error);
+    }
+    client.depart(id, lease, cluster).await
 }
 
 /// Whether a node refuses what a heartbeat reports, so that one without a report may succeed. A rate limit or a proxy

@@ -3,10 +3,11 @@
 
 use reqwest::Method;
 use rollcall_api::{
-    AccessMode, AlertTargetRequest, AlertTargetsResponse, ChecksRequest, ChecksSetting, FinishUpgradeResponse,
-    OrderList, OrderOutcome, OrderRequest, ProtectionRequest, ProtectionResponse, QuotaLimits, QuotaResponse,
-    RankWeights, RankingRequest, RankingResponse, RemoveAlertTargetResponse, SetAlertTargetResponse, TenantAccess,
-    TestAlertResponse, TrustInfo, TrustRequest, TrustsResponse,
+    AccessMode, AlertTargetRequest, AlertTargetsResponse, ChecksRequest, ChecksSetting, Dismissed,
+    FilterOrderOutcome, FilterOrderRequest, FinishUpgradeResponse, OrderList, OrderOutcome, OrderRequest,
+    ProtectionRequest, ProtectionResponse, QuotaLimits, QuotaResponse, RankWeights, RankingRequest, RankingResponse,
+    RemoveAlertTargetResponse, SetAlertTargetResponse, TenantAccess, TestAlertResponse, TrustInfo, TrustRequest,
+    TrustsResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -84,6 +85,41 @@ impl Client {
 
     pub(crate) async fn lift_order_as<T: DeserializeOwned>(&self, id: &str, order: Order) -> Result<T, Error> {
         let path = ["api", "services", addressable(id)?, order.segment()];
+        self.send(&Request::new(Method::DELETE, &path, Repeat::IfNotApplied)).await
+    }
+
+    /// Gives an order for all instances of a host or a service. Maintenance also covers those that register later.
+    ///
+    /// # Errors
+    /// 409 `last_instances` if it would take the last offered instances of a service without `force`; 409
+    /// `feature_level_too_low` until an upgrade from 0.4 is finished; 404 `no_such_route` from older nodes.
+    pub async fn give_filter_order(
+        &self,
+        order: Order,
+        request: &FilterOrderRequest,
+    ) -> Result<FilterOrderOutcome, Error> {
+        self.set(&["api", "orders", order.segment()], Some(request)).await
+    }
+
+    /// Lifts the maintenance that was ordered with the same filter, or the drain of the instances that match.
+    ///
+    /// # Errors
+    /// 400 for a malformed filter; 404 `no_such_route` from nodes up to version 0.4.
+    pub async fn lift_filter_order(
+        &self,
+        order: Order,
+        request: &FilterOrderRequest,
+    ) -> Result<FilterOrderOutcome, Error> {
+        let path = ["api", "orders", order.segment()];
+        self.send(&Request::new(Method::DELETE, &path, Repeat::Safe).json(request)?).await
+    }
+
+    /// Dismisses the failure of a service, which then no longer counts as down.
+    ///
+    /// # Errors
+    /// 409 `feature_level_too_low` until an upgrade from 0.4 is finished; 404 `no_such_route` from older nodes.
+    pub async fn dismiss(&self, name: &str) -> Result<Dismissed, Error> {
+        let path = ["api", "down", addressable(name)?];
         self.send(&Request::new(Method::DELETE, &path, Repeat::IfNotApplied)).await
     }
 

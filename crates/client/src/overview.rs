@@ -1,7 +1,9 @@
 //! Overviews for people: services with counts, the latest changes and checks, tenants, and the caller's own rights.
 
 use reqwest::Method;
-use rollcall_api::{CallerRights, ChangeMinutesResponse, CheckHistory, GroupsResponse, History, TenantsResponse};
+use rollcall_api::{
+    CallerRights, ChangeMinutesResponse, CheckHistory, DownServices, GroupsResponse, History, TenantsResponse,
+};
 use serde::de::DeserializeOwned;
 
 use crate::client::{Client, addressable};
@@ -92,7 +94,18 @@ impl Client {
     /// 400 for a malformed filter; 410 `cursor_expired`; 503 or 504 if the requested consistency cannot be reached in
     /// time.
     pub async fn groups(&self, query: &GroupsQuery) -> Result<GroupsResponse, Error> {
-        self.send(&Request::new(Method::GET, &["api", "groups"], Repeat::Safe).query(query.parameters())).await
+        let request = Request::new(Method::GET, &["api", "groups"], Repeat::Safe);
+        self.send(&request.query(self.on_hosts(query.parameters()))).await
+    }
+
+    /// Returns the services that have lost their last offered instance by a failure. That instance must match the filters.
+    ///
+    /// # Errors
+    /// 400 for a malformed filter; 404 `no_such_route` from nodes up to version 0.4; 503 or 504 if the requested
+    /// consistency cannot be reached in time.
+    pub async fn down_services(&self, filters: &Filters, consistency: Consistency) -> Result<DownServices, Error> {
+        let request = Request::new(Method::GET, &["api", "down"], Repeat::Safe);
+        self.send(&request.query(self.on_hosts(filters.parameters())).query(consistency.parameters())).await
     }
 
     /// Returns the latest changes, newest first. To get each change as it happens, use [`Client::watch_instances`].
@@ -104,7 +117,19 @@ impl Client {
     }
 
     pub(crate) async fn history_as<T: DeserializeOwned>(&self, query: &ChangesQuery) -> Result<T, Error> {
-        self.send(&Request::new(Method::GET, &["api", "changes"], Repeat::Safe).query(query.parameters())).await
+        self.send(&self.history_request(query)).await
+    }
+
+    /// Returns the last changes up to a time in RFC 3339, newest first.
+    ///
+    /// # Errors
+    /// As [`Self::history`]. Also 400 from nodes up to version 0.4.
+    pub async fn history_until(&self, query: &ChangesQuery, until: &str) -> Result<History, Error> {
+        self.send(&self.history_request(query).query(vec![("until", until.to_owned())])).await
+    }
+
+    fn history_request(&self, query: &ChangesQuery) -> Request {
+        Request::new(Method::GET, &["api", "changes"], Repeat::Safe).query(self.on_hosts(query.parameters()))
     }
 
     /// Returns the number of changes in each minute of the last hour. An instance must match before or after a change.
@@ -113,7 +138,7 @@ impl Client {
     /// 400 for a malformed filter; 503 while no leader is known.
     pub async fn change_minutes(&self, filters: &Filters) -> Result<ChangeMinutesResponse, Error> {
         let request = Request::new(Method::GET, &["api", "changes", "minutes"], Repeat::Safe);
-        self.send(&request.query(filters.parameters())).await
+        self.send(&request.query(self.on_hosts(filters.parameters()))).await
     }
 
     /// Returns the results of the last checks of an instance. Without `check`, those of its `health_check`, or else

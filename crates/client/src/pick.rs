@@ -59,7 +59,7 @@ impl Picker<'_> {
         parameters.extend(task.map(|task| (TASK, task.to_owned())));
         parameters.extend(self.excluded.iter().map(|id| (EXCLUDE, id.clone())));
         let request = Request::new(Method::GET, &["api", "services", "pick"], Repeat::Safe);
-        let request = request.after_own_writes(self.query.consistency).query(parameters);
+        let request = request.after_own_writes(self.query.consistency).query(self.client.on_hosts(parameters));
         self.client.send(&request).await.map_err(explain_old_node)
     }
 }

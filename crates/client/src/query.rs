@@ -45,7 +45,8 @@ pub enum Sort {
 /// `selectors`, and one value of each other list.
 ///
 /// In most lists, a comma within a text separates several values; `versions` and `selectors` are exceptions. Use
-/// [`Filters::escape`] for a value from elsewhere, such as an owner's name.
+/// [`Filters::escape`] for a value from elsewhere, such as an owner's name. To select by host, use
+/// [`Client::with_host_filter`](crate::Client::with_host_filter).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filters {
     pub names: Vec<String>,

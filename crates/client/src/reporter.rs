@@ -1,11 +1,10 @@
-//! What a kept instance reports about itself, and how it stops without failed calls.
+//! What a kept instance reports about itself, how it stops without failed calls, and how it tells of a crash.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rollcall_api::stop::STOPPING;
-use rollcall_api::{HeartbeatRequest, Status};
+use rollcall_api::stop::{CRASHED, STOPPING};
+use rollcall_api::{HeartbeatRequest, Instance, Status};
 use serde_json::{Map, Value};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -13,6 +12,9 @@ use tokio::time::Instant;
 /// How long a stop waits until a node knows that the instance takes no more calls. With the default pause, a stop takes
 /// less than 7 s, which leaves a program 3 s until Docker kills it.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Alerts and tables show the reason for a failure in one line.
+const REASON_CHARS_MAX: usize = 200;
 
 /// Reports the status and metadata of an instance that a [`KeepAlive`](crate::KeepAlive) keeps registered, from any
 /// task.
@@ -37,6 +39,8 @@ enum Stage {
     /// Callers prefer other instances, but the program still serves.
     Pausing,
     Withdrawn,
+    /// The program has failed before any stop began.
+    Failed,
 }
 
 /// Everything that the program has reported so far.
@@ -88,7 +92,25 @@ impl Reporter {
         self.advance(Stage::Withdrawn);
         let mut confirmed = self.0.confirmed.subscribe();
         // After the timeout, the heartbeats go on trying.
-        let _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, confirmed.wait_for(|it| *it == Stage::Withdrawn)).await;
+        let _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, confirmed.wait_for(|it| *it >= Stage::Withdrawn)).await;
+    }
+
+    /// Says that the program has failed, so that its end raises an alert. Call it before the `shutdown` of
+    /// [`KeepAlive::run`](crate::KeepAlive::run) resolves. It does nothing once a [stop](Self::stop) has begun.
+    ///
+    /// The instance reports `error`, and no later report undoes that. Every reader of the instance sees the first 200
+    /// characters of `reason`, so it must contain no secret. If no node accepts the report, `run` leaves the instance
+    /// to expire, because a deregistration would look like an orderly stop.
+    pub fn fail(&self, reason: &str) {
+        // An empty mark counts as none.
+        let reason = if reason.is_empty() { "unknown" } else { reason };
+        let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
+        self.0.reported.send_modify(|reported| {
+            if reported.stage == Stage::Serving {
+                reported.stage = Stage::Failed;
+                reported.metadata.insert(CRASHED.to_owned(), reason.into());
+            }
+        });
     }
 
     fn advance(&self, stage: Stage) {
@@ -98,14 +120,19 @@ impl Reporter {
         });
     }
 
-    /// A registration with the same id and content inherits the reports of a process that was killed while it stopped.
-    /// `metadata` is what the registry shows.
-    pub(crate) fn end_inherited_stop(&self, metadata: &BTreeMap<String, Value>) {
-        if metadata.get(STOPPING).is_some_and(|mark| mark != "") {
-            self.0.reported.send_modify(|reported| {
-                reported.status = Some(reported.own_status());
-                reported.metadata.insert(STOPPING.to_owned(), "".into());
-            });
+    /// A registration with the same id and content inherits the reports of a process that stopped or crashed, and could
+    /// not deregister. `instance` is what the registry shows.
+    pub(crate) fn end_inherited_reports(&self, instance: &Instance) {
+        let own = self.0.reported.borrow().own_status();
+        // A quota may have left no room for the mark of a crash.
+        if instance.reported_status.unwrap_or(instance.status) == Status::Error && own != Status::Error {
+            self.set_status(own);
+        }
+        for key in [STOPPING, CRASHED] {
+            if instance.metadata.get(key).is_some_and(|mark| mark != "") {
+                self.set_status(own);
+                self.set_metadata(key, "");
+            }
         }
     }
 
@@ -130,6 +157,10 @@ impl Reported {
         self.stage != Stage::Serving
     }
 
+    pub(crate) fn has_failed(&self) -> bool {
+        self.stage == Stage::Failed
+    }
+
     fn own_status(&self) -> Status {
         self.status.or(self.registered).unwrap_or(Status::Active)
     }
@@ -138,6 +169,7 @@ impl Reported {
     fn stop_status(&self) -> Option<Status> {
         match (self.stage, self.own_status()) {
             (Stage::Serving, _) => None,
+            (Stage::Failed, _) => Some(Status::Error),
             (Stage::Pausing, Status::Active | Status::Degraded) => Some(Status::Degraded),
             (Stage::Pausing | Stage::Withdrawn, _) => Some(Status::Maintenance),
         }
@@ -145,7 +177,8 @@ impl Reported {
 
     pub(crate) fn heartbeat(&self, lease_id: u64) -> HeartbeatRequest {
         let mut metadata = self.metadata.clone();
-        metadata.extend(self.is_stopping().then(|| (STOPPING.to_owned(), "true".into())));
+        let is_orderly = matches!(self.stage, Stage::Pausing | Stage::Withdrawn);
+        metadata.extend(is_orderly.then(|| (STOPPING.to_owned(), "true".into())));
         let metadata = (!metadata.is_empty()).then_some(metadata);
         HeartbeatRequest { lease_id: Some(lease_id), status: self.stop_status().or(self.status), metadata }
     }

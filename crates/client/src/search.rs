@@ -53,7 +53,7 @@ impl Client {
         task: &str,
         query: &DiscoverQuery,
     ) -> Result<T, Error> {
-        let mut parameters = query.parameters();
+        let mut parameters = self.on_hosts(query.parameters());
         parameters.push((TASK, task.to_owned()));
         let request = Request::new(Method::GET, &["api", "services"], Repeat::Safe).accept_compressed();
         self.send(&request.after_own_writes(query.consistency).query(parameters)).await.map_err(explain_old_node)

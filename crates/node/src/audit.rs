@@ -9,6 +9,7 @@ use rollcall_registry::{
 };
 use rollcall_replica::{Applied, Operation, SubmitError};
 
+use crate::api_types::to_api_filter;
 use crate::caller::Caller;
 
 /// The tracing target of all events.
@@ -236,6 +237,12 @@ fn describe_setting(change: &SettingChange) -> (&'static str, String) {
             let action = if *kind == OrderKind::Drain { "drain.end" } else { describe_maintenance(false) };
             (action, id.to_string())
         }
+        SettingChange::GiveFilterOrder { filter, .. } => {
+            (describe_maintenance(true), to_api_filter(filter).to_string())
+        }
+        SettingChange::LiftFilterOrder(filter) => (describe_maintenance(false), to_api_filter(filter).to_string()),
+        SettingChange::CoverMachine(address) => (describe_maintenance(true), format!("host {address}")),
+        SettingChange::Dismiss { service, .. } => ("service.dismiss", service.to_string()),
         SettingChange::Trust { owner, trust: Some(_) } => ("trust.set", owner.to_string()),
         SettingChange::Trust { owner, trust: None } => ("trust.forget", owner.to_string()),
         SettingChange::Access(mode) => ("access.set", mode.to_string()),

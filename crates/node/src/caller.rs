@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rollcall_net::connections::ClientConnection;
-use rollcall_registry::{AccessRole, Actor, Filter, Grant, Names, TenantId, Viewer, WriteScope};
+use rollcall_registry::{AccessRole, Actor, Filter, Grant, Names, ServiceName, TenantId, Viewer, WriteScope};
 use rollcall_replica::BatchTimings;
 use tokio::time::Instant;
 
 use crate::access::{Identity, Load, Principal, RequiredReach};
+use crate::error::Error;
 use crate::view::Search;
 
 /// The tenant of requests that name none.
@@ -120,6 +121,12 @@ impl Caller {
 
     pub(crate) fn principal(&self) -> Option<&Principal> {
         self.identity.principal().map(|principal| &**principal)
+    }
+
+    /// Checks that the caller's scopes allow a service, or without one the whole tenant.
+    pub(crate) fn check_service(&self, service: Option<&ServiceName>) -> Result<(), Error> {
+        let Some(principal) = self.principal() else { return Ok(()) };
+        service.map_or_else(|| principal.check_tenant(), |service| principal.check_service(service.as_str()))
     }
 
     /// The actor of the caller's writes. None if authentication is off.

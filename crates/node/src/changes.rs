@@ -76,6 +76,8 @@ pub struct ChangeSearch {
     pub id: Option<InstanceId>,
     /// Only changes after this time of the leader's clock.
     pub since: Option<WallTime>,
+    /// Only changes up to this time.
+    pub until: Option<WallTime>,
     /// Only changes before this revision.
     pub before: Option<Revision>,
     pub count_max: usize,
@@ -168,6 +170,8 @@ impl LatestChanges {
     fn new(view: &View<'_>, search: &ChangeSearch) -> Self {
         let (revision, epoch) = (view.revision(), view.epoch());
         let unread = search.before.map_or(revision, |before| revision.min(Revision(before.0.saturating_sub(1))));
+        let unread =
+            search.until.map_or(unread, |until| unread.min(view.state.revision_at(until).unwrap_or_default()));
         Self { changes: Vec::new(), revision, known_since: view.state.changes_known_since(), epoch, unread }
     }
 
@@ -183,7 +187,12 @@ impl LatestChanges {
         }
         let Some(changes) = state.changes_after(start) else { return false };
         let changes: Vec<_> = changes.take_while(|change| change.revision <= self.unread).collect();
-        let found = changes.iter().rev().filter_map(|change| ListedChange::new(view, change, search));
+        // An expiry takes an instance offline, whichever status it had last.
+        let any_status = Filter { statuses: Status::ALL.to_vec(), ..search.filter.clone() };
+        let found = changes.iter().rev().filter_map(|change| {
+            let is_offline = change.kind == ChangeKind::Expired && search.filter.statuses.contains(&Status::Offline);
+            ListedChange::new(view, change, search.id.as_ref(), if is_offline { &any_status } else { &search.filter })
+        });
         let missing = search.count_max - self.changes.len();
         self.changes.extend(found.take(missing));
         self.unread = start;
@@ -192,11 +201,11 @@ impl LatestChanges {
 }
 
 impl ListedChange {
-    fn new(view: &View<'_>, change: &Change<'_>, search: &ChangeSearch) -> Option<Self> {
-        if search.id.as_ref().is_some_and(|id| id.as_str() != change.instance().id()) {
+    fn new(view: &View<'_>, change: &Change<'_>, id: Option<&InstanceId>, filter: &Filter) -> Option<Self> {
+        if id.is_some_and(|id| id.as_str() != change.instance().id()) {
             return None;
         }
-        let recent = RecentChange::new(change, view.by, &search.filter)?;
+        let recent = RecentChange::new(change, view.by, filter)?;
         let shown = recent.after.as_ref().or(recent.before.as_ref())?;
         let principal = view.state.principal_of(change).filter(|_| view.by.is_operator());
         let earlier = recent.before.as_ref().filter(|_| recent.after.is_some());
@@ -358,7 +367,14 @@ mod tests {
         commands
             .extend((0..3_000).map(|n| heartbeat("a", if n % 2 == 0 { Status::Degraded } else { Status::Active })));
         let (state, by) = (state(10_000, commands), Caller::for_test("red", Viewer::All));
-        let all = ChangeSearch { filter: Filter::default(), id: None, since: None, before: None, count_max: 9_999 };
+        let all = ChangeSearch {
+            filter: Filter::default(),
+            id: None,
+            since: None,
+            until: None,
+            before: None,
+            count_max: 9_999,
+        };
         let revisions = |search| {
             let found = latest(&state, &by, search).changes;
             found.iter().map(|listed| listed.change.revision.0).collect::<Vec<_>>()

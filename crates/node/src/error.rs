@@ -55,6 +55,9 @@ pub enum Error {
     Store(#[source] io::Error),
     #[error("the tenant has no such alert target")]
     UnknownAlertTarget,
+    /// An order with a filter was not forced.
+    #[error("the order matches {instances} of the registered instances, and would leave none in service for: {}", services.join(", "))]
+    LastInstances { instances: usize, services: Vec<String> },
 }
 
 impl From<BarrierError> for Error {

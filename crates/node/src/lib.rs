@@ -17,7 +17,7 @@
 //! Read in this order: `error`, `access`, `caller`, `node`, `view` and `pick`, `read`, [`relevance`], `changes`,
 //! `history` and `cache`, `groups` and `service_names`, `write` and `leases`, `audit`, `quotas` and `tenants`, `watch`,
 //! `answers`, `scopes`. Then `checks`, `alerts`, `members`, `clusters` (for the protocol between clusters), `backups`,
-//! `embeddings`, `environment` and `metrics`.
+//! `down`, `hosts` and `filter_orders`, `embeddings`, `environment` and `metrics`.
 
 mod access;
 mod alerts;
@@ -31,12 +31,15 @@ mod catalog;
 mod changes;
 pub mod checks;
 mod clusters;
+mod down;
 mod embeddings;
 mod environment;
 mod error;
+mod filter_orders;
 mod groups;
 mod health;
 mod history;
+pub mod hosts;
 mod leases;
 mod limits;
 mod member_list;
@@ -67,14 +70,16 @@ pub use access::{
 pub use address::{Address, Host};
 pub use alerts::{AlertUrlError, Delivery, Problem, Problems, WebhookError};
 pub use answers::{Answer, AnswerKey, Counted, Prepared, SharedPage};
-pub use api_types::to_api_status;
+pub use api_types::{to_api_filter, to_api_orders, to_api_status};
 pub use backups::{BackupConfig, cluster_of_backup};
 pub use caller::{Caller, RequestContext, RequestTrace};
 pub use catalog::{Catalog, CatalogEntry, CatalogKey, CatalogSource};
 pub use changes::{ChangeSearch, LatestChanges, ListedChange, RecentChange};
 pub use clusters::{Clusters, PeerTermsId, PeerUsage, Refresh, RefreshResult, mark_refreshed};
+pub use down::describe_failure;
 pub use embeddings::{EmbeddingsConfig, WordsOnly};
 pub use error::{Compacted, Error, with_sources};
+pub use filter_orders::Coverage;
 pub use groups::{ChangeMinute, Group, GroupKey, GroupPage, GroupSearch, GroupShare, GroupSort, StatusCounts};
 pub use leases::{HandledLeases, LeaseReport};
 pub use limits::SILENCE_MAX;

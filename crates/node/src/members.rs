@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use rollcall_api::node_name::{self, NamedNode};
 use rollcall_api::{CheckResult, NodeWarning};
 use rollcall_check::cluster::{Reply, Request};
 use rollcall_net::Warning;
@@ -60,7 +61,18 @@ pub(crate) async fn ask_for_attempts(replica: &Replica, node: NodeId, request: R
     decode(replica.ask(node, &Question::Attempts(request).encode()).await)
 }
 
+pub(crate) fn named(replica: &Replica) -> Vec<NamedNode> {
+    let members = replica.members().into_iter();
+    members.map(|(id, it)| NamedNode::new(id, it.name.as_deref(), &it.peer_address, &it.api_address)).collect()
+}
+
 impl Node {
+    /// Adds the members' names to a message that has their numbers.
+    pub fn with_names(&self, message: &str) -> String {
+        let nodes = self.try_running().map(|running| named(&running.replica)).unwrap_or_default();
+        node_name::with_names(message, &nodes)
+    }
+
     /// Answers another node. None for a question that this version does not know.
     pub(crate) fn answer_member(&self, question: &[u8]) -> Option<Vec<u8>> {
         let running = self.try_running().ok()?;

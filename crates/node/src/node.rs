@@ -338,7 +338,8 @@ impl Node {
         let detail = if shutting_down { SHUTTING_DOWN } else { "the node is not shutting down" }.to_owned();
         let running = Check { name: "running", ok: !shutting_down, detail };
         let first_token = first_token.as_ref().and_then(|token| token.failed_check(replica));
-        replica.readiness().into_iter().chain([running]).chain(first_token).collect()
+        let named = |it: Check| if it.ok { it } else { Check { detail: self.with_names(&it.detail), ..it } };
+        replica.readiness().into_iter().map(named).chain([running]).chain(first_token).collect()
     }
 
     /// The checks that must pass before this node can answer lookups from its own state. It needs no leader for that.
@@ -360,7 +361,9 @@ impl Node {
         let member_warnings = self.0.running.get().map(|Running { replica, .. }| {
             [
                 replica.other_cluster().map(|detail| Warning { name: "other_cluster", detail }),
-                replica.state_differs().map(|detail| Warning { name: "state_differs", detail }),
+                replica
+                    .state_differs()
+                    .map(|detail| Warning { name: "state_differs", detail: self.with_names(&detail) }),
                 environment::clock_offset(replica.observe().clock_offset_ms),
                 replica.registry().read(|state| environment::auth_off(state, self.requires_auth())),
             ]

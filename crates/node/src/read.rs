@@ -21,6 +21,7 @@ use crate::caller::Caller;
 use crate::checks::InstanceDetails;
 use crate::error::Error;
 use crate::limits::BACKUPS_MAX;
+use crate::members;
 use crate::node::{Node, shutting_down};
 use crate::readers::{assert_measured, pause};
 use crate::time::wall;
@@ -210,10 +211,7 @@ impl Node {
 
     /// The members with their names, as far as this node knows them. Asks no other node.
     pub fn named_members(&self, by: &Caller) -> Vec<NamedNode> {
-        let members = self.running(by).replica.members().into_iter();
-        members
-            .map(|(id, member)| NamedNode::new(id, member.name.as_deref(), &member.peer_address, &member.api_address))
-            .collect()
+        members::named(&self.running(by).replica)
     }
 
     /// Finds the member that an operator means by a number, a name or an address.

@@ -201,6 +201,11 @@ impl<'s> View<'s> {
         self.state.machines_of(&self.by.tenant)
     }
 
+    /// Whether the machine's maintenance covers all instances at its address. That of an earlier release does not.
+    pub fn covers_address(&self, machine: &Machine) -> bool {
+        self.state.covers_address(&self.by.tenant, &machine.name)
+    }
+
     /// Changes whenever a machine of any tenant changes. It is for caches, and no client may see it.
     pub fn machines_fingerprint(&self) -> u128 {
         self.state.machines_fingerprint()

@@ -321,7 +321,11 @@ impl Node {
                 |view| principal.check_service(view.instance.registration().name),
             )?;
         }
-        let change = if self.has_named_checks(by) { change.by_operator() } else { change };
+        self.submit_setting(by, if self.has_named_checks(by) { change.by_operator() } else { change }).await
+    }
+
+    /// Like [`Self::set`], after the caller's scopes were checked.
+    pub(crate) async fn submit_setting(&self, by: &Caller, change: SettingChange) -> Result<SettingOutcome, Error> {
         let command = |change| Command::ChangeSetting { tenant: by.tenant.clone(), change, by: None };
         let applied = match self.submit(by, command(change.clone())).await {
             // Older nodes can read neither who changes a setting, nor why an order ends.
@@ -500,12 +504,19 @@ impl Node {
         let replica = &self.running(by).replica;
         let is_audited = audit::is_enabled() && !terms.dry_run;
         let pending_record = is_audited.then(|| PendingRecord::new(AuditRecord::for_operation(&operation), by));
-        let result = replica.operate(operation, terms, by.deadline).await;
+        let mut result = replica.operate(operation, terms, by.deadline).await;
         // If the outcome is unknown, dropping the pending record writes it.
         if let Some(pending_record) = pending_record
             && !matches!(result, Err(OperateError::Unknown { .. }))
         {
             pending_record.end(result.is_ok().then(|| replica.registry().read(State::revision)));
+        }
+        match &mut result {
+            Ok(report) => report.warnings.iter_mut().for_each(|text| *text = self.with_names(text)),
+            Err(OperateError::Refused { reason: text, .. } | OperateError::Unknown { shortage: Some(text) }) => {
+                *text = self.with_names(text);
+            }
+            Err(_) => {}
         }
         Ok(result?)
     }

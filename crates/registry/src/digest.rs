@@ -83,7 +83,7 @@ pub(crate) fn hash_instance(instance: &Instance) -> u128 {
     // The list before has a length prefix, so rows with and without this text differ.
     fields.texts(rare.registered_by().map(PrincipalId::as_str));
     let Health { orders, order_label, checks, machine, machine_checks, lifetime } = rare.health();
-    let Orders { maintenance, drain, by_operator, client, machine: machine_order } = orders;
+    let Orders { maintenance, drain, by_operator, client, machine: machine_order, filter } = orders;
     let observed = rare.observed();
     // Rows without orders and check results must keep the bytes that they had before these fields existed. No text
     // has the length `u64::MAX`, so it cannot be mistaken for a name.
@@ -102,6 +102,10 @@ pub(crate) fn hash_instance(instance: &Instance) -> u128 {
         [order_label, machine].into_iter().for_each(|text| fields.optional_text(text.as_deref()));
         [checks, machine_checks].into_iter().for_each(|checks| fields.checks(checks));
         fields.text(lifetime.as_str());
+    }
+    if let Some(given) = filter {
+        given.filter.digest(&mut fields);
+        fields.order(Some(&given.order));
     }
     xxh3_128(&fields.0)
 }

@@ -1,10 +1,13 @@
 //! The status that clients see. It depends on the instance's own report, on health checks and on orders.
 //! Each has its own field, so none overwrites another.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::checks::{Check, CheckState, Lifetime};
 use crate::ids::WallTime;
+use crate::order_filter::FilterOrder;
 use crate::registration::{Status, text_enum};
 
 /// Longest reason of an order: a sentence or two. A list of ten thousand orders then takes a few megabytes.
@@ -66,10 +69,14 @@ pub struct Orders {
     pub client: Option<Order>,
     /// A copy of the maintenance of the instance's machine.
     pub machine: Option<Order>,
+    /// A copy of the maintenance of its host or service. The instance stores it apart, because this form is frozen.
+    #[serde(skip)]
+    pub filter: Option<Arc<FilterOrder>>,
 }
 
 impl Orders {
-    const EMPTY: Self = Self { maintenance: None, drain: None, by_operator: false, client: None, machine: None };
+    const EMPTY: Self =
+        Self { maintenance: None, drain: None, by_operator: false, client: None, machine: None, filter: None };
     pub const NONE: &'static Self = &Self::EMPTY;
 
     pub fn is_empty(&self) -> bool {
@@ -77,17 +84,21 @@ impl Orders {
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Order> {
-        [&self.maintenance, &self.client, &self.drain, &self.machine].into_iter().flatten()
+        [&self.maintenance, &self.client, &self.drain, &self.machine].into_iter().flatten().chain(self.by_filter())
+    }
+
+    fn by_filter(&self) -> Option<&Order> {
+        self.filter.as_ref().map(|given| &given.order)
     }
 
     /// The order to show where there is room for one, apart from that of the machine.
     pub fn of_instance(&self) -> Option<&Order> {
-        self.maintenance.as_ref().or(self.client.as_ref()).or(self.drain.as_ref())
+        self.maintenance.as_ref().or(self.by_filter()).or(self.client.as_ref()).or(self.drain.as_ref())
     }
 
     /// The maintenance to show where there is room for one, whoever ordered it.
     pub fn any_maintenance(&self) -> Option<&Order> {
-        self.maintenance.as_ref().or(self.client.as_ref()).or(self.machine.as_ref())
+        self.maintenance.as_ref().or(self.by_filter()).or(self.client.as_ref()).or(self.machine.as_ref())
     }
 
     pub fn get(&self, kind: OrderKind) -> Option<&Order> {
@@ -143,8 +154,10 @@ impl Health {
     /// Whether it has only what all releases can store: maintenance without an author, and a drain.
     pub(crate) fn fits_first_format(&self) -> bool {
         let Self { orders, order_label, checks, machine, machine_checks, lifetime } = self;
-        matches!(orders, Orders { maintenance: _, drain: _, by_operator: false, client: None, machine: None })
-            && matches!((order_label, machine, lifetime), (None, None, Lifetime::Lease))
+        matches!(
+            orders,
+            Orders { maintenance: _, drain: _, by_operator: false, client: None, machine: None, filter: None }
+        ) && matches!((order_label, machine, lifetime), (None, None, Lifetime::Lease))
             && checks.is_empty()
             && machine_checks.is_empty()
     }
@@ -169,7 +182,8 @@ impl Health {
 
     pub(crate) fn bytes(&self) -> usize {
         let texts = self.orders.all().map(|order| &order.reason).chain([&self.order_label, &self.machine]);
-        texts.flatten().map(|text| text.len()).chain(self.all_checks().map(Check::bytes)).sum()
+        let filter = self.orders.filter.iter().flat_map(|given| given.filter.texts()).flatten().map(str::len);
+        texts.flatten().map(|text| text.len()).chain(filter).chain(self.all_checks().map(Check::bytes)).sum()
     }
 
     /// Results do not count towards a quota, because none may be refused.

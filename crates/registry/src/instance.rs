@@ -8,6 +8,7 @@ use crate::checks::{Check, CheckState, Lifetime, Subject};
 use crate::health::{self, Health, Observed, Order, Orders, Verdict};
 use crate::ids::{InstanceId, LeaseId, PrincipalId, Revision, TenantId, WallTime};
 use crate::metadata::{Metadata, MetadataValue, Pair};
+use crate::order_filter::FilterOrder;
 use crate::registration::{PackedRegistration, RegistrationView, Status};
 use crate::stored::has_own_url;
 
@@ -51,6 +52,14 @@ enum Stored {
     Whole(Option<Metadata>, Vec<LeaseId>, Option<PrincipalId>, [Option<Order>; 2], Option<Observed>),
     /// Only commands of feature level 7 lead to it.
     WithChecks(Option<Metadata>, Vec<LeaseId>, Option<PrincipalId>, Box<Health>, Option<Observed>),
+    /// From feature level 9 on.
+    WithFilterOrder(
+        Option<Metadata>,
+        Vec<LeaseId>,
+        Option<PrincipalId>,
+        Box<(Health, FilterOrder)>,
+        Option<Observed>,
+    ),
 }
 
 /// [`Stored`] by reference, for writing.
@@ -60,6 +69,13 @@ enum StoredRef<'a> {
     Usual(&'a Option<Metadata>, &'a [LeaseId], &'a Option<PrincipalId>),
     Whole(&'a Option<Metadata>, &'a [LeaseId], &'a Option<PrincipalId>, [&'a Option<Order>; 2], Option<Observed>),
     WithChecks(&'a Option<Metadata>, &'a [LeaseId], &'a Option<PrincipalId>, &'a Health, Option<Observed>),
+    WithFilterOrder(
+        &'a Option<Metadata>,
+        &'a [LeaseId],
+        &'a Option<PrincipalId>,
+        (&'a Health, &'a FilterOrder),
+        Option<Observed>,
+    ),
 }
 
 impl Serialize for RareFields {
@@ -68,7 +84,15 @@ impl Serialize for RareFields {
             None => StoredRef::Nothing,
             Some(Fields { reported_metadata, superseded, registered_by, health: _, observed }) => {
                 let (health, orders) = (self.health(), self.orders());
-                if !health.fits_first_format() {
+                if let Some(order) = orders.filter.as_deref() {
+                    StoredRef::WithFilterOrder(
+                        reported_metadata,
+                        superseded,
+                        registered_by,
+                        (health, order),
+                        *observed,
+                    )
+                } else if !health.fits_first_format() {
                     StoredRef::WithChecks(reported_metadata, superseded, registered_by, health, *observed)
                 } else if orders.is_empty() && observed.is_none() {
                     StoredRef::Usual(reported_metadata, superseded, registered_by)
@@ -96,6 +120,11 @@ impl<'de> Deserialize<'de> for RareFields {
             }
             Stored::WithChecks(reported_metadata, superseded, registered_by, health, observed) => {
                 Fields { reported_metadata, superseded, registered_by, health: shared(*health), observed }
+            }
+            Stored::WithFilterOrder(reported_metadata, superseded, registered_by, both, observed) => {
+                let (mut health, order) = *both;
+                health.orders.filter = Some(Arc::new(order));
+                Fields { reported_metadata, superseded, registered_by, health: shared(health), observed }
             }
         }))
     }

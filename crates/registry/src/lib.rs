@@ -24,6 +24,7 @@
 //!    earlier versions, `filter_index` finds the watchers of a change, `beginning` finds names that begin with a text,
 //!    and [`escaping`] has the syntax of filter values. [`rank`] sorts the result.
 //! 4. [`health`], [`checks`] and `protection`: the status that clients see, and what prevents a mass expiry.
+//!    `order_filter` has the orders for hosts and services, and `trouble` tells a failure from a start or a stop.
 //! 5. [`access`], [`quota`], [`tenant_setting`], `alerting` and [`definition`]: tokens, tenant settings, and schemas of
 //!    agents. [`binding`] has the rules for identities from outside the cluster.
 //! 6. [`federation`]: other clusters, and the copies of their instances.
@@ -49,6 +50,7 @@ mod index;
 mod instance;
 mod instance_reader;
 mod metadata;
+mod order_filter;
 mod packed;
 mod packed_registration;
 mod protection;
@@ -61,6 +63,7 @@ pub mod state;
 mod stored;
 mod tally;
 pub mod tenant_setting;
+mod trouble;
 pub mod visibility;
 mod wall_clock;
 
@@ -104,6 +107,7 @@ pub use index::texts::TextField;
 pub use instance::{Instance, Presence, RareFields};
 pub use instance_reader::InstanceReader;
 pub use metadata::{Metadata, MetadataValue, Pair, Pairs};
+pub use order_filter::{FilterOrder, OrderFilter, plain_host};
 pub use packed::{PackedList, Texts};
 pub use protection::{Protection, ProtectionError, ProtectionState, ProtectionStatus};
 pub use query::beginning::{Beginning, begins_in_any_case};
@@ -118,11 +122,12 @@ pub use rank::{Location, RankWeights, RankWeightsError, Ranking, Score, Trust, T
 pub use registration::{Kind, PackedRegistration, Protocol, Registration, RegistrationView, Status, Visibility};
 pub use scopes::{AccessMode, Names, Scopes};
 pub use state::{
-    Admission, JoinToken, JoinTokenCommand, JoinTokenId, JoinTokenRefusal, Lookup, Machine, NODE_ADDRESS_BYTES_MAX,
-    Options, OwnerKey, PeerChange, PinnedKey, SignatureCommand, SignatureKey, SignatureMode, SignatureRefusal,
-    SignatureRow, Signing, State, StatusStart, check_reported_size,
+    Admission, DOWN_MS_MAX, Down, DownEnd, EndedBy, JoinToken, JoinTokenCommand, JoinTokenId, JoinTokenRefusal,
+    Lookup, Machine, NODE_ADDRESS_BYTES_MAX, Options, OwnerKey, PeerChange, PinnedKey, SignatureCommand,
+    SignatureKey, SignatureMode, SignatureRefusal, SignatureRow, Signing, State, StatusStart, check_reported_size,
 };
 pub use tally::{MARGIN_PARTS, Tally};
 pub use tenant_setting::{SettingChange, SettingContent, SettingKey, SettingOutcome, TenantSetting};
+pub use trouble::{Cause, marks};
 pub use visibility::Viewer;
 pub use wall_clock::WallClock;

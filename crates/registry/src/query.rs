@@ -253,7 +253,7 @@ impl State {
     }
 
     /// A tenant's instances that match a filter.
-    fn find(&self, tenant: &TenantId, filter: &Filter) -> Matches<'_> {
+    pub(crate) fn find(&self, tenant: &TenantId, filter: &Filter) -> Matches<'_> {
         let indexed = self.index(tenant).zip(self.ids(tenant));
         let found = indexed.map(|(index, ids)| filter.find(index, ids)).unwrap_or_default();
         match &filter.lookup {

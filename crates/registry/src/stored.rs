@@ -132,6 +132,10 @@ impl Command {
             ) if scopes.has_later_names() || scopes.verbs.contains(&Verb::Backup) => 7,
             Self::AccessToken(_) => 3,
             Self::ChangeSetting { change, by, .. } => match change {
+                SettingChange::GiveFilterOrder { .. }
+                | SettingChange::LiftFilterOrder(_)
+                | SettingChange::CoverMachine(_)
+                | SettingChange::Dismiss { .. } => 9,
                 SettingChange::OperatorMaintenance { .. } | SettingChange::Access(_) => 7,
                 _ if by.is_some() => 6,
                 SettingChange::GiveOrder { .. }
@@ -382,6 +386,19 @@ mod tests {
     }
 
     #[test]
+    fn p13_filter_orders_and_dismissals_need_level_9() {
+        for command in samples::service_orders() {
+            assert_eq!(command.feature_level(), FeatureLevel(9));
+            assert_eq!(
+                command
+                    .by(Actor { principal: crate::PrincipalId::parse("p").unwrap(), scope: WriteScope::Tenant })
+                    .feature_level(),
+                FeatureLevel(9)
+            );
+        }
+    }
+
+    #[test]
     fn p13_every_command_has_one_form_and_every_form_is_one_command() {
         let commands = samples::commands();
         let stored: Vec<_> = commands.iter().map(bytes).collect();
@@ -443,6 +460,10 @@ mod tests {
                 "19",
                 "1a01740001690101630002",
                 "1301740001690001630000010b7b2275726c223a222f227d0000000000",
+                "0901740d01016801017301025e310101720102",
+                "0901740e01016801017301025e31",
+                "0901740f016d",
+                "09017410017307",
             ]
         );
         for (command, stored) in commands.iter().zip(&stored) {

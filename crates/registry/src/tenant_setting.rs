@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use crate::alerting::{AlertProgress, AlertTarget};
 use crate::digest::DigestFields;
 use crate::health::{Order, OrderKind, TenantChecks};
-use crate::ids::{InstanceId, OwnerName, Revision, TargetName, TenantId};
+use crate::ids::{InstanceId, OwnerName, Revision, ServiceName, TargetName, TenantId};
+use crate::order_filter::OrderFilter;
 use crate::protection::{Protection, ProtectionState, WINDOW_PARTS};
 use crate::quota::Quota;
 use crate::rank::{RankWeights, Trust};
@@ -271,6 +272,21 @@ pub enum SettingChange {
         reason: Option<Box<str>>,
     },
     Access(AccessMode),
+    /// Starts the maintenance of a host or a service, or replaces its reason.
+    GiveFilterOrder {
+        filter: Box<OrderFilter>,
+        reason: Option<Box<str>>,
+        /// How many such orders the tenant must have. Otherwise two could each leave a service only the other's instances.
+        orders_seen: Option<u32>,
+    },
+    LiftFilterOrder(Box<OrderFilter>),
+    /// Extends the present maintenance of a machine to all instances at its address.
+    CoverMachine(Box<str>),
+    /// The service no longer counts as down by the failure at this revision.
+    Dismiss {
+        service: ServiceName,
+        failure: Revision,
+    },
 }
 
 impl SettingChange {
@@ -310,6 +326,11 @@ impl SettingChange {
             Self::Quota(_) => size_of::<Quota>(),
             Self::Checks(_) => size_of::<TenantChecks>(),
             Self::Protection(_) => size_of::<Protection>(),
+            // Up to four names.
+            Self::GiveFilterOrder { .. }
+            | Self::LiftFilterOrder(_)
+            | Self::CoverMachine(_)
+            | Self::Dismiss { .. } => 1_024,
             Self::EndProtection | Self::Access(_) => 0,
             Self::Target { name, target } => {
                 let text = |target: &AlertTarget| target.url.len() + target.secret.expose().len();

@@ -43,6 +43,7 @@ def test_filters_select_instances(cluster: Cluster) -> None:
     assert names(client.find(version="1.4.2", zone="z1")) == ["b"]
     assert names(client.find(consumed_event="paid", visibility="public")) == [" c\\,"]
     assert client.find(status="degraded") == []
+    assert [len(client.find(host=host)) for host in ("10.0.0.7", "10.0.0.70")] == [3, 0]
     assert names(client.find(q="A")) == ["a"]
     assert names(client.find(q=client.find(name="b")[0].id[:6])) == ["b"]
     assert (len(client.find(suspect=False)), client.find(suspect=True)) == (3, [])

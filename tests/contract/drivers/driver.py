@@ -4,6 +4,7 @@ import asyncio
 import json
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Any
 
 import httpx2
@@ -45,6 +46,9 @@ class Driver:
                 return {"state": self.kept.state}
             case "end":
                 self.kept.close()
+            case "crash":
+                with suppress(RuntimeError), self.kept:
+                    raise RuntimeError
             case "watch":
                 self.directory = self.client.directory(name=order["name"])
                 self.watching = ThreadPoolExecutor().submit(self._follow, self.client.watch(name=order["name"]))

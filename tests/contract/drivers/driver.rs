@@ -91,7 +91,10 @@ impl Driver {
                 }
             }
             "state" => return Ok(json!({"state": self.kept().state.borrow().as_str()})),
-            "end" => {
+            how @ ("end" | "crash") => {
+                if how == "crash" {
+                    self.kept().reporter.fail("RuntimeError");
+                }
                 self.kept().stop.cancel();
                 // The scenario asks the cluster what became of the instance.
                 _ = (&mut self.kept().task).await.expect("no panic");

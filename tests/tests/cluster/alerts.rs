@@ -144,14 +144,17 @@ async fn alertmanager_receives_expiry_recovery_and_protection(cluster: &Cluster)
     let target = json!({"url": manager.url(), "secret": SECRET, "format": "alertmanager", "interval_ms": 0});
     put(&api, "/api/alerts/manager", &target).await;
     api.register("web-1", 1_000).await;
-    wait_for_alerts(&pager, &["web-1 expired"]).await;
+    let mut expected = vec!["web-1 expired", "service:web offline"];
+    wait_for_alerts(&pager, &expected).await;
     api.register("web-1", 600_000).await;
-    wait_for_alerts(&pager, &["web-1 expired", "web-1 recovered"]).await;
+    expected.extend(["web-1 recovered", "service:web recovered"]);
+    wait_for_alerts(&pager, &expected).await;
 
     let rule = json!({"share": 0.5, "window_ms": 5_000, "release_per_minute": 1, "leases_min": 2});
     put(&api, "/api/protection", &rule).await;
     let leases = [api.register("b", 3_000).await, api.register("c", 3_000).await];
-    wait_for_alerts(&pager, &["web-1 expired", "web-1 recovered", "- protection_begun"]).await;
+    expected.push("- protection_begun");
+    wait_for_alerts(&pager, &expected).await;
     wait_until("protection has ended", DEADLINE, || async {
         api.post("/api/heartbeats", &json!({ "leases": leases })).await.ok();
         let last = distinct(&pager).pop()?;
@@ -175,14 +178,24 @@ async fn alertmanager_receives_expiry_recovery_and_protection(cluster: &Cluster)
     };
     wait_until("Alertmanager has all alerts", DEADLINE, || async {
         api.post("/api/heartbeats", &json!({ "leases": leases })).await.ok();
-        (distinct_alerts().len() >= 4).then_some(())
+        (distinct_alerts().len() >= 6).then_some(())
     })
     .await;
     let all = distinct_alerts();
-    let expected =
-        ["RollcallExpired begins", "RollcallExpired ends", "RollcallProtection begins", "RollcallProtection ends"];
+    let expected = [
+        "RollcallExpired begins",
+        "RollcallServiceDown begins",
+        "RollcallExpired ends",
+        "RollcallServiceDown ends",
+        "RollcallProtection begins",
+        "RollcallProtection ends",
+    ];
     assert_eq!(all.iter().map(brief).collect::<Vec<_>>(), expected, "{all:?}");
-    assert_eq!(all[0]["labels"], all[1]["labels"], "Alertmanager matches the end of an alert by its labels");
+    assert_eq!(
+        all[1]["labels"],
+        json!({"alertname": "RollcallServiceDown", "service": "web", "severity": "critical", "tenant": "default"})
+    );
+    assert_eq!(all[0]["labels"], all[2]["labels"], "Alertmanager matches the end of an alert by its labels");
     assert_eq!((&all[0]["labels"]["instance"], &all[0]["labels"]["service"]), (&json!("web-1"), &json!("web")));
 
     // Each node can send a test alert. An address that is not allowed is refused.

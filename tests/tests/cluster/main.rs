@@ -40,6 +40,7 @@ mod restart;
 mod run;
 mod search_model;
 mod secured;
+mod services;
 mod signed;
 mod soorma;
 mod stale_clients;

@@ -70,6 +70,13 @@ impl<'a> Wrapped<'a> {
         wait_until(status, DEADLINE, || async { self.instance().await.filter(|it| it["status"] == status) }).await
     }
 
+    /// The mark of a crash in the latest change, which must be a deregistration.
+    async fn crash(&self) -> Value {
+        let history = self.cluster.nodes[0].api.get("/api/changes").await.ok();
+        assert_eq!(history["changes"][0]["update_type"], "deregistered", "{history}");
+        history["changes"][0]["service"]["metadata"]["rollcall-crashed"].clone()
+    }
+
     async fn end(&mut self) -> Option<i32> {
         fs::write(self.home.path().join("end"), "").expect("a file");
         self.process.wait_for_exit(DEADLINE).await.code()
@@ -86,6 +93,29 @@ async fn program_is_offered_once_its_port_is_open() {
     let instance = web.is("active").await;
     assert_eq!(instance["url"], format!("http://{}", port.address()));
     assert_eq!(instance["ttl_ms"], 10_000);
+}
+
+#[tokio::test]
+async fn crash_before_the_port_opens_is_reported_but_replaces_no_instance() {
+    let (cluster, port) = (Cluster::start(1).await, Port::reserve());
+    let line = format!("run --port {}", port.number());
+    let mut web = Wrapped::start(&cluster, rollcall(), &line).await;
+    assert_eq!(web.end().await, Some(7));
+    assert_eq!(web.crash().await, "exit code 7");
+    cluster.nodes[0].api.register("web-1", 600_000).await;
+    let before = web.is("active").await;
+    assert_eq!(Wrapped::start(&cluster, rollcall(), &line).await.end().await, Some(7));
+    assert_eq!(web.is("active").await["revision"], before["revision"]);
+}
+
+#[tokio::test]
+async fn port_that_stays_closed_for_a_minute_is_an_error_until_it_opens() {
+    let (cluster, port) = (Cluster::start(1).await, Port::reserve());
+    let web = Wrapped::start(&cluster, rollcall(), &format!("run --port {}", port.number())).await;
+    let late = wait_until("it is registered", DEADLINE * 2, || web.instance()).await;
+    assert!(late["status"] == "error" && late["metadata"]["rollcall-reason"].is_string(), "{late}");
+    let _open = TcpListener::bind(port.address()).expect("the reserved port");
+    assert_eq!(web.is("active").await["metadata"]["rollcall-reason"], Value::Null);
 }
 
 #[tokio::test]
@@ -118,6 +148,7 @@ async fn ctrl_c_and_keep_alive_stop_without_a_pause() {
         web.says(said).await;
         web.is("maintenance").await;
         assert_eq!((web.end().await, web.instance().await), (Some(7), None), "{line}");
+        assert_eq!(web.crash().await, Value::Null, "{line}");
     }
 }
 
@@ -134,6 +165,7 @@ async fn reload_signals_reach_the_program_alone() {
         }
         web.is("active").await;
         assert_eq!(web.end().await, Some(7));
+        assert_eq!(web.crash().await, "exit code 7", "{line}");
         assert!(!web.log().contains("child got HUP"), "{}", web.log());
     }
 }

@@ -88,6 +88,12 @@ async fn console_and_get_say_why_an_instance_is_down() {
 }
 
 #[tokio::test]
+async fn console_shows_a_dead_service_first_and_no_rolling_deploy() {
+    let Some(browser) = Browser::find() else { return };
+    browser.run("outages.py", &named_cluster().await).await;
+}
+
+#[tokio::test]
 async fn p19_console_says_when_its_node_is_stale() {
     let Some(browser) = Browser::find() else { return };
     let mut cluster = named_cluster().await;

@@ -1,12 +1,14 @@
 //! Decides what a result changes in the log. Most change nothing.
 
+use rollcall_api::CheckType;
+use rollcall_registry::checks::cut_output;
 use rollcall_registry::{
     Basis, Check, CheckState, ClusterTime, Command, FeatureLevel, HealthChange, LeaseId, LeaseSet, State, Subject,
     TenantId, Unanswered, UnansweredCheck, Verdict,
 };
 
 use super::target::{CheckId, Conclusion, Origin};
-use crate::finding::{Evidence, Finding};
+use crate::finding::{Evidence, Fault, Finding};
 use crate::plan::Plan;
 
 /// From this level on, the log can tell silence from an answer.
@@ -107,7 +109,7 @@ impl Writer<'_> {
         // Causes that alternate must not take a revision in each interval. Without any, no removal begins.
         let has_news = state != CheckState::Passing && (*repeats_fault || check.output.is_empty());
         let keeps_output = check.state == state && !has_news;
-        let output = if keeps_output { check.output.clone() } else { output(plan, &finding).into() };
+        let output = if keeps_output { check.output.clone() } else { cut_output(&output(plan, &finding)) };
         let has_other_cause = check.state == state && check.output != output;
         (has_other_cause || self.verdict(shown).is_some()).then(|| match self.basis {
             Basis::Answer => observe(key, check, state, &output),
@@ -140,7 +142,12 @@ fn output(plan: &Plan, finding: &Finding) -> String {
         None => format!("{} check by the nodes passed", plan.check_type),
         Some(fault) => {
             let hint = plan.failure_hint().filter(|_| finding.response_ms.is_none()).map(|hint| format!("; {hint}"));
-            format!("{} check by the nodes failed: {fault}{}", plan.check_type, hint.unwrap_or_default())
+            let target = match fault {
+                _ if plan.check_type != CheckType::Http => String::new(),
+                Fault::HttpCode(_) => format!(" from {}", plan.shown_target()),
+                _ => format!(" ({})", plan.shown_target()),
+            };
+            format!("{} check by the nodes failed: {fault}{}{target}", plan.check_type, hint.unwrap_or_default())
         }
     }
 }

@@ -21,6 +21,10 @@ pub(crate) struct ClusterInit {
     /// it another address
     #[arg(long, value_name = "NAME")]
     pub(crate) remove: Vec<String>,
+    /// A setting for all machines, such as check_allow=10.0.0.0/16. Repeat it for each setting. A later machine
+    /// inherits the settings that the others share
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub(crate) set: Vec<String>,
     /// Where each machine keeps its data. A relative path is in the machine's folder [default: /var/lib/rollcall]
     #[arg(long, value_name = "DIR", value_parser = PATH)]
     pub(crate) data_dir: Option<PathBuf>,

@@ -5,8 +5,11 @@ use clap::Command;
 const GROUPS: &[(&str, &[&str])] = &[
     ("Run a cluster", &["dev", "serve", "cluster", "config", "bench"]),
     ("Register instances", &["run", "register", "heartbeat", "deregister"]),
-    ("Find instances", &["services", "discover", "get", "pick", "watch"]),
-    ("Manage health and traffic", &["maintenance", "drain", "checks", "alerts", "protection", "ranking", "trust"]),
+    ("Find instances", &["services", "discover", "get", "pick", "watch", "history"]),
+    (
+        "Manage health and traffic",
+        &["maintenance", "drain", "dismiss", "checks", "alerts", "protection", "ranking", "trust"],
+    ),
     (
         "Control access",
         &["whoami", "token", "issuer", "binding-rule", "tls", "tenant", "audit", "sign", "owner-key", "signatures"],

@@ -1,4 +1,4 @@
-//! `rollcall maintenance | drain | trust | ranking | checks | protection | alerts | tenant | pick`.
+//! `rollcall trust | ranking | checks | protection | alerts | tenant | pick`.
 
 use std::path::PathBuf;
 
@@ -8,37 +8,6 @@ use rollcall_api::{AccessMode, AlertForm, CheckScope, PickStrategy, QuotaLimits,
 use rollcall_client::{Consistency, Federated, PickQuery, RankBy};
 
 use super::{FederatedFlag, FilterFlags, Freshness};
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Maintenance {
-    /// Take an instance out of service until `off`. Its status is `maintenance`, whatever it reports itself
-    On(OrderArgs),
-    /// Put an instance back into service
-    Off {
-        /// Id of the instance
-        id: String,
-    },
-    /// List all orders for maintenance and drain, also for ids that are not registered
-    List,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct OrderArgs {
-    /// Id of the instance
-    pub(crate) id: String,
-    /// Reason, which other operators and clients see
-    #[arg(long)]
-    pub(crate) reason: Option<String>,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct Drain {
-    #[command(flatten)]
-    pub(crate) order: OrderArgs,
-    /// End the drain
-    #[arg(long, conflicts_with = "reason")]
-    pub(crate) off: bool,
-}
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Trust {
@@ -253,7 +222,7 @@ pub(crate) struct Pick {
     #[arg(long, value_name = "TEXT")]
     pub(crate) task: Option<String>,
     #[command(flatten)]
-    filters: FilterFlags,
+    pub(crate) filters: FilterFlags,
     /// How to choose: rank, weighted, round_robin or least_loaded [default: rank; with --task, equal replicas take
     /// turns]
     #[arg(long, help_heading = "Choice")]

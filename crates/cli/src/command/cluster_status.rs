@@ -96,6 +96,7 @@ fn autopilot(status: &Cluster) -> String {
     }));
     lines
         .iter()
+        .map(|line| status.with_names(line))
         .enumerate()
         .map(|(n, line)| format!("{:<13}  {line}\n", if n == 0 { "autopilot" } else { "" }))
         .collect()
@@ -112,7 +113,7 @@ pub(super) fn feature_level(status: &Cluster) -> String {
         );
     }
     let nodes: Vec<_> = upgrade.waits_for.iter().map(|node| format!("node {node}")).collect();
-    format!("{level}; the upgrade to {next} waits for {}", nodes.join(", "))
+    format!("{level}; the upgrade to {next} waits for {}", status.with_names(&nodes.join(", ")))
 }
 
 fn describe(cluster: &Cluster) -> String {

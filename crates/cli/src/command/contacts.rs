@@ -82,10 +82,11 @@ pub(super) fn argument(cluster: &Cluster, node: u64) -> String {
 
 /// An error, with the node that had it.
 pub(super) fn reported(cluster: &Cluster, error: &PeerError) -> String {
-    match cluster.leader_id == Some(error.from) {
+    let text = match cluster.leader_id == Some(error.from) {
         true => format!("the leader reports: {}", error.detail),
         false => format!("node {} reports: {}", error.from, error.detail),
-    }
+    };
+    cluster.with_names(&text)
 }
 
 /// Says that a node does not answer, and why.

@@ -5,7 +5,7 @@ use rollcall_client::DiscoverQuery;
 use serde_json::Value;
 
 use super::operator::rank;
-use super::{attempt, client, search, sign};
+use super::{attempt, client, client_for_filters, search, sign};
 use crate::args::{Deregister, Discover, Global, Heartbeat};
 use crate::failure::Failure;
 use crate::output::{self, Table};
@@ -32,11 +32,12 @@ pub(super) async fn deregister(global: &Global, args: &Deregister) -> Result<(),
 }
 
 pub(super) async fn discover(global: &Global, mut args: Discover) -> Result<(), Failure> {
+    let client = client_for_filters(global, &args.filters)?;
     let (task, query) = (args.task.take(), DiscoverQuery::from(args));
     if let Some(task) = task {
-        return search::discover(global, &task, &query).await;
+        return search::discover(global, &client, &task, &query).await;
     }
-    let found = attempt("discover", client(global)?.instances(&query).await)?;
+    let found = attempt("discover", client.instances(&query).await)?;
     output::show(global.output, &found, |found| {
         let rows = found
             .services

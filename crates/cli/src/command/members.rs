@@ -197,7 +197,7 @@ pub(super) async fn run(global: &Global, client: &Client, command: &Membership) 
         Ok(answer) => answer,
         Err(source) => return Err(fail(source).await),
     };
-    answer.warnings.iter().for_each(|warning| output::note(&format!("note: {warning}")));
+    answer.warnings.iter().for_each(|warning| output::note(&format!("note: {}", seen.with_names(warning))));
     let goal = match (&change, answer.node_id.filter(|_| wait)) {
         (ClusterChange::Add(_), Some(id)) if stays_learner => Goal::Current(id),
         (ClusterChange::Add(_), Some(id)) => Goal::Voter(id),
@@ -266,7 +266,9 @@ fn shortage(status: &Cluster) -> Option<String> {
     let (needed, reachable) = (majority(voters), voters - silent.len());
     (reachable < needed).then(|| {
         let silent = listed(&silent);
-        format!("too few voters answer, {reachable} of {voters} where {needed} are needed (silent: {silent})")
+        let text =
+            format!("too few voters answer, {reachable} of {voters} where {needed} are needed (silent: {silent})");
+        status.with_names(&text)
     })
 }
 
@@ -338,6 +340,7 @@ async fn wait_for(global: &Global, client: &Client, goal: Goal) -> Result<Option
                     return Ok(Some(now));
                 }
                 Some((missing, behind)) => {
+                    let missing = now.status.with_names(&missing);
                     progress.update(&missing, behind);
                     if behind.is_none_or(|lag| lag <= CAUGHT_UP_LAG_MAX)
                         && tested_at.elapsed() >= CONNECTIONS_INTERVAL
@@ -510,6 +513,11 @@ fn describe(change: &ClusterChange, before: &Cluster, named: &NamedChange) -> St
         ("learners", compared(learners_after, learners_before)),
         ("quorum", compared(quorum(answer.quorum, voters), quorum_before)),
     ]);
+    // Scripts read the numbers above, so the names have a line of their own.
+    let nodes: Vec<_> = named.node.iter().cloned().chain(before.nodes()).collect();
+    let all = answer.voters.iter().chain(&answer.learners);
+    let known: Vec<_> = all.filter_map(|id| node_name::number_and_name(&nodes, *id)).collect();
+    fields.extend((!known.is_empty()).then(|| ("names", listed(&known))));
     text + &output::fields(&fields)
 }
 

@@ -11,10 +11,13 @@ mod cluster_status;
 mod completions;
 mod config;
 mod contacts;
+mod crash;
 mod dev;
 mod doctor;
+mod failed_start;
 mod federation;
 mod get;
+mod history;
 mod instance;
 mod join_token;
 mod keep;
@@ -23,6 +26,7 @@ mod mdns;
 mod members;
 mod offline;
 mod operator;
+mod orders;
 mod owner_key;
 mod register;
 mod restore_choice;
@@ -52,7 +56,7 @@ use rollcall_server::config::{LogFormat, LogLevel};
 use rollcall_server::settings;
 use rollcall_text_file as text_file;
 
-use crate::args::{Cli, Command, Global};
+use crate::args::{Cli, Command, FilterFlags, Global};
 use crate::client_config;
 use crate::failure::Failure;
 use crate::logging;
@@ -97,8 +101,10 @@ pub(crate) fn run(cli: Cli) -> Result<u8, Failure> {
         Command::Services(args) => block_on(services::run(&global, *args)).map(done),
         Command::Discover(args) => block_on(instance::discover(&global, *args)).map(done),
         Command::Pick(args) => block_on(operator::pick(&global, *args)).map(done),
-        Command::Maintenance(args) => block_on(operator::maintenance(&global, args)).map(done),
-        Command::Drain(args) => block_on(operator::drain(&global, args)).map(done),
+        Command::Maintenance(args) => block_on(orders::maintenance(&global, args)).map(done),
+        Command::Drain(args) => block_on(orders::drain(&global, args)).map(done),
+        Command::Dismiss { names } => block_on(services::dismiss(&global, &names)).map(done),
+        Command::History(args) => block_on(history::run(&global, *args)).map(done),
         Command::Trust(args) => block_on(operator::trust(&global, args)).map(done),
         Command::Ranking(args) => block_on(operator::ranking(&global, args)).map(done),
         Command::Federation(args) => block_on(federation::run(&global, args)).map(done),
@@ -151,6 +157,10 @@ fn read_pem(path: &Path) -> Result<Vec<u8>, Failure> {
 
 fn client(global: &Global) -> Result<Client, Failure> {
     client_for_tenant(global, global.tenant.as_deref())
+}
+
+fn client_for_filters(global: &Global, filters: &FilterFlags) -> Result<Client, Failure> {
+    Ok(client(global)?.with_host_filter(&filters.host))
 }
 
 fn client_for_tenant(global: &Global, tenant: Option<&str>) -> Result<Client, Failure> {

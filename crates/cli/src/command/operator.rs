@@ -1,93 +1,17 @@
-//! `rollcall maintenance | drain | trust | ranking | checks | protection | alerts | tenant | pick`.
+//! `rollcall trust | ranking | checks | protection | alerts | tenant | pick`.
 
 use rollcall_api::{
-    AccessMode, AlertTargetRequest, AlertTargetsResponse, CheckScope, ChecksRequest, ChecksSetting, OrderList,
-    OrderOutcome, Orders, PickedInstance, ProtectionRequest, ProtectionResponse, QuotaResponse, RankInfo,
-    RankingResponse, RemoveAlertTargetResponse, SetAlertTargetResponse, TestAlertResponse, TrustsResponse,
+    AccessMode, AlertTargetRequest, AlertTargetsResponse, CheckScope, ChecksRequest, ChecksSetting, PickedInstance,
+    ProtectionRequest, ProtectionResponse, QuotaResponse, RankInfo, RankingResponse, RemoveAlertTargetResponse,
+    SetAlertTargetResponse, TestAlertResponse, TrustsResponse,
 };
-use rollcall_client::{Consistency, Order, PickQuery};
+use rollcall_client::PickQuery;
 use rollcall_text_file as text_file;
 
-use super::{attempt, client, get, read_text, search};
-use crate::args::{
-    Access, Alerts, Checks, Drain, Global, Maintenance, Pick, Protection, Quota, Ranking, Tenant, Trust,
-};
+use super::{attempt, client, client_for_filters, get, read_text, search};
+use crate::args::{Access, Alerts, Checks, Global, Pick, Protection, Quota, Ranking, Tenant, Trust};
 use crate::failure::Failure;
 use crate::output::{self, Table};
-
-pub(super) async fn maintenance(global: &Global, args: Maintenance) -> Result<(), Failure> {
-    match args {
-        Maintenance::On(args) => order(global, &args.id, Order::Maintenance, args.reason.as_deref()).await,
-        Maintenance::Off { id } => lift(global, &id, Order::Maintenance).await,
-        Maintenance::List => {
-            // An operator who checks an order must not see an outdated list.
-            let wanted = Consistency { linearizable: true, ..Consistency::default() };
-            let orders = attempt("list the orders", client(global)?.order_list(wanted).await)?;
-            output::show(global.output, &orders, order_table)
-        }
-    }
-}
-
-pub(super) async fn drain(global: &Global, args: Drain) -> Result<(), Failure> {
-    let (id, reason) = (&args.order.id, args.order.reason.as_deref());
-    if args.off { lift(global, id, Order::Drain).await } else { order(global, id, Order::Drain, reason).await }
-}
-
-async fn order(global: &Global, id: &str, kind: Order, reason: Option<&str>) -> Result<(), Failure> {
-    let what = word(kind);
-    let answer = client(global)?.give_order(id, kind, reason).await;
-    let answer = attempt(format!("order {what} of `{id}`"), answer)?;
-    output::show(global.output, &answer, |answer| {
-        let before = if answer.changed { "" } else { ", as before" };
-        format!("{what} of {} is ordered{before}{}\n", output::printable(&answer.service_id), status(answer))
-    })
-}
-
-async fn lift(global: &Global, id: &str, kind: Order) -> Result<(), Failure> {
-    let what = word(kind);
-    let answer = client(global)?.lift_order(id, kind).await;
-    let answer = attempt(format!("lift {what} of `{id}`"), answer)?;
-    output::show(global.output, &answer, |answer| {
-        let lifted = if answer.changed { "is lifted" } else { "was not ordered" };
-        format!("{what} of {} {lifted}{}\n", output::printable(&answer.service_id), status(answer))
-    })
-}
-
-fn word(kind: Order) -> &'static str {
-    match kind {
-        Order::Maintenance => "maintenance",
-        Order::Drain => "drain",
-    }
-}
-
-fn status(answer: &OrderOutcome) -> String {
-    match answer.status {
-        Some(status) => format!("; it is shown as {status}"),
-        None => "; it is not registered".to_owned(),
-    }
-}
-
-fn order_table(answer: &OrderList) -> String {
-    if answer.orders.is_empty() {
-        return "no orders\n".to_owned();
-    }
-    let mut table = Table::new(&["ID", "REGISTERED", "ORDER", "SINCE", "REASON"]);
-    for instance in &answer.orders {
-        let Orders { maintenance, drain, .. } = &instance.operator;
-        for (kind, order) in [("maintenance", maintenance), ("drain", drain)] {
-            let Some(order) = order else { continue };
-            let registered = if instance.present { "yes" } else { "no" };
-            table.row(vec![
-                instance.service_id.clone(),
-                registered.to_owned(),
-                kind.to_owned(),
-                order.since.clone(),
-                order.reason.clone().unwrap_or_default(),
-            ]);
-        }
-    }
-    table.render()
-}
 
 pub(super) async fn trust(global: &Global, args: Trust) -> Result<(), Failure> {
     let client = client(global)?;
@@ -322,7 +246,7 @@ fn alert_table(answer: &AlertTargetsResponse) -> String {
 
 pub(super) async fn pick(global: &Global, mut args: Pick) -> Result<(), Failure> {
     let (task, strategy, excluded) = (args.task.take(), args.strategy, std::mem::take(&mut args.exclude));
-    let (client, query) = (client(global)?, PickQuery::from(args));
+    let (client, query) = (client_for_filters(global, &args.filters)?, PickQuery::from(args));
     let mut picker = client.picker(&query).exclude(excluded);
     if let Some(strategy) = strategy {
         picker = picker.strategy(strategy);

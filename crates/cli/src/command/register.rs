@@ -54,7 +54,8 @@ pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> 
     if args.command.is_empty() {
         return keep_alive(&client, &document, global.output, &mut Signals::new()?).await.map(|()| 0);
     }
-    Wrapper { client, format: global.output, stop: Stop::AtOnce }.run(&args.command, async { document }).await
+    let wrapper = Wrapper { client, format: global.output, stop: Stop::AtOnce };
+    wrapper.run(&args.command, &document, async { document.clone() }).await
 }
 
 pub(super) fn warn_of_unusable_address(document: &Value) {

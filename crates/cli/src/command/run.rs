@@ -52,12 +52,13 @@ pub(super) async fn run(global: &Global, args: Run) -> Result<u8, Failure> {
     }
     let stop = Stop::AfterPause(args.stop_pause.unwrap_or(Reporter::STOP_PAUSE));
     let wrapper = Wrapper { client: client.clone(), format: global.output, stop };
-    let document = async {
+    let ready = async {
+        let mut document = document.clone();
         let serves = OptionFuture::from(address.as_deref().map(until_it_accepts));
         tokio::join!(serves, differ_from_predecessor(&client, &mut document));
         document
     };
-    wrapper.run(&args.command, document).await
+    wrapper.run(&args.command, &document, ready).await
 }
 
 /// A killed process may have left its instance behind. The same content would only renew that lease, so its last status

@@ -1,15 +1,20 @@
 //! `rollcall discover --task` and `rollcall pick --task`.
 
 use rollcall_api::{Instance, SearchMethod};
-use rollcall_client::{DiscoverQuery, Picker};
+use rollcall_client::{Client, DiscoverQuery, Picker};
 
-use super::{attempt, client, instance, operator};
+use super::{attempt, instance, operator};
 use crate::args::Global;
 use crate::failure::Failure;
 use crate::output;
 
-pub(super) async fn discover(global: &Global, task: &str, query: &DiscoverQuery) -> Result<(), Failure> {
-    let found = attempt("search", client(global)?.instances_for(task, query).await)?;
+pub(super) async fn discover(
+    global: &Global,
+    client: &Client,
+    task: &str,
+    query: &DiscoverQuery,
+) -> Result<(), Failure> {
+    let found = attempt("search", client.instances_for(task, query).await)?;
     output::show(global.output, &found, |found| {
         let rows = found.services.iter().map(|service| (service, [score(service), skills(service)]));
         let table = instance::table(["SCORE", "MATCHED SKILLS"], rows.collect());

@@ -1,18 +1,33 @@
-//! `rollcall services`: all services with their counts, the worst first.
+//! `rollcall services`: all services with their counts, the worst first. Also `rollcall dismiss`.
 
-use rollcall_api::{GroupsResponse, ServiceGroup, StatusCounts};
-use rollcall_client::{Consistency, GroupsQuery};
+use std::collections::HashMap;
 
-use super::{attempt, client};
+use rollcall_api::{DownService, GroupsResponse, ServiceGroup, StatusCounts};
+use rollcall_client::{Client, Consistency, Filters, GroupsQuery, with_sources};
+use serde::Serialize;
+
+use super::{attempt, client, client_for_filters, get};
 use crate::args::{Global, Services};
-use crate::failure::Failure;
-use crate::output::{self, Table};
+use crate::failure::{Failure, is_unknown_to_node};
+use crate::output::{self, Format, Table};
 
 /// The largest page that nodes give.
 const PAGE_MAX: u32 = 1_000;
 
+#[derive(Serialize)]
+struct Overview {
+    #[serde(flatten)]
+    registered: GroupsResponse,
+    /// Absent if it is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    down: Option<Vec<DownService>>,
+}
+
+/// For each service, the filter of an order that leaves it no offered instance.
+type Hidden = HashMap<String, String>;
+
 pub(super) async fn run(global: &Global, args: Services) -> Result<(), Failure> {
-    let (client, consistency) = (client(global)?, Consistency::from(&args.freshness));
+    let (client, consistency) = (client_for_filters(global, &args.filters)?, Consistency::from(&args.freshness));
     let query =
         GroupsQuery { filters: args.filters.into(), limit: Some(PAGE_MAX), consistency, ..GroupsQuery::default() };
     let page =
@@ -23,17 +38,84 @@ pub(super) async fn run(global: &Global, args: Services) -> Result<(), Failure> 
         all.groups.extend(next.groups);
         all.next_cursor = next.next_cursor;
     }
-    output::show(global.output, &all, describe)
+    let client = get::for_details(&client);
+    let down = down(&client, &query, &all.groups).await;
+    // The list of orders can be long.
+    let needs_orders = global.output == Format::Table && down.is_some() && all.groups.iter().any(is_in_maintenance);
+    let hidden = if needs_orders { hidden(&client, consistency).await } else { Hidden::new() };
+    output::show(global.output, &Overview { registered: all, down }, |overview| describe(overview, &hidden))
 }
 
-fn describe(GroupsResponse { groups, revision, .. }: &GroupsResponse) -> String {
-    let mut table =
-        Table::new(&["NAME", "INSTANCES", "ACTIVE", "DEGRADED", "MAINTENANCE", "ERROR", "OFFLINE", "SUSPECT"]);
-    for ServiceGroup { name, instances, statuses, suspects, .. } in groups {
-        let StatusCounts { active, degraded, maintenance, error, offline } = statuses;
-        let counts = [instances, active, degraded, maintenance, error, offline, suspects].map(u64::to_string);
-        table.row([name.clone()].into_iter().chain(counts).collect());
+/// Whether no instance is offered, and some are in maintenance.
+pub(super) fn is_in_maintenance(ServiceGroup { statuses, .. }: &ServiceGroup) -> bool {
+    statuses.active == 0 && statuses.degraded == 0 && statuses.maintenance > 0
+}
+
+async fn down(client: &Client, query: &GroupsQuery, groups: &[ServiceGroup]) -> Option<Vec<DownService>> {
+    // Here a status selects whole services by their registered instances, and not by the one that failed last.
+    let filters = Filters { statuses: Vec::new(), ..query.filters.clone() };
+    let is_selected =
+        |down: &DownService| query.filters.statuses.is_empty() || groups.iter().any(|group| group.name == down.name);
+    match client.down_services(&filters, query.consistency).await {
+        Ok(down) => Some(down.services.into_iter().filter(is_selected).collect()),
+        Err(error) if is_unknown_to_node(&error) => None,
+        Err(error) => {
+            output::warn(&format!("which services are down is unknown: {}", with_sources(&error)));
+            None
+        }
     }
-    let services = if groups.len() == 1 { "service" } else { "services" };
-    format!("{}{} {services} at revision {revision}\n", table.render(), groups.len())
+}
+
+async fn hidden(client: &Client, consistency: Consistency) -> Hidden {
+    let mut hidden = Hidden::new();
+    match client.order_list(consistency).await {
+        Ok(orders) => {
+            for order in orders.filters {
+                hidden.extend(order.hidden_services.into_iter().map(|name| (name, order.filter.to_string())));
+            }
+        }
+        Err(error) => output::warn(&format!("which services an order hides is unknown: {}", with_sources(&error))),
+    }
+    hidden
+}
+
+/// Scripts read the head in the first line, and the counts by their position. So a problem is in a last column.
+fn describe(Overview { registered, down }: &Overview, hidden: &Hidden) -> String {
+    let mut groups: HashMap<_, _> = registered.groups.iter().map(|group| (&group.name, group)).collect();
+    let mut rows = Vec::new();
+    for DownService { name, since, detail, .. } in down.iter().flatten() {
+        rows.push((name, groups.remove(name), Some(format!("down since {since}: its last instance {detail}"))));
+    }
+    for group in registered.groups.iter().filter(|group| groups.contains_key(&group.name)) {
+        let problem = hidden.get(&group.name).map(|filter| format!("hidden by the maintenance of {filter}"));
+        rows.push((&group.name, Some(group), problem));
+    }
+    rows.sort_by_key(|(.., problem)| problem.is_none());
+    let mut head = vec!["NAME", "INSTANCES", "ACTIVE", "DEGRADED", "MAINTENANCE", "ERROR", "OFFLINE", "SUSPECT"];
+    head.extend(rows.iter().any(|(.., problem)| problem.is_some()).then_some("PROBLEM"));
+    let (mut table, count) = (Table::new(&head), rows.len());
+    for (name, group, problem) in rows {
+        let counts = group.map_or([0; 7], counts).map(|count| count.to_string());
+        table.row([name.clone()].into_iter().chain(counts).chain(problem).collect());
+    }
+    let services = if count == 1 { "service" } else { "services" };
+    format!("{}{count} {services} at revision {}\n", table.render(), registered.revision)
+}
+
+fn counts(group: &ServiceGroup) -> [u64; 7] {
+    let StatusCounts { active, degraded, maintenance, error, offline } = group.statuses;
+    [group.instances, active, degraded, maintenance, error, offline, group.suspects]
+}
+
+/// Prints each result at once, so that a later failure does not hide what was done.
+pub(super) async fn dismiss(global: &Global, names: &[String]) -> Result<(), Failure> {
+    let client = client(global)?;
+    for name in names {
+        let answer = attempt(format!("dismiss `{name}`"), client.dismiss(name).await)?;
+        output::show(global.output, &answer, |answer| {
+            let outcome = if answer.dismissed { "no longer counts as down" } else { "was not down" };
+            format!("{} {outcome}\n", output::printable(&answer.name))
+        })?;
+    }
+    Ok(())
 }

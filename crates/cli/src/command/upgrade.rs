@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use rollcall_api::node_name::number_and_name;
 use rollcall_api::{Cluster, ConnectionsResponse, Member, Role, UnfinishedUpgrade};
 use rollcall_client::{Client, Error};
 use serde::Serialize;
@@ -149,7 +150,7 @@ fn obstacles(cluster: &Cluster, connections: &ConnectionsResponse, program_level
                 format!("{}; {}", contacts::silence(cluster, node), contacts::advice(cluster, node)),
             ),
             Some(lag) if lag > LAG_ENTRIES_MAX => {
-                add("not_caught_up", format!("node {node} is {lag} entries behind"))
+                add("not_caught_up", cluster.with_names(&format!("node {node} is {lag} entries behind")))
             }
             _ => {}
         }
@@ -177,7 +178,8 @@ fn obstacles(cluster: &Cluster, connections: &ConnectionsResponse, program_level
 
 fn describe(check: &Check, status: &Cluster) -> String {
     let next = check.refusal().unwrap_or_else(|| "the next node may be replaced".to_owned());
-    let nodes: Vec<String> = check.other_versions.iter().map(u64::to_string).collect();
+    let named = |id: &u64| number_and_name(&status.nodes(), *id).unwrap_or_else(|| id.to_string());
+    let nodes: Vec<String> = check.other_versions.iter().map(named).collect();
     let versions = match nodes.as_slice() {
         [] => format!("every node runs version {VERSION}"),
         nodes => format!("this program is version {VERSION}; another one runs at node {}", nodes.join(", ")),

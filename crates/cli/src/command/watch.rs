@@ -4,14 +4,15 @@ use rollcall_api::{Instance, ResumePoint};
 use rollcall_client::{Client, InitCause, InstanceEvent, WatchQuery, with_sources};
 use serde_json::{Value, json};
 
-use super::{attempt, client};
+use super::{attempt, client_for_filters};
 use crate::args::{Global, Watch};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::process::Signals;
 
 pub(super) async fn run(global: &Global, args: Watch) -> Result<(), Failure> {
-    let (client, query, mut signals) = (client(global)?, WatchQuery::from(args), Signals::new()?);
+    let client = client_for_filters(global, &args.filters)?;
+    let (query, mut signals) = (WatchQuery::from(args), Signals::new()?);
     tokio::select! {
         result = print_events(&client, &query, global.output) => result,
         _ = signals.next() => Ok(()),

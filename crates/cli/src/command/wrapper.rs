@@ -10,14 +10,17 @@ use std::pin::pin;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use rollcall_client::{Client, Reporter, with_sources};
+use futures_util::FutureExt;
+use rollcall_client::{Client, KeepAlive, Reporter, with_sources};
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::process::Command;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
-use super::attempt;
+use super::failed_start::FailedStart;
 use super::register::announce;
+use super::{attempt, crash};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::process::{ChildProcess, ReloadSignals, Signals, shell_code};
@@ -56,9 +59,18 @@ struct Link {
     /// Set once the instance is registered.
     reporter: OnceCell<Reporter>,
     lost: Notify,
+    /// When the program ended, or its stop began.
+    ran_until: OnceCell<Instant>,
+    /// How the program has failed. It is set before the stage changes.
+    crash: OnceCell<String>,
 }
 
 impl Link {
+    fn enter(&self, stage: Stage) {
+        self.ran_until.get_or_init(Instant::now);
+        self.stage.send_replace(stage);
+    }
+
     async fn reaches(&self, stage: Stage) {
         // This fails only without a sender.
         let _ = self.stage.subscribe().wait_for(|now| *now >= stage).await;
@@ -75,11 +87,17 @@ impl Link {
 }
 
 impl Wrapper {
-    /// Starts the program, registers it once `document` resolves, and returns its exit code.
-    pub(super) async fn run(self, words: &[OsString], document: impl Future<Output = Value>) -> Result<u8, Failure> {
+    /// Starts the program, registers what `ready` resolves to, and returns its exit code. Until then, `document`
+    /// describes the instance if its start fails.
+    pub(super) async fn run(
+        self,
+        words: &[OsString],
+        document: &Value,
+        ready: impl Future<Output = Value>,
+    ) -> Result<u8, Failure> {
         let (mut program, link) = (Program::start(words)?, Link::default());
         let registration = async {
-            let Err(failure) = self.keep_registered(&link, document).await else { return Ok(()) };
+            let Err(failure) = self.keep_registered(&link, document, ready).await else { return Ok(()) };
             if *link.stage.borrow() == Stage::Running {
                 link.lost.notify_one();
                 return Err(failure);
@@ -92,7 +110,7 @@ impl Wrapper {
         };
         let life = async {
             let status = program.supervise(&link, self.stop).await;
-            link.stage.send_replace(Stage::Ended);
+            link.enter(Stage::Ended);
             if let Stop::AfterPause(_) = self.stop {
                 // A shell dies of the signal. Its child is then the server, and needs as long as a program would get.
                 let was_shell = status.as_ref().is_ok_and(|status| status.signal() == Some(Signal::TERM.as_raw()));
@@ -104,16 +122,44 @@ impl Wrapper {
         kept.and(status).map(shell_code)
     }
 
-    async fn keep_registered(&self, link: &Link, document: impl Future<Output = Value>) -> Result<(), Failure> {
-        let document = tokio::select! {
-            document = document => document,
-            () = link.reaches(Stage::Stopping) => return Ok(()),
+    async fn keep_registered(
+        &self,
+        link: &Link,
+        document: &Value,
+        ready: impl Future<Output = Value>,
+    ) -> Result<(), Failure> {
+        let mut start = FailedStart::new(&self.client, document);
+        let Some(presence) = self.register(link, &mut start, ready).await? else {
+            start.end(link.crash.get().map(String::as_str), *link.ran_until.get_or_init(Instant::now)).await;
+            return Ok(());
         };
-        let registered = self.client.keep_alive_unless(&document, link.reaches(Stage::Stopping)).await;
-        let Some(presence) = attempt("register", registered)? else { return Ok(()) };
         announce(&presence, self.format)?;
-        link.reporter.get_or_init(|| presence.reporter());
-        presence.run(link.reaches(Stage::Ended)).await.map_err(|source| Failure::KeepAlive { source })
+        let reporter = link.reporter.get_or_init(|| presence.reporter());
+        let ended = async {
+            link.reaches(Stage::Ended).await;
+            if let Some(reason) = link.crash.get() {
+                reporter.fail(reason);
+            }
+        };
+        presence.run(ended).await.map_err(|source| Failure::KeepAlive { source })
+    }
+
+    /// Returns none if the program ends or is stopped first.
+    async fn register(
+        &self,
+        link: &Link,
+        start: &mut FailedStart,
+        ready: impl Future<Output = Value>,
+    ) -> Result<Option<KeepAlive>, Failure> {
+        let mut document = tokio::select! {
+            document = ready => document,
+            () = link.reaches(Stage::Stopping) => return Ok(None),
+            never = start.report_delay() => match never {},
+        };
+        if let Some(id) = start.id() {
+            document["id"] = id.into();
+        }
+        attempt("register", self.client.keep_alive_unless(&document, link.reaches(Stage::Stopping)).await)
     }
 }
 
@@ -145,12 +191,20 @@ impl Program {
     /// Returns when the program has ended, by itself or by a stop.
     async fn supervise(&mut self, link: &Link, stop: Stop) -> Result<ExitStatus, Failure> {
         let (signal, timeout) = match self.next(link.lost.notified()).await? {
-            Event::Ended(status) => return Ok(status),
+            Event::Ended(status) => {
+                // If all processes got a signal at once, the program's end may be noticed first.
+                if let Some(reason) = crash::reason(status)
+                    && self.stops.next().now_or_never().is_none()
+                {
+                    link.crash.get_or_init(|| reason);
+                }
+                return Ok(status);
+            }
             Event::Signal(signal) => (signal, Duration::MAX),
             Event::Done => (Signal::TERM, STOP_TIMEOUT),
         };
         self.timeout = timeout;
-        link.stage.send_replace(Stage::Stopping);
+        link.enter(Stage::Stopping);
         match stop {
             Stop::AtOnce => self.process.signal(signal),
             // A terminal sends Ctrl-C to the whole group, and shells rely on that.

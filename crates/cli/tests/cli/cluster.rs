@@ -99,9 +99,9 @@ fn status_explains_the_feature_level_and_the_autopilot() {
     let stub = Stub::start(|_| (200, status(7)));
     let (code, out, err) = run(&mut rollcall(&["cluster", "status", "--endpoint", &stub.endpoint]));
     assert_eq!(code, Some(0), "{err}");
-    assert!(out.contains("feature level  1; the upgrade to 2 waits for node 2\n"), "{out}");
+    assert!(out.contains("feature level  1; the upgrade to 2 waits for node 2 (a)\n"), "{out}");
     assert!(out.contains("autopilot      removes after 60 s out of reach, leaves 3 voters or more\n"), "{out}");
-    assert!(out.contains("node 2 is out of reach for 61 s and is kept: too few voters would be left\n"), "{out}");
+    assert!(out.contains("node 2 (a) is out of reach for 61 s and is kept: too few voters would be left\n"), "{out}");
 }
 
 #[test]
@@ -149,7 +149,8 @@ fn dry_run_shows_the_result_and_the_present_state() {
                     leader    1\n\
                     voters    1, 2, the node at a:3 (now 1, 2)\n\
                     learners  none\n\
-                    quorum    2 of 3 (now 2 of 2)\n";
+                    quorum    2 of 3 (now 2 of 2)\n\
+                    names     1 (a), 2 (a)\n";
     assert_eq!((code, out.as_str()), (Some(0), expected), "{err}");
 }
 
@@ -162,7 +163,7 @@ fn change_without_a_quorum_names_the_silent_voters() {
     let remove = ["cluster", "remove", "2", "--force", "--timeout", "2s", "--endpoint", &stub.endpoint];
     let (code, out, err) = run(&mut rollcall(&remove));
     assert_eq!((code, out.as_str()), (Some(6), ""), "{err}");
-    assert!(err.contains("too few voters answer, 1 of 2 where 2 are needed (silent: 2)"), "{err}");
+    assert!(err.contains("too few voters answer, 1 of 2 where 2 are needed (silent: 2 (a))"), "{err}");
     assert!(err.contains("rollcall cluster recover"), "{err}");
 }
 
@@ -230,7 +231,7 @@ fn upgrade_is_checked_and_finished() {
     let (code, out, err) = upgrade(&three, &["--check", "--wait"]);
     assert_eq!(code, Some(0), "{err}");
     assert!(out.starts_with("upgrade        the next node may be replaced\n"), "{out}");
-    assert!(out.contains("another one runs at node 2, 3, 1\n"), "the leader is the last one: {out}");
+    assert!(out.contains("another one runs at node 2 (a), 3 (a), 1 (a)\n"), "the leader is the last one: {out}");
 
     let two = stub_with(&[(1, "voter", "a:1"), (2, "voter", "a:2")]);
     let (code, out, err) = upgrade(&two, &["--check"]);

@@ -147,6 +147,40 @@ fn init_follows_machines_that_come_and_go() {
 }
 
 #[test]
+fn later_machines_inherit_what_the_others_share() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let dir = directory.path();
+    let set = "--set check_allow=10.0.0.0/16 --set check-allow=[10.1.0.0/16] --set cluster_name=007";
+    expect(dir, &format!("cluster init . --node a,10.0.0.1,lb.test --node b,10.0.0.2,lb.test,own.test {set}"), 0, "");
+    let secret = format!("jwt_secret = '{}'\n", "hush".repeat(16));
+    edit(dir, "a/node.toml", |text| text + &secret + "backup_every = '1h'\ntags_max = 5");
+    edit(dir, "b/node.toml", |text| text + &secret + "backup_every = '60m'\n");
+    let out = expect(dir, "cluster init . --node c", 0, "`tags_max` at b differs from that at a");
+    assert!(out.contains("backup_every") && out.contains("valid for: lb.test\n") && !out.contains("hush"), "{out}");
+    let config = |name: &str| files(dir)[&dir.join(name).join("node.toml")].clone();
+    assert!(config("c").0 == 0o600 && !config("c").1.contains("tags_max"));
+
+    assert!(!expect(dir, "cluster init . --set tags_max=7", 0, "./a/node.toml").contains("warning"));
+    expect(dir, "cluster init . --remove a --remove b --remove c --node d", 0, "");
+    for line in [r#"["10.0.0.0/16", "10.1.0.0/16"]"#, r#"cluster_name = "007""#, "tags_max = 7", "hush"] {
+        assert!(config("d").1.contains(line), "{line}");
+    }
+    expect(dir, "config check d/node.toml", 0, "ok");
+    expect(dir, "tls renew . -o json", 0, "lb.test");
+}
+
+#[test]
+fn second_machine_inherits_no_address_of_the_first() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let dir = directory.path();
+    let init = "cluster init . --node a,10.0.0.1,a.test,10.1.0.1,lb.test --set check_ca=ca.pem";
+    expect(dir, init, 0, "names the file ca.pem");
+    edit(dir, "a/node.toml", |text| text + "consul_listen = '10.0.0.1:8500'\n");
+    let out = expect(dir, "cluster init . --node b", 0, "do not inherit `consul_listen`");
+    assert!(out.contains("the others: check_ca\n") && out.contains("valid for: lb.test\n"), "{out}");
+}
+
+#[test]
 fn init_refuses_what_could_not_run_and_writes_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let dir = directory.path();
@@ -160,6 +194,15 @@ fn init_refuses_what_could_not_run_and_writes_nothing() {
         ("new --node ../a", 2, "not a host name"),
         ("new --node a,h:65535", 2, "HOST:PORT"),
         ("new --node a --backup-dir /var/lib/rollcall/b", 2, "outside --data-dir"),
+        ("new --node a --set check_allow", 2, "KEY=VALUE"),
+        ("new --node a --set check_alow=10.0.0.0/8", 2, "check_alow: unknown key"),
+        ("new --node a --set check_allow=all", 2, "check_allow: `all`"),
+        ("new --node a --set election_timeout_ms_min=900", 2, "election_timeout_ms_max: must be greater"),
+        ("new --node a --set dns_listen=0.0.0.0:53", 2, "dns_tenants: must name"),
+        ("new --node a --set dns_listen=10.0.0.1:53", 2, "every machine has"),
+        ("new --node a --set zone=a", 2, "belongs to one machine"),
+        ("new --node a --set jwt_secret=hush", 2, "is a secret"),
+        ("new --node a --set tags_max=1 --set tags-max=2", 2, "twice"),
         ("new --node client.toml", 1, "write new/client.toml"),
         ("new", 2, "name one by --node"),
         ("new --node a --remove ../old/a", 2, "has no machine"),

@@ -15,6 +15,7 @@ mod json_output;
 mod keep_alive;
 mod operator;
 mod rotation;
+mod services;
 mod settings;
 mod sign;
 mod supervised;

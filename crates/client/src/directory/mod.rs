@@ -106,7 +106,8 @@ impl DirectoryBuilder {
 
     /// `wanted` is what selects the instances besides the filters.
     fn file(&self, wanted: &Value) -> Option<Arc<CacheFile>> {
-        let (path, filters) = (self.cache_file.clone()?, json!([self.query.parameters(), wanted]));
+        let (path, filters) =
+            (self.cache_file.clone()?, json!([self.client.on_hosts(self.query.parameters()), wanted]));
         Some(Arc::new(CacheFile::new(path, self.client.clone(), &filters)))
     }
 

@@ -88,7 +88,7 @@ impl Session {
     pub(super) fn new(client: Client, query: &WatchQuery, age: DataAge) -> Self {
         let endpoint = client.endpoints().in_order().swap_remove(0);
         Self {
-            parameters: query.parameters(),
+            parameters: client.on_hosts(query.parameters()),
             federated: query.federated.then(FederatedInstances::default),
             start: query.start,
             init_cause: InitCause::Start,

@@ -21,7 +21,7 @@ use zeroize::Zeroizing;
 
 use rollcall_text_file as text_file;
 
-pub use renew::{Renewal, Renewed, renew, replace_all};
+pub use renew::{Renewal, Renewed, client_port_hosts, renew, replace_all};
 
 /// Authorities are valid for longer than the certificates that they sign.
 const AUTHORITY_DAYS: u32 = 3_650;

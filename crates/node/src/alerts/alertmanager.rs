@@ -12,8 +12,9 @@ use std::ops::Bound::{Excluded, Unbounded};
 use rollcall_registry::{Instance, TenantId, WallTime};
 use serde_json::{Value, json};
 
+use super::condition::InstanceCondition;
 use super::message::Notice;
-use super::tracker::{InstanceCondition, TRACKED_MAX};
+use super::tracker::TRACKED_MAX;
 use crate::time::rfc3339;
 
 /// Alertmanager's documentation asks for 30 s to 3 min.
@@ -34,7 +35,7 @@ const REPEAT_BATCH: usize = 256;
 /// Identifies an alert of a tenant. The order keeps the alerts of one instance together.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Labels {
-    /// The id and the service of the instance. Both are empty if the alert is about the whole tenant.
+    /// The id and the service of the instance. An alert about a service has no id, and one about the tenant neither.
     instance: Box<str>,
     service: Box<str>,
     name: &'static str,
@@ -51,7 +52,7 @@ impl Labels {
         let (name, severity) = match condition {
             InstanceCondition::Fine | InstanceCondition::Removed => return None,
             InstanceCondition::Degraded => ("RollcallDegraded", "warning"),
-            InstanceCondition::Error => ("RollcallError", "critical"),
+            InstanceCondition::Error | InstanceCondition::Crashed => ("RollcallError", "critical"),
             InstanceCondition::Offline => ("RollcallOffline", "critical"),
             InstanceCondition::Expired => ("RollcallExpired", "critical"),
         };
@@ -92,10 +93,10 @@ impl AlertmanagerState {
         let (labels, ends) = match notice {
             Notice::Instance(alert) => {
                 let now = Labels::for_instance(&alert.instance, alert.now);
-                changed = self.end_others(alert.instance.id(), now.as_ref(), notice);
+                changed = self.end_others(alert.instance_id(), now.as_ref(), notice);
                 // The history no longer has the beginning of this alert. Its labels are probably the current ones.
-                if let Some(before) =
-                    Labels::for_instance(&alert.instance, alert.before).filter(|_| changed.is_empty())
+                if let Some(before) = Labels::for_instance(&alert.instance, alert.before)
+                    .filter(|_| changed.is_empty() && alert.predecessor.is_none())
                     && now.as_ref() != Some(&before)
                 {
                     self.alerts
@@ -103,7 +104,11 @@ impl AlertmanagerState {
                     changed.push(before);
                 }
                 let Some(now) = now else { return self.render_changed(tenant, &changed, at) };
-                (now, after(EXPIRED_ACTIVE_MS).filter(|_| alert.now == InstanceCondition::Expired))
+                (now, after(EXPIRED_ACTIVE_MS).filter(|_| alert.now.is_final()))
+            }
+            Notice::Service(alert) => {
+                let labels = Labels::for_tenant("RollcallServiceDown", "critical");
+                (Labels { service: alert.down.service().into(), ..labels }, alert.is_over.then_some(at))
             }
             Notice::ProtectionBegun { .. } => (Labels::for_tenant("RollcallProtection", "critical"), None),
             Notice::ProtectionEnded { .. } => (Labels::for_tenant("RollcallProtection", "critical"), Some(at)),
@@ -182,8 +187,10 @@ impl AlertmanagerState {
         let render = |(labels, alert): (&Labels, &ActiveAlert)| {
             let Labels { instance, service, name, severity } = labels;
             let mut all = json!({"alertname": name, "severity": severity, "tenant": tenant.as_str()});
-            if !instance.is_empty() {
-                (all["service"], all["instance"]) = (json!(service), json!(instance));
+            for (label, value) in [("service", service), ("instance", instance)] {
+                if !value.is_empty() {
+                    all[label] = json!(value);
+                }
             }
             let ends = alert.ends.filter(|_| alert.is_over(now));
             let starts = rfc3339(ends.unwrap_or(alert.since));
@@ -232,7 +239,7 @@ mod tests {
 
     fn notice(at: u64, name: &str, before: InstanceCondition, now: InstanceCondition) -> Notice {
         let (revision, wall, instance) = (Revision(7), WallTime(at), instance("ocr-1", name));
-        Notice::Instance(tracker::Alert { before, now, revision, wall, instance })
+        Notice::Instance(tracker::Alert { before, now, revision, wall, instance, predecessor: None })
     }
 
     /// `ALERT SERVICE begins` or `… ends`.
@@ -329,6 +336,7 @@ mod tests {
         for n in 0..REPEAT_BATCH * 2 + 1 {
             let (revision, wall) = (Revision(1), WallTime(0));
             let alert = tracker::Alert {
+                predecessor: None,
                 before: Fine,
                 now: Error,
                 revision,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use rollcall_registry::TenantId;
 
-use super::tracker::InstanceCondition;
+use super::condition::InstanceCondition;
 
 /// How many such instances the log names in each period. It counts the others.
 const NAMED_MAX: usize = 1_000;

@@ -3,18 +3,22 @@
 
 use aws_lc_rs::hmac;
 use rollcall_api::{AlertInfo, AlertKind};
-use rollcall_registry::{AlertForm, Revision, TenantId, WallTime};
+use rollcall_registry::{AlertForm, EndedBy, Revision, TenantId, WallTime};
 use serde::Serialize;
 
 use super::alertmanager::AlertmanagerState;
-use super::tracker::{Alert, InstanceCondition};
+use super::condition::InstanceCondition;
+use super::services::ServiceAlert;
+use super::tracker::Alert;
 use crate::api_types::to_api_status;
+use crate::down::with_reason;
 use crate::time::rfc3339;
 
 /// An event that causes an alert.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
     Instance(Alert),
+    Service(ServiceAlert),
     /// Protection from a mass expiry.
     ProtectionBegun {
         begun: u64,
@@ -37,10 +41,23 @@ pub(crate) enum Notice {
     },
 }
 
+/// An alert in Rollcall's format.
+#[derive(Serialize)]
+pub(super) struct Info {
+    #[serde(flatten)]
+    alert: AlertInfo,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    about: Option<&'static str>,
+}
+
 impl Notice {
     /// Identifies the alert, so that the receiver can recognise a repetition.
     fn id(&self, epoch: u64) -> String {
         match self {
+            Self::Instance(Alert { revision, predecessor: Some(id), .. }) => {
+                format!("{epoch}-r{revision}-recovered-{id}")
+            }
+            Self::Service(alert) => format!("{epoch}-s{}-{}", alert.down.revision, alert.kind()),
             Self::Instance(alert) => format!("{epoch}-r{}-{}", alert.revision, kind(alert.now).as_str()),
             Self::ProtectionBegun { begun, .. } => format!("{epoch}-p{begun}-protection_begun"),
             Self::ProtectionEnded { begun, .. } => format!("{epoch}-p{begun}-protection_ended"),
@@ -52,6 +69,7 @@ impl Notice {
     pub(super) fn kind(&self) -> AlertKind {
         match self {
             Self::Instance(alert) => kind(alert.now),
+            Self::Service(alert) => alert.kind(),
             Self::ProtectionBegun { .. } => AlertKind::ProtectionBegun,
             Self::ProtectionEnded { .. } => AlertKind::ProtectionEnded,
             Self::ChangesLost { .. } => AlertKind::AlertsLost,
@@ -62,6 +80,7 @@ impl Notice {
     pub(super) fn at(&self) -> WallTime {
         match self {
             Self::Instance(alert) => alert.wall,
+            Self::Service(alert) => alert.at,
             Self::ProtectionBegun { at, .. }
             | Self::ProtectionEnded { at, .. }
             | Self::ChangesLost { at, .. }
@@ -75,15 +94,18 @@ impl Notice {
             Self::Instance(alert) => {
                 let registration = alert.instance.registration();
                 let what = match alert.now {
+                    _ if alert.predecessor.is_some() => &format!("was replaced by {}", registration.id),
                     InstanceCondition::Fine => "has recovered",
-                    InstanceCondition::Degraded => "is degraded",
-                    InstanceCondition::Error => "is in error",
+                    InstanceCondition::Degraded => &with_reason("is degraded", &alert.instance),
+                    InstanceCondition::Error => &with_reason("is in error", &alert.instance),
+                    InstanceCondition::Crashed => &with_reason("crashed", &alert.instance),
                     InstanceCondition::Offline => "is offline",
                     InstanceCondition::Expired => "sent no heartbeats and was removed",
                     InstanceCondition::Removed => "was deregistered",
                 };
-                format!("{} of {} {what}", registration.id, registration.name)
+                format!("{} of {} {what}", alert.instance_id(), registration.name)
             }
+            Self::Service(alert) => alert.summary(),
             Self::ProtectionBegun { suspects, .. } => {
                 format!("protection from a mass expiry has begun, with {suspects} suspects so far")
             }
@@ -97,7 +119,29 @@ impl Notice {
         }
     }
 
-    pub(super) fn info(&self, tenant: &TenantId, epoch: u64) -> AlertInfo {
+    pub(super) fn info(&self, tenant: &TenantId, epoch: u64) -> Info {
+        let alert = self.released_info(tenant, epoch);
+        let Self::Service(ServiceAlert { down, is_over, .. }) = self else { return Info { alert, about: None } };
+        // A receiver that knows only instances finds each member, and keeps the service apart from them by its id.
+        let alert = AlertInfo {
+            service_id: Some(format!("service:{}", down.service())),
+            service_name: Some(down.service().to_owned()),
+            url: Some(down.instance.registration().url.to_owned()),
+            status: Some(if alert.kind == AlertKind::Recovered {
+                rollcall_api::Status::Active
+            } else {
+                rollcall_api::Status::Offline
+            }),
+            previous: Some(if *is_over { AlertKind::Offline } else { AlertKind::Recovered }),
+            revision: Some(
+                down.end.filter(|end| end.by != EndedBy::Dismissal).map_or(down.revision, |end| end.revision).0,
+            ),
+            ..alert
+        };
+        Info { alert, about: Some("service") }
+    }
+
+    fn released_info(&self, tenant: &TenantId, epoch: u64) -> AlertInfo {
         let instance = match self {
             Self::Instance(alert) => Some(alert),
             _ => None,
@@ -109,7 +153,7 @@ impl Notice {
             tenant: text(tenant.as_str()),
             at: rfc3339(self.at()),
             summary: self.summary(),
-            service_id: instance.map(|alert| text(alert.instance.id())),
+            service_id: instance.map(|alert| text(alert.instance_id())),
             service_name: instance.map(|alert| text(alert.instance.registration().name)),
             url: instance.map(|alert| text(alert.instance.registration().url)),
             status: instance.map(|alert| match alert.now {
@@ -126,7 +170,7 @@ pub(super) fn kind(condition: InstanceCondition) -> AlertKind {
     match condition {
         InstanceCondition::Fine => AlertKind::Recovered,
         InstanceCondition::Degraded => AlertKind::Degraded,
-        InstanceCondition::Error => AlertKind::Error,
+        InstanceCondition::Error | InstanceCondition::Crashed => AlertKind::Error,
         InstanceCondition::Offline => AlertKind::Offline,
         InstanceCondition::Expired => AlertKind::Expired,
         InstanceCondition::Removed => AlertKind::Removed,
@@ -199,7 +243,7 @@ mod tests {
             registered_at: WallTime(0),
         };
         let (revision, wall, instance) = (Revision(7), WallTime(1_000), Arc::new(instance));
-        Notice::Instance(Alert { before, now, revision, wall, instance })
+        Notice::Instance(Alert { before, now, revision, wall, instance, predecessor: None })
     }
 
     fn encoded(notice: &Notice) -> Value {

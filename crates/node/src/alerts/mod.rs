@@ -1,17 +1,21 @@
-//! Sends one alert for each change in the condition of an instance, to the log and to the tenant's targets.
+//! Sends one alert for each change in the condition of an instance or a service, to the log and to the tenant's targets.
 //!
 //! The leader sends the alerts. The tenant's settings record how far each target has received them. A new leader
 //! derives from the history which alerts were sent up to there. So a change of leader drops no alert that the history
 //! still has. It repeats the alerts since the last record.
 //!
-//! Read in this order: [`tracker`], [`log_limit`], [`message`], [`alertmanager`], [`webhook_client`],
-//! [`webhook_sender`], [`target_queue`], [`deliveries`], [`problems`].
+//! Read in this order: [`condition`], [`tracker`], [`successors`], [`services`], [`log_limit`], [`message`],
+//! [`alertmanager`], [`webhook_client`], [`webhook_sender`], [`target_queue`], [`deliveries`], [`problems`].
 
 mod alertmanager;
+mod condition;
 mod deliveries;
+mod log;
 mod log_limit;
 pub(crate) mod message;
 mod problems;
+mod services;
+mod successors;
 mod target_queue;
 mod tracker;
 mod webhook_client;
@@ -21,21 +25,25 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rollcall_registry::{
-    AlertProgress, AlertTarget, Command, ProtectionStatus, Revision, SettingChange, State, TargetName, TenantId,
-    WallTime,
+    AlertProgress, AlertTarget, Command, Down, ProtectionStatus, Revision, SettingChange, State, TargetName,
+    TenantId, WallTime,
 };
 use rollcall_replica::Replica;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use condition::ConditionChange;
+pub(crate) use condition::InstanceCondition;
 pub(crate) use deliveries::Deliveries;
 pub use deliveries::Delivery;
+use log::{log, log_unnamed};
 use log_limit::LogLimit;
 use message::Notice;
 pub use problems::{Problem, Problems};
+use services::ServiceAlerts;
 use target_queue::{TargetQueue, next_protection_phase};
-use tracker::{ConditionChange, EXPIRED_MEMORY_MS, InstanceCondition, Tracker};
+use tracker::{EXPIRED_MEMORY_MS, Tracker};
 pub(crate) use webhook_client::WebhookClient;
 pub use webhook_client::{AlertUrlError, WebhookError};
 use webhook_sender::NamedTarget;
@@ -43,9 +51,6 @@ use webhook_sender::NamedTarget;
 use crate::history::{HistoryCursor, Progress};
 use crate::metrics::AlertMetrics;
 use crate::time::wall;
-
-/// The tracing target of alerts.
-const LOG_TARGET: &str = "alerts";
 
 /// How often to check timers, the leader and the targets.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -168,6 +173,9 @@ struct Dispatcher {
     deliveries: Deliveries,
     queues: BTreeMap<Key, TargetQueue>,
     log_tracker: Tracker,
+    log_services: BTreeMap<TenantId, ServiceAlerts>,
+    /// How far earlier leaders have logged.
+    logged_before: Revision,
     log_limit: LogLimit,
     /// The last change that was processed for the log.
     logged: Revision,
@@ -202,6 +210,8 @@ impl Dispatcher {
             deliveries,
             queues: BTreeMap::new(),
             log_tracker: Tracker::new(LOG_INTERVAL_MS, EXPIRED_MEMORY_MS),
+            log_services: BTreeMap::new(),
+            logged_before: logged,
             log_limit: LogLimit::default(),
             logged,
             protection,
@@ -296,11 +306,12 @@ impl Dispatcher {
         }
         let (wall, mut after) = (WallTime(self.clock.now(replica)), None);
         loop {
-            let batch: Vec<_> = replica
+            let mut batch: Vec<_> = replica
                 .registry()
                 .read(|state| state.instances_after(after.as_ref()).take(READ_CHANGES_MAX).cloned().collect());
             let Some(last) = batch.last() else { break };
             after = Some(last.key());
+            replica.registry().read(|state| batch.retain(|it| state.start_ends_at(it).is_none_or(|end| end <= wall)));
             for instance in &batch {
                 for queue in self.queues.values_mut().filter(|queue| queue.is_incomplete(&instance.tenant)) {
                     queue.add_existing(instance, wall);
@@ -323,12 +334,13 @@ impl Dispatcher {
         for ((tenant, condition), count) in self.log_limit.take_unnamed(now) {
             log_unnamed(&tenant, condition, count);
         }
+        self.log_down_services(replica, WallTime(now));
         let protections: BTreeMap<TenantId, ProtectionStatus> = replica.registry().read(|state| {
             let protections = state.protection_statuses().map(|(tenant, status)| (tenant.clone(), status));
             protections.collect()
         });
         for ((tenant, _), queue) in &mut self.queues {
-            queue.push_due(now);
+            queue.push_due(&downs_of(replica, tenant), now);
             queue.update_protection(protections.get(tenant).unwrap_or(&ProtectionStatus::default()), now);
         }
         for tenant in self.protection.keys().chain(protections.keys()).cloned().collect::<Vec<_>>() {
@@ -343,6 +355,20 @@ impl Dispatcher {
             log(&tenant, &notice);
             self.protection.insert(tenant, phase);
         }
+    }
+
+    fn log_down_services(&mut self, replica: &Replica, now: WallTime) {
+        for tenant in replica.registry().read(|state| state.tenants_with_downs().cloned().collect::<Vec<_>>()) {
+            let new = || ServiceAlerts::new(LOG_INTERVAL_MS, self.logged_before, false);
+            self.log_services.entry(tenant).or_insert_with(new);
+        }
+        self.log_services.retain(|tenant, alerts| {
+            let downs = downs_of(replica, tenant);
+            for alert in alerts.take_due(&downs, self.logged, now, usize::MAX) {
+                log(tenant, &Notice::Service(alert));
+            }
+            !(downs.is_empty() && alerts.is_empty())
+        });
     }
 
     /// Processes the next changes. Returns whether there are more.
@@ -403,7 +429,7 @@ impl Dispatcher {
     async fn save_positions(&mut self, replica: &Replica, ends: bool) {
         let (now, deadline) = (self.clock.now(replica), Instant::now() + SAVE_TIMEOUT);
         for ((tenant, name), queue) in &mut self.queues {
-            queue.push_due(now);
+            queue.push_due(&downs_of(replica, tenant), now);
             let Some((position, deliveries)) = queue.unsaved_position(SAVE_CHANGES) else { continue };
             let change = SettingChange::AlertProgress { name: name.clone(), told: position };
             let command = Command::ChangeSetting { tenant: tenant.clone(), change, by: None };
@@ -418,6 +444,10 @@ impl Dispatcher {
     }
 }
 
+fn downs_of(replica: &Replica, tenant: &TenantId) -> Vec<Down> {
+    replica.registry().read(|state| state.downs_of(tenant).collect())
+}
+
 /// Applies a change that a previous leader has already processed.
 fn replay(tracker: &mut Tracker, change: &ConditionChange) {
     tracker.take_due(change.wall.0, usize::MAX);
@@ -430,37 +460,9 @@ fn replay(tracker: &mut Tracker, change: &ConditionChange) {
 fn read_changes(state: &State, after: Revision) -> Option<(Vec<ConditionChange>, Revision, Revision)> {
     // The registry stores the targets' positions, so they continue in a later epoch.
     let (mut cursor, mut changes) = (HistoryCursor::at(state, after), Vec::new());
-    let progress =
-        cursor.advance(state, READ_CHANGES_MAX, |change| changes.extend(ConditionChange::from_registry(change)));
+    let progress = cursor
+        .advance(state, READ_CHANGES_MAX, |change| changes.extend(ConditionChange::from_registry(state, change)));
     (progress != Progress::Lost).then_some((changes, cursor.revision, state.revision()))
-}
-
-fn log(tenant: &TenantId, notice: &Notice) {
-    let (kind, summary) = (notice.kind(), notice.summary());
-    let (id, revision) = match notice {
-        Notice::Instance(alert) => (Some(alert.instance.id()), Some(alert.revision.0)),
-        _ => (None, None),
-    };
-    let is_harmless = match notice {
-        Notice::Instance(alert) => alert.now.is_harmless(),
-        Notice::ProtectionEnded { .. } | Notice::Test { .. } => true,
-        Notice::ProtectionBegun { .. } | Notice::ChangesLost { .. } => false,
-    };
-    if is_harmless {
-        tracing::info!(target: LOG_TARGET, %tenant, kind = kind.as_str(), id, revision, "{summary}");
-    } else {
-        tracing::warn!(target: LOG_TARGET, %tenant, kind = kind.as_str(), id, revision, "{summary}");
-    }
-}
-
-/// Counts the instances that the log does not name.
-fn log_unnamed(tenant: &TenantId, condition: InstanceCondition, count: u64) {
-    let kind = message::kind(condition).as_str();
-    if condition.is_harmless() {
-        tracing::info!(target: LOG_TARGET, %tenant, kind, count, "further instances, too many to name");
-    } else {
-        tracing::warn!(target: LOG_TARGET, %tenant, kind, count, "further instances, too many to name");
-    }
 }
 
 #[cfg(test)]
@@ -531,10 +533,10 @@ mod tests {
         for change in &changes[2..] {
             queue.process(change);
             if change.revision == Revision(3) {
-                queue.push_due(150_000);
+                queue.push_due(&[], 150_000);
             }
         }
-        queue.push_due(162_000);
+        queue.push_due(&[], 162_000);
 
         let saved = queue.unsaved_position(0).unwrap().0.revision;
         let mut next = Tracker::new(INTERVAL_MS.into(), EXPIRED_MEMORY_MS);

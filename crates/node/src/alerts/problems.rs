@@ -1,17 +1,18 @@
 //! The problems of a tenant that alerts are about, as they are now.
 
-use std::collections::HashSet;
+use std::cmp::Reverse;
+use std::collections::HashMap;
 
 use rollcall_api::AlertKind;
-use rollcall_registry::{ChangeKind, Filter, InstanceView, Revision, Sort, Status, WallTime};
+use rollcall_registry::{Change, Filter, Instance, InstanceView, Sort, Status, WallTime};
 
+use super::condition::{ConditionChange, InstanceCondition};
 use super::message::kind;
-use super::tracker::{EXPIRED_MEMORY_MS, InstanceCondition};
+use super::tracker::{Alert, EXPIRED_MEMORY_MS, Tracker};
 use crate::caller::Caller;
-use crate::history::READ_CHANGES_MAX;
+use crate::history::{HistoryCursor, Progress, READ_CHANGES_MAX};
 use crate::node::Node;
 use crate::readers::{assert_measured, pause};
-use crate::time::Moment;
 use crate::view::View;
 
 /// Most problems in one list. People need the worst, and the number of all.
@@ -37,14 +38,16 @@ pub struct Problems {
 
 impl Problems {
     /// Adds the visible instances with these statuses.
-    fn add_present(&mut self, view: &View<'_>, statuses: &[Status]) {
+    fn add_present(&mut self, view: &View<'_>, statuses: &[Status], tracker: &Tracker) {
         let search = view.by.search(Filter { statuses: statuses.to_vec(), ..Filter::default() });
         let found = view.page(&search.sorted(Sort::Worst).page(None, PROBLEMS_MAX), None);
         // Only an earlier revision can be forgotten.
         let mut page = found.unwrap_or_default().page;
-        // These only await their first check, or stop.
-        let harmless =
-            page.found.extract_if(.., |view| InstanceCondition::for_instance(&view.instance).is_harmless());
+        let harmless = page.found.extract_if(.., |InstanceView { instance, .. }| {
+            InstanceCondition::for_instance(instance).is_harmless()
+                || view.state.start_ends_at(instance).is_some_and(|end| view.wall_now() < end)
+                || tracker.has_successor(instance)
+        });
         self.total += page.total - harmless.count() as u64;
         self.worst.extend(page.found.iter().filter_map(|InstanceView { instance, status_since, .. }| {
             let start = status_since.as_ref()?;
@@ -58,57 +61,45 @@ impl Problems {
     }
 }
 
-/// Finds the instances that have expired lately and are not back.
-struct Expired {
+/// Finds the instances that have expired or crashed lately, and are neither back nor replaced. It reads the history as
+/// the alerts do.
+struct Gone {
     since: WallTime,
-    /// The changes up to this revision were not read.
-    unread: Revision,
-    /// The instances whose last change was read.
-    seen: HashSet<Box<str>>,
-    /// The latest first.
-    found: Vec<Problem>,
-    total: u64,
+    cursor: HistoryCursor,
+    tracker: Tracker,
+    found: HashMap<Box<str>, Alert>,
 }
 
-impl Expired {
+impl Gone {
     fn new(view: &View<'_>) -> Self {
-        let Moment { wall_clock, cluster_time, .. } = view.moment();
-        let since = WallTime(wall_clock.at(cluster_time).0.saturating_sub(EXPIRED_MEMORY_MS));
-        Self { since, unread: view.revision(), seen: HashSet::new(), found: Vec::new(), total: 0 }
+        let since = WallTime(view.wall_now().0.saturating_sub(EXPIRED_MEMORY_MS));
+        // A successor can come a TTL before the expiry.
+        let start = view.state.revision_at(WallTime(since.0.saturating_sub(EXPIRED_MEMORY_MS)));
+        let cursor = HistoryCursor::at(view.state, start.unwrap_or_else(|| view.state.oldest_known()));
+        Self { since, cursor, tracker: Tracker::new(0, EXPIRED_MEMORY_MS), found: HashMap::new() }
     }
 
-    /// Reads the next earlier changes. Returns whether there are more.
-    fn read_earlier(&mut self, view: &View<'_>) -> bool {
-        let state = view.state;
-        let end = state.revision_at(self.since).unwrap_or_else(|| state.oldest_known());
-        let start = Revision(self.unread.0.saturating_sub(READ_CHANGES_MAX as u64)).max(end);
-        if start >= self.unread {
-            return false;
-        }
-        let Some(changes) = state.changes_after(start) else { return false };
-        let changes = changes.take_while(|change| change.revision <= self.unread);
-        let removals: Vec<_> = changes.filter(|change| change.after.is_none()).collect();
-        for change in removals.into_iter().rev() {
-            let instance = change.instance();
-            let is_visible = instance.tenant == view.by.tenant && view.by.viewer.sees(instance);
-            let is_last_change = is_visible
-                && state.get(&view.by.tenant, &instance.key().1).is_none()
-                && self.seen.insert(instance.id().into());
-            if !is_last_change || change.kind != ChangeKind::Expired {
-                continue;
+    /// Reads the next changes. Returns whether there are more.
+    fn read(&mut self, view: &View<'_>) -> bool {
+        let is_visible = |instance: &Instance| instance.tenant == view.by.tenant && view.by.viewer.sees(instance);
+        let each = |change: &Change<'_>| {
+            if change.is_load_only() || !is_visible(change.instance()) {
+                return;
             }
-            self.total += 1;
-            if self.found.len() < PROBLEMS_MAX {
-                self.found.push(Problem {
-                    kind: AlertKind::Expired,
-                    instance: Some((instance.id().into(), instance.registration().name.into())),
-                    since: change.wall,
-                    or_earlier: false,
-                });
+            let Some(change) = ConditionChange::from_registry(view.state, change) else { return };
+            self.found.remove(change.instance.id());
+            for alert in
+                self.tracker.apply(&change).into_iter().chain(self.tracker.take_due(change.wall.0, usize::MAX))
+            {
+                match alert.now.is_final() && alert.wall > self.since {
+                    true => self.found.insert(alert.instance_id().into(), alert),
+                    false => self.found.remove(alert.instance_id()),
+                };
             }
-        }
-        self.unread = start;
-        start > end
+        };
+        // The history drops its oldest changes meanwhile.
+        self.cursor.revision = self.cursor.revision.max(view.state.oldest_known());
+        self.cursor.advance(view.state, READ_CHANGES_MAX, each) == Progress::More
     }
 }
 
@@ -116,10 +107,13 @@ impl Node {
     /// The present problems that the caller may see. Call [`Self::wait_for`] first.
     pub async fn problems(&self, by: &Caller) -> Problems {
         assert_measured();
-        let mut expired = self.read(by, Expired::new);
-        while self.read(by, |view| expired.read_earlier(view)) {
+        let mut gone = self.read(by, Gone::new);
+        while self.read(by, |view| gone.read(view)) {
             pause().await;
         }
+        let mut found: Vec<_> = gone.found.into_values().collect();
+        found.sort_unstable_by_key(|alert| Reverse(alert.revision));
+        let further = found.split_off(found.len().min(PROBLEMS_MAX)).len();
         self.read(by, |view| {
             let mut problems = Problems::default();
             if let Some(since) = view.protection_status().since {
@@ -127,10 +121,17 @@ impl Node {
                 problems.worst.push(Problem { kind, instance: None, since, or_earlier: false });
                 problems.total += 1;
             }
-            problems.add_present(view, &[Status::Error]);
-            problems.total += expired.total;
-            problems.worst.append(&mut expired.found);
-            problems.add_present(view, &[Status::Degraded, Status::Offline]);
+            problems.add_present(view, &[Status::Error], &gone.tracker);
+            // A crashed instance may still be registered.
+            found.retain(|alert| view.get(&alert.instance.key().1).is_none());
+            problems.total += (found.len() + further) as u64;
+            problems.worst.extend(found.iter().map(|Alert { now, instance, wall, .. }| Problem {
+                kind: kind(*now),
+                instance: Some((instance.id().into(), instance.registration().name.into())),
+                since: *wall,
+                or_earlier: false,
+            }));
+            problems.add_present(view, &[Status::Degraded, Status::Offline], &gone.tracker);
             problems.worst.truncate(PROBLEMS_MAX);
             problems
         })

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use rollcall_registry::{
-    AlertForm, AlertProgress, AlertTarget, Instance, ProtectionStatus, Revision, TenantId, WallTime,
+    AlertForm, AlertProgress, AlertTarget, Down, Instance, ProtectionStatus, Revision, TenantId, WallTime,
 };
 
 use super::alertmanager::{AlertmanagerState, EXPIRED_ACTIVE_MS};
+use super::condition::{ConditionChange, InstanceCondition};
 use super::message::{Notice, encode_list};
-use super::tracker::{Alert, ConditionChange, EXPIRED_MEMORY_MS, InstanceCondition, Tracker};
+use super::services::ServiceAlerts;
+use super::tracker::{Alert, EXPIRED_MEMORY_MS, Tracker};
 use super::webhook_client::WebhookClient;
 use super::webhook_sender::{NamedTarget, SendState, WebhookSender};
 use super::{ProtectionPhase, protection_phase};
@@ -37,6 +39,7 @@ pub(super) struct TargetQueue {
     tenant: TenantId,
     epoch: u64,
     tracker: Tracker,
+    services: ServiceAlerts,
     /// Set if the target is an Alertmanager.
     alertmanager: Option<AlertmanagerState>,
     /// Whether some active alerts began before the history. Then the instances show which alerts are active.
@@ -66,6 +69,7 @@ impl TargetQueue {
         let protection = (saved.begun, saved.in_force);
         let mut queue = Self {
             tracker: Tracker::new(0, 0),
+            services: ServiceAlerts::new(0, saved.revision, false),
             alertmanager: None,
             is_incomplete: false,
             sender: WebhookSender::start(target, protection, webhook_client, metrics),
@@ -89,6 +93,7 @@ impl TargetQueue {
         // The return of an instance must end its alert, however old the alert is.
         let expired_memory_ms = if is_alertmanager { EXPIRED_ACTIVE_MS } else { EXPIRED_MEMORY_MS };
         self.tracker = Tracker::new(self.target.interval_ms.into(), expired_memory_ms);
+        self.services = ServiceAlerts::new(self.target.interval_ms.into(), self.saved.revision, is_alertmanager);
         self.alertmanager = is_alertmanager.then(AlertmanagerState::default);
         self.is_incomplete = is_alertmanager;
     }
@@ -107,7 +112,10 @@ impl TargetQueue {
             Some(alertmanager) => encode_list(&alertmanager.apply(&self.tenant, notice)),
             None => encode_list(&[notice.info(&self.tenant, self.epoch)]),
         };
-        self.sender.push(alerts, Some(revision), self.protection);
+        // A successor finds nothing to end if Alertmanager was left to do that.
+        if !alerts.is_empty() {
+            self.sender.push(alerts, Some(revision), self.protection);
+        }
     }
 
     /// Applies a change that a previous leader has already processed. Sends nothing.
@@ -138,7 +146,7 @@ impl TargetQueue {
     /// the new name.
     fn rename_alert(&mut self, change: &ConditionChange) -> Option<Alert> {
         let alertmanager = self.alertmanager.as_mut()?;
-        let alert = change.to_repeated_alert();
+        let alert = change.clone().into_alert(change.now);
         alertmanager.has_old_name(&alert.instance, alert.now, alert.wall).then_some(alert)
     }
 
@@ -150,9 +158,16 @@ impl TargetQueue {
     /// Adds the problem of an instance, if the history does not have its beginning.
     pub(super) fn add_existing(&mut self, instance: &Arc<Instance>, wall: WallTime) {
         let now = InstanceCondition::for_instance(instance);
-        if !now.is_harmless() && !self.tracker.knows(&instance.key()) {
+        if !now.is_harmless() && !self.tracker.knows(&instance.key()) && !self.tracker.has_successor(instance) {
             let (revision, instance) = (instance.revision, instance.clone());
-            self.mark_sent(Alert { before: InstanceCondition::Fine, now, revision, wall, instance });
+            self.mark_sent(Alert {
+                before: InstanceCondition::Fine,
+                now,
+                revision,
+                wall,
+                instance,
+                predecessor: None,
+            });
         }
     }
 
@@ -170,11 +185,17 @@ impl TargetQueue {
     ///
     /// The next leader assumes that every alert was sent that was due at the saved position. So while an alert is
     /// overdue or waits, that position stays before all changes that came after the alert was due.
-    pub(super) fn push_due(&mut self, now: u64) {
+    pub(super) fn push_due(&mut self, downs: &[Down], now: u64) {
         for alert in self.tracker.take_due(now, self.sender.room()) {
             self.push(&Notice::Instance(alert), Revision(self.settled.0 + 1));
         }
-        if !self.tracker.is_overdue(now) {
+        let room = self.sender.room();
+        let alerts = self.services.take_due(downs, self.processed, WallTime(now), room);
+        let has_all = alerts.len() < room;
+        for alert in alerts {
+            self.push(&Notice::Service(alert), Revision(self.settled.0 + 1));
+        }
+        if has_all && !self.tracker.is_overdue(now) {
             self.settled = self.processed;
         }
         // New alerts go before repetitions.

@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rollcall_api::copy_keys::STARTING;
-use rollcall_api::stop::STOPPING;
 use rollcall_registry::state::InstanceKey;
-use rollcall_registry::{Change, ChangeKind, Instance, MetadataValue, Revision, Status, WallTime};
+use rollcall_registry::{Instance, InstanceId, Revision, WallTime};
+
+use super::condition::{ConditionChange, InstanceCondition};
+use super::successors::{Place, Successors};
 
 /// How long to remember that an instance expired, so that its return counts as a recovery.
 pub(super) const EXPIRED_MEMORY_MS: u64 = 600_000;
@@ -17,90 +18,6 @@ pub(super) const EXPIRED_MEMORY_MS: u64 = 600_000;
 /// A client can let very many instances expire. While the tracker has more entries than this, it forgets expired
 /// instances after the alert interval.
 pub(super) const TRACKED_MAX: usize = 10_000;
-
-/// The condition of an instance in alerts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum InstanceCondition {
-    /// Also for maintenance, because an operator took the instance out of service.
-    Fine,
-    Degraded,
-    Error,
-    /// The instance reports this, or its lease has expired.
-    Offline,
-    /// The registry removed the instance because it sent no heartbeats.
-    Expired,
-    /// The instance was deregistered.
-    Removed,
-}
-
-impl InstanceCondition {
-    pub(super) fn for_instance(instance: &Instance) -> Self {
-        match instance.known_status() {
-            Status::Active | Status::Maintenance => Self::Fine,
-            Status::Degraded if is_marked(instance, STOPPING) => Self::Fine,
-            Status::Degraded => Self::Degraded,
-            Status::Error if is_marked(instance, STARTING) => Self::Fine,
-            Status::Error => Self::Error,
-            Status::Offline => Self::Offline,
-        }
-    }
-
-    /// Whether no operator needs to act.
-    pub(super) fn is_harmless(self) -> bool {
-        matches!(self, Self::Fine | Self::Removed)
-    }
-
-    /// Whether a change between the two conditions causes no alert.
-    fn is_equivalent(self, other: Self) -> bool {
-        self == other || (self.is_harmless() && other.is_harmless())
-    }
-}
-
-fn is_marked(instance: &Instance, key: &str) -> bool {
-    matches!(instance.metadata_value(key), Some(MetadataValue::Text(mark)) if !mark.is_empty())
-}
-
-/// A change of the registry that may cause an alert.
-#[derive(Clone, Debug)]
-pub(super) struct ConditionChange {
-    pub(super) revision: Revision,
-    pub(super) wall: WallTime,
-    before: InstanceCondition,
-    now: InstanceCondition,
-    /// The instance after the change, or before its removal.
-    pub(super) instance: Arc<Instance>,
-}
-
-impl ConditionChange {
-    /// None if the change cannot cause an alert.
-    pub(super) fn from_registry(change: &Change<'_>) -> Option<Self> {
-        let before = change.before.map_or(InstanceCondition::Fine, |before| InstanceCondition::for_instance(before));
-        let now = match (change.kind, change.after) {
-            (_, Some(after)) => InstanceCondition::for_instance(after),
-            (ChangeKind::Expired, None) => InstanceCondition::Expired,
-            (_, None) => InstanceCondition::Removed,
-        };
-        // A new instance may have expired before, and so recover now.
-        let is_relevant = before != now || change.kind == ChangeKind::Registered;
-        let (revision, wall, instance) = (change.revision, change.wall, change.instance().clone());
-        is_relevant.then_some(Self { revision, wall, before, now, instance })
-    }
-
-    /// The new condition, if very many instances can get it at once: those whose leases expire, and those that return
-    /// after that.
-    pub(super) fn mass_condition(&self) -> Option<InstanceCondition> {
-        let Self { before, now, .. } = *self;
-        let has_expired = matches!(now, InstanceCondition::Offline | InstanceCondition::Expired);
-        let returns = before == InstanceCondition::Offline && now.is_harmless();
-        (before != now && (has_expired || returns)).then_some(now)
-    }
-
-    /// An alert that repeats the current condition.
-    pub(super) fn to_repeated_alert(&self) -> Alert {
-        let Self { revision, wall, before: _, now, instance } = self.clone();
-        Alert { before: now, now, revision, wall, instance }
-    }
-}
 
 /// A new condition of an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,6 +29,15 @@ pub(crate) struct Alert {
     pub(super) revision: Revision,
     pub(super) wall: WallTime,
     pub(super) instance: Arc<Instance>,
+    /// See [`ConditionChange::predecessor`].
+    pub(super) predecessor: Option<InstanceId>,
+}
+
+impl Alert {
+    /// The instance that the alert is about.
+    pub(super) fn instance_id(&self) -> &str {
+        self.predecessor.as_ref().map_or(self.instance.id(), InstanceId::as_str)
+    }
 }
 
 #[derive(Debug)]
@@ -122,6 +48,8 @@ struct Entry {
     pending: Option<ConditionChange>,
     /// When to evaluate the entry again.
     timer: Option<u64>,
+    /// Set while it is dead.
+    place: Option<Place>,
 }
 
 /// The last alert of each instance that may cause another.
@@ -132,11 +60,18 @@ pub(super) struct Tracker {
     expired_memory_ms: u64,
     entries: BTreeMap<InstanceKey, Entry>,
     timers: BTreeSet<(u64, InstanceKey)>,
+    successors: Successors,
 }
 
 impl Tracker {
     pub(super) fn new(interval_ms: u64, expired_memory_ms: u64) -> Self {
-        Self { interval_ms, expired_memory_ms, entries: BTreeMap::new(), timers: BTreeSet::new() }
+        Self {
+            interval_ms,
+            expired_memory_ms,
+            entries: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            successors: Successors::new(),
+        }
     }
 
     /// Whether the tracker remembers alerts of this instance.
@@ -144,19 +79,43 @@ impl Tracker {
         self.entries.contains_key(key)
     }
 
+    /// Whether an instance is offline, and a later one has begun to serve in its place.
+    pub(super) fn has_successor(&self, instance: &Instance) -> bool {
+        instance.is_lapsed() && self.successors.came_since(instance, 0)
+    }
+
     /// Applies a change, and returns the alert to send now.
     pub(super) fn apply(&mut self, change: &ConditionChange) -> Option<Alert> {
-        let key = change.instance.key();
-        let at = change.wall.0;
-        match self.entries.get_mut(&key) {
-            Some(entry) => entry.pending = Some(change.clone()),
-            None if change.before.is_equivalent(change.now) => return None,
-            None => {
-                let entry = Entry { sent: change.before, sent_at: 0, pending: Some(change.clone()), timer: None };
-                self.entries.insert(key.clone(), entry);
-            }
+        let (key, at, mut change) = (change.instance.key(), change.wall.0, change.clone());
+        if change.begins_to_serve {
+            self.relieve_predecessors(&change);
+        } else if self.successors.is_replaced(&change) {
+            (change.before, change.now) = (InstanceCondition::Fine, InstanceCondition::Removed);
         }
+        if !self.knows(&key) && change.before.is_equivalent(change.now) {
+            return None;
+        }
+        let new = Entry { sent: change.before, sent_at: 0, pending: None, timer: None, place: None };
+        let entry = self.entries.entry(key.clone()).or_insert(new);
+        self.successors.forget(entry.place, &key.1);
+        (entry.place, entry.pending) = (self.successors.remember(&change), Some(change));
         self.evaluate(&key, at)
+    }
+
+    /// Lets [`Self::take_due`] end the alerts of the instances whose place this one takes.
+    fn relieve_predecessors(&mut self, change: &ConditionChange) {
+        for id in
+            self.successors.serves(&change.instance).into_iter().filter(|id| id.as_str() != change.instance.id())
+        {
+            let key = (change.instance.tenant.clone(), id.clone());
+            let Some(entry) = self.entries.get_mut(&key) else { continue };
+            let (now, predecessor) = (InstanceCondition::Fine, Some(id));
+            entry.pending = Some(ConditionChange { now, predecessor, quiet_until: 0, ..change.clone() });
+            if let Some(timer) = entry.timer.replace(change.wall.0) {
+                self.timers.remove(&(timer, key.clone()));
+            }
+            self.timers.insert((change.wall.0, key));
+        }
     }
 
     /// Returns the alerts whose interval has passed, at most `count_max`.
@@ -183,24 +142,28 @@ impl Tracker {
             self.timers.remove(&(timer, key.clone()));
         }
         entry.pending.take_if(|change| change.now.is_equivalent(entry.sent));
+        let quiet_until = entry.pending.as_ref().map_or(0, |change| change.quiet_until);
         let may_send_at = entry.sent_at.saturating_add(self.interval_ms);
-        let alert = entry.pending.take_if(|_| at >= may_send_at).map(|change| {
+        let alert = entry.pending.take_if(|_| at >= may_send_at.max(quiet_until)).map(|change| {
             entry.sent_at = at;
             let before = std::mem::replace(&mut entry.sent, change.now);
-            Alert { before, now: change.now, revision: change.revision, wall: change.wall, instance: change.instance }
+            change.into_alert(before)
         });
         let may_send_at = entry.sent_at.saturating_add(self.interval_ms);
         let timer = match entry.sent {
-            _ if entry.pending.is_some() => Some(may_send_at),
-            InstanceCondition::Expired if !has_many => {
+            _ if entry.pending.is_some() => Some(may_send_at.max(quiet_until)),
+            sent if sent.is_final() && !has_many => {
                 Some(entry.sent_at.saturating_add(self.expired_memory_ms.max(self.interval_ms)))
             }
-            sent if sent.is_harmless() || sent == InstanceCondition::Expired => Some(may_send_at),
+            sent if sent.is_harmless() || sent.is_final() => Some(may_send_at),
             _ => None,
         };
         match timer {
             // The instance is well, and a new problem could cause an alert at once. So the entry is no longer needed.
-            Some(timer) if timer <= at => drop(self.entries.remove(key)),
+            Some(timer) if timer <= at => {
+                self.successors.forget(entry.place, &key.1);
+                self.entries.remove(key);
+            }
             Some(timer) => {
                 entry.timer = Some(timer);
                 self.timers.insert((timer, key.clone()));
@@ -213,9 +176,10 @@ impl Tracker {
 
 #[cfg(test)]
 mod tests {
+    use rollcall_api::stop::{CRASHED, STOPPING};
     use rollcall_registry::{
-        ClusterTime, Command, Condition, InstanceId, Options, Proposal, Registration, ServiceName, State, TenantId,
-        Term,
+        ClusterTime, Command, Condition, InstanceId, MetadataValue, Options, OrderKind, Proposal, Registration,
+        ServiceName, SettingChange, State, Status, TenantId, Term,
     };
 
     use super::*;
@@ -262,11 +226,12 @@ mod tests {
                 &Proposal { stamp: ClusterTime(now), wall: WallTime(now), commands, once: Vec::new() },
             );
             let changes = self.state.changes_after(before).unwrap();
-            let changes = changes.filter_map(|change| ConditionChange::from_registry(&change));
+            let changes = changes.filter_map(|change| ConditionChange::from_registry(&self.state, &change));
             for change in changes.collect::<Vec<_>>() {
                 alerts.extend(self.tracker.apply(&change));
                 self.changes.push(change);
             }
+            alerts.extend(self.tracker.take_due(now, usize::MAX));
             self.compare_with_new_leader(now);
             alerts.into_iter().map(|alert| (alert.before, alert.now)).collect()
         }
@@ -302,18 +267,67 @@ mod tests {
     }
 
     #[test]
-    fn check_causes_no_alert_before_its_first_result() {
+    fn check_causes_an_alert_once_it_has_passed_or_the_start_is_over() {
         use rollcall_registry::{CheckDefinition, CheckSource, CheckState, HealthChange, NewCheck, Subject};
         let change =
             |change| Command::Health { tenant: tenant(), subject: Subject::Instance(id()), change, by: None };
         let (id, source) = ("c".into(), CheckSource::Reports { ttl_ms: 9_000 });
         let definition = CheckDefinition { id, name: "".into(), notes: "".into(), source, remove_after_ms: None };
         let check = NewCheck { definition, secret: None, first: CheckState::Unchecked, output: "".into() };
+        let report = |state| Some(change(HealthChange::Report { id: "c".into(), state, output: "".into() }));
+        let failure = [(InstanceCondition::Fine, InstanceCondition::Error)];
+        let starting = || {
+            let mut world = World::new();
+            world.at(100_000, Some(register(600_000)));
+            assert_eq!(world.at(100_000, Some(change(HealthChange::PutCheck(check.clone().into())))), []);
+            assert_eq!(world.at(101_000, report(CheckState::Critical)), []);
+            world
+        };
+        let mut never = starting();
+        assert_eq!(never.at(159_999, None), []);
+        assert_eq!(never.at(160_000, None), failure);
+        let (mut healthy, mut brief) = (starting(), starting());
+        assert_eq!([healthy.at(102_000, report(CheckState::Passing)), healthy.at(200_000, None)], [[], []]);
+        brief.at(102_000, report(CheckState::Passing));
+        assert_eq!(brief.at(103_000, report(CheckState::Critical)), failure);
+    }
+
+    fn other(name: &str, url: &str) -> Command {
+        let (id, service) = (InstanceId::parse(name).unwrap(), ServiceName::parse("web").unwrap());
+        Command::register(tenant(), Registration::new(id, service, url, 3_600_000).pack(), Condition::None)
+    }
+
+    const EXPIRE: Option<Command> = Some(Command::Expire { term: Term(1), up_to: ClusterTime(u64::MAX), limit: 10 });
+
+    #[test]
+    fn crash_outlasts_its_deregistration_until_a_successor_serves() {
+        use InstanceCondition::{Crashed, Fine};
         let mut world = World::new();
         world.at(0, Some(register(600_000)));
-        assert_eq!(world.at(70_000, Some(change(HealthChange::PutCheck(check.into())))), []);
-        let fail = HealthChange::Report { id: "c".into(), state: CheckState::Critical, output: "".into() };
-        assert_eq!(world.at(71_000, Some(change(fail))), [(InstanceCondition::Fine, InstanceCondition::Error)]);
+        let metadata = Some(rollcall_registry::Metadata::new([(CRASHED, MetadataValue::Text("exit code 1"))]));
+        let (tenant, status) = (tenant(), Some(Status::Error));
+        let crash = Command::Heartbeat { tenant: tenant.clone(), id: id(), lease: None, status, metadata, by: None };
+        assert_eq!(world.at(100_000, Some(crash)), [(Fine, Crashed)]);
+        assert_eq!(world.at(100_000, Some(Command::deregister(tenant, id(), None, Condition::None))), []);
+        assert_eq!(world.at(200_000, Some(other("elsewhere", "http://b"))), []);
+        assert_eq!(world.at(201_000, Some(other("successor", "http://a/"))), [(Crashed, Fine)]);
+    }
+
+    #[test]
+    fn expiry_causes_no_alert_after_a_restart_or_during_maintenance() {
+        let change = SettingChange::GiveOrder { id: id(), kind: OrderKind::Maintenance, reason: None };
+        let order = Command::ChangeSetting { tenant: tenant(), change, by: None };
+        for (at, command, alerts) in [
+            (105_000, other("restart", "http://a"), 0),
+            (105_000, order, 0),
+            (100_100, other("worker", "http://a"), 1),
+            (105_000, other("replica", "http://b"), 1),
+        ] {
+            let mut world = World::new();
+            world.at(100_000, Some(register(10_000)));
+            world.at(at, Some(command.clone()));
+            assert_eq!(world.at(110_000, EXPIRE).len(), alerts, "{command:?}");
+        }
     }
 
     #[test]
@@ -417,6 +431,9 @@ mod tests {
                 before: InstanceCondition::Fine,
                 now: InstanceCondition::Expired,
                 instance,
+                quiet_until: 0,
+                begins_to_serve: false,
+                predecessor: None,
             };
             assert!(tracker.apply(&change).is_some(), "each expiry causes an alert");
         }

@@ -87,7 +87,7 @@ impl Checker {
         }
     }
 
-    /// Shows neither URL nor headers, because they may have secrets.
+    /// Shows neither query nor headers, because they may have secrets.
     fn describe(
         &self,
         instance: &Instance,
@@ -114,6 +114,7 @@ impl Checker {
             machine: machine.map(str::to_owned),
             since: rfc3339(check.since),
             check_type: check_type.map(str::to_owned),
+            target: plan.as_ref().map(Plan::shown_target),
             interval_ms: plan.map(|plan| plan.interval_ms),
             ttl_ms: check.definition.ttl_ms(),
             node: runner.map(|runner| runner.name.into()),
@@ -143,6 +144,7 @@ impl Checker {
         Some(build!(CheckDetails {
             check_type: plan.check_type,
             interval_ms: plan.interval_ms,
+            target: Some(plan.shown_target()),
             prober: prober.node_id,
             prober_address: prober.api_address.into(),
             obstacle,

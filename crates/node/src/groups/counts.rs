@@ -10,6 +10,7 @@ use rollcall_registry::{
 };
 
 use super::{Group, GroupShare, GroupSort, StatusCounts};
+use crate::alerts::InstanceCondition;
 use crate::api_types::to_api_status;
 
 /// Most versions and most zones of one group. A client that registers a new version each time must not make answers
@@ -226,12 +227,11 @@ impl<'a> MatchingSides<'a> {
 
     /// Whether the instance came into a bad status, or expired.
     pub(super) fn has_new_problem(&self, kind: ChangeKind) -> bool {
-        let bad_status = |side: Option<&Side<'_>>| {
-            let status = side.map(|side| side.instance.status());
-            status.filter(|status| matches!(status, Status::Error | Status::Degraded | Status::Offline))
-        };
-        let after = bad_status(self.after.as_ref());
-        kind == ChangeKind::Expired || after.is_some() && after != bad_status(self.before.as_ref())
+        // A start has the status `error` before its first failed check too.
+        let before = self.before.as_ref().map(|side| side.instance.status());
+        let changed = self.after.as_ref().filter(|side| Some(side.instance.status()) != before);
+        kind == ChangeKind::Expired
+            || changed.is_some_and(|side| !InstanceCondition::for_instance(side.instance).is_harmless())
     }
 }
 

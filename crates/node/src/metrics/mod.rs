@@ -2,6 +2,7 @@
 
 mod encode;
 mod member;
+mod services;
 mod tenants;
 
 use std::sync::atomic::AtomicU64;
@@ -191,6 +192,9 @@ impl Node {
         let SearchMetrics { bytes, dropped } = search;
         registry.register_with_unit("search_index", "Memory of all tenants' search indexes", Unit::Bytes, bytes);
         registry.register("search_indexes_dropped", "Search indexes dropped because all were too large", dropped);
+        if with_tenants || !self.requires_auth() {
+            registry.register_collector(Box::new(services::Collected(self.clone())));
+        }
         if with_tenants {
             registry.register_collector(Box::new(tenants::Collected(self.clone())));
         }

@@ -104,7 +104,7 @@ impl Excluded {
         }
         while !missing.is_empty() {
             let filter = Filter { lookup: Some(Lookup::ids(missing.iter().copied())), ..Filter::default() };
-            let wanted = ChangeSearch { filter, id: None, since: None, before, count_max: 1 };
+            let wanted = ChangeSearch { filter, id: None, since: None, until: None, before, count_max: 1 };
             let latest = node.latest_changes(by, wanted).await;
             let Some(last) = latest.changes.first() else {
                 // Only a whole history proves that there was no such instance, and it has none of other clusters.

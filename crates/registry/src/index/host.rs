@@ -17,10 +17,7 @@ impl HostKind {
     /// The index asks this for each instance that comes or changes. So this compares bytes, instead of preparing a
     /// search for a text or decoding characters.
     pub fn from_url(url: &str) -> Option<Self> {
-        let rest = url.match_indices(':').find_map(|(at, _)| url[at..].strip_prefix("://"))?;
-        let end = rest.bytes().position(|byte| matches!(byte, b'/' | b'?' | b'#' | b'\\'));
-        let authority = &rest[..end.unwrap_or(rest.len())];
-        let address = authority.rsplit('@').next()?;
+        let address = host_and_port(url)?;
         if address.starts_with('[') {
             return Some(Self::Ipv6);
         }
@@ -29,6 +26,12 @@ impl HostKind {
         let is_ipv4 = host.ends_with(|c: char| c.is_ascii_digit()) && host.parse::<Ipv4Addr>().is_ok();
         Some(if is_ipv4 { Self::Ipv4 } else { Self::Name })
     }
+}
+
+pub(crate) fn host_and_port(url: &str) -> Option<&str> {
+    let rest = url.match_indices(':').find_map(|(at, _)| url[at..].strip_prefix("://"))?;
+    let end = rest.bytes().position(|byte| matches!(byte, b'/' | b'?' | b'#' | b'\\'));
+    rest[..end.unwrap_or(rest.len())].rsplit('@').next()
 }
 
 /// Whether a URL has one of the usual addresses, which are certainly usable. The rule for the others needs a full parser,

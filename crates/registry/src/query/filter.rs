@@ -143,6 +143,14 @@ impl VersionRange {
         Ok(Self { text: text.to_owned(), wanted })
     }
 
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    pub(crate) fn contains(&self, version: &str) -> bool {
+        self.has(version, parse_version(version).as_ref())
+    }
+
     /// `version` is the parsed text, if that is a version.
     fn has(&self, text: &str, version: Option<&Version>) -> bool {
         text.trim() == self.text

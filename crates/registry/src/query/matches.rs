@@ -39,6 +39,10 @@ impl<'s> Matches<'s> {
         slots
     }
 
+    pub(crate) fn first(&self) -> Option<Slot> {
+        self.slots().iter().next()
+    }
+
     pub(crate) fn len(&self) -> u64 {
         match (self.index, &self.within) {
             (Some(index), None) => index.count_members(&self.groups),

@@ -110,7 +110,7 @@ impl<'s> Selection<'s> {
     }
 
     /// Without the instances of weight 0. None if that leaves none, or if no instance has this weight.
-    pub(super) fn with_weight(&self) -> Option<Self> {
+    pub fn with_weight(&self) -> Option<Self> {
         let (own, copies) = match [&self.own, &self.copies].map(|all| all.without(Property::ZeroWeight)) {
             [None, None] => return None,
             [own, copies] => (own.unwrap_or_else(|| self.own.clone()), copies.unwrap_or_else(|| self.copies.clone())),

@@ -6,6 +6,16 @@ use crate::history::{Change, Loads};
 use crate::ids::{LeaseId, PrincipalId, Revision, WallTime};
 
 impl State {
+    /// The visible changes after `revision`, in order. None if the history no longer holds all of them.
+    pub fn changes_after(&self, revision: Revision) -> Option<impl DoubleEndedIterator<Item = Change<'_>>> {
+        self.history.after(revision, Loads::Included)
+    }
+
+    /// The earliest revision for which [`Self::changes_after`] still returns changes.
+    pub fn oldest_known(&self) -> Revision {
+        self.history.floor()
+    }
+
     /// Like [`Self::changes_after`], without the changes of the load alone. Those cost nothing to skip.
     pub fn changes_except_loads_after(
         &self,

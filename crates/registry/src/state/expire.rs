@@ -45,7 +45,8 @@ impl State {
         let due = self.first_due_by(up_to).map(|(due, _)| due);
         let check = self.first_check_due_by(up_to).map(|(due, _)| due);
         let hold = self.first_hold_due_by(up_to).map(|(due, _)| due);
-        due.into_iter().chain(check).chain(hold).chain(self.protection_due_by(up_to)).min()
+        let sweep = self.has_sweeps().then(|| up_to.min(self.now));
+        due.into_iter().chain(check).chain(hold).chain(sweep).chain(self.protection_due_by(up_to)).min()
     }
 
     /// Expires the leases that are due by `up_to`, ordered by deadline and lease. Then it releases suspects, expires
@@ -68,7 +69,8 @@ impl State {
         let mut decisions = Decisions::new();
         let (count, more) = self.expire_due(up_to, limit, &mut decisions);
         self.record_lapses(decisions);
-        Ok(Outcome::Expired { count, more })
+        self.continue_sweep();
+        Ok(Outcome::Expired { count, more: more || self.has_sweeps() })
     }
 
     /// Returns the number of changes, and whether more are due.

@@ -1,5 +1,6 @@
 //! Finds instances by keys, ids and properties in any combination, without reading one of them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -8,13 +9,18 @@ use super::{State, Tenant};
 use crate::access::Actor;
 use crate::ids::TenantId;
 use crate::index::Slot;
-use crate::index::folding::{fold, other_case};
-use crate::index::keys::Key;
+use crate::index::folding::{FoldedText, fold, other_case};
+use crate::index::keys::{Key, KeySource};
 use crate::index::property::Property;
 use crate::index::slots::{Posting, Slots};
 use crate::instance::Instance;
 use crate::metadata::MetadataValue;
-use crate::registration::RegistrationView;
+use crate::query::filter::Filter;
+use crate::registration::{RegistrationView, Status};
+use crate::visibility::Viewer;
+
+/// Only a client that tries to has more spellings of one name.
+const SPELLINGS_MAX: usize = 16;
 
 /// A condition that the indexes answer. A protocol with its own query language translates as much of a query as it
 /// can, and tests only the instances that this finds.
@@ -24,6 +30,8 @@ pub enum Lookup {
     Any(Vec<Lookup>),
     Not(Box<Lookup>),
     Key(Key),
+    /// One of many keys. Unlike [`Self::Any`], this reads the keys of an instance once.
+    AnyKey(&'static KeySource, BTreeSet<Box<str>>),
     Id(Box<str>),
     Name(Box<str>),
     /// In lower case.
@@ -49,7 +57,7 @@ impl Lookup {
             Self::All(parts) | Self::Any(parts) => parts.iter().map(Self::cost).sum(),
             Self::Not(part) => part.cost(),
             // It may parse a document.
-            Self::Key(_) => 8,
+            Self::Key(_) | Self::AnyKey(..) => 8,
             _ => 1,
         }
     }
@@ -60,6 +68,11 @@ impl Lookup {
             Self::Any(parts) => parts.iter().any(|part| part.matches(instance, registration)),
             Self::Not(part) => !part.matches(instance, registration),
             Self::Key(key) => key.belongs_to(instance, registration),
+            Self::AnyKey(source, texts) => {
+                let mut is_found = false;
+                (source.texts)(instance, registration, &mut |text| is_found |= texts.contains(text));
+                is_found
+            }
             Self::Id(id) => *registration.id == **id,
             Self::Name(name) => *registration.name == **name,
             Self::NameInAnyCase(name) => {
@@ -112,6 +125,24 @@ impl State {
         });
         let found = common.as_ref().map_or(*fewest, Posting::List).iter().map(|slot| self.instance(slot));
         found.filter(|found| fits(found)).take(limit).cloned().collect()
+    }
+
+    /// The tenants that have instances.
+    pub fn tenants_with_instances(&self) -> impl Iterator<Item = &TenantId> {
+        self.tenants.keys()
+    }
+
+    /// The services that the viewer sees, and whose names are this one in lower case.
+    pub fn spellings(&self, tenant: &TenantId, lower_case: &str, viewer: &Viewer) -> Vec<&str> {
+        let (folded, statuses) = (vec![FoldedText::name_in_any_case(lower_case)], Status::ALL.to_vec());
+        let mut left = self.find(tenant, &Filter { folded, statuses, viewer: viewer.clone(), ..Filter::default() });
+        let mut names = Vec::new();
+        while let Some(slot) = left.first().filter(|_| names.len() < SPELLINGS_MAX) {
+            let name = self.instance(slot).registration().name;
+            left = left.without(Property::Name(name)).unwrap_or_default();
+            names.push(name);
+        }
+        names
     }
 
     pub fn has_service(&self, tenant: &TenantId, name: &str) -> bool {
@@ -169,6 +200,9 @@ impl State {
                 Found { slots: others, ..Found::default() }
             }
             Lookup::Key(key) => single(tenant.keys.posting(&self.options, key)),
+            Lookup::AnyKey(source, texts) => {
+                self.evaluate(tenant, &Lookup::Any(texts.iter().map(|text| Lookup::Key(source.key(text))).collect()))
+            }
             Lookup::Id(id) => single(tenant.ids.get(&**id).copied().map(Posting::One)),
             Lookup::Name(name) => with(Property::Name(name)),
             Lookup::NameInAnyCase(name) => {

@@ -4,6 +4,7 @@
 //! and peer clusters need not know machines. From feature level 8 on, a copy keeps the output with which its state began.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,7 @@ use crate::health::Order;
 use crate::ids::{Revision, TenantId};
 use crate::index::Slot;
 use crate::instance::Instance;
+use crate::order_filter::hosts_of;
 use crate::quota::{QuotaKind, TenantBytes};
 use crate::tenant_setting::SETTINGS_MAX;
 
@@ -60,6 +62,11 @@ impl Machine {
 
     pub fn maintenance(&self) -> Option<&Order> {
         self.maintenance.as_ref()
+    }
+
+    #[must_use]
+    pub fn without_maintenance(&self) -> Self {
+        Self { maintenance: None, ..self.clone() }
     }
 
     fn is_empty(&self) -> bool {
@@ -159,6 +166,13 @@ fn machine_key(instance: &Instance) -> Option<MachineKey> {
     instance.rare.machine().map(|name| (instance.tenant.clone(), name.into()))
 }
 
+impl Instance {
+    /// Whether its machine is not known by an address, such as an external node of Consul.
+    pub fn has_named_machine(&self) -> bool {
+        self.rare.machine().is_some_and(|name| name.parse::<IpAddr>().is_err())
+    }
+}
+
 impl Machines {
     pub(super) fn add_instance(&mut self, slot: Slot, instance: &Instance) {
         if let Some(key) = machine_key(instance) {
@@ -206,7 +220,9 @@ impl Table for Machines {
         for (slot, entry) in (0..).zip(&state.entries) {
             let Some(instance) = entry.as_ref().map(|entry| &*entry.instance) else { continue };
             expected.add_instance(slot, instance);
-            assert_eq!(state.on_its_machine(instance.clone()).rare, instance.rare, "a copy of a machine is outdated");
+            if !state.is_sweeping(&instance.tenant) {
+                assert_eq!(state.on_its_machine(instance.clone()).rare, instance.rare, "a copy is outdated");
+            }
         }
         assert_eq!(self.instances, expected.instances, "a machine lists other instances than those that name it");
     }
@@ -229,7 +245,7 @@ impl State {
 
     /// Changes whenever a machine changes. That alone takes no revision.
     pub fn machines_fingerprint(&self) -> u128 {
-        self.tables.machines.fingerprint()
+        self.tables.machines.fingerprint().wrapping_add(self.tables.filter_orders.fingerprint())
     }
 
     pub(super) fn change_machine(
@@ -278,6 +294,9 @@ impl State {
         }
         if self.store_machine(machine) || was_silent {
             self.update_copies(&(tenant.clone(), name.into()));
+        }
+        if let HealthChange::Order(_) = change {
+            self.update_cover(tenant, name);
         }
         if !is_answer {
             self.restart_idle_time(tenant, name);
@@ -364,10 +383,25 @@ impl State {
         }
     }
 
-    /// The instance with the present checks and maintenance of its machine.
+    /// The maintenance of the machine at the instance's address.
+    fn maintenance_at_address(&self, instance: &Instance) -> Option<&Order> {
+        let tenant = &instance.tenant;
+        if !self.has_filter_orders(tenant) || instance.has_named_machine() {
+            return None;
+        }
+        hosts_of(instance).filter(|host| self.covers_address(tenant, host)).find_map(|host| {
+            self.machine(tenant, &host).filter(|machine| machine.counts_for(WHOLE_MACHINE, instance))?.maintenance()
+        })
+    }
+
+    /// The instance with the present checks and maintenance of its machine, and the order for its host or service.
     pub(super) fn on_its_machine(&self, instance: Instance) -> Instance {
+        let instance = self.with_filter_order(instance);
         let machine = instance.rare.machine().and_then(|name| self.machine(&instance.tenant, name));
-        if machine.is_none() && instance.rare.machine_checks().is_empty() && instance.rare.orders().machine.is_none()
+        let at_address = self.maintenance_at_address(&instance);
+        if machine.is_none()
+            && instance.rare.machine_checks().is_empty()
+            && instance.rare.orders().machine.as_ref() == at_address
         {
             return instance;
         }
@@ -390,7 +424,8 @@ impl State {
         let mut health = instance.rare.health().clone();
         let checks = machine.into_iter().flat_map(Machine::checks);
         health.machine_checks = checks.filter(|check| counts(check.id())).map(copy).collect();
-        health.orders.machine = machine.and_then(Machine::maintenance).filter(|_| counts(WHOLE_MACHINE)).cloned();
+        health.orders.machine =
+            machine.and_then(Machine::maintenance).filter(|_| counts(WHOLE_MACHINE)).or(at_address).cloned();
         Instance { rare: instance.rare.with_health(health), ..instance }
     }
 
@@ -422,9 +457,11 @@ impl State {
     /// The machine stays if it has got an instance meanwhile.
     pub(super) fn forget_idle_machine(&mut self, tenant: &TenantId, name: &str) {
         if self.tables.machines.count_instances(tenant, name) == 0
+            && !self.covers_instances(tenant, name)
             && let Some(machine) = self.tables.machines.take(&(tenant.clone(), name.into()))
         {
             self.update_check_rows(tenant, &Subject::Machine(name.into()), [&machine.checks, &[]], &[]);
+            self.update_cover(tenant, name);
         }
         self.restart_idle_time(tenant, name);
     }

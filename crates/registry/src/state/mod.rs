@@ -19,8 +19,11 @@ mod consistency;
 mod definition_authors;
 mod definitions;
 mod delta;
+mod dismissals;
+mod down;
 mod expire;
 mod federation;
+mod filter_orders;
 mod foreign;
 mod holds;
 mod join_tokens;
@@ -57,6 +60,7 @@ pub(crate) use by_id::ById;
 pub use checkpoint::{Header, InstanceKey, StateLoadError, StateLoader};
 pub use definitions::Definitions;
 pub use delta::{Delta, UnsortedDelta};
+pub use down::{DOWN_MS_MAX, Down, DownEnd, EndedBy};
 pub use join_tokens::{
     Admission, JOIN_TOKEN_TTL_MS_MAX, JOIN_TOKEN_USES_MAX, JOIN_TOKENS_MAX, JoinToken, JoinTokenCommand, JoinTokenId,
     JoinTokenRefusal, NODE_ADDRESS_BYTES_MAX,
@@ -83,7 +87,7 @@ pub use write::check_reported_size;
 
 use crate::command::{Command, Outcome, Proposal};
 use crate::digest::{self, Digest, RowSum};
-use crate::history::{Change, ChangeKind, History, HistoryLimits, Loads, Record};
+use crate::history::{ChangeKind, History, HistoryLimits, Record};
 use crate::ids::{ClusterTime, Edition, Epoch, InstanceId, LeaseId, Revision, TenantId, Term, WallTime};
 use crate::index::keys::{KeyIndex, KeySource, key_hashes};
 use crate::index::numbers::Numbers;
@@ -141,6 +145,7 @@ pub struct State {
     rows: RowSum,
     history: History,
     status_starts: status_starts::StatusStarts,
+    down: down::DownServices,
     dirty: delta::Dirty,
     tally: Tally,
 }
@@ -192,6 +197,7 @@ impl State {
             rows: RowSum::default(),
             history: History::new(options.history, Revision(0), WallTime(0)),
             status_starts: status_starts::StatusStarts::default(),
+            down: down::DownServices::default(),
             dirty: delta::Dirty::default(),
             tally: Tally::default(),
         }
@@ -210,6 +216,7 @@ impl State {
         self.wall_clock.read(self.now, self.wall);
         let expiry = proposal.commands.iter().position(|command| matches!(command, Command::Expire { .. }));
         let (first, last) = proposal.commands.split_at(expiry.unwrap_or(proposal.commands.len()));
+        let before = self.revision;
         let mut outcomes: Vec<Outcome> = first.iter().map(|command| self.apply_command(term, command)).collect();
         let mut of_batches = Vec::new();
         for once in &proposal.once {
@@ -217,6 +224,7 @@ impl State {
         }
         outcomes.extend(last.iter().map(|command| self.apply_command(term, command)));
         outcomes.append(&mut of_batches);
+        self.note_down_services(before);
         self.history.drop_oldest();
         outcomes
     }
@@ -393,16 +401,6 @@ impl State {
 
     fn lease_slot(&self, lease: LeaseId) -> Option<Slot> {
         self.leases.slot(lease)
-    }
-
-    /// The visible changes after `revision`, in order. None if the history no longer holds all of them.
-    pub fn changes_after(&self, revision: Revision) -> Option<impl DoubleEndedIterator<Item = Change<'_>>> {
-        self.history.after(revision, Loads::Included)
-    }
-
-    /// The earliest revision for which [`Self::changes_after`] still returns changes.
-    pub fn oldest_known(&self) -> Revision {
-        self.history.floor()
     }
 
     fn entry(&self, slot: Slot) -> &Entry {

@@ -16,7 +16,9 @@ use super::access_tokens::AccessTokens;
 use super::check_rows::CheckRows;
 use super::definition_authors::{AuthorKey, DefinitionAuthor};
 use super::definitions::Definitions;
+use super::dismissals::Dismissals;
 use super::federation::Federation;
+use super::filter_orders::FilterOrders;
 use super::foreign::ForeignEntries;
 use super::holds::Holds;
 use super::join_tokens::{JoinToken, JoinTokenId};
@@ -339,4 +341,6 @@ tables! {
     rules: Rules,
     silences: Silences,
     holds: Holds,
+    dismissals: Dismissals,
+    filter_orders: FilterOrders,
 }

@@ -429,6 +429,12 @@ impl State {
                 Err(Refusal::SettingOutOfBounds)
             }
             SettingChange::LiftOrderBecause { id, kind, .. } => self.lift_order(tenant, id, *kind),
+            SettingChange::GiveFilterOrder { filter, reason, orders_seen } => {
+                self.give_filter_order(tenant, filter, reason.as_deref(), *orders_seen)
+            }
+            SettingChange::LiftFilterOrder(filter) => Ok(self.lift_filter_order(tenant, filter)),
+            SettingChange::CoverMachine(name) => Ok(self.cover_machine(tenant, name)),
+            SettingChange::Dismiss { service: _, failure } => self.dismiss(tenant, *failure),
             SettingChange::Trust { owner, trust: Some(trust) } => {
                 let is_new = self.tables.settings.trust(tenant, owner.as_str()).is_none();
                 if is_new && self.tables.settings.trusted(tenant).count() >= SETTINGS_MAX {

@@ -237,7 +237,11 @@ impl State {
         if status == before.reported_status && reported.is_none() {
             self.renew_slot(slot);
         } else {
-            let rare = reported.map_or(before.rare.clone(), |reported| before.rare.with_reported(reported));
+            let mut rare = reported.map_or(before.rare.clone(), |reported| before.rare.with_reported(reported));
+            // The metadata can name another machine.
+            if self.has_filter_orders(tenant) {
+                rare = self.on_its_machine(Instance { rare, ..Instance::clone(before) }).rare;
+            }
             self.report(slot, status, rare);
         }
         let entry = self.entry(slot);

@@ -11,7 +11,7 @@ use crate::{
 
 /// A command in each stored form.
 pub fn commands() -> Vec<Command> {
-    [writes(), others(), health(), bindings(), scopes(), outages(), check_rules()].concat()
+    [writes(), others(), health(), bindings(), scopes(), outages(), check_rules(), service_orders()].concat()
 }
 
 /// All forms of writes: plain, signed and with a status, each with and without an actor.
@@ -158,4 +158,18 @@ pub(super) fn outages() -> Vec<Command> {
     let store =
         |origin| Command::StoreKeys(KeyFetch { origin, jwks: "{}".into(), reported_at, age_ms: 2, after }.into());
     vec![Command::EndOutage, store(issuer), store(KeyOrigin::Setting([3; 32]))]
+}
+
+pub(super) fn service_orders() -> Vec<Command> {
+    let (service, version) = (crate::ServiceName::parse("s").expect("a name"), crate::VersionRange::parse("^1").ok());
+    let filter = Box::new(crate::OrderFilter { host: Some("h".into()), name: Some(service.clone()), version });
+    let changes = [
+        SettingChange::GiveFilterOrder { filter: filter.clone(), reason: Some("r".into()), orders_seen: Some(2) },
+        SettingChange::LiftFilterOrder(filter),
+        SettingChange::CoverMachine("m".into()),
+        SettingChange::Dismiss { service, failure: crate::Revision(7) },
+    ];
+    changes
+        .map(|change| Command::ChangeSetting { tenant: TenantId::parse("t").expect("a name"), change, by: None })
+        .into()
 }

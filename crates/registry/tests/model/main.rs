@@ -10,6 +10,7 @@ mod health;
 mod model;
 mod protection;
 mod random;
+mod services;
 mod signatures;
 mod silence;
 mod tenant_settings;

@@ -132,6 +132,10 @@ impl Model {
                 Ok(unless_same(same))
             }
             SettingChange::Access(_) => unreachable!("random settings have no access mode"),
+            SettingChange::GiveFilterOrder { .. }
+            | SettingChange::LiftFilterOrder(_)
+            | SettingChange::CoverMachine(_)
+            | SettingChange::Dismiss { .. } => unreachable!("`services` has its model"),
             SettingChange::OperatorMaintenance { .. } => unreachable!("`health` has its model"),
             SettingChange::GiveOrder { id, kind, reason } => {
                 let reason = reason.clone();

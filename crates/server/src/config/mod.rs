@@ -1,6 +1,7 @@
 //! The configuration of a node: flags override environment variables, and these override the configuration file.
 
 mod description;
+mod elsewhere;
 mod offline;
 mod read;
 mod settings;

@@ -124,7 +124,7 @@ fn within(dir: &Path, key: &str, values: Vec<OsString>) -> Vec<OsString> {
 }
 
 /// Converts a value of the file to the arguments of a flag.
-fn flag_values(value: Value) -> Result<Vec<OsString>, &'static str> {
+pub(super) fn flag_values(value: Value) -> Result<Vec<OsString>, &'static str> {
     Ok(match value {
         Value::Table(_) => return Err("must be a value, not a table"),
         Value::Array(items) => items.into_iter().map(flag_values).collect::<Result<Vec<_>, _>>()?.concat(),

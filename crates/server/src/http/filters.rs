@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use axum::http::Uri;
+use rollcall_node::hosts;
 use rollcall_registry::ids::{NAME_BYTES_MAX, check_name};
 use rollcall_registry::selector::{REQUIREMENTS_MAX, Selector};
 use rollcall_registry::{Filter, VersionRange, Viewer, escaping};
@@ -140,6 +141,7 @@ impl<'a> Params<'a> {
     }
 
     pub(crate) fn filter(&mut self) -> Filter {
+        let hosts = self.many("host", true, hosts::parse);
         Filter {
             names: self.names("name"),
             kinds: self.words("type"),
@@ -157,7 +159,7 @@ impl<'a> Params<'a> {
             zones: self.names("zone"),
             selector: selector(self),
             folded: Vec::new(),
-            lookup: None,
+            lookup: hosts::lookup(&hosts),
             beginning: self.beginning().map(Into::into),
             suspect: self.one_of("suspect", &[("true", true), ("false", false)]),
             // The node sets this for the caller.
@@ -228,7 +230,7 @@ const fn filter(name: &'static str, other: Option<&'static str>, description: &'
     FilterName { name, other, description }
 }
 
-const FILTERS: [FilterName; 14] = [
+const FILTERS: [FilterName; 15] = [
     filter("name", None, "Service name. Write `\\,` for a comma in a name"),
     filter("type", Some("types"), "agent, tool, service, api, device, node, gateway, validator"),
     filter("tags", None, "The instance has all of these tags. Write `\\,` for a comma in a tag"),
@@ -254,6 +256,7 @@ const FILTERS: [FilterName; 14] = [
     filter("produced_event", None, "An event that the instance produces. Write `\\,` for a comma in a name"),
     filter("region", None, "Region. Write `\\,` for a comma in a name"),
     filter("zone", None, "Zone. Write `\\,` for a comma in a name"),
+    filter("host", None, "The host in the URL, or the machine that `rollcall sync` names. Names are not resolved"),
     filter("selector", None, "Conditions on the metadata, such as `env=prod,tier in (a,b),!canary`. All must hold"),
 ];
 

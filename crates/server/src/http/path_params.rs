@@ -8,7 +8,9 @@ use std::str::FromStr;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use percent_encoding::percent_decode_str;
-use rollcall_registry::{AccessTokenId, BindingName, InstanceId, JoinTokenId, OwnerName, PeerName, TargetName};
+use rollcall_registry::{
+    AccessTokenId, BindingName, InstanceId, JoinTokenId, OwnerName, PeerName, ServiceName, TargetName,
+};
 
 use super::active_request::ActiveRequest;
 use super::reply::Failure;
@@ -85,6 +87,7 @@ in_path! {
     AccessTokenId::from_str in "id";
     JoinTokenId::from_str in "id";
     OwnerName::parse in "owner";
+    ServiceName::parse in "name";
     PeerName::parse in "name";
     TargetName::parse in "name";
     BindingName::parse in "name";

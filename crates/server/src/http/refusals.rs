@@ -44,6 +44,7 @@ impl From<Error> for Failure {
                 Self::revision_compacted(format!("{detail}; begin again without a revision of the old one"))
             }
             Error::Store(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, "store_failed", detail),
+            Error::LastInstances { .. } => Self::new(StatusCode::CONFLICT, "last_instances", detail),
             Error::UnknownAlertTarget => Self::new(StatusCode::NOT_FOUND, "not_found", detail),
         }
     }

@@ -18,12 +18,12 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
-use rollcall_api::{FederatedAnswer, FederatedSource, InstanceCheck, OrderAuthor};
+use rollcall_api::{FederatedAnswer, FederatedSource, InstanceCheck};
 pub use rollcall_node::Moment;
 use rollcall_node::checks::InstanceDetails;
-use rollcall_node::{RefreshResult, pause, rfc3339};
+use rollcall_node::{RefreshResult, pause, rfc3339, to_api_orders};
 use rollcall_registry::{
-    ClusterTime, Epoch, ForeignOrigin as Origin, HeartbeatOutcome, Instance, InstanceId, InstanceView, Orders, Page,
+    ClusterTime, Epoch, ForeignOrigin as Origin, HeartbeatOutcome, Instance, InstanceId, InstanceView, Page,
     Registered, Revision, Score, StatusStart, WallTime,
 };
 use serde::Serialize;
@@ -391,8 +391,7 @@ fn write_status_parts(json: &mut JsonWriter<'_>, instance: &Instance, checks: Op
     }
     json.raw(r#","reported_status":"#).text(instance.reported_status.as_str());
     if !orders.is_empty() {
-        json.raw(r#","operator":"#);
-        write_orders(json, orders);
+        write_member(json, r#","operator":"#, &to_api_orders(orders));
     }
     if let Some(observed) = observed {
         json.raw(r#","health":{"verdict":"#).text(observed.verdict.as_str());
@@ -422,30 +421,6 @@ fn write_named_checks(json: &mut JsonWriter<'_>, instance: &Instance) {
 fn write_member(json: &mut JsonWriter<'_>, start: &'static str, value: &impl Serialize) {
     json.raw(start);
     serde_json::to_writer(&mut *json.0, value).expect("writing into memory does not fail");
-}
-
-/// None for an operator, whose order hides those of others.
-pub(crate) fn maintenance_author(orders: &Orders) -> Option<OrderAuthor> {
-    let other = if orders.client.is_some() { OrderAuthor::Client } else { OrderAuthor::Machine };
-    orders.maintenance.is_none().then_some(other)
-}
-
-fn write_orders(json: &mut JsonWriter<'_>, orders: &Orders) {
-    let author = maintenance_author(orders);
-    let each =
-        [(r#""maintenance":{"#, orders.any_maintenance(), author), (r#""drain":{"#, orders.drain.as_ref(), None)];
-    let given = each.into_iter().filter_map(|(name, order, author)| Some((name, order?, author)));
-    json.raw("{").items(given, |json, (name, order, author)| {
-        json.raw(name);
-        if let Some(author) = author {
-            json.raw(r#""by":"#).text(author.as_str()).raw(",");
-        }
-        if let Some(reason) = &order.reason {
-            json.raw(r#""reason":"#).text(reason).raw(",");
-        }
-        json.raw(r#""since":"#).text(&rfc3339(order.since)).raw("}")
-    });
-    json.raw("}");
 }
 
 /// Writes a rank with its parts.

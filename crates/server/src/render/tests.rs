@@ -15,7 +15,6 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::{Moment, OtherClusters, Renderer, finish_discovery, heartbeat_interval_ms, heartbeat_response, rfc3339};
-use crate::protocols::native::translate;
 use crate::registration::{self, RegistrationLimits};
 
 const LIMITS: RegistrationLimits = RegistrationLimits::DEFAULT;
@@ -80,7 +79,7 @@ fn service_object(view: &InstanceView, moment: Moment) -> api::Instance {
         status_since: view.status_since.map(|start| rfc3339(start.at)),
         status_since_or_earlier: view.status_since.is_some_and(|start| start.or_earlier),
         reported_status: is_worked_out.then(|| instance.reported_status.as_str().parse().unwrap()),
-        operator: (!orders.is_empty()).then(|| translate::orders_out(orders)),
+        operator: (!orders.is_empty()).then(|| rollcall_node::to_api_orders(orders)),
         health: observed.map(|observed| api::HealthInfo {
             verdict: observed.verdict.as_str().parse().unwrap(),
             since: rfc3339(observed.since),

@@ -80,11 +80,12 @@ impl Alertmanager {
         self.known.lock().alerts.clear();
     }
 
-    /// The active alerts, as `ALERT INSTANCE SERVICE`.
+    /// The active alerts about instances, as `ALERT INSTANCE SERVICE`.
     pub(crate) fn active(&self) -> Vec<String> {
         let known = self.known.lock();
         let now = Timestamp::now() - known.behind;
-        let active = known.alerts.iter().filter(|(_, alert)| alert.ends > now);
+        let active =
+            known.alerts.iter().filter(|(labels, alert)| alert.ends > now && labels.contains_key("instance"));
         active
             .map(|(labels, _)| ["alertname", "instance", "service"].map(|label| &*labels[label]).join(" "))
             .collect()

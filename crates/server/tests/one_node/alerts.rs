@@ -98,13 +98,13 @@ async fn alertmanager_alert_lasts_as_long_as_the_problem() {
     node.post("/api/services/a/heartbeat", &json!({"status": "error"})).await;
     until_active(&node, &["RollcallError a web"]).await;
 
-    // Operators see which target works, and the problem itself.
+    // Operators see which target works, and the problem itself. The service has an alert of its own.
     node.until("both targets have got requests", async || {
         let targets = node.get("/api/alerts").await.body["targets"].clone();
         let (works, fails) = (&targets[0], &targets[1]);
         works["last_success_at"].is_string()
             && works["waiting"] == 0
-            && (&fails["waiting"], fails.get("last_success_at")) == (&json!(1), None)
+            && (&fails["waiting"], fails.get("last_success_at")) == (&json!(2), None)
             && fails["last_error"]["detail"] == "answered 500"
     })
     .await;

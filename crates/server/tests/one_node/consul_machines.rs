@@ -214,7 +214,7 @@ async fn catalog_leaves_a_service_to_its_token() {
 #[tokio::test]
 async fn machine_view_lists_one_machine_and_has_the_version_for_nomad() {
     for (view, version, services, checks) in [
-        ("all", "1.7.3+", "box guest own", "_node_maintenance service:box service:guest service:own"),
+        ("all", "1.7.3+", "box guest own", "service:box service:guest service:own"),
         ("machine", "1.8.0+", "box own", "service:box service:own"),
     ] {
         let mut settings: Settings = Node::founder();

@@ -296,3 +296,17 @@ async fn dns_ttl_ends_before_the_first_lease() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn weight_0_has_no_address_beside_others() {
+    let ((node, dns), name) = (start().await, "web.service.rollcall.internal");
+    let web = |id, url, weight: u32| json!({ "id": id, "name": "web", "url": url, "weight": weight });
+    register_all(&node, [web("a", "http://10.0.1.7", 0), web("b", "http://[fd00::7]", 0), web("c", "soorma:c", 1)])
+        .await;
+    assert_eq!(by_udp(dns, name, Rtype::A).await.answers, ["A 10.0.1.7"]);
+    register_all(&node, [web("d", "http://10.0.1.8", 1)]).await;
+    assert_eq!(by_udp(dns, name, Rtype::A).await.answers, ["A 10.0.1.8"]);
+    let other_family = by_udp(dns, name, Rtype::AAAA).await;
+    assert!(other_family.code == OptRcode::NOERROR && other_family.answers.is_empty(), "{other_family:?}");
+    assert_eq!(by_tcp(dns, name, Rtype::SRV).await.answers.len(), 3);
+}

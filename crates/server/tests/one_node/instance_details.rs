@@ -20,7 +20,7 @@ fn details(check: &Value) -> Value {
 async fn single_read_says_how_and_where_each_check_runs() {
     let (node, (url, _serving)) = (node().await, serve_card().await);
     let checks = json!([
-        {"id": "a", "path": "/s3cret", "headers": {"x-key": "s3cret"}, "interval_ms": 2_000},
+        {"id": "a", "path": "/h?key=s3cret", "headers": {"x-key": "s3cret"}, "interval_ms": 2_000},
         {"id": "b", "url": url.replace("http", "tcp")},
     ]);
     node.register(json!({"id": "web", "name": "web", "url": url, "ttl_ms": 600_000, "checks": checks})).await;
@@ -35,6 +35,9 @@ async fn single_read_says_how_and_where_each_check_runs() {
             json!([read["check"]["id"], read["renewed_by"], read["machine"]]),
             json!(["a", "heartbeats", null])
         );
+        assert_eq!(read["checks"][0]["target"], format!("{url}/h"));
+        assert_eq!(read["checks"][1]["target"], url.replace("http", "tcp"));
+        assert_eq!(read["check"]["target"], read["checks"][0]["target"]);
         assert!(!read.to_string().contains("s3cret"), "{read}");
         let listed = node.get("/api/services").await.body["services"][0].take();
         assert_eq!(

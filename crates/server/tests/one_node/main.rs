@@ -71,6 +71,7 @@ mod rights;
 mod round_trip;
 mod routes;
 mod scopes;
+mod service_orders;
 mod shared_lists;
 mod shared_pages;
 mod signatures;

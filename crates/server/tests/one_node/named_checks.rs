@@ -169,3 +169,11 @@ async fn invalid_check_is_refused_without_its_secrets() {
         assert!(!refused.body.to_string().contains("hunter2"), "{refused:?}");
     }
 }
+
+#[tokio::test]
+async fn failed_check_says_what_it_requested_without_its_secrets() {
+    let (node, web) = (node_with_instance().await, Agent::start(Behavior::Code(404)).await);
+    add(&node, "c", 1_000, json!({"url": format!("http://me:hunter2@{}/api/h?key=hunter2", web.address)})).await;
+    until_state(&node, "c", "critical", &format!("HTTP code 404 from http://{}/api/h", web.address)).await;
+    assert!(!get_service(&node, "a").await.to_string().contains("hunter2"));
+}

@@ -164,7 +164,9 @@ impl Node {
         let metrics = self.get("/metrics").await.body;
         let metrics = metrics.as_str().expect("metrics are text");
         let value = metrics.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
-        value.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{series} in {metrics}"))
+        value
+            .and_then(|value| value.trim_end_matches(".0").parse().ok())
+            .unwrap_or_else(|| panic!("{series} in {metrics}"))
     }
 
     pub(crate) async fn put(&self, path: &str, body: Value) -> Answer {

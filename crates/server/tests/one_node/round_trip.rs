@@ -49,7 +49,8 @@ impl Api {
         find_among! {
             AccessTokens, AlertTargetsResponse, BindingChange, BindingRuleList, CallerRights, ChangeMinutesResponse,
             CheckHistory, ChecksSetting, Cluster, ConnectionsResponse, CreatedJoinToken, DeregisterResponse,
-            DeregistrationsResponse, DigestResponse, FederationKeyResponse, FederationResponse,
+            DeregistrationsResponse, DigestResponse, Dismissed, DownServices, FilterOrderOutcome,
+            FederationKeyResponse, FederationResponse,
             FinishUpgradeResponse, GroupsResponse, HeartbeatResponse, HeartbeatsResponse, History, Instance,
             InstancePage, InstanceSnapshot, InstanceUpdate, IssuedToken, IssuerList, JoinTokensResponse, OrderList,
             OrderOutcome, OwnerKeyInfo, OwnerKeysResponse, PeerInfo, PickedInstance, Problem, ProtectionResponse,
@@ -163,7 +164,16 @@ async fn register(api: &mut Api, url: &str) -> Value {
         api.send(&format!("PUT /api/services/rich/{order}"), json!({"reason": "a new disk"})).await;
         assert_eq!(api.ask("GET /api/orders").await["orders"][1]["operator"]["maintenance"]["by"], "machine");
         api.send(&format!("DELETE /api/services/rich/{order}"), json!({"reason": "done"})).await;
+        let filter = json!({"host": "127.0.0.2", "name": "web", "reason": "a new disk", "force": true});
+        api.send(&format!("PUT /api/orders/{order}"), filter.clone()).await;
+        api.ask("GET /api/orders").await;
+        api.send(&format!("DELETE /api/orders/{order}"), filter).await;
     }
+    api.node.register(json!({"id": "last", "name": "last", "url": "http://a"})).await;
+    api.send("POST /api/services/last/heartbeat", json!({"status": "error"})).await;
+    assert_eq!(api.ask("GET /api/down?name=last").await["services"][0]["cause"], "report");
+    api.ask("DELETE /api/down/last").await;
+    api.ask("DELETE /api/services/last").await;
     api.ask("POST /api/services/rich/heartbeat").await;
     let leases = json!([lease, followed["lease"]["id"], signed["lease"]["id"], 9_999]);
     api.send("POST /api/heartbeats", json!({"leases": leases})).await;

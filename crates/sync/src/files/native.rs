@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::check::{Check, Kind};
 use super::definition::{Definitions, Service, Url};
-use super::tree::{Fault, Object, Tree};
+use super::tree::{Fault, Object, Tree, with_whole_numbers};
 use crate::platform::snapshot::{Agent, Template};
 
 const ALIASES: [(&str, &str); 2] =
@@ -27,6 +27,10 @@ pub(super) fn parse(object: Object<'_>, file: &Definitions) -> Result<Service, F
         }
         let (mut value, protocol) = (tree.to_json(), Agent::parse(given).ok());
         let key = if protocol.is_some() { "url" } else { given };
+        // Numbers in metadata and schemas are the user's, and stay as they are.
+        if value.is_number() || key == "health_check" {
+            value = with_whole_numbers(value);
+        }
         if let ("health_check", Value::Object(check)) = (key, &mut value) {
             for (alias, name) in ALIASES {
                 let count = check.remove(alias);

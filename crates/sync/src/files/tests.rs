@@ -103,6 +103,16 @@ fn broken_file_is_named_with_line_and_cause() {
 }
 
 #[test]
+fn whole_numbers_may_be_written_as_fractions() {
+    let native =
+        r#"{"name": "a", "url": "http://a", "weight": 10.0, "ttl_ms": 3e4, "health_check": {"interval_ms": 2e3}}"#;
+    for text in [native, r#"{"service": {"name": "a", "port": 80.0, "weights": {"passing": 10.0}}}"#] {
+        assert_eq!(parse("a.json", text).services[0].template.registration.weight, Some(10));
+        assert!(Definitions::parse("a.json", &text.replace("10.0", "10.5")).is_err());
+    }
+}
+
+#[test]
 fn urls_claim_only_what_the_file_says() {
     let text = r#"
         advertise_addr = "10.0.0.5"

@@ -131,7 +131,11 @@ impl<'t> Object<'t> {
     }
 
     pub(super) fn text(self, key: &str) -> Result<Option<String>, Fault> {
-        let mut texts = self.all(key).map(|tree| tree.text(key)).collect::<Result<Vec<_>, _>>()?;
+        self.only(key, |tree| tree.text(key))
+    }
+
+    fn only(self, key: &str, text: impl Fn(&Tree) -> Result<String, Fault>) -> Result<Option<String>, Fault> {
+        let mut texts = self.all(key).map(text).collect::<Result<Vec<_>, _>>()?;
         texts.dedup();
         if texts.len() > 1 {
             return Err(self.fault(key, "appears twice, with different values"));
@@ -148,7 +152,13 @@ impl<'t> Object<'t> {
     }
 
     pub(super) fn number<T: FromStr>(self, key: &str, rule: &str) -> Result<Option<T>, Fault> {
-        self.parse(key, |text| text.parse().map_err(|_| format!("is `{text}`, but must be {rule}")))
+        let text = self.only(key, |tree| match &tree.data {
+            Data::Scalar(value) if value.is_number() => Ok(with_whole_numbers(value.clone()).to_string()),
+            _ => tree.text(key),
+        })?;
+        let parse =
+            |text: &str| text.parse::<T>().map_err(|_| self.fault(key, format!("is `{text}`, but must be {rule}")));
+        text.map(|text| parse(text.trim())).transpose()
     }
 
     pub(super) fn flag(self, key: &str) -> Result<bool, Fault> {
@@ -179,6 +189,17 @@ impl<'t> Object<'t> {
             }
         }
         Ok(())
+    }
+}
+
+/// Scripts and spreadsheets write 10 as `10.0` or `1e1`, and the nodes accept that.
+pub(super) fn with_whole_numbers(value: Value) -> Value {
+    match value {
+        Value::Object(members) => members.into_iter().map(|(key, value)| (key, with_whole_numbers(value))).collect(),
+        _ => match value.as_f64() {
+            Some(number) if f64::from(number as u32) == number => Value::from(number as u32),
+            _ => value,
+        },
     }
 }
 

@@ -65,6 +65,8 @@ class Filters(TypedDict, total=False):
     version: Texts | None
     consumed_event: Texts | None
     produced_event: Texts | None
+    host: Texts | None
+    """The host in the instance's URL, or the machine that `rollcall sync` names for it."""
     region: Texts | None
     zone: Texts | None
     selector: Texts | None

@@ -39,7 +39,7 @@ class Opening(Generic[T]):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if self._object is not None:
-            await self._object.close()
+            await self._object.__aexit__(kind, error, trace)
 
 
 class AsyncClient(BaseClient, AsyncClosing):

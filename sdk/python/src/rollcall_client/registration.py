@@ -5,7 +5,7 @@ from typing import Any, Unpack
 
 from . import arguments
 from ._core import fork
-from ._core.closing import AsyncClosing, Closing
+from ._core.closing import AsyncClosing, Block, Closing
 from ._core.core import Core
 from ._core.lease import Lease, LeaseState
 from ._core.stop import PAUSE, checked_pause
@@ -14,7 +14,7 @@ from .errors import RollcallError
 from .service import Service, Status
 
 
-class _Base:
+class _Base(Block):
     """What both kinds of registration show. Reading it never waits."""
 
     def __init__(self, core: Core, lease: Lease) -> None:
@@ -49,6 +49,9 @@ class _Base:
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.id!r} {self.state}>"
+
+    def _ends_by(self, error: BaseException | None) -> None:
+        self._core.note_end(error, self._lease)
 
     def _report(self, status: Status | None, metadata: Mapping[str, Any] | None) -> dict[str, Any]:
         self._check_open()

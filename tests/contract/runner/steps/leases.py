@@ -69,7 +69,7 @@ async def _stop(world: World, how: str) -> None:
     await world.each("stop", lambda client: client.do("stop", pause_ms=0 if "once" in how else 3_600_000))
 
 
-@step(r"agents are (active|degraded|maintenance)(, marked as stopping)?")
+@step(r"agents are (active|degraded|maintenance|error)(, marked as stopping)?")
 async def _status(world: World, status: str, marked: str) -> None:
     await _registered(world, "", status)
     instances = await world.home.instances()
@@ -102,9 +102,17 @@ async def _state(world: World, state: str) -> None:
     await world.each("state", lambda client: until(lambda: check(client)))
 
 
-@step(r"agents end")
-async def _end(world: World) -> None:
-    await world.each("end", lambda client: client.do("end"))
+@step(r"agents (end|crash)")
+async def _end(world: World, how: str) -> None:
+    await world.each(how, lambda client: client.do(how))
+
+
+@step(r"the history shows their crashes")
+async def _crashes(world: World) -> None:
+    changes = (await world.home.ask("GET /api/changes"))["changes"]
+    gone = [change["service"] for change in changes if change["update_type"] == "deregistered"]
+    ends = {found["id"]: (found["status"], found["metadata"].get("rollcall-crashed")) for found in gone}
+    assert ends == dict.fromkeys(world.leases, ("error", "RuntimeError")), f"the ends are {ends}"
 
 
 @step(r"the operator (registers|deregisters) their (\w+)")

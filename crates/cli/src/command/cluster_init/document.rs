@@ -14,7 +14,6 @@ use crate::toml_file;
 pub(super) struct Document {
     pub(super) path: PathBuf,
     text: String,
-    /// As they were read.
     values: Table,
     is_changed: bool,
 }
@@ -27,8 +26,16 @@ impl Document {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(Failure::ReadFile { path, source }),
         };
+        Self::parse(path, text).map(Some)
+    }
+
+    pub(super) fn parse(path: PathBuf, text: String) -> Result<Self, Failure> {
         let values = text.parse().map_err(|error| toml_file::not_toml(&path, &text, &error))?;
-        Ok(Some(Self { path, text, values, is_changed: false }))
+        Ok(Self { path, text, values, is_changed: false })
+    }
+
+    pub(super) fn value(&self, key: &str) -> Option<&Value> {
+        self.values.get(key)
     }
 
     pub(super) fn has(&self, key: &str) -> bool {
@@ -51,11 +58,23 @@ impl Document {
             _ if self.values.get(key) == Some(&value) => {}
             Some((_, old)) => self.replace(old, &value.to_string()),
             // At the end, it could belong to a table.
-            None => self.replace(0..0, &format!("{key} = {value}\n")),
+            None if self.values.values().any(Value::is_table) => self.replace(0..0, &format!("{key} = {value}\n")),
+            None => {
+                let (end, gap) = (self.text.len(), if self.text.ends_with('\n') { "" } else { "\n" });
+                self.replace(end..end, &format!("{gap}{key} = {value}\n"));
+            }
+        }
+        self.values.insert(key.to_owned(), value);
+    }
+
+    pub(super) fn set_all(&mut self, values: &Table) {
+        for (key, value) in values {
+            self.set(key, value.clone());
         }
     }
 
     pub(super) fn remove(&mut self, key: &str) {
+        self.values.remove(key);
         if let Some((start, value)) = self.find(key) {
             self.replace(start..value.end + usize::from(self.text[value.end..].starts_with('\n')), "");
         }
@@ -71,6 +90,10 @@ impl Document {
     fn replace(&mut self, old: Range<usize>, new: &str) {
         self.text.replace_range(old, new);
         self.is_changed = true;
+    }
+
+    pub(super) fn into_file(self, has_secret: bool) -> NewFile {
+        if has_secret { NewFile::secret(self.path, self.text) } else { NewFile::public(self.path, self.text) }
     }
 
     /// The path and the new file, if a value has changed.

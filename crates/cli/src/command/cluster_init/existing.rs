@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use toml::Value;
+use toml::{Table, Value};
 
 use super::document::Document;
 use super::layout::{Layout, list};
@@ -82,6 +82,7 @@ pub(super) fn updates(
     layout: &Layout,
     kept: &[Machine],
     known: &[Machine],
+    given: &Table,
 ) -> Result<Vec<(PathBuf, NewFile)>, Failure> {
     let mut files = Vec::new();
     let mut update = |path: PathBuf, edit: &dyn Fn(&mut Document)| {
@@ -93,7 +94,10 @@ pub(super) fn updates(
     };
     let endpoints = |config: &mut Document| set_endpoints(config, layout, known);
     for folder in kept.iter().map(|machine| dir.join(machine.name())) {
-        update(folder.join(NODE_CONFIG), &|config| set_founders(config, layout))?;
+        update(folder.join(NODE_CONFIG), &|config| {
+            set_founders(config, layout);
+            config.set_all(given);
+        })?;
         update(folder.join(CLIENT_CONFIG), &endpoints)?;
     }
     update(dir.join(CLIENT_CONFIG), &endpoints)?;

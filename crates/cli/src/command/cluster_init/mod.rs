@@ -2,9 +2,11 @@
 
 mod document;
 mod existing;
+mod inherit;
 mod layout;
 mod machine;
 mod report;
+mod settings;
 
 use std::fs;
 use std::path::Path;
@@ -17,6 +19,8 @@ use crate::args::ClusterInit;
 use crate::client_config::{FILE_NAME as CLIENT_CONFIG, read_token};
 use crate::failure::Failure;
 use crate::output::{self, Format};
+use document::Document;
+use inherit::Inherited;
 use layout::Layout;
 use machine::Machine;
 use report::Written;
@@ -31,21 +35,38 @@ pub(super) fn run(args: &ClusterInit, format: Format) -> Result<(), Failure> {
     let machines =
         args.nodes.iter().map(|text| Machine::parse(text)).collect::<Result<Vec<_>, _>>().map_err(usage)?;
     let (dir, record) = (&args.dir, args.dir.join(RECORD));
-    let nodes = machines.iter().map(|machine| machine.hosts.clone()).collect();
-    let plan = CertificatePlan { dir: dir.clone(), nodes, clients: Vec::new(), days: args.days };
-    let (created, mut files) = prepare(&plan).map_err(failed)?;
+    let given = settings::parse(&args.set).map_err(usage)?;
     let new_cluster = !record.exists();
-    if new_cluster == created.authorities_existed {
-        return Err(usage(half_a_cluster(dir, created.authorities_existed)));
-    }
 
     let (mut layout, known) =
         if new_cluster { (Layout::new(machines.clone()), Vec::new()) } else { existing::read(dir, &args.remove)? };
     layout.data_dir = args.data_dir.clone().unwrap_or(layout.data_dir);
     layout.backup_dir = args.backup_dir.clone().unwrap_or(layout.backup_dir);
+    let before = layout.machines.clone();
     let kept = change_machines(&mut layout, args, &machines)?;
+
+    let staying = inherit::read(dir, &kept);
+    staying.iter().try_for_each(|it| settings::check(&given, &it.config)).map_err(usage)?;
+    let plain_config =
+        |machine: &Machine| Document::parse(dir.join(machine.name()).join(NODE_CONFIG), layout.node_config(machine));
+    let inherited = match machines.first().filter(|_| !new_cluster) {
+        Some(machine) => {
+            // If all machines are replaced at once, their successors inherit from them.
+            let earlier = if staying.is_empty() { inherit::read(dir, &before) } else { staying };
+            Inherited::new(&earlier, &plain_config(machine)?, &given)
+        }
+        None => Inherited { warnings: inherit::differences(&staying, &given), ..Inherited::default() },
+    };
+
+    let nodes = machines.iter().map(|machine| inherited.hosts_of(machine)).collect();
+    let plan = CertificatePlan { dir: dir.clone(), nodes, clients: Vec::new(), days: args.days };
+    let (created, mut files) = prepare(&plan).map_err(failed)?;
+    if new_cluster == created.authorities_existed {
+        return Err(usage(half_a_cluster(dir, created.authorities_existed)));
+    }
     check(&layout, &machines).map_err(usage)?;
-    let (changed, updates): (Vec<_>, Vec<_>) = existing::updates(dir, &layout, &kept, &known)?.into_iter().unzip();
+    let (changed, updates): (Vec<_>, Vec<_>) =
+        existing::updates(dir, &layout, &kept, &known, &given)?.into_iter().unzip();
 
     let token = if new_cluster { generate_token() } else { Zeroizing::new(read_token(&dir.join(FIRST_TOKEN))?) };
     let token_file = |dir: &Path| NewFile::secret(dir.join(FIRST_TOKEN), format!("{}\n", *token));
@@ -57,14 +78,18 @@ pub(super) fn run(args: &ClusterInit, format: Format) -> Result<(), Failure> {
         ]);
     }
     for machine in &machines {
-        let dir = dir.join(machine.name());
+        let (dir, mut config) = (dir.join(machine.name()), plain_config(machine)?);
+        config.set_all(&inherited.settings);
+        config.set_all(&given);
+        settings::check(&given, &config).map_err(usage)?;
+        let has_secret = settings::common().any(|setting| settings::is_secret(setting) && config.has(setting.key));
         files.extend([
             NewFile::public(dir.join(CLIENT_CONFIG), layout.machine_client_config(machine)),
             NewFile::public(dir.join("client-ca.pem"), created.client_ca_pem.clone()),
             NewFile::public(dir.join("peer-ca.pem"), created.peer_ca_pem.clone()),
             token_file(&dir),
             // Last, because it makes the folder a machine.
-            NewFile::public(dir.join(NODE_CONFIG), layout.node_config(machine)),
+            config.into_file(has_secret),
         ]);
     }
     let removed = args.remove.iter().filter(|name| existing::has_folder(dir, name));
@@ -87,6 +112,11 @@ pub(super) fn run(args: &ClusterInit, format: Format) -> Result<(), Failure> {
         kept: kept.iter().map(|machine| report::KeptNode::new(dir, machine, &changed)).collect(),
         other_peers: layout.other_peers,
         removed,
+        set: given.keys().cloned().collect(),
+        inherited: inherited.settings.keys().cloned().collect(),
+        inherited_hosts: inherited.hosts,
+        warnings: [inherited.warnings, settings::needed_files(&inherited.settings), settings::needed_files(&given)]
+            .concat(),
     };
     output::show(format, &written, report::describe)
 }

@@ -21,6 +21,12 @@ pub(super) struct Written {
     pub(super) other_peers: Vec<String>,
     /// Where the folders of removed machines are now.
     pub(super) removed: Vec<PathBuf>,
+    /// The keys of `--set`.
+    pub(super) set: Vec<String>,
+    /// The keys that new machines have from the others.
+    pub(super) inherited: Vec<String>,
+    pub(super) inherited_hosts: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -100,7 +106,23 @@ pub(super) fn describe(written: &Written) -> String {
     if written.join.len() < 3 {
         text += "With fewer than three machines, none may fail. Each machine needs its own --node.\n";
     }
+    text += &describe_settings(written);
     text + "Keep the directory, and keep it secret: it renews certificates and adds machines.\n"
+}
+
+fn describe_settings(written: &Written) -> String {
+    let mut text = String::new();
+    for (what, names) in [
+        ("These settings are now in each folder, and take effect when a node starts", &written.set),
+        ("New machines inherit these settings from the others", &written.inherited),
+        ("Like those of the others, the new certificates are valid for", &written.inherited_hosts),
+    ] {
+        if !names.is_empty() {
+            text += &format!("{what}: {}\n", names.join(", "));
+        }
+    }
+    text.extend(written.warnings.iter().map(|warning| format!("warning: {warning}\n")));
+    text
 }
 
 fn describe_kept(written: &Written) -> String {
@@ -130,6 +152,9 @@ fn describe_kept(written: &Written) -> String {
              this command with `--remove {name}`.\n",
             written.join
         );
+        if !written.set.is_empty() {
+            text += &format!("Also set these there: {}\n", written.set.join(", "));
+        }
     }
     text
 }

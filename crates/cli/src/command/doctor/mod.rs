@@ -17,6 +17,7 @@ mod sources;
 mod tests;
 mod waiting;
 
+use rollcall_api::node_name::{NamedNode, with_names};
 use serde::Serialize;
 
 use super::config;
@@ -37,9 +38,11 @@ struct Report {
 }
 
 pub(super) async fn run(global: &Global, args: &Doctor) -> Result<(), Failure> {
-    let report = match collect::collect(global).await {
+    let mut members = Vec::new();
+    let mut report = match collect::collect(global).await {
         Ok((mut facts, not_checked)) => {
             facts.config = args.config.as_deref().map(config::examine);
+            members = facts.cluster.nodes();
             let notes = notes::notes(&facts);
             Report { findings: judge(&facts), nodes: facts.nodes.keys().copied().collect(), not_checked, notes }
         }
@@ -49,7 +52,8 @@ pub(super) async fn run(global: &Global, args: &Doctor) -> Result<(), Failure> {
             Report { findings, nodes: Vec::new(), not_checked, notes: Vec::new() }
         }
     };
-    output::show(global.output, &report, describe)?;
+    add_names(&mut report, &members);
+    output::show(global.output, &report, |report| describe(report, &members))?;
     match report.findings.len() {
         0 => Ok(()),
         count => Err(Failure::Findings { count }),
@@ -69,9 +73,17 @@ fn judge(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-fn describe(report: &Report) -> String {
+/// The rules and the nodes speak of numbers, which an operator does not know.
+fn add_names(report: &mut Report, members: &[NamedNode]) {
+    let findings = report.findings.iter_mut().flat_map(|finding| [&mut finding.what, &mut finding.help]);
+    for text in findings.chain(&mut report.notes).chain(&mut report.not_checked) {
+        *text = with_names(text, members);
+    }
+}
+
+fn describe(report: &Report, members: &[NamedNode]) -> String {
     let mut text = match report.findings.is_empty() {
-        true => format!("nothing to do: {} checked\n", facts::name_nodes(&report.nodes)),
+        true => format!("nothing to do: {} checked\n", with_names(&facts::name_nodes(&report.nodes), members)),
         false => String::new(),
     };
     for Finding { severity, what, help, .. } in &report.findings {

@@ -8,7 +8,7 @@ use super::facts::Severity::{self, Advice, Critical, Warning};
 use super::facts::{Facts, Finding, Node};
 use super::metrics::Metrics;
 use super::notes::notes;
-use super::{Report, describe, judge};
+use super::{Report, add_names, describe, judge};
 use crate::command::config::CheckedFile;
 
 /// Metrics of a healthy node on a machine of its own.
@@ -80,12 +80,21 @@ fn expect(facts: &Facts, expected: &[(Severity, &str, &[u64])]) -> Vec<Finding> 
 }
 
 #[test]
+fn report_has_the_names_of_nodes() {
+    let facts = with_metric(&[2], "7.0", "9.0");
+    let mut report =
+        Report { findings: judge(&facts), nodes: Vec::new(), not_checked: Vec::new(), notes: Vec::new() };
+    add_names(&mut report, &facts.cluster.nodes());
+    assert_eq!(report.findings[0].what, "`auth` has different values: at nodes 1 (n1) and 3 (n3); at node 2 (n2)");
+}
+
+#[test]
 fn healthy_cluster_has_no_findings() {
     expect(&healthy(), &[]);
     let report = |findings, not_checked| Report { findings, nodes: vec![1, 2, 3], not_checked, notes: Vec::new() };
-    assert_eq!(describe(&report(Vec::new(), Vec::new())), "nothing to do: nodes 1, 2 and 3 checked\n");
+    assert_eq!(describe(&report(Vec::new(), Vec::new()), &[]), "nothing to do: nodes 1, 2 and 3 checked\n");
     let findings = ["a", "b"].map(|what| Finding::new(Warning, "rule", what, "do this"));
-    let text = describe(&report(findings.into(), vec!["the tokens".to_owned()]));
+    let text = describe(&report(findings.into(), vec!["the tokens".to_owned()]), &[]);
     assert_eq!(text, "warning   a\n          do this\nwarning   b\n          do this\nnot checked: the tokens\n");
 }
 
@@ -95,12 +104,10 @@ fn refused_keys_and_sessions_are_a_note_and_no_finding() {
         |code: &str| cluster(|id, metrics| format!("{metrics}rollcall_refusals_total{{code=\"{code}\"}} {id}\n"));
     assert!(notes(&refused("not_found")).is_empty());
     let facts = refused("not_supported");
-    let text = describe(&Report {
-        findings: expect(&facts, &[]),
-        nodes: vec![1],
-        not_checked: Vec::new(),
-        notes: notes(&facts),
-    });
+    let text = describe(
+        &Report { findings: expect(&facts, &[]), nodes: vec![1], not_checked: Vec::new(), notes: notes(&facts) },
+        &[],
+    );
     assert!(text.contains("\nnote: nodes 1, 2 and 3 refused") && text.contains("(6 since"), "{text}");
 }
 

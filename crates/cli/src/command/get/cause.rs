@@ -1,12 +1,13 @@
 //! Names what decides the status of an instance, in the order of the rules in `registry/src/health.rs`.
 
 use rollcall_api::address::has_unusable_address;
-use rollcall_api::stop::STOPPING;
+use rollcall_api::stop::{CRASHED, STOPPING};
 use rollcall_api::{Instance, InstanceOrder, OrderAuthor, Status, Verdict, copy_keys};
 use rollcall_sync::COPIED_FROM;
 
 use super::checks::{self, Finding};
 use super::{metadata, with_detail};
+use crate::command::orders;
 
 /// None if the instance is active, and nothing puts that in doubt.
 pub(super) fn of(instance: &Instance, finding: Option<&Finding>) -> Option<String> {
@@ -19,6 +20,12 @@ pub(super) fn of(instance: &Instance, finding: Option<&Finding>) -> Option<Strin
 }
 
 pub(super) fn apart_from_lease(instance: &Instance, reported: Status, finding: Option<&Finding>) -> Option<String> {
+    if let Some(crash) = crash(instance) {
+        return Some(match order(instance) {
+            Some(order) => format!("{order}, and {crash}"),
+            None => crash,
+        });
+    }
     let check = checks::cause(instance, finding);
     let fails = instance.health.as_ref().is_some_and(|health| health.verdict == Verdict::Error);
     order(instance).or_else(|| match reported {
@@ -26,6 +33,18 @@ pub(super) fn apart_from_lease(instance: &Instance, reported: Status, finding: O
         Status::Degraded if fails => check,
         Status::Degraded | Status::Offline | Status::Maintenance | Status::Error => Some(report(instance, reported)),
     })
+}
+
+/// The mark stays if the instance recovers, so the status must confirm it.
+pub(super) fn crash(instance: &Instance) -> Option<String> {
+    let how = metadata(instance, CRASHED)?;
+    let has_failed = matches!(instance.reported_status.unwrap_or(instance.status), Status::Error | Status::Offline);
+    has_failed.then(|| with_detail("it crashed", Some(how)))
+}
+
+/// The command that ends its maintenance, if that was ordered for a host or a service.
+pub(super) fn lift_command(instance: &Instance) -> Option<String> {
+    instance.operator.as_ref()?.maintenance.as_ref()?.filter.as_ref().map(orders::lift_command)
 }
 
 /// Why callers pass over an instance, whatever its status.
@@ -44,9 +63,8 @@ fn expiry(instance: &Instance, finding: Option<&Finding>) -> String {
     let renewal = renewal(instance);
     // Nodes derive this time from the deadline, which the grace after an outage moves.
     let mut text = format!("its lease expired: the last {renewal} was at or before {}", instance.heartbeat);
-    text.extend(
-        checks::cause(instance, finding).or_else(|| obstacle(instance)).map(|check| format!(", and {check}")),
-    );
+    let failure = crash(instance).or_else(|| checks::cause(instance, finding)).or_else(|| obstacle(instance));
+    text.extend(failure.map(|failure| format!(", and {failure}")));
     text.extend(instance.removed_at.as_ref().map(|at| format!("; it is removed at {at}")));
     text
 }
@@ -67,7 +85,8 @@ fn order(instance: &Instance) -> Option<String> {
         Some(order) => (order, "ordered maintenance"),
         None => (orders.drain.as_ref()?, "ordered a drain"),
     };
-    Some(with_detail(&format!("{} {what}", author(instance, order)), order.reason.as_deref()))
+    let filter = order.filter.as_ref().map(|filter| format!(" of {filter}")).unwrap_or_default();
+    Some(with_detail(&format!("{} {what}{filter}", author(instance, order)), order.reason.as_deref()))
 }
 
 pub(super) fn author(instance: &Instance, order: &InstanceOrder) -> String {

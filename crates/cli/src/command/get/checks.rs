@@ -82,7 +82,7 @@ fn named_line(check: &InstanceCheck) -> String {
         (Some("client"), ..) => text += ", set by a client",
         _ => {}
     }
-    with_detail(&text, Some(&check.output))
+    with_target(with_detail(&text, Some(&check.output)), check.target.as_deref())
 }
 
 fn unnamed_line(instance: &Instance, finding: Option<&Finding>) -> (u8, String) {
@@ -96,20 +96,33 @@ fn unnamed_line(instance: &Instance, finding: Option<&Finding>) -> (u8, String) 
         }
         _ => (None, "no known result".to_owned()),
     };
-    let how = check.map(|check| {
-        let node = check.node.clone().unwrap_or_else(|| check.prober.to_string());
-        schedule(check.check_type.as_str(), check.interval_ms, Some(&node))
-    });
+    let how = check.map(|check| schedule(check.check_type.as_str(), check.interval_ms, Some(&node_name(check))));
     let issues = verdict.zip(finding).and_then(|(verdict, finding)| finding.issues(verdict));
     let text = format!("health_check: {state}{}", how.unwrap_or_default());
     // A single result can be worse than the verdict, and must not come before the check that decides.
     let worst = instance.health.as_ref().map_or(0, |health| least_severity(health.verdict));
-    (verdict.map_or(0, least_severity).min(worst), with_detail(&text, issues.as_deref()))
+    (
+        verdict.map_or(0, least_severity).min(worst),
+        with_target(with_detail(&text, issues.as_deref()), check.and_then(|check| check.target.as_deref())),
+    )
+}
+
+/// Nodes up to version 0.3 send only the number.
+pub(super) fn node_name(check: &CheckDetails) -> String {
+    check.node.clone().unwrap_or_else(|| check.prober.to_string())
 }
 
 fn schedule(kind: &str, interval_ms: u32, node: Option<&str>) -> String {
     let node = node.map(|node| format!(" from node {node}")).unwrap_or_default();
     format!(", by {kind} every {interval_ms} ms{node}")
+}
+
+/// The output of a failed check may name the target already.
+fn with_target(line: String, target: Option<&str>) -> String {
+    match target {
+        Some(target) if !line.contains(target) => format!("{line} (requests {target})"),
+        _ => line,
+    }
 }
 
 fn label(InstanceCheck { id, machine, .. }: &InstanceCheck) -> String {

@@ -5,46 +5,50 @@
 
 use jiff::{SignedDuration, Timestamp};
 use rollcall_api::{HistoryEntry, Instance, Status, UpdateType};
-use rollcall_client::{ChangesQuery, Client, Filters, GroupsQuery, with_sources};
+use rollcall_client::{ChangesQuery, Client, with_sources};
 
-use super::{cause, source};
+use super::{cause, service, source};
 use crate::command::format_duration;
 
 pub(super) async fn explain(client: &Client, id: &str) -> Vec<String> {
     let query = ChangesQuery { id: Some(id.to_owned()), limit: Some(1), ..ChangesQuery::default() };
-    let (history, service) = tokio::join!(client.history(&query), service(client, id));
+    let (history, service) = tokio::join!(client.history(&query), service::explain(client, id));
     let unseen = "has no instance with this id that this client may see";
     let mut notes = match &history {
         Ok(history) => match (history.changes.first(), &history.known_since) {
             (Some(change), _) => last_change(change),
+            (None, _) if !service.is_empty() => Vec::new(),
             (None, Some(since)) => vec![format!("this tenant's history reaches back only to {since}, and {unseen}")],
-            (None, None) if service.is_some() => Vec::new(),
             (None, None) => vec![format!("this tenant's whole history {unseen}")],
         },
         Err(error) => vec![format!("whether it was registered before is unknown: {}", with_sources(error))],
     };
-    if service.is_none() && history.is_ok_and(|history| history.changes.is_empty()) {
+    if service.is_empty() && history.is_ok_and(|history| history.changes.is_empty()) {
         notes.push(
             "--tenant asks another tenant; --federated finds instances of other clusters, but not their history"
                 .to_owned(),
         );
     }
-    notes.push(service.unwrap_or_else(|| "`rollcall services` lists what is registered".to_owned()));
+    notes.extend(service.is_empty().then(|| "`rollcall services` lists what is registered".to_owned()));
+    notes.extend(service);
     notes
 }
 
-/// A hint, if a service has this name.
-async fn service(client: &Client, name: &str) -> Option<String> {
-    let filter = Filters::escape(name);
-    let filters = Filters { names: vec![filter.clone()], ..Filters::default() };
-    let group = client.groups(&GroupsQuery { filters, ..GroupsQuery::default() }).await.ok()?.groups.pop()?;
-    let is_plain = filter.chars().all(|c| c.is_alphanumeric() || "-_.:/".contains(c));
-    let word = if is_plain { filter } else { format!("'{}'", filter.replace('\'', r"'\''")) };
-    let offline = if group.statuses.offline == group.instances { " --status offline" } else { "" };
-    Some(format!("`{name}` is the name of a service: `rollcall discover --name {word}{offline}` lists its instances"))
+/// Why a change happened, as far as its entry tells.
+pub(in crate::command) fn cause_of_change(change: &HistoryEntry) -> Option<String> {
+    let instance = &change.service;
+    match change.update_type {
+        UpdateType::Expired => cause::crash(instance).or_else(|| Some(expiry(instance, &change.timestamp))),
+        UpdateType::Deregistered => {
+            cause::crash(instance).or_else(|| change.principal.as_ref().map(|client| format!("by {client}")))
+        }
+        UpdateType::Left => None,
+        _ if instance.status == Status::Offline => Some("its lease expired, or it reported offline".to_owned()),
+        _ => last_cause(instance).or_else(|| change.reason.clone()),
+    }
 }
 
-fn last_change(change: &HistoryEntry) -> Vec<String> {
+pub(super) fn last_change(change: &HistoryEntry) -> Vec<String> {
     let HistoryEntry { service: instance, timestamp: at, .. } = change;
     let removal = match (change.update_type, &change.principal) {
         (UpdateType::Expired, _) => format!("it was removed at {at}, because {}", expiry(instance, at)),
@@ -58,7 +62,7 @@ fn last_change(change: &HistoryEntry) -> Vec<String> {
         }
     };
     let source = source::describe(instance).map(|source| format!("its source was {source}"));
-    [removal, last_status(instance)].into_iter().chain(source).collect()
+    cause::crash(instance).into_iter().chain([removal, last_status(instance)]).chain(source).collect()
 }
 
 fn expiry(instance: &Instance, at: &str) -> String {
@@ -83,10 +87,15 @@ fn expiry(instance: &Instance, at: &str) -> String {
     format!("its lease expired: no {renewal} came for {ttl}{last}")
 }
 
-fn last_status(instance: &Instance) -> String {
+fn last_cause(instance: &Instance) -> Option<String> {
     // Here nothing tells an expired lease from an instance that reports `offline`.
     let shown = Some(instance.status).filter(|status| *status != Status::Offline);
-    let cause = cause::apart_from_lease(instance, instance.reported_status.or(shown).unwrap_or(Status::Active), None);
+    cause::apart_from_lease(instance, instance.reported_status.or(shown).unwrap_or(Status::Active), None)
+}
+
+fn last_status(instance: &Instance) -> String {
+    // A crash has a line of its own.
+    let cause = last_cause(instance).filter(|_| cause::crash(instance).is_none());
     let since = super::lines::since(instance).map(|since| format!(" since {since}")).unwrap_or_default();
     let cause = cause.map(|cause| format!("; last known: {cause}")).unwrap_or_default();
     format!("this instance of `{}` had been {}{since}{cause}", instance.name, instance.status)

@@ -26,7 +26,11 @@ pub(super) fn describe(service: &Instance, details: &Details) -> String {
     let health = service.health.as_ref().map(|health| format!("{} since {}", health.verdict, health.since));
     let checked = service.check.as_ref().map(|check| {
         let (check_type, interval_ms) = (check.check_type, check.interval_ms);
-        format!("by {check_type} every {interval_ms} ms, from node {} at {}", check.prober, check.prober_address)
+        format!(
+            "by {check_type} every {interval_ms} ms, from node {} at {}",
+            checks::node_name(check),
+            check.prober_address
+        )
     });
     let obstacle = service.check.as_ref().and_then(|check| check.obstacle.as_ref());
     let obstacle = obstacle.map(|obstacle| format!("since {}: {}", obstacle.since, obstacle.detail));
@@ -52,6 +56,7 @@ pub(super) fn describe(service: &Instance, details: &Details) -> String {
         ("reports", service.reported_status.map_or_else(String::new, |status| status.to_string())),
         ("maintenance", order(operator.maintenance)),
         ("ordered by", author.unwrap_or_default()),
+        ("to lift", cause::lift_command(service).unwrap_or_default()),
         ("drain", order(operator.drain)),
         ("checks find", health.unwrap_or_default()),
         ("is checked", checked.unwrap_or_default()),

@@ -1,4 +1,4 @@
-//! `rollcall get`: one instance and why it has its status, or why it is gone.
+//! `rollcall get`: one instance and why it has its status, or why an instance or a service is gone.
 //!
 //! Only the first request decides the exit code. The others add what the instance itself does not say. If one of them
 //! fails, the output says what is unknown.
@@ -7,17 +7,20 @@ mod cause;
 mod checks;
 mod gone;
 mod lines;
+mod service;
 mod source;
 
 use std::time::Duration;
 
 use rollcall_api::Instance;
-use rollcall_client::{Consistency, Federated};
+use rollcall_client::{Client, Consistency, Federated};
 
 use super::{attempt, client};
 use crate::args::{Get, Global};
 use crate::failure::Failure;
 use crate::output::{self, Format};
+
+pub(super) use gone::cause_of_change;
 
 /// For the further requests, which run at the same time. In an outage, an operator must not wait for them.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,7 +38,7 @@ struct Details {
 pub(super) async fn run(global: &Global, args: &Get) -> Result<(), Failure> {
     let client = client(global)?;
     let found = client.instance(&args.id, Consistency::from(&args.freshness), Federated::from(&args.federated)).await;
-    let (client, action) = (client.with_timeout(client.timeout().min(DETAILS_TIMEOUT)), format!("get `{}`", args.id));
+    let (client, action) = (for_details(&client), format!("get `{}`", args.id));
     let instance = match found {
         Err(source) if source.code() == Some("not_found") => {
             let notes = gone::explain(&client, &args.id).await;
@@ -52,6 +55,10 @@ pub(super) async fn run(global: &Global, args: &Get) -> Result<(), Failure> {
         (details.finding, details.source_trouble) = (finding.unwrap_or_default(), trouble.unwrap_or_default());
     }
     output::show(global.output, &instance, |instance| lines::describe(instance, &details))
+}
+
+pub(super) fn for_details(client: &Client) -> Client {
+    client.with_timeout(client.timeout().min(DETAILS_TIMEOUT))
 }
 
 /// Formats an instance without further requests.

@@ -99,6 +99,11 @@ fn folders(dir: &Path, names: &[String]) -> Result<Vec<PathBuf>, InitError> {
     Ok(folders)
 }
 
+/// The hosts of the certificate for clients in a node's folder. None if it cannot be read.
+pub fn client_port_hosts(folder: &Path) -> Option<Vec<String>> {
+    Some(Issued::read(&folder.join(Usage::ClientPort.stem()).with_extension("pem")).ok()??.hosts)
+}
+
 /// What an existing certificate says.
 struct Issued {
     name: String,

@@ -60,11 +60,11 @@ const PARTS: &[File] = &files! {
     STYLE: "style.css";
     SCRIPT:
         "access.js" "alerts.js" "api.js" "attention.js" "bindings.js" "changes.js" "checks.js" "clusters.js"
-        "common.js" "connection.js" "console.js" "dialog.js" "differences.js" "docs.js" "dom.js" "early.js"
-        "filters.js" "goto.js" "identity.js" "instance.js" "log.js" "marks.js" "members.js" "nodes.js" "orders.js"
-        "overview.js" "parts.js" "quorum.js" "rail.js" "registration.js" "schema.js" "search.js" "service.js"
-        "services.js" "session.js" "signin.js" "sources.js" "stream.js" "sync.js" "tools.js" "try.js" "url.js"
-        "visible.js" "why.js" "words.js";
+        "common.js" "connection.js" "console.js" "dialog.js" "differences.js" "docs.js" "dom.js" "down.js"
+        "early.js" "filters.js" "goto.js" "hosts.js" "identity.js" "instance.js" "log.js" "maintenance.js"
+        "marks.js" "members.js" "nodes.js" "orders.js" "overview.js" "parts.js" "quorum.js" "rail.js"
+        "registration.js" "schema.js" "search.js" "service.js" "services.js" "session.js" "signin.js" "sources.js"
+        "stream.js" "sync.js" "tools.js" "troubled.js" "try.js" "url.js" "visible.js" "why.js" "words.js";
 };
 
 /// The module that has the files which it exports. Otherwise a browser would ask for each of them.

@@ -162,7 +162,8 @@ pub(super) async fn set_maintenance(
 
 /// Start or end the maintenance of the caller's machine
 ///
-/// All services that this address registers are critical meanwhile, also later ones.
+/// All services that this address registers, and all instances at this address, are critical meanwhile, also later
+/// ones. The request is refused if its token may not change one that it sees there.
 #[utoipa::path(
     put, path = "/v1/agent/maintenance", tag = "consul", operation_id = "consulMachineMaintenance",
     params(

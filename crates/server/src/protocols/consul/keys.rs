@@ -4,26 +4,12 @@
 
 use std::net::IpAddr;
 
-use rollcall_node::Address;
+pub(crate) use rollcall_node::hosts::{HOST, MACHINE};
 use rollcall_registry::{KeySource, Lookup, RegistrationView};
 
 use super::agent::SERVICE_CHECK;
 use super::document::{CheckStatus, Names};
 use super::status::{self, MACHINE_MAINTENANCE_CHECK, MAINTENANCE_CHECK, for_each_check_status};
-use super::view::{host_text, machine_of_copy};
-
-/// The instance's host, in lower case. Without [`NODE`] and [`MACHINE`], it is the name of the Consul node.
-pub(crate) static HOST: KeySource = KeySource {
-    name: "host",
-    reads_only_registration: true,
-    texts: |_, registration, each| {
-        if let Some(address) = Address::parse(registration.url) {
-            let mut host = host_text(&address.host);
-            host.make_ascii_lowercase();
-            each(&host);
-        }
-    },
-};
 
 /// The `Node` of `catalog/register`, in lower case.
 pub(crate) static NODE: KeySource = KeySource {
@@ -32,17 +18,6 @@ pub(crate) static NODE: KeySource = KeySource {
     texts: |_, registration, each| {
         if let Some(node) = Names::from_registration(registration).and_then(|names| names.node) {
             each(&node.name.to_ascii_lowercase());
-        }
-    },
-};
-
-/// The machine that a copy names, in lower case. Heartbeats can change it.
-pub(crate) static MACHINE: KeySource = KeySource {
-    name: "consul/machine",
-    reads_only_registration: false,
-    texts: |instance, _, each| {
-        if let Some(name) = machine_of_copy(instance) {
-            each(&name.to_ascii_lowercase());
         }
     },
 };

@@ -109,9 +109,17 @@ impl Selection {
             (None, None) => view
                 .machines()
                 .filter(|it| self.has_external() || !it.name.starts_with(EXTERNAL_MACHINE))
-                .cloned()
+                .map(|it| if self.hides_maintenance(view, it) { it.without_maintenance() } else { it.clone() })
                 .collect(),
         }
+    }
+
+    /// A client takes the maintenance in `agent/checks` for that of its own machine. Orders of earlier releases show
+    /// as they did there.
+    fn hides_maintenance(&self, view: &View<'_>, machine: &Machine) -> bool {
+        self.form == Form::ChecksById
+            && self.first.is_none_or(|own| own.to_string() != *machine.name)
+            && view.covers_address(machine)
     }
 
     /// Whether the list has a service, if its status fits.

@@ -213,7 +213,10 @@ impl Consul {
                 self.change_if_allowed(by, subject, HealthChange::SetMachine(by.machine())).await?;
             }
         }
-        Ok(self.node.change_health(by, Subject::Machine(by.machine()), change).await?)
+        Ok(match change {
+            HealthChange::Order(order) => self.node.order_machine(by, by.machine(), order).await?,
+            change => self.node.change_health(by, Subject::Machine(by.machine()), change).await?,
+        })
     }
 
     /// For a subject that the request does not name. It may be gone, or belong to another token.

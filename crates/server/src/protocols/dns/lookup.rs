@@ -126,7 +126,12 @@ impl<'a> Lookup<'a> {
     pub(super) fn instances(&self, asked: &Asked<'_>, texts: &[FoldedText], room: usize) -> Option<KnownAnswer> {
         let filter = Filter { folded: texts.to_vec(), ..Filter::default() };
         let (matches, named, read_at) = self.node.read(&self.by, |view| {
-            let selection = self.select(view, &filter);
+            let mut selection = self.select(view, &filter);
+            // Only an SRV record can tell a client that an instance has the weight 0.
+            if asked.record_type != Rtype::SRV {
+                let weighted = selection.with_weight().filter(|left| !left.with_host(&WITH_HOST).is_empty());
+                selection = weighted.unwrap_or(selection);
+            }
             let window = |found: &Selection<'_>, room| self.window(view, found, room);
             let named = self.resolves(asked).then(|| window(&selection.with_host(&[HostKind::Name]), 1));
             (Matches::new(&selection, asked.record_type, room, window), named, (view.epoch(), view.revision()))

@@ -25,13 +25,15 @@ const UNCOMPARED: [&str; 7] =
 /// List the latest changes
 ///
 /// Takes the filters of discovery. An instance must match before or after the change. Without `status`, `offline`
-/// instances match too. The node keeps a limited number of changes, and `known_since` says how far they reach back.
+/// instances match too. An expiry counts as `offline`. The node keeps a limited number of changes, and `known_since` says
+/// how far they reach back.
 #[utoipa::path(
     get, path = "/api/changes", tag = "services", operation_id = "listChanges",
     params(
         Filters,
         ("id" = Option<String>, Query, description = "Only changes of the instance with this id, also if it is no longer registered"),
         ("since" = Option<String>, Query, description = "Only changes after this time, in RFC 3339"),
+        ("until" = Option<String>, Query, description = "Only changes up to this time, in RFC 3339"),
         ("before_revision" = Option<u64>, Query, description = "Only changes before this revision: `next_before_revision` of the previous page"),
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Size of the page, default 50"),
         params::Freshness,
@@ -87,7 +89,7 @@ pub(super) async fn list(State(native): State<Native>, by: RequestCaller, uri: U
     ),
 )]
 pub(super) async fn minutes(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
-    let (filter, consistency) = params::change_minutes(&uri)?;
+    let (filter, consistency) = params::filtered(&uri)?;
     let freshness = node.wait_for(&by, consistency).await?;
     let (minutes, revision) = node.change_minutes(&by, filter).await;
     let minute_out = |ChangeMinute { start, changes, problems }| {

@@ -77,7 +77,7 @@ async fn answer(
     let results = match &mut check {
         Some(check) => {
             let results = node.check_results(&by, &instance, name.map(str::to_owned)).await;
-            let results = results.ok_or_else(|| unavailable(check.prober).with_read_headers(shown))?;
+            let results = results.ok_or_else(|| unavailable(&node, check.prober).with_read_headers(shown))?;
             check.latest = results.first().cloned();
             results
         }
@@ -87,7 +87,7 @@ async fn answer(
     Ok(with_read_headers(shown, json(StatusCode::OK, &answer)))
 }
 
-fn unavailable(prober: u64) -> Failure {
+fn unavailable(node: &Node, prober: u64) -> Failure {
     let detail = format!("node {prober} checks this instance, and does not answer or runs an older version");
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, "checks_unavailable", detail)
+    Failure::new(StatusCode::SERVICE_UNAVAILABLE, "checks_unavailable", node.with_names(&detail))
 }

@@ -14,6 +14,8 @@ mod cursor;
 mod deregistrations;
 mod discovery;
 mod frame;
+mod down;
+mod filter_orders;
 mod groups;
 pub(super) mod health;
 mod heartbeats;
@@ -114,6 +116,7 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         Endpoint(Access::READ, Read, with(&native, routes!(discovery::discover))),
         Endpoint(Access::READ, Read, with(&native, routes!(pick::pick))),
         Endpoint(Access::READ, Read, routes!(groups::list)),
+        Endpoint(Access::READ, Read, routes!(down::list)),
         Endpoint(Access::READ, Read, with(&native, routes!(changes::list))),
         Endpoint(Access::READ, Read, routes!(changes::minutes)),
         Endpoint(Access::WATCH, Read, with(&native, routes!(watch::watch))),
@@ -134,6 +137,11 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         Endpoint(Access::OPERATE, Write, routes!(orders::start_drain)),
         Endpoint(Access::OPERATE, Write, routes!(orders::end_drain)),
         Endpoint(Access::READ, Read, routes!(orders::list)),
+        Endpoint(Access::OPERATE, Write, routes!(filter_orders::start_maintenance)),
+        Endpoint(Access::OPERATE, Write, routes!(filter_orders::end_maintenance)),
+        Endpoint(Access::OPERATE, Write, routes!(filter_orders::start_drain)),
+        Endpoint(Access::OPERATE, Write, routes!(filter_orders::end_drain)),
+        Endpoint(Access::OPERATE, Write, routes!(down::dismiss)),
         Endpoint(Access::READ, Read, routes!(trust::list)),
         Endpoint(Access::OPERATE, Write, routes!(trust::put)),
         Endpoint(Access::OPERATE, Write, routes!(trust::remove)),

@@ -4,13 +4,13 @@ use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use rollcall_api::{OrderList, OrderOutcome, OrderRequest, OrdersEntry, Problem, build};
-use rollcall_node::{Node, ReadPoint, to_api_status};
+use rollcall_node::{Node, ReadPoint, to_api_orders, to_api_status};
 use rollcall_registry::health::REASON_BYTES_MAX;
 use rollcall_registry::ids::check_name;
 use rollcall_registry::{InstanceId, OrderKind, Orders, SettingChange, SettingOutcome};
 use serde_json::Value;
 
-use super::{params, translate};
+use super::{filter_orders, params};
 use crate::http::{
     Failure, Faults, PathParam, ReadRefusals, RequestCaller, WriteRefusals, json, object, parse_body,
     set_read_headers, set_revision_header,
@@ -125,19 +125,20 @@ pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) 
     let freshness = node.wait_for(&by, consistency).await?;
     let (mut orders, revision) = node.read(&by, |view| {
         let present = view.orders().map(|(id, orders)| {
-            build!(OrdersEntry { service_id: id.to_owned(), present: true, operator: translate::orders_out(orders) })
+            build!(OrdersEntry { service_id: id.to_owned(), present: true, operator: to_api_orders(orders) })
         });
         let absent = view.absent_orders().map(|(id, order)| {
             build!(OrdersEntry {
                 service_id: id.as_str().to_owned(),
                 present: false,
-                operator: translate::orders_out(&Orders::for_unregistered(order.clone())),
+                operator: to_api_orders(&Orders::for_unregistered(order.clone())),
             })
         });
         (present.chain(absent).collect::<Vec<_>>(), view.revision())
     });
     orders.sort_by(|a, b| a.service_id.cmp(&b.service_id));
-    let mut response = json(StatusCode::OK, &build!(OrderList { orders, revision: revision.0 }));
+    let filters = node.filter_orders(&by).await.into_iter().map(filter_orders::order_out).collect();
+    let mut response = json(StatusCode::OK, &build!(OrderList { orders, filters, revision: revision.0 }));
     set_read_headers(&mut response, ReadPoint { revision, freshness });
     Ok(response)
 }
@@ -193,7 +194,7 @@ async fn apply_order(
         changed,
         present: status.is_some(),
         status,
-        operator: translate::orders_out(&orders),
+        operator: to_api_orders(&orders),
         revision: revision.0,
     });
     let mut response = json(StatusCode::OK, &answer);

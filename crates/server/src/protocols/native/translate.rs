@@ -2,16 +2,14 @@
 
 use rollcall_api as api;
 use rollcall_api::node_name::name_of;
-use rollcall_node::rfc3339;
 use rollcall_registry::{
-    AlertForm, CheckScope, Order, Orders, Protection, ProtectionError, Quota, RankWeights, RankWeightsError,
+    AlertForm, CheckScope, Protection, ProtectionError, Quota, RankWeights, RankWeightsError,
     SignatureMode, Status, Trust, Usage,
 };
 use rollcall_replica::{
     AutopilotFinding, AutopilotReport, Cause, ClusterStatus, ContactError, KeptBecause, MemberStatus,
 };
 
-use crate::render::maintenance_author;
 
 pub(crate) fn status_in(status: api::Status) -> Status {
     match status {
@@ -100,20 +98,6 @@ pub(crate) fn alert_form_out(form: AlertForm) -> api::AlertForm {
 
 pub(crate) fn trust_out(trust: Trust) -> f64 {
     f64::from(trust.hundredths()) / 1e2
-}
-
-pub(crate) fn orders_out(orders: &Orders) -> api::Orders {
-    let order = |order: &Order, by| {
-        api::build!(api::InstanceOrder {
-            by,
-            reason: order.reason.as_deref().map(str::to_owned),
-            since: rfc3339(order.since),
-        })
-    };
-    api::build!(api::Orders {
-        maintenance: orders.any_maintenance().map(|it| order(it, maintenance_author(orders))),
-        drain: orders.drain.as_ref().map(|it| order(it, None))
-    })
 }
 
 pub(crate) fn check_scope_in(scope: api::CheckScope) -> CheckScope {

@@ -138,7 +138,7 @@ pub(super) const CONSUL: Writer = Writer {
         with("PUT /v1/agent/check/update/{id}", |_| json!({"Status": "critical"})),
         with("PUT /v1/agent/check/register", |it| json!({"Name": "disk", "ServiceID": it.id, "TTL": "10m"})),
         plain("PUT /v1/agent/check/deregister/{id}"),
-        for_many("PUT /v1/agent/maintenance?enable=true", |_| Value::Null),
+        plain("PUT /v1/agent/maintenance?enable=true"),
         CONSUL_ORDER,
     ],
     has_vips: true,

@@ -9,6 +9,7 @@ from ..service import Service
 from ..settings import Settings, StrPath, Token
 from . import address, calls
 from .cache_file import CacheFile
+from .closing import Block
 from .core import Core
 from .feed import Feed
 from .inbox import Inbox
@@ -19,7 +20,7 @@ from .replicas import traits
 from .staleness import age
 
 
-class BaseClient:
+class BaseClient(Block):
     """Takes the settings of a client."""
 
     def __init__(
@@ -58,6 +59,9 @@ class BaseClient:
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {', '.join(self._settings.endpoints)}>"
+
+    def _ends_by(self, error: BaseException | None) -> None:
+        self._core.note_end(error)
 
     def _lease(self, name: str, url: str, notify: Callable[[LeaseState], None], fields: Fields) -> Lease:
         return Lease(arguments.document("register", name, url, fields), notify)

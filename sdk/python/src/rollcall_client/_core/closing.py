@@ -5,7 +5,14 @@ from types import TracebackType
 from typing import Self
 
 
-class Closing(ABC):
+class Block:
+    """What a `with` block holds."""
+
+    def _ends_by(self, error: BaseException | None) -> None:
+        """Learns which exception leaves the block, just before `close`."""
+
+
+class Closing(Block, ABC):
     """Closes at the end of a `with` block."""
 
     @abstractmethod
@@ -18,10 +25,11 @@ class Closing(ABC):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        self._ends_by(error)
         self.close()
 
 
-class AsyncClosing(ABC):
+class AsyncClosing(Block, ABC):
     """Closes at the end of an `async with` block."""
 
     @abstractmethod
@@ -34,4 +42,5 @@ class AsyncClosing(ABC):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        self._ends_by(error)
         await self.close()

@@ -9,8 +9,9 @@ from concurrent.futures import Future, wait
 from typing import Any, TypeVar
 
 from ..settings import Settings
-from . import fork, notify
+from . import crash, fork, notify
 from .follower import Follower
+from .lease import Lease
 from .leases import CLOSE_TIMEOUT, Leases
 from .nodes import Nodes
 from .registrar import Registrar
@@ -96,6 +97,12 @@ class Core:
         self._users.add(token)
         weakref.finalize(user, self._forget, token).atexit = False
 
+    def note_end(self, error: BaseException | None, only: Lease | None = None) -> None:
+        """If the exception is a crash, lets the deregistration of one instance report that, or that of all."""
+        leases = self.leases
+        if self._thread is not None and (reason := crash.reason(error)):
+            self._thread.call(lambda: leases.fail(reason, only))
+
     async def finish(self) -> None:
         """Ends everything that the client began, and deregisters its instances. Runs in the client's own loop."""
         # The end of the last lease must not cancel this call. The caller stops the thread afterwards.
@@ -180,6 +187,8 @@ def open_clients() -> list[Core]:
 def _close_all() -> None:
     """At the interpreter's end, the remaining registrations end too."""
     clients = open_clients()
+    for client in clients:
+        client.note_end(crash.uncaught())
     wait([client.start(client.finish()) for client in clients], CLOSE_TIMEOUT + 1)
     for client in clients:
         client.stop()

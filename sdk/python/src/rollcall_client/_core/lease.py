@@ -10,6 +10,7 @@ from typing import Any, Literal
 
 from ..errors import RollcallError
 from ..service import Service
+from . import crash
 from .granting_cluster import GrantingCluster
 from .stop import MARK, Stage
 
@@ -60,6 +61,8 @@ class Lease:
         """How far the program's web server has shut down. The program may go on without it."""
         self.unheard_since: float | None = None
         """When the program began a stop that has reached no node yet."""
+        self.crash: str | None = None
+        """How the program has failed. A node must know that before the instance is deregistered."""
         self._sends_mark = False
         self.has_news = False
         """Whether no node has these values yet."""
@@ -98,6 +101,8 @@ class Lease:
     @property
     def news(self) -> dict[str, Any]:
         """What the nodes must know. No report of the program brings traffic back to a closed port."""
+        if self.crash:
+            return crash.report(self.crash)
         news = dict(self.reported)
         if stage := max(self.stage, self.server_stage):
             news["status"] = stage.status(self._own_status)
@@ -143,7 +148,7 @@ class Lease:
 
     def accepted(self, answer: Mapping[str, Any], sent_at: float) -> None:
         """A node registered the instance."""
-        lease = answer["lease"]
+        lease, is_first = answer["lease"], self.service is None
         self.service = Service.from_raw(answer["service"])
         self.lease_id, self.outcome_unknown = lease["id"], False
         self.ttl, self.interval = lease["ttl_ms"] / 1000, lease["heartbeat_interval_ms"] / 1000
@@ -153,6 +158,17 @@ class Lease:
         # The same id and content inherit the reports of a process that was killed while it stopped.
         if self.service.metadata.get(MARK):
             self.tell_stage()
+        if is_first:
+            self._end_inherited_crash(self.service)
+
+    def _end_inherited_crash(self, service: Service) -> None:
+        """An `error` alone counts too, because a quota may have left no room for the mark."""
+        if service.metadata.get(crash.MARK):
+            self.reported = {**self.reported, "metadata": {**self.reported.get("metadata", {}), crash.MARK: ""}}
+        elif service.raw.get("reported_status", service.status) != "error" or self._own_status == "error":
+            return
+        self.reported = {**self.reported, "status": self._own_status}
+        self.has_news, self.due_at = True, 0.0
 
     def renewed(self, sent_at: float) -> None:
         """A node accepted a heartbeat. The lease runs from when it was sent, however late the answer arrives."""

@@ -158,6 +158,14 @@ class Leases:
                 lease.tell_stage()
                 self._expect(lease.due_at)
 
+    def fail(self, reason: str, only: Lease | None) -> None:
+        """Notes a crash for the `close` that follows. Any end after a stop began is a stop."""
+        if web_server.is_stopping():
+            return
+        for lease in [only] if only else self._kept:
+            if not (lease.stage or lease.server_stage or lease.is_closing):
+                lease.crash = reason
+
     async def close(self, lease: Lease, until: float | None = None) -> None:
         """Deregisters the instance."""
         until = until or _close_deadline([lease])
@@ -214,6 +222,8 @@ class Leases:
             lease.is_closing = True
         try:
             async with asyncio.timeout_at(until):
+                if not await self._report_crashes(batch, until):
+                    return
                 timeout = calls.time_left(until)
                 refused = await calls.deregister_all(self._nodes, batch[0].cluster, list(leases), timeout)
         except (RollcallError, TimeoutError) as error:
@@ -225,6 +235,16 @@ class Leases:
         for lease_id, lease in leases.items():
             if lease_id not in refused:
                 self._closed(lease)
+
+    async def _report_crashes(self, batch: Sequence[Lease], until: float) -> bool:
+        """Returns whether a node has accepted all reports."""
+        crashed = ((lease.lease_id, lease.news) for lease in batch if lease.crash and lease.lease_id is not None)
+        while news := dict(islice(crashed, REPORTS_MAX)):
+            timeout = calls.time_left(until)
+            answer, has_news = await calls.renew(self._nodes, batch[0].cluster, list(news), news, timeout)
+            if not has_news or answer.get("refused"):
+                return False
+        return True
 
     async def _send_heartbeats(self) -> None:
         ahead, stage = time() - monotonic(), Stage.SERVING

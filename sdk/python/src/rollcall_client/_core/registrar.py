@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from time import monotonic
 from typing import Any
 
-from ..errors import ConflictError, NotAllowedError, NotFoundError, RollcallError
+from ..errors import ConflictError, NotAllowedError, NotFoundError, RefusedError, RollcallError
 from ..service import Service
 from . import answers, calls
 from .granting_cluster import GrantingCluster
@@ -110,10 +110,23 @@ class Registrar:
         if lease.lease_id is None or lease.service is None:
             return
         signature = None if self._signer is None else self._signer.deregistration(lease.service.raw)
-        left = calls.time_left(until)
         try:
+            if lease.crash:
+                await self._report_crash(lease, lease.lease_id, until)
+            left = calls.time_left(until)
             await calls.deregister(self._nodes, lease.id, lease.lease_id, signature, left, lease.cluster)
         except (NotFoundError, ConflictError):
             # The instance has expired, or another program has registered it. Either way this registration is gone.
             # Another cluster keeps its instances, and the lease runs out where it was granted.
             return
+
+    async def _report_crash(self, lease: Lease, lease_id: int, until: float) -> None:
+        """Raises unless a node has the mark. A deregistration would look like a stop, while an expiry does not."""
+        try:
+            await calls.report(self._nodes, lease.cluster, lease.id, lease_id, lease.news, calls.time_left(until))
+        except RefusedError as error:
+            if not isinstance(error, NotFoundError | ConflictError):
+                # Callers must learn of the crash even if a quota leaves no room for its mark.
+                left = calls.time_left(until)
+                await calls.report(self._nodes, lease.cluster, lease.id, lease_id, {"status": "error"}, left)
+            raise

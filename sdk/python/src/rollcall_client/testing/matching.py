@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, get_args
+from urllib.parse import urlsplit
 
 from ..arguments import EXPRESSIONS, Filters
 from ..service import Status, capability_name
@@ -78,6 +79,9 @@ def _fits(name: str, texts: set[str], shown: Mapping[str, Any]) -> bool:
         return bool(texts & set(shown[SPECIAL[name]]))
     if name in ("region", "zone"):
         return shown.get("locality", {}).get(name) in texts
+    if name == "host":
+        hosts = (urlsplit(str(shown["url"])).hostname, shown["metadata"].get("rollcall-machine"))
+        return any(_host(host) in map(_host, texts) for host in hosts if isinstance(host, str))
     if name == "version":
         return _version(shown.get("version", "")) in set(map(_version, texts))
     if name == "q":
@@ -90,6 +94,10 @@ def _fits(name: str, texts: set[str], shown: Mapping[str, Any]) -> bool:
 
 def _begins(text: str, shown: Mapping[str, Any]) -> bool:
     return str(shown["name"]).lower().startswith(text.lower()) or str(shown["id"]).startswith(text)
+
+
+def _host(text: str) -> str:
+    return text.strip("[]").lower()
 
 
 def _version(text: str) -> str:

@@ -1,11 +1,10 @@
 // Who the user is and what they may do, the tenants, and the tokens of others.
 
 import {
-  DAY_MS, age, bar, button, bytes, capital, choice, copier, counts, duration, facts, field, h, here, identity, link, may, none, number, path, read,
-  recent, rest, rowsOf, section, shown, table, tenant, write,
+  DAY_MS, age, ask, bar, button, bytes, capital, choice, copier, counts, duration, facts, field, h, here, identity, link, may, none, number, path, read, recent,
+  rest, rowsOf, section, shown, table, tenant, write,
 } from "./common.js";
 import { issuerTable, ruleTable } from "./bindings.js";
-import { ask } from "./dialog.js";
 
 const OVERLAP_MS = 3_600_000;
 const ROLES = ["reader", "agent", "operator", "admin"];

@@ -117,6 +117,9 @@ export function rarely(name, ask) {
   return answer;
 }
 
+/** The next reads ask the node again. */
+export const forget = () => kept.clear();
+
 addEventListener("identity", () => (kept.clear(), early.clear()));
 
 /** Changes something, and returns the answer. */

@@ -1,6 +1,6 @@
 // The things that need an operator, worst first. Each has a level, which is a status.
 
-import { CONDITIONS, DAY_MS, LAG_MAX, LOCKS, Problem, STATUSES, ago, capital, clip, connection, count, duration, isCurrent, list, may, mayOperateCluster, nodeName, now, number, quoted, rarely, readSources, reason, recent, staleMs, to, warning } from "./common.js";
+import { BAD, CONDITIONS, DAY_MS, LAG_MAX, LOCKS, Problem, STATUSES, ago, capital, clip, connection, count, downCause, duration, isCurrent, list, may, mayOperateCluster, nodeName, now, number, order, quoted, rarely, readSources, reason, recent, scopeOf, staleMs, to, toScope, warning, when } from "./common.js";
 
 const MAINTENANCE_MS_MAX = 7 * DAY_MS;
 const QUOTA_SHARE_MAX = 0.9;
@@ -14,20 +14,27 @@ export async function readOthers() {
   return Object.fromEntries(await Promise.all(asked.map(async ([name, answer]) => [name, await answer])));
 }
 
-/** `groups` are the services with problems, and `worst` has the worst instance of each. */
-export function attention(groups, worst, others) {
+/** `groups` are the other services with problems, and `worst` has the worst instance of each. `hidden` has an order for each service's name. */
+export function attention({ down, hidden, groups, unread, others }, worst) {
   const sources = ofSources(others);
   // The service of the locks would say the same again.
   const services = groups.filter(({ name }) => name !== LOCKS || !sources.length);
-  const items = [...sources, ...services.map((group) => ofService(group, worst.get(group.name)?.instance)), ...ofNodes(connection.status), ...ofOrders(others), ...ofTenant(others), ...ofClusters(others), ...ofUnread(others)];
+  const items = [...sources, ...services.map((group) => ofService(group, worst.get(group.name)?.instance)), ...ofNodes(connection.status), ...ofOrders(others), ...ofTenant(others), ...ofClusters(others), ...ofUnread(others, unread)];
   // Suspects come before maintenance.
   const rank = ({ level }) => (level === "suspect" ? 2.5 : STATUSES.indexOf(level));
-  return items.sort((a, b) => rank(a) - rank(b));
+  return [...ofDown(down), ...Array.from(hidden, ofHidden), ...items.sort((a, b) => rank(a) - rank(b))];
 }
 
-function ofService({ name, instances, statuses, suspects }, instance) {
-  const level = ["error", "degraded", "offline"].find((status) => statuses[status]) ?? "suspect";
-  const affected = statuses[level] ?? suspects;
+const ofDown = (answer) => answer.services?.map((down) => ({ level: "error", down, name: down.name, href: to("service", { name: down.name }), what: `down since ${when(down.since)}`, why: downCause(down), since: down.since }))
+  ?? [{ level: "degraded", href: to("services"), name: "Services that are down", what: "cannot be read", why: capital(answer.message) }];
+
+const ofHidden = ([name, filter]) => ({
+  level: "maintenance", name, href: to("service", { name }), what: "has no instance in service", why: capital(order("ordered", "maintenance", { filter, reason: filter.reason })), since: filter.since,
+});
+
+function ofService({ name, instances, statuses, faults = {}, suspects }, instance) {
+  const level = BAD.find((status) => faults[status]) ?? "suspect";
+  const affected = faults[level] ?? suspects;
   const why = instance && (affected > 1 && instance.removed_at ? `their leases expired; removal in ${duration(-ago(instance.removed_at))}` : reason(instance));
   return {
     level, name, statuses, href: to("service", { name }), what: `${number(affected)} of ${number(instances)} ${level === "error" ? "in error" : level}`,
@@ -39,8 +46,10 @@ const ofSources = ({ sync }) => (sync.sources ?? []).filter(({ condition }) => c
   level: CONDITIONS[condition][0], kind: condition, href: to("sources"), name: `Source ${name}`, what: `is ${condition}`, why: clip(notes[0] ?? "Its log says why"), since,
 }));
 
-/** A refusal does not say that the sources are well. A node that is not current has its own item. */
-const ofUnread = ({ sync }) => (sync instanceof Problem && isCurrent() ? [{ level: "degraded", href: to("sources"), name: "Sources", what: "cannot be read", why: capital(sync.message) }] : []);
+/** A refusal does not say that all is well. A node that is not current has its own item. */
+const ofUnread = ({ sync, orders }, services) => [["Sources", "sources", sync], ["Services", "services", services], ["Orders", "services", orders.status !== 403 && orders]]
+  .filter(([, , answer]) => answer instanceof Problem && isCurrent())
+  .map(([name, view, { message }]) => ({ level: "degraded", href: to(view), name, what: "cannot be read", why: capital(message) }));
 
 function ofNodes({ members, node_id, leader_id, autopilot }) {
   const silent = members.filter(({ reachable }) => !reachable).map(({ node_id }) => node_id);
@@ -58,12 +67,14 @@ function ofNodes({ members, node_id, leader_id, autopilot }) {
   return items;
 }
 
-const ofOrders = ({ orders }) => (orders.orders ?? []).flatMap(({ service_id: id, operator: { maintenance, drain } }) => {
-  const order = maintenance ?? drain;
-  const age = ago(order.since);
-  const what = `in ${maintenance ? "maintenance" : "drain"} for ${duration(age)}`;
-  return age > (maintenance ? MAINTENANCE_MS_MAX : DAY_MS) ? [{ level: "maintenance", href: to("instance", { id }), name: id, what, why: order.reason && quoted(order.reason), since: order.since }] : [];
-});
+/** An order with a filter is one item, however many instances it covers. */
+const ofOrders = ({ orders: { orders = [], filters = [] } }) => [
+  ...filters.flatMap((order) => ofOldOrder(order, "maintenance", capital(scopeOf(order)), toScope(order))),
+  ...orders.flatMap(({ service_id: id, operator: { maintenance, drain } }) => (maintenance?.filter ? [] : ofOldOrder(maintenance ?? drain, maintenance ? "maintenance" : "drain", id))),
+];
+
+const ofOldOrder = ({ since, reason }, kind, name, href) => (ago(since) > (kind === "drain" ? DAY_MS : MAINTENANCE_MS_MAX)
+  ? [{ level: "maintenance", href: href ?? to("instance", { id: name }), name, what: `in ${kind} for ${duration(ago(since))}`, why: reason && quoted(reason), since }] : []);
 
 function ofTenant({ protection, alerts, quota }) {
   const items = [];

@@ -22,12 +22,12 @@ function checksOf(service, answers) {
     ...check, key: `${check.machine ? "machine" : "named"}:${check.id}`, results: !check.machine && !["ttl", "client"].includes(check.type) && at + path`/${check.id}`,
   }));
   if (hasOwn(service)) {
-    const { type, interval_ms, prober, obstacle } = service.check ?? {};
+    const { type, interval_ms, prober, obstacle, target } = service.check ?? {};
     const latest = answers.get(OWN)?.results?.[0];
     // A worse named check hides its verdict.
     const { verdict = latest?.result, since } = ownVerdict(service) ?? {};
     all.push({
-      key: OWN, id: OWN, type, interval_ms, node: prober && nodeName(prober), results: at, state: obstacle ? "cannot run" : (STATES[verdict] ?? "unknown"),
+      key: OWN, id: OWN, type, target, interval_ms, node: prober && nodeName(prober), results: at, state: obstacle ? "cannot run" : (STATES[verdict] ?? "unknown"),
       since: obstacle?.since ?? since, output: obstacle?.detail ?? latest?.issues?.join("; "),
     });
   }
@@ -63,13 +63,13 @@ export function checkTable(service, answers, params) {
 }
 
 function row(check) {
-  const { key, id, type, interval_ms, ttl_ms, machine, node, output, since } = check;
+  const { key, id, type, interval_ms, ttl_ms, machine, node, output, since, target } = check;
   const kind = type && `${TYPES[type] ?? type.toUpperCase()}${interval_ms ? ` every ${period(interval_ms)}` : ttl_ms ? ` of ${period(ttl_ms)}` : ""}`;
   return [key,
     [check.results ? h("a.choose", { href: here({ check: key }) }, id) : h("strong", id),
       h("small", [check.name !== id && check.name, kind, machine && `of the machine ${machine}`].filter(Boolean).join(", "))],
     [state(CHECK_STATES[check.state] ?? "offline", check.state), h("div", folded(output || (check.state === "expired" ? "No report came within its TTL." : ""))),
-      h("small.narrow", since && ["since ", moment(since), " "], node && `at node ${node}`)], moment(since), node];
+      target && !output?.includes(target) && h("small.mono", target), h("small.narrow", since && ["since ", moment(since), " "], node && `at node ${node}`)], moment(since), node];
 }
 
 function results({ key }, { check, results }) {

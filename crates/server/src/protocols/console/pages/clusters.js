@@ -1,9 +1,8 @@
 // Other clusters that share instances with this one.
 
 import {
-  age, atNode, button, bytes, connection, copier, count, h, mayOperateCluster, none, number, path, recent, section, shown, state, table, write,
+  age, ask, atNode, button, bytes, connection, copier, count, h, mayOperateCluster, none, number, path, recent, section, shown, state, table, write,
 } from "./common.js";
-import { ask } from "./dialog.js";
 
 const COLUMNS = "Cluster|State|Last contact.num.wide|Instances from it.num.wide|Refused here.num.wide|Revisions behind.num.wide|Refused there.num.wide|.num";
 const DIRECTIONS = { send: "gets instances", receive: "sends instances", both: "sends and gets instances" };

@@ -1,8 +1,8 @@
 // The console: which view the page shows, and when it reads and draws.
 
 import {
-  NoAnswer, PARENTS, Problem, TITLES, alert, askTabs, beat, begin, closeSignIn, closeStream, connection, currentToken, drawing, early, follow, h,
-  identify, identity, isCurrent, may, mayOperateCluster, openGoTo, openSignIn, openStream, pause, query, rail, recent, render, signInForm, skip, stop, tick,
+  NoAnswer, PARENTS, Problem, TITLES, alert, askTabs, beat, begin, closeSignIn, closeStream, connection, currentToken, drawing, early, follow, h, identify,
+  identity, isCurrent, may, mayOperateCluster, openGoTo, openSignIn, openStream, pause, query, rail, readGroups, recent, render, signInForm, skip, stop, tick,
   trouble,
 } from "./common.js";
 
@@ -26,6 +26,8 @@ const COLLECT_MS = 250;
 const PAUSE_MS_MIN = 1000;
 /** Busy clusters change all the time, so the page waits this many times as long as it has read. */
 const PAUSES = 10;
+/** A dismissal causes no event, so a view that shows a service as down reads this often. */
+const DOWN_MS = 2000;
 const HIDDEN_MS_MAX = 10_000;
 /** Half a frame. After drawing for this long, the page waits for a frame, which lays out all that is new. */
 const DRAWING_MS = 8;
@@ -109,7 +111,7 @@ async function load() {
     if (loading === mine) {
       loading = null;
       tookMs = performance.now() - startedAt;
-      const every = views[name]?.every;
+      const every = current.data?.down?.services?.length ? DOWN_MS : views[name]?.every;
       if (every && !document.hidden && !current.state?.isPaused) next = setTimeout(load, Math.max(every, tookMs * PAUSES));
       draw("seen");
     }
@@ -158,10 +160,16 @@ async function watch() {
 
 /** Counts what the rail names. */
 async function count() {
-  const [services, alerts, clusters] = await Promise.all([
-    recent("api/groups", { limit: 1, sort: "name" }), may("operate") && recent("api/alerts"), mayOperateCluster() && recent("api/federation"),
+  // What the view has read is newer, and the two must agree.
+  const shown = views[nameOf(query())]?.counted?.(current.data ?? {}) ?? {};
+  const [services, alerts, clusters, down] = await Promise.all([
+    recent("api/groups", { limit: 1, sort: "name" }), may("operate") && (shown.alerts ?? recent("api/alerts")), mayOperateCluster() && recent("api/federation"),
+    shown.down ?? recent("api/down"),
   ]);
-  totals = { services: services.total_count, nodes: connection.status?.members.length, alerts: alerts?.targets?.length, clusters: clusters?.peers?.length };
+  const dead = down.services?.map(({ name }) => name) ?? [];
+  const all = shown.services ?? (services.groups && services.total_count + dead.length - (await readGroups(dead, [])).size);
+  const problems = down instanceof Problem || alerts instanceof Problem ? undefined : dead.length + (alerts.problems_total ?? 0);
+  totals = { services: all, nodes: connection.status?.members.length, alerts: problems, clusters: clusters?.peers?.length };
 }
 
 /** Ages and leases move on between two answers. An unfinished drawing must not begin again. */

@@ -4,7 +4,7 @@ import { NoAnswer, Problem, count, field, h, number, render, say, trouble } from
 
 /**
  * Opens the dialog. `progress` has the `reason` that the user entered, and what is `done` and `failed`.
- * @param {{ title: string, action: string, text: Function, reason?: boolean, number?: number | null, counted?: string,
+ * @param {{ title: string, action: string, text: Function, reason?: boolean, number?: number | string | null, counted?: string,
  *   total?: number, isReady?: Function, run: Function, current?: Function }} action The user must type `number`, and
  *   `counted` says what it counts. `run` returns a text to announce, or content to show. `current` reads the state after
  *   an unknown outcome.
@@ -37,7 +37,7 @@ function form(action, progress, dialog, update) {
   };
   return h("form", { onsubmit }, h("h2", title), action.text(progress, update),
     !isOver && action.reason && field("Reason", progress.reason, hear("reason"), { maxlength: 256 }),
-    !isOver && wanted !== null && field(action.counted ?? "Number of instances", progress.typed, hear("typed"), { inputmode: "numeric", placeholder: `Type ${wanted} to confirm` }),
+    !isOver && wanted !== null && field(action.counted ?? "Number of instances", progress.typed, hear("typed"), { inputmode: typeof wanted === "number" && "numeric", placeholder: `Type ${wanted} to confirm` }),
     (isBusy || isOver) && total > 1 && h("p", { role: "status" }, `${number(done)} of ${count(total, "instance")} done`),
     failed.length > 0 && h("div.notice", { role: "alert" }, h("b", `${count(failed.length, "instance")} failed:`),
       h("ul", failed.map(([name, why]) => h("li", h("b", name), ` ${why}`)))),

@@ -24,6 +24,6 @@ if ("asks" in document.currentScript.dataset) {
     if (search !== location.search || params.has("view") || !answers.every(({ ok }) => ok)) return;
     // As the overview names them.
     const groups = ["sort=name&limit=24", "status=error%2Cdegraded%2Coffline&limit=20", "suspect=true&limit=20"];
-    [...groups.map((query) => `api/groups?${query}`), "api/changes?limit=6", "api/changes/minutes"].forEach(ask);
+    ["api/down", ...groups.map((query) => `api/groups?${query}`), "api/changes?limit=6", "api/changes/minutes"].forEach(ask);
   }, () => {});
 }

@@ -3,8 +3,8 @@
 import { FILTERS, STATUSES, choice, go, h, here, link, number, state } from "./common.js";
 
 const TYPES = "agent tool service api device node gateway validator".split(" ");
-const MORE = { tags: "Tags", capabilities: "Capabilities", selector: "Labels", owner: "Owner", version: "Version", zone: "Zone" };
-const EXAMPLES = { tags: "gpu,canary", selector: "env=prod,!old", version: "^1.4" };
+const MORE = { host: "Host", tags: "Tags", capabilities: "Capabilities", selector: "Labels", owner: "Owner", version: "Version", zone: "Zone" };
+const EXAMPLES = { host: "10.0.0.7", tags: "gpu,canary", selector: "env=prod,!old", version: "^1.4" };
 
 const change = (name, value) => go(here({ [name]: value }), { replace: true });
 
@@ -28,6 +28,6 @@ export function toolbar(params, view, redraw, counts) {
 
 /** Which filters to remove if nothing matches. */
 export function noMatch(params, things) {
-  const given = FILTERS.filter((name) => params.get(name));
+  const given = [...FILTERS, "since", "until"].filter((name) => params.get(name));
   return h("p.none", `No ${things} match ${given.map((name) => `${name} = ${params.get(name)}`).join(" and ")}. `, given.map((name) => [link(here({ [name]: null }), `Remove ${name}`, name), " "]));
 }

@@ -1,6 +1,6 @@
-// `Ctrl+K` finds services, instances and views.
+// `Ctrl+K` finds services, instances, hosts and views.
 
-import { STATUSES, TITLES, count, go, h, part, render, state, to } from "./common.js";
+import { STATUSES, TITLES, count, go, h, oneValue, part, readDown, render, state, to, toHost } from "./common.js";
 
 const FOUND_MAX = 6;
 const TITLE = "Service, instance or view";
@@ -52,17 +52,21 @@ export function openGoTo() {
   search("");
 }
 
-/** Services first, then instances and views. */
+/** Services first, then instances, hosts and views. */
 async function find(text) {
   const matches = (name) => name.toLowerCase().startsWith(text.toLowerCase());
   const matching = Object.entries(TITLES).filter(([, title]) => matches(title)).map(([view, name]) => ({ kind: "view", name, href: to(view) }));
   if (!text) return matching;
-  const [{ groups = [] }, { services = [] }] = await Promise.all([
+  const [{ groups = [] }, { services = [] }, { total_count: hosted }, { services: down = [] }] = await Promise.all([
     part("api/groups", { q: text, sort: "name", limit: FOUND_MAX }), part("api/services", { q: text, limit: FOUND_MAX, status: STATUSES, include_federated: true }),
-  ]).catch(() => [{}, {}]);
+    part("api/services", { host: oneValue(text), limit: 1, status: STATUSES }), readDown({ q: text }),
+  ]).catch(() => [{}, {}, {}, {}]);
+  const dead = down.map(({ name }) => name).filter(matches).slice(0, FOUND_MAX);
   return [
-    ...groups.map(({ name, instances }) => ({ kind: "service", name, href: to("service", { name }), more: h("span.soft", count(instances, "instance")) })),
+    ...dead.map((name) => ({ kind: "service", name, href: to("service", { name }), more: state("error", "down") })),
+    ...groups.filter(({ name }) => !dead.includes(name)).map(({ name, instances }) => ({ kind: "service", name, href: to("service", { name }), more: h("span.soft", count(instances, "instance")) })),
     ...services.filter(({ id }) => matches(id)).map(({ id, status }) => ({ kind: "instance", name: id, href: to("instance", { id }), more: state(status) })),
+    ...(hosted ? [{ kind: "host", name: text, href: toHost(text), more: h("span.soft", count(hosted, "instance")) }] : []),
     ...matching,
   ];
 }

@@ -1,8 +1,9 @@
 // One instance: its status and why it has it, its lease, checks, history and registration.
 
 import {
-  CONDITIONS, DAY_MS, Problem, ago, bar, capital, clock, copyOf, decides, duration, facts, h, happened, hasLapsed, hasNewStatus, isCurrent, isRemoval, learn, link, may,
-  moment, more, now, number, ofLock, order, part, pastCause, path, period, query, quoted, readChanges, readSource, reason, recent, report, reported, section, shown, state, to,
+  CONDITIONS, DAY_MS, Problem, ago, bar, capital, clock, copyOf, decides, duration, facts, h, happened, hasLapsed, hasNewStatus, hostLink, isCrash, isCurrent,
+  isRemoval, learn, link, may, moment, more, now, number, ofLock, order, part, pastCause, path, period, phaseOf, query, quoted, readChanges, readSource, reason,
+  recent, report, reported, section, shown, state, to,
 } from "./common.js";
 import { checkTable, readResults, verdict } from "./checks.js";
 import { orders } from "./orders.js";
@@ -42,7 +43,7 @@ export default {
     if (service.status === 404) return [h("div.head", h("h1", id), h("p", `${id} is not registered${isCurrent() ? "" : ", as far as this node knows"}. `, gone(changes))), history(changes, tokens)];
     if (service instanceof Problem) return [h("h1", id), shown(service)];
     return [
-      h("div.head", h("span.over.soft", link(to("service", { name: service.name }), service.name)), h("h1", id), state(service.status), service.suspect && state("suspect"),
+      h("div.head", h("span.over.soft", link(to("service", { name: service.name }), service.name), " at ", hostLink(service.url)), h("h1", id), state(service.status), service.suspect && state("suspect"),
         h("span.tools.push", orders([service])), h("p", summary(service))),
       copyOf(service) && ["blind", "stopped"].includes(source?.condition) && h("p.notice", h("b", "This status may be old."), ` The source ${CONDITIONS[source.condition][1]}.`),
       h("div.cols",
@@ -56,7 +57,8 @@ function summary(service) {
   const { origin, heartbeat, stale, status, status_since: since, status_since_or_earlier: earlier } = service;
   if (origin) return `This is a copy from the cluster ${origin}, ${duration(ago(heartbeat))} old${stale ? ", because that cluster is silent" : ""}. Only that cluster can change the instance.`;
   const why = reason(service);
-  return [STATES[status] ?? capital(status), since && [" since ", moment(since), earlier && " or earlier", `, for ${duration(ago(since))}`], why && [", because ", h("b", why)], "."];
+  return [STATES[status] ?? capital(status), since && [" since ", moment(since), earlier && " or earlier", `, for ${duration(ago(since))}`], why && [", because ", h("b", why)], ".",
+    phaseOf(service) === "starting" && " It is starting, so it needs no attention yet."];
 }
 
 /** When and why the instance went, while the history has that. */
@@ -64,7 +66,7 @@ function gone({ changes, known_since }) {
   const last = changes?.[0];
   if (!last) return known_since && ["The history of this node begins at ", moment(known_since), "."];
   if (!isRemoval(last)) return null;
-  const before = last.update_type === "deregistered" && pastCause(last.service);
+  const before = last.update_type === "deregistered" && !isCrash(last) && pastCause(last.service);
   return ["Gone since ", moment(last.timestamp), `, for ${duration(ago(last.timestamp))}, because `, h("b", last.why), ".", before && ` Its last status was ${last.service.status}: ${before}.`];
 }
 
@@ -93,6 +95,7 @@ const origin = (copy, source) => (copy || source) && section("Source", more(to("
 /** What happened, and the reason. */
 function sentences(change) {
   const { update_type, previous_status, service: { status }, why } = change;
+  if (isCrash(change)) return ["Crashed", change.service.crash];
   if (hasNewStatus(change)) return [`The status changed from ${previous_status} to ${status}`, `because ${why}`];
   if (update_type === "updated") return [capital(why || "updated, without a visible change")];
   if (update_type !== "status_changed") return [`${capital(update_type)}${update_type === "registered" && why ? ` with the status ${status}` : ""}`, update_type !== "deregistered" && why];

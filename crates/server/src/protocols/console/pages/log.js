@@ -1,6 +1,6 @@
 // Changes of instances in words.
 
-import { MARKS, brief, cause, copyOf, differences, failing, finding, h, link, many, moment, ofLock, order, report, some, to } from "./common.js";
+import { MARKS, brief, cause, copyOf, crashOf, differences, failing, finding, h, link, many, moment, ofLock, order, report, some, to } from "./common.js";
 
 /** Members of an instance that follow from its status, which `reason` explains. */
 export const EXPLAINED = "status reported_status operator health suspect status_since status_since_or_earlier removed_at".split(" ");
@@ -10,18 +10,25 @@ export const isRemoval = ({ update_type }) => ["left", "deregistered", "expired"
 /** A new registration is an update, and can change the status too. */
 export const hasNewStatus = (change) => !isRemoval(change) && Boolean(change.previous_status) && change.previous_status !== change.service.status;
 
+export const isCrash = ({ update_type, service }) => update_type === "deregistered" && Boolean(crashOf(service));
+
+/** The status whose mark a change has. */
+export const levelOf = (change) => (isCrash(change) ? "error" : isRemoval(change) || change.service.phase ? "offline" : change.service.status);
+
 /** "active → error", "updated" … */
 export function happened(change) {
-  const { update_type, previous_status, service, wasSuspect } = change;
-  if (hasNewStatus(change)) return `${previous_status} → ${service.status}`;
+  const { update_type, previous_status, service, wasSuspect, previousPhase } = change;
+  if (isCrash(change)) return "crashed";
+  if (hasNewStatus(change)) return `${previousPhase ?? previous_status} → ${service.phase ?? service.status}`;
+  if (update_type === "registered" && service.phase) return `registered, ${service.phase}`;
   if (update_type !== "status_changed") return update_type;
-  return service.suspect ? "suspect" : wasSuspect ? "no longer suspect" : `still ${service.status}`;
+  return service.suspect ? "suspect" : wasSuspect ? "no longer suspect" : `still ${service.phase ?? service.status}`;
 }
 
 /** What was just ordered or ended. The end of one maintenance can reveal another. */
 function orderOf(before, after, reason) {
   const kind = ["maintenance", "drain"].find((kind) => JSON.stringify(before?.[kind]) !== JSON.stringify(after?.[kind]));
-  return after?.[kind] ? order("ordered", kind, after[kind]) : order("ended", kind, { reason, by: before[kind].by });
+  return after?.[kind] ? order("ordered", kind, after[kind]) : order("ended", kind, { ...before[kind], reason });
 }
 
 /** A failed check can remove an instance too. Such an instance has a `reap_after_ms`, so its lease would have made it offline first. */
@@ -37,10 +44,10 @@ export const pastCause = (service) =>
 
 /** What changed besides the status. */
 function changedMembers({ service, changed }) {
-  // The marks of copies and the state of locks have sentences of their own.
+  // The marks of copies, stops and crashes, and the state of locks have sentences of their own.
   const source = "metadata" in changed && ofLock(service);
   if (source) return [[`the source is ${source.condition}`, ...source.notes.slice(0, 1)].join(": ")];
-  const isSaid = (key) => copyOf(service) && [MARKS.cause, MARKS.starting, "rollcall-digest"].includes(key);
+  const isSaid = (key) => (copyOf(service) ? [MARKS.cause, MARKS.starting, "rollcall-digest"] : "reported_status" in changed || "status" in changed ? ["rollcall-stopping", "rollcall-crashed"] : []).includes(key);
   const valueOf = (name, value) => (name === "metadata" ? Object.fromEntries(Object.entries(value ?? {}).filter(([key]) => !isSaid(key))) : value);
   const members = Object.entries(changed).filter(([name]) => !EXPLAINED.includes(name));
   return members.flatMap(([name, before]) => some(differences(name, valueOf(name, before), valueOf(name, service[name]))));
@@ -51,6 +58,7 @@ function because(change) {
   const { update_type, previous_status, service, changed, reason } = change;
   const { health, status } = service;
   if (update_type === "expired") return expiry(change);
+  if (isCrash(change)) return `its program crashed: ${crashOf(service)}`;
   if (update_type === "deregistered") return "a client deregistered it";
   if (update_type === "left") return "you may no longer see it";
   if (update_type === "registered") return cause(service);
@@ -67,10 +75,19 @@ function because(change) {
 }
 
 /** What the page shows of a change. */
-const short = (change) => ({ ...change, service: brief(change.service), changed: null, wasSuspect: change.changed?.suspect, why: because(change) });
+const short = (change) => ({ ...change, service: brief(change.service, Date.parse(change.timestamp)), changed: null, wasSuspect: change.changed?.suspect, why: because(change) });
 
-/** Reads changes, and keeps what the page shows of them. */
-export const readChanges = (params, signal) => many("api/changes", params, "changes", short, signal);
+/** Reads changes, and keeps what the page shows of them. Only an instance's previous change says whether it was starting. */
+export async function readChanges(params, signal) {
+  const answer = await many("api/changes", params, "changes", short, signal);
+  const earlier = new Map();
+  for (const change of answer.changes?.toReversed() ?? []) {
+    const before = earlier.get(change.service.id);
+    if (before && before.status === change.previous_status) change.previousPhase = before.phase;
+    earlier.set(change.service.id, change.service);
+  }
+  return answer;
+}
 
 /** A short list of changes, with links to the instances. */
 export const log = (changes) => h("ol.log", changes.map((change) => h("li", { key: change.revision }, moment(change.timestamp),

@@ -1,7 +1,6 @@
 // Changes of the cluster's nodes. Each dialog first shows what a dry run says.
 
-import { Problem, button, choice, connection, h, list, nodeName, nodeTitle, path, read, trouble, write } from "./common.js";
-import { ask } from "./dialog.js";
+import { Problem, ask, button, choice, connection, h, list, nodeName, nodeTitle, path, read, trouble, write } from "./common.js";
 
 const consequences = ({ voters, learners, quorum_before, quorum, warnings }) => [
   h("p", `Then the voters are ${list(voters.map(nodeName))}${learners.length ? `, and the learners ${list(learners.map(nodeName))}` : ""}. `,
@@ -25,7 +24,7 @@ function open({ action, title, number = null, effect, done }, change, choose) {
     update();
   };
   ask({
-    title, action, number, counted: "Number of the node",
+    title, action, number, counted: `${typeof number === "string" ? "Name" : "Number"} of the node`,
     isReady: () => plan && !(plan instanceof Error),
     text: ({ isOver }, update) => {
       if (isOver) return null;
@@ -65,7 +64,7 @@ export function changes({ node_id: id, role }) {
   return [
     button(action, () => open(turn, () => ["POST", `${at}/${action.toLowerCase()}`])),
     button("Remove", () => open({
-      action: "Remove", title: `Remove node ${name}`, number: id, done: () => `Node ${name} was removed.`,
+      action: "Remove", title: `Remove node ${name}`, number: name === String(id) ? id : name, done: () => `Node ${name} was removed.`,
       effect: `Node ${name} leaves the cluster and stops. It needs an empty data directory to join again.`,
     }, () => ["DELETE", at])),
   ];

@@ -1,11 +1,16 @@
 // What operators do with instances: maintenance, drain and deregistration, for one or many.
 
-import { Problem, button, count, h, list, may, mayDeregister, number, oneValue, path, read, write } from "./common.js";
-import { ask } from "./dialog.js";
+import {
+  Problem, ask, button, capital, choice, count, h, hostOf, lifting, list, may, mayDeregister, mayOrder, number, oneValue, orderMaintenance, path, read, scopeOf,
+  write,
+} from "./common.js";
 
 const AT_ONCE = 4;
 const UNTYPED_MAX = 9;
 const SHOWN_MAX = 3;
+
+/** A UUID, a name with twelve hexadecimal digits, a digest, or a pod whose name has a random end. */
+const GENERATED = /-[0-9a-f]{12}$|^[0-9a-f]{32}$|^kubernetes:([^:]*:){3}[^:]*-[^aeiou:-]{5}(:|$)/i;
 
 const RETURN = ["get", "new work again, unless another problem prevents it."];
 
@@ -13,7 +18,7 @@ const RETURN = ["get", "new work again, unless another problem prevents it."];
 const ORDERS = [
   { name: "Start maintenance", method: "PUT", route: "maintenance", stops: true, done: "Maintenance started for", applies: ({ operator }) => !operator?.maintenance,
     effect: ["get", "no new work until an operator ends the maintenance. Registrations and leases stay."] },
-  { name: "End maintenance", method: "DELETE", route: "maintenance", done: "Maintenance ended for", applies: ({ operator }) => operator?.maintenance, effect: RETURN },
+  { name: "End maintenance", method: "DELETE", route: "maintenance", done: "Maintenance ended for", applies: ({ operator }) => operator?.maintenance && !operator.maintenance.filter, effect: RETURN },
   { name: "Drain", method: "PUT", route: "drain", stops: true, done: "Drain started for", applies: ({ operator }) => !operator?.drain,
     effect: ["get", "no new work, to finish the current work. The order ends when the instance deregisters."] },
   { name: "End drain", method: "DELETE", route: "drain", done: "Drain ended for", applies: ({ operator }) => operator?.drain, effect: RETURN },
@@ -26,7 +31,12 @@ export function orders(services) {
   const own = services.filter(({ origin }) => !origin);
   const names = own.map(({ name }) => name);
   const isAllowed = ({ route }) => (route ? may("operate", names) : mayDeregister(names));
-  return ORDERS.filter((order) => own.some(order.applies) && isAllowed(order)).map((order) => button(order.name, () => open(order, own.filter(order.applies))));
+  // Only the same filter lifts an order that has one.
+  const covering = new Map(own.flatMap(({ operator }) => operator?.maintenance?.filter ?? []).map((filter) => [scopeOf(filter), filter]));
+  return [
+    Array.from(covering.values(), (filter) => lifting(filter)),
+    ORDERS.filter((order) => own.some(order.applies) && isAllowed(order)).map((order) => button(order.name, () => open(order, own.filter(order.applies)))),
+  ];
 }
 
 async function open(order, services) {
@@ -35,13 +45,16 @@ async function open(order, services) {
   const remaining = order.stops && (await inService(services).catch(() => null));
   const shown = services.slice(0, SHOWN_MAX).map(({ id }) => id);
   const more = services.length - shown.length;
-  ask({
+  const isMaintenance = route === "maintenance" && order.stops;
+  const byId = {
     title: `${name} ${route ? "for " : ""}${one ? services[0].id : count(services.length, "instance")}`,
     action: name, reason: route !== "", total: services.length,
     number: services.length > UNTYPED_MAX || (remaining && !remaining.left) ? services.length : null,
     text: () => [
       h("p", `${list(more ? [...shown, count(more, "other")] : shown)} ${verb}${one ? "s" : ""} ${effect}`,
         remaining && ` ${remaining.left ? number(remaining.left) : "None"} of ${count(remaining.all, "instance")} ${remaining.left === 1 ? "stays" : "stay"} in service.`),
+      isMaintenance && services.some(({ id }) => GENERATED.test(id))
+        && h("p.notice", `${one ? "This" : "An"} id looks generated. After a restart, the program has a new id and gets work again. Maintenance for its host or service outlasts that.`),
       !route && services.some(({ signature }) => signature) && h("p", "Signed instances need the owner's key. Deregister them by ", h("code", "rollcall deregister ID --sign-key FILE"), "."),
     ],
     run: async (progress, update) => {
@@ -67,7 +80,41 @@ async function open(order, services) {
       });
       return `${id}: ${state.status}`;
     },
-  });
+  };
+  ask(isMaintenance ? withScopes(byId, services) : byId);
+}
+
+/** Lets the user order maintenance for the host, the version or the service that these instances share. */
+function withScopes(byId, services) {
+  const shared = (of) => services.every((service) => of(service) === of(services[0])) && of(services[0]);
+  const [host, name, version] = [({ url }) => hostOf(url), ({ name }) => name, ({ version }) => version].map(shared);
+  const scopes = [host && { host }, name && version && { name, version }, name && { name }].filter((filter) => filter && mayOrder(filter));
+  const options = [services.length === 1 ? "This instance" : "These instances", ...scopes.map((filter) => capital(scopeOf(filter)))].map((text, at) => [at, text]);
+  const action = {};
+  const choose = (at) => {
+    const chosen = at ? byFilter(scopes[at - 1]) : byId;
+    const text = (progress, update) => [
+      !progress.isOver && !progress.isBusy && choice("Applies to", String(at), options, (next) => (choose(Number(next)), (progress.result = null), update())), chosen.text(progress, update),
+    ];
+    return Object.assign(action, { isReady: null }, chosen, { text });
+  };
+  return choose(0);
+}
+
+/** The node knows whether the order takes the last instances of a service. It refuses that until the user agrees. */
+function byFilter(filter) {
+  let [isLast, force] = [false, false];
+  return {
+    title: `Start maintenance for ${scopeOf(filter)}`, total: 1, number: null, current: null, isReady: () => force || !isLast,
+    text: (_, update) => [
+      h("p", "All its present and future instances get no new work until an operator ends the maintenance. Registrations and leases stay."),
+      isLast && h("label.agree", h("input", { type: "checkbox", checked: force, onchange: ({ target }) => ((force = target.checked), update()) }), "Force it, and take the last instances of a service"),
+    ],
+    run: ({ reason }) => orderMaintenance("PUT", filter, reason, force).catch((error) => {
+      isLast ||= error.code === "last_instances";
+      throw error;
+    }),
+  };
 }
 
 /** How many instances of these services exist, and how many would go on working. */

@@ -1,6 +1,6 @@
 // Services with a task: the instances that fit it, the best first.
 
-import { count, filters, go, h, here, link, many, none, rest, rowsOf, state, table, to } from "./common.js";
+import { address, count, filters, go, h, here, link, many, none, rest, rowsOf, state, table, to } from "./common.js";
 
 export const taskOf = (params) => params.get("task")?.trim() ?? "";
 
@@ -12,8 +12,8 @@ export function taskField(params) {
 }
 
 export function loadMatches(params, limit, signal) {
-  const keep = ({ id, name, status, score, weak, matched_skills, metadata: { description } }) =>
-    ({ id, name, status, score, weak, matched_skills, description: typeof description === "string" ? description.replace(/^(.{120}).+/su, "$1…") : "" });
+  const keep = ({ id, name, url, status, score, weak, matched_skills, metadata: { description } }) =>
+    ({ id, name, url, status, score, weak, matched_skills, description: typeof description === "string" ? description.replace(/^(.{120}).+/su, "$1…") : "" });
   return many("api/services", [...filters(params), ["task", taskOf(params)], ["limit", limit]], "services", keep, signal);
 }
 
@@ -26,5 +26,5 @@ export const matches = ({ services, total_count, search }, view, reload) => [
 
 const versionOf = (match) => [match.id, JSON.stringify(match)];
 
-const row = ({ id, name, status, score, weak, matched_skills, description }) =>
-  [id, link(to("instance", { id }), id), [score, weak && h("span.soft", " weak")], matched_skills.join(", "), link(to("service", { name }), name), state(status), description];
+const row = ({ id, name, url, status, score, weak, matched_skills, description }) =>
+  [id, [link(to("instance", { id }), id), h("small", address(url))], [score, weak && h("span.soft", " weak")], matched_skills.join(", "), link(to("service", { name }), name), state(status), description];

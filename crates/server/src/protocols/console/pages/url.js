@@ -2,10 +2,10 @@
 
 /** The filters of `GET /api/services`. `q` is the text in the search field. */
 export const FILTERS =
-  "q status type version zone region tags capabilities selector owner protocol visibility consumed_event produced_event suspect".split(" ");
+  "q status type host version zone region tags capabilities selector owner protocol visibility consumed_event produced_event suspect".split(" ");
 
 /** These belong to one view. Links to other views keep all others, such as `tenant` and those that a proxy needs. */
-const OWN = [...FILTERS, "view", "name", "id", "sort", "task", "node", "raw", "check"];
+const OWN = [...FILTERS, "view", "name", "id", "sort", "task", "node", "raw", "check", "since", "until"];
 
 /** The directory of the page. A proxy may serve it below a path. */
 export const BASE = new URL("..", import.meta.url);

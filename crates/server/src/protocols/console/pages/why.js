@@ -1,6 +1,6 @@
 // Why an instance has its status. The lease, operators, the instance and checks decide in this order (docs/guides/status.md).
 
-import { ago, clip, copyOf, count, duration, part, path, period } from "./common.js";
+import { MARKS, ago, clip, copyOf, count, duration, now, part, path, period, plain, scopeOf, state } from "./common.js";
 
 /** An instance whose renewing check cannot run is offline, but has no time of removal. Nor has one in the history, whose `lease` is today's. */
 export const hasLapsed = ({ removed_at, status, reported_status, lease, health_check }) =>
@@ -20,13 +20,28 @@ export function decides(service) {
   return said === "degraded" ? "Instance" : health?.verdict === "degraded" ? "Checks" : null;
 }
 
+/** The nodes give a new instance this long to pass its checks. */
+const START_MS_MAX = 60_000;
+
+/** "exit code 1", if the instance's program has crashed. */
+export const crashOf = ({ crash, metadata }) => crash ?? clip(plain(metadata?.["rollcall-crashed"]));
+
+/** "starting" or "stopping", if that explained a bad status at this time. Such an instance needs no attention. */
+export function phaseOf(service, at = now()) {
+  const { status, status_since, registered_at, metadata } = service;
+  if (!["error", "degraded"].includes(status) || crashOf(service)) return null;
+  if (plain(metadata?.["rollcall-stopping"])) return "stopping";
+  const hasNeverPassed = decides(service) === "Checks" && status_since === registered_at;
+  return status === "error" && (plain(metadata?.[MARKS.starting]) || (hasNeverPassed && at - Date.parse(registered_at) < START_MS_MAX)) ? "starting" : null;
+}
+
 export const quoted = (text) => `“${text}”`;
 
 /** "an operator ordered a drain: “new disk”". */
-export function order(verb, kind, { reason, by }, machine) {
+export function order(verb, kind, { reason, by, filter }, machine) {
   const what = by === "machine" ? `its machine ${machine ? `${machine} ` : ""}${verb === "ended" ? "has left" : "is in"} maintenance`
     : by && verb === "ended" ? "a client’s maintenance has ended" : `${by ? "a client" : "an operator"} ${verb} ${kind === "drain" ? "a drain" : kind}`;
-  return `${what}${reason ? `: ${quoted(reason)}` : ""}`;
+  return `${what}${filter ? ` for ${scopeOf(filter)}` : ""}${reason ? `: ${quoted(reason)}` : ""}`;
 }
 
 /** The status for each state of a check, the worst first. */
@@ -52,9 +67,13 @@ export function finding({ id, machine, state, output, ttl_ms }) {
   return `the check ${quoted(id)}${machine ? " of its machine" : ""} ${what}${output && state !== "passing" ? `: ${clip(output.replace(/^\w+ check by the nodes failed: /, ""))}` : ""}`;
 }
 
+const ownReason = ({ note, metadata }) => note ?? plain(metadata?.[MARKS.cause]);
+
 /** "the instance reports error". For a copy, its cluster or its source speaks. */
 export function report(service) {
-  const { source, cause } = copyOf(service) ?? {};
+  if (crashOf(service) && reported(service) === "error") return `its program crashed: ${crashOf(service)}`;
+  if ((service.phase ?? phaseOf(service)) === "stopping") return "its program is stopping";
+  const { source, cause = reported(service) === "error" && ownReason(service) } = copyOf(service) ?? {};
   return `${service.origin ? `the cluster ${service.origin}` : source ? `its source ${clip(source)}` : "the instance"} reports ${reported(service)}${cause ? `: ${clip(cause, 400)}` : ""}`;
 }
 
@@ -103,4 +122,10 @@ export async function learn(services, signal) {
 }
 
 /** What tables show of an instance. A registration can have 64 KiB. */
-export const brief = ({ metadata, endpoints, capabilities, tags, consumed_events, produced_events, ...rest }) => ({ ...rest, copy: copyOf({ metadata }) });
+export function brief(service, at) {
+  const { metadata, endpoints, capabilities, tags, consumed_events, produced_events, ...rest } = service;
+  return { ...rest, copy: copyOf({ metadata }), crash: crashOf(service), note: clip(ownReason(service), 400), phase: phaseOf(service, at) };
+}
+
+/** The status of such an instance. A start or a stop has no colour. */
+export const briefState = ({ status, phase }) => (phase ? state("offline", phase) : state(status));

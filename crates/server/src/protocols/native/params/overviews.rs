@@ -42,17 +42,21 @@ pub(crate) fn changes(uri: &Uri) -> Result<(ChangeSearch, Consistency), Failure>
     let mut params = Params::parse(uri);
     let filter = params.filter_without_task();
     let id = params.parsed("id", |text| InstanceId::parse(text).map_err(|error| error.to_string()));
-    let since = params.parsed("since", |text| {
+    let time = |text: &str| {
         parse_rfc3339(text).ok_or_else(|| "must be a time in RFC 3339, such as 2026-01-31T08:00:00Z".to_owned())
-    });
+    };
+    let (since, until) = (params.parsed("since", time), params.parsed("until", time));
+    if since.zip(until).is_some_and(|(since, until)| until < since) {
+        params.faults.push("until", "is before since");
+    }
     let before = params.number("before_revision", 0, u64::MAX).map(Revision);
     let count_max = params.limit();
     let consistency = params.consistency();
     params.finish()?;
-    Ok((ChangeSearch { filter, id, since, before, count_max }, consistency))
+    Ok((ChangeSearch { filter, id, since, until, before, count_max }, consistency))
 }
 
-pub(crate) fn change_minutes(uri: &Uri) -> Result<(Filter, Consistency), Failure> {
+pub(crate) fn filtered(uri: &Uri) -> Result<(Filter, Consistency), Failure> {
     let mut params = Params::parse(uri);
     let (filter, consistency) = (params.filter_without_task(), params.consistency());
     params.finish().map(|()| (filter, consistency))

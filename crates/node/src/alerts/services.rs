@@ -1,0 +1,174 @@
+//! Decides when a receiver hears that a service is down, and that this is over.
+//!
+//! It compares what the receiver was told with the registry's [`Down`]s. Plain state: time is an argument.
+
+use std::collections::BTreeMap;
+
+use rollcall_api::AlertKind;
+use rollcall_registry::{Down, DownEnd, EndedBy, Revision, WallTime};
+
+use crate::down::describe_failure;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ServiceAlert {
+    pub(super) down: Down,
+    pub(super) is_over: bool,
+    pub(super) at: WallTime,
+}
+
+impl ServiceAlert {
+    /// One of the released kinds, because receivers refuse others.
+    pub(super) fn kind(&self) -> AlertKind {
+        match self.down.end {
+            _ if !self.is_over => AlertKind::Offline,
+            Some(end) if end.by == EndedBy::Serving => AlertKind::Recovered,
+            _ => AlertKind::Removed,
+        }
+    }
+
+    pub(super) fn summary(&self) -> String {
+        let what = match self.down.end.map(|end| end.by) {
+            _ if !self.is_over => {
+                &format!("is down: its last instance {} {}", self.down.instance.id(), describe_failure(&self.down))
+            }
+            Some(EndedBy::Serving) => "serves again",
+            Some(EndedBy::Stop) => "was stopped",
+            Some(EndedBy::Dismissal) => "was dismissed by an operator",
+            None => "has not returned, and is no longer reported",
+        };
+        format!("the service {} {what}", self.down.service())
+    }
+}
+
+#[derive(Debug)]
+struct Told {
+    /// None once the receiver knows of its end.
+    down: Option<Down>,
+    /// When the service may cause its next alert. An end never waits.
+    next_at: u64,
+}
+
+/// For one receiver and one tenant.
+#[derive(Debug)]
+pub(super) struct ServiceAlerts {
+    interval_ms: u64,
+    /// Until the first comparison: how far an earlier leader has got.
+    resumes_at: Option<Revision>,
+    /// Whether the receiver must hear again of all that lasts.
+    repeats_all: bool,
+    told: BTreeMap<Box<str>, Told>,
+}
+
+impl ServiceAlerts {
+    pub(super) fn new(interval_ms: u64, resumes_at: Revision, repeats_all: bool) -> Self {
+        Self { interval_ms, resumes_at: Some(resumes_at), repeats_all, told: BTreeMap::new() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.told.is_empty()
+    }
+
+    /// In doubt, the receiver gets an alert twice. That of a repeated failure may have waited for its interval.
+    fn resume(&mut self, downs: &[Down], sent: Revision, now: WallTime) {
+        let counts_as_told = |down: &&Down| match down.end {
+            Some(end) => end.revision > sent,
+            None => down.lasts(now) && down.revision <= sent && !down.is_repeated && !self.repeats_all,
+        };
+        let told = downs.iter().filter(counts_as_told);
+        self.told = told.map(|down| (down.service().into(), Told { down: Some(down.clone()), next_at: 0 })).collect();
+    }
+
+    /// Returns up to `count_max` alerts. `downs` are sorted by name. Changes after `processed` wait, so that the alert
+    /// of the instance comes first.
+    pub(super) fn take_due(
+        &mut self,
+        downs: &[Down],
+        processed: Revision,
+        now: WallTime,
+        count_max: usize,
+    ) -> Vec<ServiceAlert> {
+        if let Some(sent) = self.resumes_at.take() {
+            self.resume(downs, sent, now);
+        }
+        let mut alerts = Vec::new();
+        let is_processed = |end: DownEnd| end.by == EndedBy::Dismissal || end.revision <= processed;
+        self.told.retain(|name, told| {
+            let last = downs.binary_search_by(|down| down.service().cmp(name)).ok().map(|at| &downs[at]);
+            let is_over = last.is_none_or(|last| !last.lasts(now) && last.end.is_none_or(is_processed));
+            if let Some(known) = told.down.take_if(|_| is_over && alerts.len() < count_max) {
+                let down = last.cloned().unwrap_or(known);
+                alerts.push(ServiceAlert { at: down.end.map_or(now, |end| end.at), down, is_over });
+            }
+            told.down.is_some() || now.0 < told.next_at
+        });
+        for down in downs.iter().filter(|down| down.lasts(now) && down.revision <= processed) {
+            if alerts.len() < count_max && !self.told.contains_key(down.service()) {
+                let told = Told { down: Some(down.clone()), next_at: now.0.saturating_add(self.interval_ms) };
+                self.told.insert(down.service().into(), told);
+                alerts.push(ServiceAlert { down: down.clone(), is_over: false, at: down.since });
+            }
+        }
+        alerts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use AlertKind::{Offline, Recovered, Removed};
+    use rollcall_registry::{
+        ClusterTime, Command, Condition, DOWN_MS_MAX, InstanceId, Options, Proposal, Registration, ServiceName,
+        State, TenantId, Term,
+    };
+
+    use super::*;
+
+    fn tenant() -> TenantId {
+        TenantId::parse("t").unwrap()
+    }
+
+    /// Registers an instance if there is none, and lets it expire otherwise.
+    fn toggle(state: &mut State, at: u64) {
+        let (id, name) = (InstanceId::parse(&format!("i{at}")).unwrap(), ServiceName::parse("web").unwrap());
+        let command = match state.is_empty() {
+            true => {
+                Command::register(tenant(), Registration::new(id, name, "http://a", 1_000).pack(), Condition::None)
+            }
+            false => Command::Expire { term: Term(1), up_to: ClusterTime(at), limit: 1 },
+        };
+        state.apply(
+            Term(1),
+            &Proposal { stamp: ClusterTime(at), wall: WallTime(at), commands: vec![command], once: vec![] },
+        );
+    }
+
+    fn due(alerts: &mut ServiceAlerts, state: &State, now: u64) -> Vec<AlertKind> {
+        let downs: Vec<_> = state.downs_of(&tenant()).collect();
+        alerts.take_due(&downs, state.revision(), WallTime(now), usize::MAX).iter().map(ServiceAlert::kind).collect()
+    }
+
+    #[test]
+    fn flapping_service_alerts_once_in_an_interval_and_for_at_most_a_day() {
+        let (mut state, mut alerts) =
+            (State::new(Options::default()), ServiceAlerts::new(60_000, Revision(0), false));
+        let sent = (0..10).flat_map(|second| {
+            toggle(&mut state, second * 1_000);
+            due(&mut alerts, &state, second * 1_000)
+        });
+        assert_eq!(sent.collect::<Vec<_>>(), [Offline, Recovered]);
+        assert_eq!(due(&mut alerts, &state, 61_000), [Offline]);
+        assert_eq!(due(&mut alerts, &state, DOWN_MS_MAX), []);
+        assert_eq!(due(&mut alerts, &state, DOWN_MS_MAX + 9_000), [Removed]);
+        assert!(alerts.is_empty());
+    }
+
+    #[test]
+    fn new_leader_sends_what_the_last_one_may_not_have() {
+        let resumed = |changes: u64, sent| {
+            let mut state = State::new(Options::default());
+            (0..changes).for_each(|second| toggle(&mut state, second * 1_000));
+            due(&mut ServiceAlerts::new(60_000, Revision(sent), false), &state, 9_000)
+        };
+        assert_eq!([resumed(2, 1), resumed(3, 2), resumed(4, 4)], [[Offline], [Recovered], [Offline]]);
+        assert_eq!([resumed(2, 2), resumed(3, 3)], [[], []]);
+    }
+}

@@ -1,0 +1,102 @@
+//! The services that are down, as a caller may see them, and the words for a failure.
+
+use std::cmp::Reverse;
+
+use rollcall_api::copy_keys::REASON;
+use rollcall_registry::{
+    Cause, CheckState, Down, Filter, Instance, ServiceName, SettingChange, Status, Verdict, WallTime,
+};
+
+use crate::caller::Caller;
+use crate::error::Error;
+use crate::node::Node;
+use crate::view::View;
+
+/// How much of a client's text or of a check's output an alert quotes.
+const QUOTE_BYTES_MAX: usize = 300;
+
+/// One short line, whatever a client has sent.
+fn quote(text: &str) -> String {
+    let words =
+        text[..text.floor_char_boundary(QUOTE_BYTES_MAX)].split(|c: char| c.is_whitespace() || c.is_control());
+    words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
+}
+
+/// Why an instance is degraded or in error. None if it only reports so.
+pub(crate) fn reason(instance: &Instance) -> Option<String> {
+    if instance.reported_status == instance.known_status() {
+        return instance.crash().or_else(|| instance.mark(REASON)).map(quote);
+    }
+    let with = |state| instance.rare.health().all_checks().find(|check| check.state == state);
+    let own_fails = instance.rare.observed().is_some_and(|own| own.verdict == Verdict::Error);
+    let named = with(CheckState::Critical).or_else(|| with(CheckState::Expired));
+    let Some(check) = named.or_else(|| with(CheckState::Warning).filter(|_| !own_fails)) else {
+        return instance.rare.observed().map(|_| "its health check fails".to_owned());
+    };
+    Some(match (check.id(), check.state, quote(&check.output)) {
+        (id, CheckState::Expired, _) => format!("the check {id} got no report within its TTL"),
+        (id, state, output) if output.is_empty() => format!("the check {id} is {state}"),
+        (id, state, output) => format!("the check {id} is {state}: {output}"),
+    })
+}
+
+pub(crate) fn with_reason(what: &str, instance: &Instance) -> String {
+    reason(instance).map_or_else(|| what.to_owned(), |reason| format!("{what}: {reason}"))
+}
+
+/// How the last instance of a service failed. It continues a sentence about that instance.
+pub fn describe_failure(down: &Down) -> String {
+    match down.cause {
+        Cause::Expiry => "expired: nothing renewed its lease".to_owned(),
+        Cause::Crash => with_reason("crashed", &down.instance),
+        Cause::Check => with_reason("failed", &down.instance),
+        Cause::Report => with_reason("reported an error", &down.instance),
+    }
+}
+
+impl View<'_> {
+    /// The leader's clock. It also advances between log entries.
+    pub(crate) fn wall_now(&self) -> WallTime {
+        self.state.wall_clock().at(self.now())
+    }
+
+    /// The services that are down, if the caller may see their last instance, and it matches. The latest comes first.
+    pub fn down_services(&self, filter: Filter) -> Vec<Down> {
+        // What went down has failed, whichever status it had last.
+        let statuses = &filter.statuses;
+        if !(statuses.is_empty() || statuses.contains(&Status::Error) || statuses.contains(&Status::Offline)) {
+            return Vec::new();
+        }
+        let (search, now) = (self.by.search(Filter { statuses: Status::ALL.to_vec(), ..filter }), self.wall_now());
+        let all = self.state.downs_of(&self.by.tenant);
+        let mut found: Vec<_> =
+            all.filter(|down| down.lasts(now) && search.filter().matches(&down.instance)).collect();
+        found.sort_unstable_by_key(|down| Reverse(down.revision));
+        found
+    }
+}
+
+impl Node {
+    /// Lets a service no longer count as down, until it fails again. Returns whether it did.
+    pub async fn dismiss(&self, by: &Caller, service: ServiceName) -> Result<bool, Error> {
+        by.check_service(Some(&service))?;
+        self.wait_for_latest(by).await?;
+        let named = Filter { names: vec![service.as_str().into()], ..Filter::default() };
+        let Some(down) = self.read(by, |view| view.down_services(named)).pop() else { return Ok(false) };
+        self.submit_setting(by, SettingChange::Dismiss { service, failure: down.revision }).await.map(|_| true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rollcall_api::{copy_keys, stop};
+    use rollcall_registry::marks;
+
+    #[test]
+    fn registry_reads_the_marks_that_clients_write() {
+        assert_eq!(
+            [marks::STARTING, marks::STOPPING, marks::CRASHED, marks::MACHINE],
+            [copy_keys::STARTING, stop::STOPPING, stop::CRASHED, copy_keys::MACHINE]
+        );
+    }
+}

@@ -1,0 +1,211 @@
+//! Maintenance and drains for all instances of a host or a service.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rollcall_registry::{
+    ClientOrder, Command, FeatureLevel, Filter, FilterOrder, HealthChange, Instance, OrderFilter, OrderKind, Outcome,
+    Refusal, Revision, SettingChange, Status, Subject, Viewer,
+};
+use rollcall_replica::SubmitError;
+use tokio::time::Instant;
+
+use crate::access::forbidden;
+use crate::caller::Caller;
+use crate::error::Error;
+use crate::hosts;
+use crate::node::Node;
+use crate::readers::pause;
+
+const FILTER_ORDERS_LEVEL: FeatureLevel = FeatureLevel(9);
+
+/// How many instances one log entry drains. Heartbeats wait for it.
+const DRAINED_TOGETHER: usize = 256;
+
+/// How many services an answer names.
+const NAMED_MAX: usize = 100;
+
+const SWEEP_PAUSE: Duration = Duration::from_millis(10);
+
+/// The registered instances that a filter matches.
+#[derive(Clone, Debug, Default)]
+pub struct Coverage {
+    pub instances: u64,
+    /// Those that have any order.
+    pub out_of_service: u64,
+    /// Their first services that have no offered instance.
+    pub hidden_services: Vec<String>,
+}
+
+impl Node {
+    /// Returns whether anything changed. Without `force`, it refuses to take the last instances of a service.
+    pub async fn give_filter_order(
+        &self,
+        by: &Caller,
+        (kind, filter): (OrderKind, &OrderFilter),
+        reason: Option<Box<str>>,
+        force: bool,
+    ) -> Result<bool, Error> {
+        by.check_service(filter.name.as_ref())?;
+        if kind == OrderKind::Maintenance {
+            self.require_level(by, FILTER_ORDERS_LEVEL)?;
+        }
+        loop {
+            self.wait_for_latest(by).await?;
+            let orders_seen =
+                (!force).then(|| self.read(by, |view| view.state.filter_orders(&by.tenant).count() as u32));
+            self.finish_sweeps(by).await?;
+            let found = self.matching(by, filter).await;
+            if !force {
+                self.check_others_serve(by, &found).await?;
+            }
+            if kind == OrderKind::Drain {
+                let give = |it: &Instance| SettingChange::GiveOrder { id: it.key().1, kind, reason: reason.clone() };
+                return self.order_each(by, &found, give).await;
+            }
+            let (filter, reason) = (Box::new(filter.clone()), reason.clone());
+            match self.submit_setting(by, SettingChange::GiveFilterOrder { filter, reason, orders_seen }).await {
+                Err(Error::Refused(Refusal::ConditionFailed { .. })) => {}
+                outcome => {
+                    let changed = outcome?.changed;
+                    return self.finish_sweeps(by).await.map(|_| changed);
+                }
+            }
+        }
+    }
+
+    /// Ends the maintenance with this very filter, or the drains of all matches. Returns whether anything changed.
+    pub async fn lift_filter_order(
+        &self,
+        by: &Caller,
+        (kind, filter): (OrderKind, &OrderFilter),
+    ) -> Result<bool, Error> {
+        by.check_service(filter.name.as_ref())?;
+        if kind == OrderKind::Drain {
+            self.wait_for_latest(by).await?;
+            let mut found = self.matching(by, filter).await;
+            found.retain(|instance| instance.rare.orders().drain.is_some());
+            return self.order_each(by, &found, |it| SettingChange::LiftOrder { id: it.key().1, kind }).await;
+        }
+        let outcome = self.submit_setting(by, SettingChange::LiftFilterOrder(Box::new(filter.clone()))).await?;
+        self.finish_sweeps(by).await.map(|_| outcome.changed)
+    }
+
+    /// Gives or ends a client's maintenance for the machine with this address. It covers all instances at that address,
+    /// so it is refused if the caller sees one that it may not change.
+    pub async fn order_machine(&self, by: &Caller, address: Box<str>, order: ClientOrder) -> Result<Revision, Error> {
+        let covers = order.maintenance.is_some() && self.require_level(by, FILTER_ORDERS_LEVEL).is_ok();
+        if covers && let Some(actor) = by.actor() {
+            self.wait_for_latest(by).await?;
+            let found =
+                self.matching(by, &OrderFilter { host: Some(address.clone()), name: None, version: None }).await;
+            if let Some(other) = found.iter().find(|it| !it.has_named_machine() && !actor.may_change(it)) {
+                return Err(forbidden(format!(
+                    "the token's scope lacks the instance `{}` of this machine, which would stay in service: use an \
+                     operator's token, or order maintenance for single services",
+                    other.id()
+                )));
+            }
+        }
+        self.change_health(by, Subject::Machine(address.clone()), HealthChange::Order(order)).await?;
+        if covers {
+            self.submit_setting(by, SettingChange::CoverMachine(address)).await?;
+        }
+        self.finish_sweeps(by).await
+    }
+
+    /// The maintenance of hosts and services. A caller that cannot see all instances gets the orders that cover one it sees.
+    pub async fn filter_orders(&self, by: &Caller) -> Vec<(FilterOrder, Coverage)> {
+        let mut shown = Vec::new();
+        for order in self.read(by, |view| view.state.filter_orders(&by.tenant).collect::<Vec<_>>()) {
+            let coverage = self.coverage(by, &order.filter).await;
+            shown.extend((by.viewer == Viewer::All || coverage.instances > 0).then_some((order, coverage)));
+            pause().await;
+        }
+        shown
+    }
+
+    pub async fn coverage(&self, by: &Caller, filter: &OrderFilter) -> Coverage {
+        let mut found = self.matching(by, filter).await;
+        let mut coverage = Coverage { instances: found.len() as u64, ..Coverage::default() };
+        found.retain(|instance| !instance.rare.orders().is_empty());
+        coverage.out_of_service = found.len() as u64;
+        for name in count_by_service(&found, |_| true).await.into_keys() {
+            if self.read(by, |view| view.state.count_offered(&by.tenant, name, &by.viewer)) == 0 {
+                coverage.hidden_services.push(name.to_owned());
+            }
+            pause().await;
+        }
+        coverage.hidden_services.truncate(NAMED_MAX);
+        coverage
+    }
+
+    async fn check_others_serve(&self, by: &Caller, found: &[Arc<Instance>]) -> Result<(), Error> {
+        let mut services = Vec::new();
+        for (name, taken) in count_by_service(found, Instance::serves).await {
+            if self.read(by, |view| view.state.count_serving(&by.tenant, name, &by.viewer)) <= taken {
+                services.push(name.to_owned());
+            }
+            pause().await;
+        }
+        services.truncate(NAMED_MAX);
+        if services.is_empty() { Ok(()) } else { Err(Error::LastInstances { instances: found.len(), services }) }
+    }
+
+    async fn matching(&self, by: &Caller, filter: &OrderFilter) -> Vec<Arc<Instance>> {
+        let search = by.search(Filter {
+            names: filter.name.iter().map(|name| name.as_str().into()).collect(),
+            lookup: hosts::lookup(filter.host.as_slice()),
+            statuses: Status::ALL.to_vec(),
+            ..Filter::default()
+        });
+        let found = self.find_all(by, search, usize::MAX, |instance| filter.matches(instance)).await;
+        found.into_iter().flat_map(|(found, _)| found).map(|view| view.instance).collect()
+    }
+
+    /// Passes over instances that have left meanwhile.
+    async fn order_each(
+        &self,
+        by: &Caller,
+        instances: &[Arc<Instance>],
+        change: impl Fn(&Instance) -> SettingChange,
+    ) -> Result<bool, Error> {
+        let mut changed = false;
+        for part in instances.chunks(DRAINED_TOGETHER) {
+            let commands = part.iter().map(|it| Command::ChangeSetting {
+                tenant: by.tenant.clone(),
+                change: change(it),
+                by: None,
+            });
+            // The client must not think that nothing was changed.
+            let partly = |error| if changed { SubmitError::Unknown.into() } else { error };
+            let applied = self.submit_all(by, commands.collect()).await.map_err(partly)?;
+            changed |=
+                applied.iter().any(|it| matches!(it.outcome, Outcome::TenantSetting(outcome) if outcome.changed));
+        }
+        Ok(changed)
+    }
+
+    /// Waits until each instance of the tenant shows its orders. That goes on after the caller's deadline.
+    async fn finish_sweeps(&self, by: &Caller) -> Result<Revision, Error> {
+        while self.read(by, |view| view.state.is_sweeping(&by.tenant)) {
+            if Instant::now() + SWEEP_PAUSE >= by.deadline {
+                return Err(SubmitError::Unknown.into());
+            }
+            tokio::time::sleep(SWEEP_PAUSE).await;
+        }
+        Ok(self.read(by, |view| view.revision()))
+    }
+}
+
+async fn count_by_service(instances: &[Arc<Instance>], counts: fn(&Instance) -> bool) -> BTreeMap<&str, u64> {
+    let mut services = BTreeMap::new();
+    for instance in instances {
+        if counts(instance) {
+            *services.entry(instance.registration().name).or_default() += 1;
+        }
+        pause().await;
+    }
+    services
+}

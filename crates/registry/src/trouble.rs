@@ -1,0 +1,100 @@
+//! Tells the failure of an instance from its start and from its orderly stop.
+
+use crate::health::Verdict;
+use crate::history::{Change, ChangeKind};
+use crate::ids::WallTime;
+use crate::instance::Instance;
+use crate::metadata::MetadataValue;
+use crate::registration::Status;
+use crate::state::State;
+
+/// The keys of metadata by which clients say what an instance is doing, and where. The crate `api` describes them.
+pub mod marks {
+    pub const STARTING: &str = "rollcall-starting";
+    pub const STOPPING: &str = "rollcall-stopping";
+    pub const CRASHED: &str = "rollcall-crashed";
+    pub const MACHINE: &str = "rollcall-machine";
+}
+
+/// For so long after its registration, an instance may fail checks that it has never passed.
+const START_MS_MAX: u64 = 60_000;
+
+/// How many versions of an instance to read in search of its start: two reports for each second of it.
+const VERSIONS_MAX: usize = 128;
+
+/// How an instance has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    Expiry,
+    Check,
+    Crash,
+    /// It reports `error`. That is also how the checks of `sync` and of Eureka's clients arrive.
+    Report,
+}
+
+impl Instance {
+    /// A text of the metadata. A heartbeat cannot remove a key, so an empty text counts as none.
+    pub fn mark(&self, key: &str) -> Option<&str> {
+        match self.metadata_value(key)? {
+            MetadataValue::Text(text) if !text.is_empty() => Some(text),
+            MetadataValue::Text(_) | MetadataValue::Json(_) => None,
+        }
+    }
+
+    /// How its program has failed.
+    pub fn crash(&self) -> Option<&str> {
+        (self.reported_status == Status::Error).then(|| self.mark(marks::CRASHED)).flatten()
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        matches!(self.reported_status, Status::Degraded | Status::Maintenance) && self.mark(marks::STOPPING).is_some()
+    }
+
+    /// Whether it is offered, and will stay. So a service is down if its new version crashes while the old one stops.
+    pub fn serves(&self) -> bool {
+        matches!(self.status(), Status::Active | Status::Degraded) && !self.is_stopping()
+    }
+
+    /// A named check can also pass with a warning.
+    fn has_passed_checks(&self) -> bool {
+        self.rare.worst_result().is_some_and(|worst| worst.verdict != Verdict::Error)
+            && self.rare.observed().is_none_or(|own| own.verdict != Verdict::Degraded)
+    }
+}
+
+impl State {
+    /// If checks that have never passed are all that is wrong with an instance: until when that is no trouble.
+    pub fn start_ends_at(&self, instance: &Instance) -> Option<WallTime> {
+        if instance.is_lapsed()
+            || instance.reported_status != Status::Active
+            || instance.rare.worst_result().is_none()
+        {
+            return None;
+        }
+        let mut version = instance;
+        for _ in 0..VERSIONS_MAX {
+            match self.history().origin_of(version).filter(|_| !version.has_passed_checks())? {
+                (_, Some(before)) if before.lease == instance.lease => version = before,
+                (registered_at, _) => return Some(WallTime(registered_at.0.saturating_add(START_MS_MAX))),
+            }
+        }
+        None
+    }
+
+    /// The failure by which an instance has ceased to serve, if this change is one.
+    pub(crate) fn failure_in(&self, change: &Change<'_>) -> Option<Cause> {
+        let before = change.before.filter(|before| before.serves())?;
+        let Some(after) = change.after else { return (change.kind == ChangeKind::Expired).then_some(Cause::Expiry) };
+        if after.is_lapsed() {
+            return Some(Cause::Expiry);
+        }
+        if after.known_status() != Status::Error || before.registration().name != after.registration().name {
+            return None;
+        }
+        match after.reported_status {
+            _ if after.crash().is_some() => Some(Cause::Crash),
+            Status::Error => after.mark(marks::STARTING).is_none().then_some(Cause::Report),
+            _ => self.start_ends_at(after).is_none_or(|end| end <= change.wall).then_some(Cause::Check),
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Services that are down, and orders with a filter. A replica that restarts after each entry must know the same.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rollcall_registry::state::MemoryCheckpoint;
+use rollcall_registry::{
+    Cause, ClientOrder, ClusterTime, Command, Condition, DOWN_MS_MAX, HealthChange, InstanceId, Metadata,
+    MetadataValue, Options, OrderFilter, Outcome, Proposal, Refusal, Registration, ServiceName, SettingChange, State,
+    Status, Subject, TenantId, Term, VersionRange, Viewer, WallTime, marks,
+};
+
+use crate::random::Random;
+
+const EXPIRE: Command = Command::Expire { term: Term(1), up_to: ClusterTime(u64::MAX), limit: u32::MAX };
+const LONG_MS: u32 = u32::MAX;
+
+struct World {
+    state: State,
+    restarted: State,
+    kept: MemoryCheckpoint,
+    now: u64,
+}
+
+impl World {
+    fn new() -> Self {
+        let [state, restarted] = [1, 2].map(|seed| State::new(Options { seed, ..Options::default() }));
+        Self { state, restarted, kept: MemoryCheckpoint::default(), now: 0 }
+    }
+
+    fn apply(&mut self, commands: impl IntoIterator<Item = Command>) -> Vec<Outcome> {
+        self.now += 1_000;
+        let (stamp, wall) = (ClusterTime(self.now), WallTime(self.now));
+        let proposal = Proposal { stamp, wall, commands: commands.into_iter().collect(), once: Vec::new() };
+        let outcomes = self.state.apply(Term(1), &proposal);
+        self.restarted.apply(Term(1), &proposal);
+        self.kept.write(self.restarted.take_delta());
+        self.restarted = self.kept.restore(Options::default()).expect("a sound checkpoint");
+        self.state.assert_consistent();
+        assert_eq!(self.state.digest(), self.restarted.digest());
+        assert!(self.state.downs_of(&tenant()).eq(self.restarted.downs_of(&tenant())), "{proposal:?}");
+        outcomes
+    }
+
+    fn down(&self) -> BTreeMap<String, Cause> {
+        let lasting = self.state.downs_of(&tenant()).filter(|down| down.lasts(WallTime(self.now)));
+        lasting.map(|down| (down.service().to_owned(), down.cause)).collect()
+    }
+
+    fn offered(&self) -> u64 {
+        self.state.count_offered(&tenant(), "web", &Viewer::All)
+    }
+}
+
+fn tenant() -> TenantId {
+    TenantId::parse("t").expect("a name")
+}
+
+fn id(text: &str) -> InstanceId {
+    InstanceId::parse(text).expect("an id")
+}
+
+fn service(name: &str) -> ServiceName {
+    ServiceName::parse(name).expect("a name")
+}
+
+fn register(instance: &str, name: &str, host: &str, ttl_ms: u32) -> Command {
+    let mut registration = Registration::new(id(instance), service(name), &format!("http://{host}:80/"), ttl_ms);
+    registration.version = Some("1.2.0".into());
+    Command::register(tenant(), registration.pack(), Condition::NewIncarnation)
+}
+
+fn report(instance: &str, status: Status, (key, text): (&str, &str)) -> Command {
+    let metadata = Some(Metadata::new([(key, MetadataValue::Text(text))]));
+    Command::Heartbeat { tenant: tenant(), id: id(instance), lease: None, status: Some(status), metadata, by: None }
+}
+
+fn crash(instance: &str) -> Command {
+    report(instance, Status::Error, (marks::CRASHED, "exit code 1"))
+}
+
+fn leave(instance: &str) -> Command {
+    Command::deregister(tenant(), id(instance), None, Condition::None)
+}
+
+fn setting(change: SettingChange) -> Command {
+    Command::ChangeSetting { tenant: tenant(), change, by: None }
+}
+
+fn host(host: &str) -> Box<OrderFilter> {
+    Box::new(OrderFilter { host: Some(host.into()), name: None, version: None })
+}
+
+fn order(filter: Box<OrderFilter>) -> Command {
+    setting(SettingChange::GiveFilterOrder { filter, reason: None, orders_seen: None })
+}
+
+#[test]
+fn only_the_failure_of_the_last_instance_takes_a_service_down() {
+    let other = || register("b", "web", "b", LONG_MS);
+    let stop = |instance| report(instance, Status::Degraded, (marks::STOPPING, "true"));
+    let error = || report("a", Status::Error, ("note", "x"));
+    for (commands, cause) in [
+        (vec![EXPIRE], Some(Cause::Expiry)),
+        (vec![crash("a"), leave("a")], Some(Cause::Crash)),
+        (vec![error()], Some(Cause::Report)),
+        (vec![other(), stop("b"), crash("a"), leave("b")], Some(Cause::Crash)),
+        (vec![error(), leave("a")], None),
+        (vec![leave("a")], None),
+        (vec![stop("a"), EXPIRE], None),
+        (vec![order(host("a")), EXPIRE], None),
+        (vec![other(), EXPIRE, leave("b")], None),
+        (vec![EXPIRE, other()], None),
+    ] {
+        let mut world = World::new();
+        world.apply([register("a", "web", "a", 500)]);
+        commands.iter().for_each(|command| drop(world.apply([command.clone()])));
+        assert_eq!(world.down().get("web").copied(), cause, "{commands:?}");
+    }
+}
+
+#[test]
+fn down_services_agree_with_a_model_however_entries_group_the_changes() {
+    for seed in 0..20 {
+        let (mut world, mut random) = (World::new(), Random::new(seed));
+        let (mut serving, mut down) = (BTreeMap::new(), BTreeSet::new());
+        for _ in 0..40 {
+            let commands = (0..random.pick(&[1, 2, 6])).map(|_| {
+                let (instance, name) = (random.pick(&["a", "b", "c", "d"]), random.pick(&["web", "db"]));
+                let served = serving.remove(instance);
+                if random.once_in(2) {
+                    serving.insert(instance, name);
+                    down.remove(name);
+                    register(instance, name, "h", LONG_MS)
+                } else if random.once_in(2) {
+                    down.extend(served.filter(|name| !serving.values().any(|other| other == name)));
+                    crash(instance)
+                } else {
+                    leave(instance)
+                }
+            });
+            world.apply(commands);
+            assert!(world.down().keys().eq(&down), "seed {seed}: {:?} is not {down:?}", world.down());
+        }
+    }
+}
+
+#[test]
+fn dismissal_ends_one_failure_and_a_day_any() {
+    let mut world = World::new();
+    let fail = || [register("a", "web", "a", LONG_MS), crash("a")];
+    world.apply(fail());
+    world.apply([setting(SettingChange::Dismiss { service: service("web"), failure: world.state.revision() })]);
+    assert!(world.down().is_empty());
+    world.apply(fail());
+    assert_eq!(world.down().len(), 1);
+    world.now += DOWN_MS_MAX;
+    assert!(world.down().is_empty());
+}
+
+#[test]
+fn p11_tenant_with_a_name_for_each_job_keeps_its_latest_failures() {
+    let mut world = World::new();
+    world.apply((0..2_500).map(|job| register(&format!("j{job}"), &format!("job-{job}"), "h", 500)));
+    world.apply([EXPIRE]);
+    assert!((900..=1_000).contains(&world.down().len()) && world.down().contains_key("job-2499"));
+}
+
+#[test]
+fn order_reaches_present_instances_in_steps_and_new_ones_at_once() {
+    let mut world = World::new();
+    world.apply((0..600).map(|n| register(&format!("i{n}"), "web", "Box.", LONG_MS)));
+    world.apply([order(host("box")), register("z", "web", "box", LONG_MS)]);
+    assert_eq!(world.offered(), 600 - 256);
+    for (command, offered) in [(order(host("box")), 0), (setting(SettingChange::LiftFilterOrder(host("box"))), 601)] {
+        world.apply([command]);
+        while world.state.next_due_by(ClusterTime(world.now)).is_some() {
+            world.apply([EXPIRE]);
+        }
+        assert_eq!(world.offered(), offered);
+    }
+    assert!(world.kept.tables.filter_orders.is_empty());
+}
+
+#[test]
+fn instance_stays_out_while_any_order_matches() {
+    let version = |range| {
+        Box::new(OrderFilter { host: None, name: Some(service("web")), version: VersionRange::parse(range).ok() })
+    };
+    let mut world = World::new();
+    for (command, offered) in [
+        (register("a", "web", "[FD00:0::7]", LONG_MS), 1),
+        (order(version("1.1")), 1),
+        (order(version("^1.2")), 0),
+        (order(host("fd00::7")), 0),
+        (setting(SettingChange::LiftFilterOrder(version("^1.2"))), 0),
+        (register("a", "web", "pod", LONG_MS), 1),
+        (order(host("worker-1")), 1),
+        (report("a", Status::Active, (marks::MACHINE, "Worker-1")), 0),
+    ] {
+        world.apply([command.clone()]);
+        assert_eq!(world.offered(), offered, "{command:?}");
+    }
+    let outrun = setting(SettingChange::GiveFilterOrder { filter: host("b"), reason: None, orders_seen: Some(2) });
+    assert_eq!(world.apply([outrun]), [Outcome::Refused(Refusal::ConditionFailed { current: None })]);
+}
+
+#[test]
+fn machine_covers_its_address_only_on_command_and_is_forgotten_when_idle() {
+    let change = HealthChange::Order(ClientOrder { maintenance: Some(None), ..ClientOrder::default() });
+    let maintenance =
+        Command::Health { tenant: tenant(), subject: Subject::Machine("10.0.0.7".into()), change, by: None };
+    let (mut world, start) = (World::new(), || register("a", "web", "10.0.0.7", LONG_MS));
+    world.apply([start(), maintenance]);
+    assert_eq!(world.offered(), 1, "as in the logs of earlier releases");
+    world.apply([setting(SettingChange::CoverMachine("10.0.0.7".into()))]);
+    for (before, offered) in [(start(), 0), (leave("a"), 1)] {
+        world.now += 4 * DOWN_MS_MAX;
+        world.apply([before, EXPIRE, start()]);
+        assert_eq!(world.offered(), offered);
+    }
+}
