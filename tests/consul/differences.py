@@ -107,7 +107,10 @@ def _host_is_node(view: View) -> None:
 def _all_machines(view: View) -> None:
     for route in ("agent/services at ", "agent/checks at "):
         everything = [row for _, rows in _at(view, route) for row in rows]
-        view |= {route + machine: everything for machine in MACHINES}
+        for machine in MACHINES:
+            view[route + machine] = [
+                row for row in everything if row.get("CheckID") != "_node_maintenance" or row["Node"] == machine
+            ]
 
 
 def _repeated_tags(view: View) -> None:
