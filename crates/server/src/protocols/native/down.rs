@@ -8,7 +8,10 @@ use rollcall_node::{Node, ReadPoint, describe_failure, rfc3339};
 use rollcall_registry::{Cause, Down, ServiceName};
 
 use super::params;
-use crate::http::{Failure, Filters, PathParam, ReadRefusals, RequestCaller, WriteRefusals, json, set_revision_header, with_read_headers};
+use crate::http::{
+    Failure, Filters, PathParam, ReadRefusals, RequestCaller, WriteRefusals, json, set_revision_header,
+    with_read_headers,
+};
 
 /// List the services that are down
 ///

@@ -25,7 +25,11 @@ use crate::http::{Failure, Faults, Fields, RequestCaller, WriteRefusals, json, o
         (status = 409, description = "`last_instances`: a service would have no instance left, which needs `force`; `too_many_rulings`: the tenant has 1000 such orders; `feature_level_too_low`", body = Problem),
     ),
 )]
-pub(super) async fn start_maintenance(State(node): State<Node>, by: RequestCaller, request: Request) -> Result<Response, Failure> {
+pub(super) async fn start_maintenance(
+    State(node): State<Node>,
+    by: RequestCaller,
+    request: Request,
+) -> Result<Response, Failure> {
     change(&node, &by, OrderKind::Maintenance, request).await
 }
 
@@ -41,7 +45,11 @@ pub(super) async fn start_maintenance(State(node): State<Node>, by: RequestCalle
         (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
-pub(super) async fn end_maintenance(State(node): State<Node>, by: RequestCaller, request: Request) -> Result<Response, Failure> {
+pub(super) async fn end_maintenance(
+    State(node): State<Node>,
+    by: RequestCaller,
+    request: Request,
+) -> Result<Response, Failure> {
     change(&node, &by, OrderKind::Maintenance, request).await
 }
 
@@ -57,7 +65,11 @@ pub(super) async fn end_maintenance(State(node): State<Node>, by: RequestCaller,
         (status = 409, description = "`last_instances`: a service would have no instance left, which needs `force`; `feature_level_too_low`", body = Problem),
     ),
 )]
-pub(super) async fn start_drain(State(node): State<Node>, by: RequestCaller, request: Request) -> Result<Response, Failure> {
+pub(super) async fn start_drain(
+    State(node): State<Node>,
+    by: RequestCaller,
+    request: Request,
+) -> Result<Response, Failure> {
     change(&node, &by, OrderKind::Drain, request).await
 }
 
@@ -73,7 +85,11 @@ pub(super) async fn start_drain(State(node): State<Node>, by: RequestCaller, req
         (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
-pub(super) async fn end_drain(State(node): State<Node>, by: RequestCaller, request: Request) -> Result<Response, Failure> {
+pub(super) async fn end_drain(
+    State(node): State<Node>,
+    by: RequestCaller,
+    request: Request,
+) -> Result<Response, Failure> {
     change(&node, &by, OrderKind::Drain, request).await
 }
 
@@ -88,7 +104,8 @@ async fn change(node: &Node, by: &RequestCaller, kind: OrderKind, request: Reque
     tracing::info!(tenant = %by.tenant(), filter = %to_api_filter(&filter), order = %kind, reason, "an operator {what} an order");
     let Coverage { instances, out_of_service, hidden_services } = node.coverage(by, &filter).await;
     let revision = node.read(by, |view| view.revision());
-    let answer = build!(FilterOrderOutcome { changed, instances, out_of_service, hidden_services, revision: revision.0 });
+    let answer =
+        build!(FilterOrderOutcome { changed, instances, out_of_service, hidden_services, revision: revision.0 });
     let mut response = json(StatusCode::OK, &answer);
     set_revision_header(&mut response, revision);
     Ok(response)

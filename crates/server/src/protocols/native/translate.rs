@@ -3,13 +3,12 @@
 use rollcall_api as api;
 use rollcall_api::node_name::name_of;
 use rollcall_registry::{
-    AlertForm, CheckScope, Protection, ProtectionError, Quota, RankWeights, RankWeightsError,
-    SignatureMode, Status, Trust, Usage,
+    AlertForm, CheckScope, Protection, ProtectionError, Quota, RankWeights, RankWeightsError, SignatureMode, Status,
+    Trust, Usage,
 };
 use rollcall_replica::{
     AutopilotFinding, AutopilotReport, Cause, ClusterStatus, ContactError, KeptBecause, MemberStatus,
 };
-
 
 pub(crate) fn status_in(status: api::Status) -> Status {
     match status {

@@ -20,7 +20,7 @@ use crate::limits::{POLL_MS_MAX, QUERY_BYTES_MAX};
 use crate::protocols::AVAILABLE;
 
 pub(crate) use documented::{ChangeTerms, ForcibleChangeTerms, Freshness, RankParameters};
-pub(crate) use overviews::{GroupsQuery, filtered, changes, groups, tenants};
+pub(crate) use overviews::{GroupsQuery, changes, filtered, groups, tenants};
 pub(crate) use ranking::{PickQuery, RankQuery, pick};
 
 const LIMIT_DEFAULT: usize = 50;
