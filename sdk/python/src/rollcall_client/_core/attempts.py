@@ -49,6 +49,7 @@ class Attempts:
         self._count = count
         self._retry_on = retry_on
         self._tried: list[Service] = []
+        self._offered: Sequence[Service] = ()
         self._hurried: Service | None = None
         """The first instance that got no connection within `CONNECT_TIMEOUT`."""
         self._begin()
