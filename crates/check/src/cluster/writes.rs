@@ -108,8 +108,10 @@ impl Writer<'_> {
         let (shown, state) = (to_verdict(check.state), to_state(finding.result));
         // Causes that alternate must not take a revision in each interval. Without any, no removal begins.
         let has_news = state != CheckState::Passing && (*repeats_fault || check.output.is_empty());
-        let keeps_output = check.state == state && !has_news;
-        let output = if keeps_output { check.output.clone() } else { cut_output(&output(plan, &finding)) };
+        // Earlier releases did not name the target. An upgrade must not change each failing instance for that.
+        let text = output(plan, &finding);
+        let keeps_output = check.state == state && (!has_news || *check.output == text);
+        let output = if keeps_output { check.output.clone() } else { cut_output(&(text + &target(plan, &finding))) };
         let has_other_cause = check.state == state && check.output != output;
         (has_other_cause || self.verdict(shown).is_some()).then(|| match self.basis {
             Basis::Answer => observe(key, check, state, &output),
@@ -142,12 +144,16 @@ fn output(plan: &Plan, finding: &Finding) -> String {
         None => format!("{} check by the nodes passed", plan.check_type),
         Some(fault) => {
             let hint = plan.failure_hint().filter(|_| finding.response_ms.is_none()).map(|hint| format!("; {hint}"));
-            let target = match fault {
-                _ if plan.check_type != CheckType::Http => String::new(),
-                Fault::HttpCode(_) => format!(" from {}", plan.shown_target()),
-                _ => format!(" ({})", plan.shown_target()),
-            };
-            format!("{} check by the nodes failed: {fault}{}{target}", plan.check_type, hint.unwrap_or_default())
+            format!("{} check by the nodes failed: {fault}{}", plan.check_type, hint.unwrap_or_default())
         }
+    }
+}
+
+/// What a failed HTTP check has requested, as the end of its output.
+fn target(plan: &Plan, finding: &Finding) -> String {
+    match finding.fault().filter(|_| finding.result != Verdict::Healthy && plan.check_type == CheckType::Http) {
+        None => String::new(),
+        Some(Fault::HttpCode(_)) => format!(" from {}", plan.shown_target()),
+        Some(_) => format!(" ({})", plan.shown_target()),
     }
 }
