@@ -98,7 +98,9 @@ fn complete(operation: &mut Operation, access: Access, protocol: &Protocol) {
     }
     for (status, response) in &mut operation.responses.responses {
         let RefOr::T(response) = response else { continue };
+        // A problem document has one form, so a response with several is an answer that the status only sums up.
         if status.starts_with(['4', '5'])
+            && response.content.len() == 1
             && let Some(problem) = response.content.shift_remove("application/json")
         {
             response.content.insert(names::PROBLEM_JSON.to_owned(), problem);

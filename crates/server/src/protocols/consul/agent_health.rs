@@ -61,8 +61,8 @@ fn write(text: &mut Vec<u8>, service: &ServiceView<'_>) -> Aggregated {
     responses(
         (status = 200, description = "Passing: `{AggregatedStatus, Service, Checks}`", body = serde_json::Value),
         (status = 404, description = "`Unknown service ID`", content_type = "text/plain", body = String),
-        (status = 429, description = "Warning", body = serde_json::Value),
-        (status = 503, description = "Critical, or in maintenance", body = serde_json::Value),
+        (status = 429, description = "Warning", content((serde_json::Value = "application/json"), (String = "text/plain"))),
+        (status = 503, description = "Critical, or in maintenance", content((serde_json::Value = "application/json"), (String = "text/plain"))),
     ),
 )]
 pub(super) async fn by_id(
@@ -88,8 +88,8 @@ pub(super) async fn by_id(
     responses(
         (status = 200, description = "All are passing: `[{AggregatedStatus, Service, Checks}]`", body = serde_json::Value),
         (status = 404, description = "The machine has no such service", content_type = "text/plain", body = String),
-        (status = 429, description = "Warning", body = serde_json::Value),
-        (status = 503, description = "Critical, or in maintenance", body = serde_json::Value),
+        (status = 429, description = "Warning", content((serde_json::Value = "application/json"), (String = "text/plain"))),
+        (status = 503, description = "Critical, or in maintenance", content((serde_json::Value = "application/json"), (String = "text/plain"))),
     ),
 )]
 pub(super) async fn by_name(
