@@ -44,6 +44,8 @@ impl ServiceAlert {
 struct Told {
     /// None once the receiver knows of its end.
     down: Option<Down>,
+    /// An earlier leader may have sent it or not. So the receiver gets it again, or else its end.
+    is_in_doubt: bool,
     /// When the service may cause its next alert. An end never waits.
     next_at: u64,
 }
@@ -70,12 +72,10 @@ impl ServiceAlerts {
 
     /// In doubt, the receiver gets an alert twice. That of a repeated failure may have waited for its interval.
     fn resume(&mut self, downs: &[Down], sent: Revision, now: WallTime) {
-        let counts_as_told = |down: &&Down| match down.end {
-            Some(end) => end.revision > sent,
-            None => down.lasts(now) && down.revision <= sent && !down.is_repeated && !self.repeats_all,
-        };
-        let told = downs.iter().filter(counts_as_told);
-        self.told = told.map(|down| (down.service().into(), Told { down: Some(down.clone()), next_at: 0 })).collect();
+        for down in downs.iter().filter(|down| down.end.map_or(down.lasts(now), |end| end.revision > sent)) {
+            let is_in_doubt = down.revision > sent || down.is_repeated || self.repeats_all;
+            self.told.insert(down.service().into(), Told { down: Some(down.clone()), is_in_doubt, next_at: 0 });
+        }
     }
 
     /// Returns up to `count_max` alerts. `downs` are sorted by name. Changes after `processed` wait, so that the alert
@@ -102,8 +102,9 @@ impl ServiceAlerts {
             told.down.is_some() || now.0 < told.next_at
         });
         for down in downs.iter().filter(|down| down.lasts(now) && down.revision <= processed) {
-            if alerts.len() < count_max && !self.told.contains_key(down.service()) {
-                let told = Told { down: Some(down.clone()), next_at: now.0.saturating_add(self.interval_ms) };
+            if alerts.len() < count_max && self.told.get(down.service()).is_none_or(|told| told.is_in_doubt) {
+                let next_at = now.0.saturating_add(self.interval_ms);
+                let told = Told { down: Some(down.clone()), is_in_doubt: false, next_at };
                 self.told.insert(down.service().into(), told);
                 alerts.push(ServiceAlert { down: down.clone(), is_over: false, at: down.since });
             }
@@ -170,5 +171,16 @@ mod tests {
         };
         assert_eq!([resumed(2, 1), resumed(3, 2), resumed(4, 4)], [[Offline], [Recovered], [Offline]]);
         assert_eq!([resumed(2, 2), resumed(3, 3)], [[], []]);
+    }
+
+    #[test]
+    fn new_leader_ends_an_alert_that_it_had_no_time_to_repeat() {
+        let (mut state, mut alerts) =
+            (State::new(Options::default()), ServiceAlerts::new(60_000, Revision(0), false));
+        (0..2).for_each(|second| toggle(&mut state, second * 1_000));
+        let downs: Vec<_> = state.downs_of(&tenant()).collect();
+        assert_eq!(alerts.take_due(&downs, Revision(0), WallTime(1_000), usize::MAX), []);
+        toggle(&mut state, 2_000);
+        assert_eq!(due(&mut alerts, &state, 2_000), [Recovered]);
     }
 }
