@@ -63,6 +63,13 @@ impl CallOptions {
     pub fn idempotent(self) -> Self {
         Self { is_idempotent: true, ..self }
     }
+
+    fn pick(self, view: &View, turn: usize, now: Duration) -> Option<Arc<ServiceObject>> {
+        match self.strategy {
+            Some(strategy) => view.pick(strategy, turn, now),
+            None => view.pick_least_loaded(turn),
+        }
+    }
 }
 
 /// Why [`Directory::call`] failed.
@@ -154,7 +161,7 @@ impl Directory {
     ) -> Result<T, CallError<E>> {
         self.ready_in_time().await.map_err(CallError::NotReady)?;
         let (mut tried, mut attempts, mut hurried) = (Vec::new(), options.attempts, None);
-        let mut attempt = self.begin(options, &tried).ok_or(CallError::NoInstance)?;
+        let mut attempt = self.begin(options).ok_or(CallError::NoInstance)?;
         loop {
             let instance = Arc::clone(&attempt.instance);
             tried.push(Arc::clone(&instance));
@@ -168,12 +175,20 @@ impl Directory {
                 // The program's own time for connecting is spent only once.
                 hurried = None;
             }
-            let may_repeat = match attempt.end(&result) {
+            let outcome = attempt.end(&result);
+            let may_repeat = match outcome {
                 Outcome::Answered => false,
                 Outcome::Failed => options.is_idempotent,
                 Outcome::Unreached => true,
             };
-            let next = (may_repeat && has_attempts).then(|| self.begin(options, &tried)).flatten().or_else(|| {
+            let another = || {
+                // A server that was reached may have another agent that works, as a gateway does.
+                let is_left = |it: &ServiceObject| tried.iter().all(|tried| tried.id != it.id);
+                let at_same_server = || self.retry(options, is_left);
+                self.retry(options, |it| is_untried(it, &tried))
+                    .or_else(|| (outcome == Outcome::Failed).then(at_same_server).flatten())
+            };
+            let next = (may_repeat && has_attempts).then(another).flatten().or_else(|| {
                 // No other instance took the call, and this one may only be slow.
                 attempts = 0;
                 hurried.take().filter(|_| may_repeat).map(|slow| self.attempt(self.view(), slow))
@@ -193,16 +208,15 @@ impl Directory {
         }
     }
 
-    fn begin(&self, options: CallOptions, tried: &[Arc<ServiceObject>]) -> Option<Attempt<'_>> {
+    fn begin(&self, options: CallOptions) -> Option<Attempt<'_>> {
+        let (view, now, turn) = (self.view(), self.started.elapsed(), self.turn.fetch_add(1, Ordering::Relaxed));
+        let instance = view.pick_unavoided(turn, now, |view, turn| options.pick(view, turn, now))?;
+        Some(self.attempt(view, instance))
+    }
+
+    fn retry(&self, options: CallOptions, is_left: impl Fn(&ServiceObject) -> bool) -> Option<Attempt<'_>> {
         let (view, now) = (self.view(), self.started.elapsed());
-        let pick = |view: &View, turn| match options.strategy {
-            Some(strategy) => view.pick(strategy, turn, now),
-            None => view.pick_least_loaded(turn),
-        };
-        let instance = match tried {
-            [] => view.pick_unavoided(self.turn.fetch_add(1, Ordering::Relaxed), now, pick)?,
-            _ => pick(&view.for_retry(|it| is_untried(it, tried), now), rand::random_range(0..usize::MAX))?,
-        };
+        let instance = options.pick(&view.for_retry(is_left, now), rand::random_range(0..usize::MAX), now)?;
         Some(self.attempt(view, instance))
     }
 

@@ -65,8 +65,9 @@ pub(super) async fn update_state(
     let saved = OptionFuture::from(file.clone().map(CacheFile::load)).await.flatten();
     builder.cached = saved.map(|(services, current_at)| {
         // The last search for a task may have found another provider.
+        let any_status = builder.any_status;
         let admitted = services.into_iter().filter(|it| builder.admits(it));
-        let view = View::new(admitted.map(|it| Entry::new(it, None)), builder.any_status);
+        let view = View::new(admitted.map(|it| Entry::new(it, None)), any_status);
         // If the clock went back, the age is unknown.
         (Arc::new(view), Age::new(current_at.elapsed().unwrap_or(Duration::MAX)))
     });
@@ -107,6 +108,8 @@ pub(super) struct StateBuilder {
     /// Whether the filters name statuses.
     any_status: bool,
     followed: Option<Followed>,
+    /// The last instance that was not admitted. It may explain why the directory becomes empty.
+    left_out: Option<String>,
     age: DataAge,
     /// The content of the cache file, until a node has newer instances or refuses.
     cached: Option<(Arc<View>, Age)>,
@@ -154,13 +157,10 @@ impl StateBuilder {
         }
     }
 
-    fn admits(&self, service: &ServiceObject) -> bool {
+    fn admits(&mut self, service: &ServiceObject) -> bool {
         let is_admitted = self.followed.as_ref().is_none_or(|followed| followed.admits(service));
         if !is_admitted {
-            tracing::debug!(
-                id = service.id,
-                "a directory leaves out an instance whose provider, skills or release differ"
-            );
+            self.left_out = Some(service.id.clone());
         }
         is_admitted
     }
@@ -211,6 +211,13 @@ impl StateBuilder {
             let mut last = None;
             let first_of_id = self.entries.iter().filter(|((id, _), _)| last.replace(id) != Some(id));
             self.state.view = Arc::new(View::new(first_of_id.map(|(_, entry)| entry.clone()), self.any_status));
+            if let Some(id) = self.left_out.take_if(|_| self.entries.is_empty()) {
+                tracing::warn!(
+                    id,
+                    "a directory is empty, and has left out an instance whose provider, skills or release differ; \
+                     open it again for a new search"
+                );
+            }
         }
         self.state.clone()
     }

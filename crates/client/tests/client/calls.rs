@@ -208,6 +208,21 @@ async fn idempotent_call_is_repeated_after_a_timeout_within_its_attempts() {
 }
 
 #[tokio::test]
+async fn idempotent_call_is_repeated_at_another_agent_of_the_same_server() {
+    let (gateway, http) = (Stub::answering(502, json!({})).await, http());
+    let at = |path: &str| json!({"url": format!("{}/{path}", gateway.endpoint)});
+    let (node, _feed) = listing(&[at("a"), at("b")]).await;
+    let (options, mut called) = (CallOptions::default().idempotent(), Vec::new());
+    let send = |it: std::sync::Arc<rollcall_client::api::ServiceObject>| {
+        called.push(it.id.clone());
+        http.get(&it.url).send()
+    };
+    start(&node).call_with(options, send).await.expect("the last answer");
+    called.sort();
+    assert_eq!(called, ["0", "1"]);
+}
+
+#[tokio::test]
 async fn p14_call_tells_an_empty_directory_from_an_unknown_one() {
     let ((node, _feed), http) = (listing(&[]).await, http());
     assert!(matches!(start(&node).call(|it| http.get(&it.url).send()).await, Err(CallError::NoInstance)));
