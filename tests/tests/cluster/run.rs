@@ -109,6 +109,16 @@ async fn crash_before_the_port_opens_is_reported_but_replaces_no_instance() {
 }
 
 #[tokio::test]
+async fn missing_program_is_reported_as_a_crash() {
+    let cluster = Cluster::start(1).await;
+    let line = format!("{RUN} --endpoint {} --name web -- ./missing", cluster.nodes[0].client_address());
+    assert_eq!(rollcall().args(line.split(' ')).output().expect("the program starts").status.code(), Some(1));
+    let history = cluster.nodes[0].api.get("/api/changes").await.ok();
+    let cause = &history["changes"][0]["service"]["metadata"]["rollcall-crashed"];
+    assert!(cause.as_str().is_some_and(|cause| cause.starts_with("cannot start: No such file")), "{history}");
+}
+
+#[tokio::test]
 async fn port_that_stays_closed_for_a_minute_is_an_error_until_it_opens() {
     let (cluster, port) = (Cluster::start(1).await, Port::reserve());
     let web = Wrapped::start(&cluster, rollcall(), &format!("run --port {}", port.number())).await;
@@ -201,6 +211,23 @@ async fn restart_with_the_same_id_is_a_new_registration() {
     let before = old.is("active").await;
     old.process.kill9();
     assert_ne!(Wrapped::offered(&cluster, RUN).await.is("active").await["lease"]["id"], before["lease"]["id"]);
+}
+
+#[tokio::test]
+async fn second_start_of_the_same_command_leaves_the_first_in_service() {
+    let (cluster, port) = (Cluster::start(1).await, Port::reserve());
+    let (line, _open) = (format!("run --port {}", port.number()), TcpListener::bind(port.address()).expect("a port"));
+    let mut first = Wrapped::offered(&cluster, &line).await;
+    let before = first.is("active").await;
+    let mut failed = Wrapped::start(&cluster, rollcall(), &line).await;
+    failed.says("waiting until the instance web-1").await;
+    assert_eq!(failed.end().await, Some(7));
+    assert_eq!(first.is("active").await["revision"], before["revision"]);
+    // Behind a proxy, the port never closes.
+    let successor = Wrapped::start(&cluster, rollcall(), &line).await;
+    successor.says("waiting until the instance web-1").await;
+    first.end().await;
+    successor.says("registered web-1").await;
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::{OptionFuture, select_ok};
+use rollcall_api::Status;
 use rollcall_api::address::{Address, Host};
 use rollcall_client::{Client, Consistency, Federated, Reporter};
 use rollcall_signature::statement::SIGNATURE;
@@ -28,6 +29,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The key of the metadata that tells two starts with one id apart.
 const STARTED: &str = "rollcall-started";
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+const TWIN_PAUSE: Duration = Duration::from_millis(500);
 
 /// When the command first says why it still waits. Each further time is twice as late.
 const FIRST_REMINDER: Duration = Duration::from_secs(5);
@@ -45,20 +47,44 @@ pub(super) async fn run(global: &Global, args: Run) -> Result<u8, Failure> {
     let address = (!args.no_wait).then(|| tcp_address(document["url"].as_str())).transpose();
     let address = address.map_err(|what| Failure::Usage { what })?;
     register::warn_of_unusable_address(&document);
+    let mut taken = None;
     if let Some(address) = &address
         && matches!(timeout(CONNECT_PAUSE, connect(address)).await, Ok(Ok(())))
     {
         note(&format!("another process already accepts connections at {address}; if that is a proxy, use --check"));
+        taken = Some(address);
     }
     let stop = Stop::AfterPause(args.stop_pause.unwrap_or(Reporter::STOP_PAUSE));
     let wrapper = Wrapper { client: client.clone(), format: global.output, stop };
     let ready = async {
         let mut document = document.clone();
+        if let Some(address) = taken {
+            until_twin_has_left(&client, &document, address).await;
+        }
         let serves = OptionFuture::from(address.as_deref().map(until_it_accepts));
         tokio::join!(serves, differ_from_predecessor(&client, &mut document));
         document
     };
     wrapper.run(&args.command, &document, ready).await
+}
+
+/// If the same command runs already, the open port is that of its program. A registration would stop that program, while
+/// the new one dies because its port is taken.
+async fn until_twin_has_left(client: &Client, document: &Value, address: &str) {
+    let Some(id) = document["id"].as_str() else { return };
+    let (client, mut has_said) = (client.with_timeout(LOOKUP_TIMEOUT), false);
+    while connect(address).await.is_ok() {
+        match client.instance(id, Consistency::default(), Federated::No).await {
+            Ok(twin) if document["url"] == twin.url && twin.status != Status::Offline => {
+                if !std::mem::replace(&mut has_said, true) {
+                    note(&format!("waiting until the instance {} at {address} has left", printable(id)));
+                }
+            }
+            Err(error) if error.is_transient() => {}
+            _ => return,
+        }
+        sleep(TWIN_PAUSE).await;
+    }
 }
 
 /// A killed process may have left its instance behind. The same content would only renew that lease, so its last status

@@ -95,7 +95,12 @@ impl Wrapper {
         document: &Value,
         ready: impl Future<Output = Value>,
     ) -> Result<u8, Failure> {
-        let (mut program, link) = (Program::start(words)?, Link::default());
+        let started = Program::start(words);
+        if let (Err(Failure::Spawn { source, .. }), Stop::AfterPause(_)) = (&started, self.stop) {
+            let cause = format!("cannot start: {source}");
+            FailedStart::new(&self.client, document).end(Some(&cause), Instant::now()).await;
+        }
+        let (mut program, link) = (started?, Link::default());
         let registration = async {
             let Err(failure) = self.keep_registered(&link, document, ready).await else { return Ok(()) };
             if *link.stage.borrow() == Stage::Running {
