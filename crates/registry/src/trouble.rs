@@ -17,7 +17,7 @@ pub mod marks {
 }
 
 /// For so long after its registration, an instance may fail checks that it has never passed.
-const START_MS_MAX: u64 = 60_000;
+pub(crate) const START_MS_MAX: u64 = 60_000;
 
 /// How many versions of an instance to read in search of its start: two reports for each second of it.
 const VERSIONS_MAX: usize = 128;
@@ -81,10 +81,28 @@ impl State {
         None
     }
 
-    /// The failure by which an instance has ceased to serve, if this change is one.
-    pub(crate) fn failure_in(&self, change: &Change<'_>) -> Option<Cause> {
-        let before = change.before.filter(|before| before.serves())?;
-        let Some(after) = change.after else { return (change.kind == ChangeKind::Expired).then_some(Cause::Expiry) };
+    /// Whether a change leaves an instance that may still be starting.
+    pub(crate) fn is_start(&self, change: &Change<'_>) -> bool {
+        change.after.and_then(|after| self.start_ends_at(after)).is_some_and(|end| change.wall < end)
+    }
+}
+
+impl Change<'_> {
+    /// Whether a program has crashed before it could serve.
+    pub(crate) fn is_failed_start(&self) -> bool {
+        self.after.is_some_and(|after| after.crash().is_some() && after.known_status() == Status::Error)
+            && !self.before.is_some_and(|before| before.serves() || before.crash().is_some())
+    }
+
+    /// The failure by which an instance has ceased to serve, or does not begin to: at its start, or when its last order
+    /// ends.
+    pub(crate) fn failure(&self) -> Option<Cause> {
+        if self.is_failed_start() {
+            return Some(Cause::Crash);
+        }
+        let is_released = self.after.is_some_and(|after| after.rare.orders().is_empty() && !after.is_stopping());
+        let before = self.before.filter(|it| it.serves() || is_released && !it.rare.orders().is_empty())?;
+        let Some(after) = self.after else { return (self.kind == ChangeKind::Expired).then_some(Cause::Expiry) };
         if after.is_lapsed() {
             return Some(Cause::Expiry);
         }
@@ -94,7 +112,7 @@ impl State {
         match after.reported_status {
             _ if after.crash().is_some() => Some(Cause::Crash),
             Status::Error => after.mark(marks::STARTING).is_none().then_some(Cause::Report),
-            _ => self.start_ends_at(after).is_none_or(|end| end <= change.wall).then_some(Cause::Check),
+            _ => Some(Cause::Check),
         }
     }
 }

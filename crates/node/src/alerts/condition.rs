@@ -78,6 +78,8 @@ impl ConditionChange {
     pub(super) fn from_registry(state: &State, change: &Change<'_>) -> Option<Self> {
         let before = change.before.map_or(InstanceCondition::Fine, |before| InstanceCondition::for_instance(before));
         let now = match change.after {
+            // A stop is no recovery. The deregistration ends the alert.
+            Some(after) if after.is_stopping() => before,
             Some(after) => InstanceCondition::for_instance(after),
             None if before == InstanceCondition::Crashed => before,
             None if change.kind == ChangeKind::Expired && !is_excused(change.instance()) => {

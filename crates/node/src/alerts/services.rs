@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use rollcall_api::AlertKind;
-use rollcall_registry::{Down, DownEnd, EndedBy, Revision, WallTime};
+use rollcall_registry::{Cause, Down, DownEnd, EndedBy, Revision, WallTime};
 
 use crate::down::describe_failure;
 
@@ -70,10 +70,12 @@ impl ServiceAlerts {
         self.told.is_empty()
     }
 
-    /// In doubt, the receiver gets an alert twice. That of a repeated failure may have waited for its interval.
+    /// In doubt, the receiver gets an alert twice. That of a repeated failure may have waited for its interval, and
+    /// that of a reported error for a deregistration.
     fn resume(&mut self, downs: &[Down], sent: Revision, now: WallTime) {
         for down in downs.iter().filter(|down| down.end.map_or(down.lasts(now), |end| end.revision > sent)) {
-            let is_in_doubt = down.revision > sent || down.is_repeated || self.repeats_all;
+            let may_have_waited = down.is_repeated || down.cause == Cause::Report;
+            let is_in_doubt = down.revision > sent || may_have_waited || self.repeats_all;
             self.told.insert(down.service().into(), Told { down: Some(down.clone()), is_in_doubt, next_at: 0 });
         }
     }
@@ -101,7 +103,9 @@ impl ServiceAlerts {
             }
             told.down.is_some() || now.0 < told.next_at
         });
-        for down in downs.iter().filter(|down| down.lasts(now) && down.revision <= processed) {
+        for down in
+            downs.iter().filter(|down| down.lasts(now) && !down.may_be_stop(now) && down.revision <= processed)
+        {
             if alerts.len() < count_max && self.told.get(down.service()).is_none_or(|told| told.is_in_doubt) {
                 let next_at = now.0.saturating_add(self.interval_ms);
                 let told = Told { down: Some(down.clone()), is_in_doubt: false, next_at };
@@ -171,6 +175,22 @@ mod tests {
         };
         assert_eq!([resumed(2, 1), resumed(3, 2), resumed(4, 4)], [[Offline], [Recovered], [Offline]]);
         assert_eq!([resumed(2, 2), resumed(3, 3)], [[], []]);
+    }
+
+    #[test]
+    fn reported_error_alerts_only_if_no_deregistration_follows() {
+        let mut state = State::new(Options::default());
+        toggle(&mut state, 0);
+        let (id, status) = (InstanceId::parse("i0").unwrap(), Some(rollcall_registry::Status::Error));
+        let commands =
+            vec![Command::Heartbeat { tenant: tenant(), id, lease: None, status, metadata: None, by: None }];
+        state.apply(Term(1), &Proposal { stamp: ClusterTime(0), wall: WallTime(0), commands, once: vec![] });
+        // The second one is a new leader, whose predecessor still waited.
+        for sent in [Revision(0), state.revision()] {
+            let mut alerts = ServiceAlerts::new(60_000, sent, false);
+            assert_eq!(due(&mut alerts, &state, 10_000), []);
+            assert_eq!(due(&mut alerts, &state, 10_001), [Offline]);
+        }
     }
 
     #[test]

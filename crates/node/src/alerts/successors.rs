@@ -47,6 +47,10 @@ impl Successors {
         self.dead.remove(&place).unwrap_or_default()
     }
 
+    pub(super) fn dead_in_place_of(&self, instance: &Instance) -> impl Iterator<Item = &InstanceId> + use<'_> {
+        self.dead.get(&self.place(instance)).into_iter().flatten()
+    }
+
     /// Whether a lease expires whose successor has come since its last heartbeat.
     pub(super) fn is_replaced(&self, ConditionChange { instance, now, wall, .. }: &ConditionChange) -> bool {
         let offline_ms = match now {

@@ -92,7 +92,7 @@ impl Tracker {
         } else if self.successors.is_replaced(&change) {
             (change.before, change.now) = (InstanceCondition::Fine, InstanceCondition::Removed);
         }
-        if !self.knows(&key) && change.before.is_equivalent(change.now) {
+        if !self.knows(&key) && (change.before.is_equivalent(change.now) || self.is_crash_loop(&change)) {
             return None;
         }
         let new = Entry { sent: change.before, sent_at: 0, pending: None, timer: None, place: None };
@@ -100,6 +100,15 @@ impl Tracker {
         self.successors.forget(entry.place, &key.1);
         (entry.place, entry.pending) = (self.successors.remember(&change), Some(change));
         self.evaluate(&key, at)
+    }
+
+    /// Each start of a program has another id. The alert of its first crash stands for all, until a start serves.
+    fn is_crash_loop(&self, ConditionChange { now, instance, .. }: &ConditionChange) -> bool {
+        let has_crashed = |id: &InstanceId| {
+            let entry = self.entries.get(&(instance.tenant.clone(), id.clone()));
+            entry.is_some_and(|entry| entry.sent == InstanceCondition::Crashed)
+        };
+        *now == InstanceCondition::Crashed && self.successors.dead_in_place_of(instance).any(has_crashed)
     }
 
     /// Lets [`Self::take_due`] end the alerts of the instances whose place this one takes.
@@ -311,6 +320,36 @@ mod tests {
         assert_eq!(world.at(100_000, Some(Command::deregister(tenant, id(), None, Condition::None))), []);
         assert_eq!(world.at(200_000, Some(other("elsewhere", "http://b"))), []);
         assert_eq!(world.at(201_000, Some(other("successor", "http://a/"))), [(Crashed, Fine)]);
+    }
+
+    #[test]
+    fn program_that_crashes_at_each_start_causes_one_alert() {
+        let failed_start = |name: &str, url| {
+            let (id, service) = (InstanceId::parse(name).unwrap(), ServiceName::parse("web").unwrap());
+            let mut registration = Registration::new(id, service, url, 10_000);
+            registration.metadata = rollcall_registry::Metadata::new([(CRASHED, MetadataValue::Text("exit code 1"))]);
+            let mut command = Command::register(tenant(), registration.pack(), Condition::None);
+            if let Command::Register { status, .. } = &mut command {
+                *status = Some(rollcall_registry::RegisteredStatus::Now(Status::Error));
+            }
+            Some(command)
+        };
+        let mut world = World::new();
+        let starts = [("a", "http://a"), ("b", "http://a"), ("c", "http://a"), ("d", "http://d")];
+        assert_eq!(starts.map(|(name, url)| world.at(100_000, failed_start(name, url)).len()), [1, 0, 0, 1]);
+    }
+
+    #[test]
+    fn stop_of_a_failing_instance_is_no_recovery() {
+        let metadata = Some(rollcall_registry::Metadata::new([(STOPPING, MetadataValue::Text("true"))]));
+        let status = Some(Status::Maintenance);
+        let stop = Command::Heartbeat { tenant: tenant(), id: id(), lease: None, status, metadata, by: None };
+        let mut world = World::new();
+        world.at(0, Some(register(600_000)));
+        world.at(100_000, Some(heartbeat(Status::Error)));
+        assert_eq!(world.at(200_000, Some(stop)), []);
+        let left = world.at(207_000, Some(Command::deregister(tenant(), id(), None, Condition::None)));
+        assert_eq!(left, [(InstanceCondition::Error, InstanceCondition::Removed)]);
     }
 
     #[test]

@@ -3,18 +3,20 @@
 //! This follows from the changes, so no digest and no checkpoint has it, and no outcome depends on it. A node that
 //! starts derives it from the history. Only [dismissals](super::dismissals) are stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
 use super::State;
-use crate::history::{ChangeKind, Loads};
+use crate::history::{Change, ChangeKind, Loads};
 use crate::ids::{Revision, TenantId, WallTime};
 use crate::index::property::Property;
 use crate::instance::Instance;
 use crate::query::filter::Filter;
 use crate::query::matches::Matches;
 use crate::registration::Status;
-use crate::trouble::{Cause, marks};
+use crate::trouble::{Cause, START_MS_MAX, marks};
 use crate::visibility::Viewer;
 
 /// A service may never return. After a day, an operator should have seen it.
@@ -26,6 +28,9 @@ const TENANT_SERVICES_MAX: usize = 1_000;
 /// The limit for all tenants together. Each failure counts with its instance and the second size, so up to 16,000 fit.
 const BYTES_MAX: usize = 64 << 20;
 const BYTES_BESIDE_INSTANCE: usize = 4 << 10;
+
+/// How many services that have lost an instance are remembered at least. A restart follows its stop closely.
+const SERVED_MAX: usize = 10_000;
 
 /// Clients of Eureka report `DOWN` when they stop, and deregister within this time.
 const LAST_REPORT_MS: u64 = 10_000;
@@ -72,6 +77,11 @@ impl Down {
         BYTES_BESIDE_INSTANCE + self.instance.bytes()
     }
 
+    /// Whether it may still turn out to be a part of an orderly stop.
+    pub fn may_be_stop(&self, now: WallTime) -> bool {
+        self.cause == Cause::Report && now.0 <= self.since.0.saturating_add(LAST_REPORT_MS)
+    }
+
     /// The lowest is forgotten first.
     fn importance(&self) -> (bool, Revision) {
         (self.end.is_none(), self.revision)
@@ -85,6 +95,9 @@ type Services = BTreeMap<Box<str>, Down>;
 pub(super) struct DownServices {
     tenants: BTreeMap<TenantId, Services>,
     bytes: usize,
+    /// The hashes of the services in which an instance has ceased to serve. Once the first set is full, it replaces the
+    /// second.
+    served: [BTreeSet<u64>; 2],
 }
 
 impl DownServices {
@@ -94,12 +107,25 @@ impl DownServices {
         self.bytes += down.bytes();
         self.bytes -= own.insert(down.service().into(), down).map_or(0, |before| before.bytes());
         if own.len() > TENANT_SERVICES_MAX {
-            self.bytes -= forget_a_tenth(vec![own]);
+            self.bytes -= forget_a_tenth(own);
         }
         while self.bytes > BYTES_MAX {
-            self.bytes -= forget_a_tenth(self.tenants.values_mut().collect());
+            // One tenant's failures must not end the alerts of a smaller one.
+            let largest = self.tenants.values_mut().max_by_key(|own| own.values().map(Down::bytes).sum::<usize>());
+            self.bytes -= forget_a_tenth(largest.expect("some tenant has the bytes"));
             self.tenants.retain(|_, own| !own.is_empty());
         }
+    }
+
+    fn note_served(&mut self, instance: &Instance) {
+        if self.served[0].len() >= SERVED_MAX {
+            self.served = [BTreeSet::new(), std::mem::take(&mut self.served[0])];
+        }
+        self.served[0].insert(service_hash(instance));
+    }
+
+    fn last(&self, instance: &Instance) -> Option<&Down> {
+        self.tenants.get(&instance.tenant)?.get(instance.registration().name)
     }
 
     fn unended(&mut self, instance: &Instance) -> Option<&mut Down> {
@@ -109,20 +135,21 @@ impl DownServices {
 }
 
 /// Returns the bytes that this frees. Forgetting one at a time would need an index.
-fn forget_a_tenth(tenants: Vec<&mut Services>) -> usize {
-    let mut all: Vec<_> = tenants.iter().flat_map(|own| own.values().map(Down::importance)).collect();
+fn forget_a_tenth(own: &mut Services) -> usize {
+    let mut all: Vec<_> = own.values().map(Down::importance).collect();
     let tenth = all.len() / 10;
     let last = *all.select_nth_unstable(tenth).1;
-    let mut freed = 0;
-    for own in tenants {
-        freed += own.values().filter(|down| down.importance() <= last).map(Down::bytes).sum::<usize>();
-        own.retain(|_, down| down.importance() > last);
-    }
+    let freed = own.values().filter(|down| down.importance() <= last).map(Down::bytes).sum();
+    own.retain(|_, down| down.importance() > last);
     freed
 }
 
 fn service_of(instance: &Instance) -> (&TenantId, &str) {
     (&instance.tenant, instance.registration().name)
+}
+
+fn service_hash(instance: &Instance) -> u64 {
+    xxh3_64_with_seed(instance.registration().name.as_bytes(), xxh3_64(instance.tenant.as_str().as_bytes()))
 }
 
 impl State {
@@ -159,20 +186,24 @@ impl State {
             return;
         }
         let mut failures = self.last_failures(after);
-        if failures.is_empty() && self.down.tenants.is_empty() {
-            return;
-        }
         for change in self.history.after(after, Loads::Skipped).into_iter().flatten() {
+            if let Some(before) =
+                change.before.filter(|it| it.serves() && !change.after.is_some_and(|it| it.serves()))
+            {
+                self.down.note_served(before);
+            }
             let end = |by| Some(DownEnd { by, revision: change.revision, at: change.wall });
             if let Some(down) = failures.pop_if(|down| down.revision == change.revision) {
-                self.down.begin(down);
+                if self.is_outage(&change) {
+                    self.down.begin(down);
+                }
             } else if let Some(down) = self.down.unended(change.instance()) {
                 if change.after.is_some_and(|after| after.serves()) {
                     down.end = end(EndedBy::Serving);
-                } else if (change.kind, down.cause) == (ChangeKind::Deregistered, Cause::Report)
+                } else if change.kind == ChangeKind::Deregistered
                     && change.instance().lease == down.instance.lease
                     && change.instance().crash().is_none()
-                    && change.wall.0 <= down.since.0.saturating_add(LAST_REPORT_MS)
+                    && down.may_be_stop(change.wall)
                 {
                     down.end = end(EndedBy::Stop);
                 }
@@ -180,11 +211,24 @@ impl State {
         }
     }
 
+    /// Whether a failure that leaves a service without a serving instance begins an outage. A first start never does.
+    fn is_outage(&self, failure: &Change<'_>) -> bool {
+        let (last, now) = (self.down.last(failure.instance()), failure.wall);
+        if failure.is_failed_start() {
+            // A restart has brought a broken release. Its further crashes belong to the same outage.
+            let has_served = self.down.served.iter().any(|set| set.contains(&service_hash(failure.instance())));
+            return has_served && !last.is_some_and(|last| last.lasts(now));
+        }
+        // An instance with a `health_check` is offered until its first result. If that fails, the service was not back.
+        let is_recent = |end: DownEnd| end.by == EndedBy::Serving && now.0 < end.at.0.saturating_add(START_MS_MAX);
+        !self.is_start(failure) || last.and_then(|last| last.end).is_some_and(is_recent)
+    }
+
     /// The failures that left a service without a serving instance, the latest first. It counts back from the present.
     fn last_failures(&self, after: Revision) -> Vec<Down> {
         let changes = || self.history.after(after, Loads::Skipped).into_iter().flatten();
         let (mut serving, mut failures) = (BTreeMap::new(), Vec::new());
-        for change in changes().filter(|change| self.failure_in(change).is_some()) {
+        for change in changes().filter(|change| change.failure().is_some()) {
             let (tenant, name) = service_of(change.instance());
             serving.entry((tenant, name)).or_insert_with(|| self.count_serving(tenant, name, &Viewer::All));
         }
@@ -195,7 +239,7 @@ impl State {
         }
         for change in changes().rev() {
             if serving.get(&service_of(change.instance())) == Some(&0)
-                && let Some(cause) = self.failure_in(&change)
+                && let Some(cause) = change.failure()
             {
                 let (instance, revision, since) = (change.instance().clone(), change.revision, change.wall);
                 failures.push(Down { instance, cause, revision, since, is_repeated: false, end: None });

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rollcall_registry::state::MemoryCheckpoint;
 use rollcall_registry::{
-    Cause, ClientOrder, ClusterTime, Command, Condition, DOWN_MS_MAX, HealthChange, InstanceId, Metadata,
-    MetadataValue, Options, OrderFilter, Outcome, Proposal, Refusal, Registration, ServiceName, SettingChange, State,
-    Status, Subject, TenantId, Term, VersionRange, Viewer, WallTime, marks,
+    Cause, ClientOrder, ClusterTime, Command, Condition, DOWN_MS_MAX, HealthChange, InstanceId, LeaseId, Metadata,
+    MetadataValue, Options, OrderFilter, Outcome, Proposal, Refusal, RegisteredStatus, Registration, ServiceName,
+    SettingChange, State, Status, Subject, TenantId, Term, Verdict, VersionRange, Viewer, WallTime, marks,
 };
 
 use crate::random::Random;
@@ -104,6 +104,8 @@ fn only_the_failure_of_the_last_instance_takes_a_service_down() {
         (vec![crash("a"), leave("a")], Some(Cause::Crash)),
         (vec![error()], Some(Cause::Report)),
         (vec![other(), stop("b"), crash("a"), leave("b")], Some(Cause::Crash)),
+        (vec![order(host("a")), error(), setting(SettingChange::LiftFilterOrder(host("a")))], Some(Cause::Report)),
+        (vec![order(host("a")), error()], None),
         (vec![error(), leave("a")], None),
         (vec![leave("a")], None),
         (vec![stop("a"), EXPIRE], None),
@@ -116,6 +118,42 @@ fn only_the_failure_of_the_last_instance_takes_a_service_down() {
         commands.iter().for_each(|command| drop(world.apply([command.clone()])));
         assert_eq!(world.down().get("web").copied(), cause, "{commands:?}");
     }
+}
+
+#[test]
+fn failed_first_check_counts_only_if_the_service_was_just_down() {
+    for (end, cause) in [(crash("a"), Some(Cause::Check)), (leave("a"), None)] {
+        let mut world = World::new();
+        world.apply([register("a", "web", "a", LONG_MS), end]);
+        let mut checked = Registration::new(id("b"), service("web"), "http://b:80/", LONG_MS);
+        checked.extras.health_check = Some(rollcall_registry::registration::JsonText("{}".into()));
+        world.apply([Command::register(tenant(), checked.pack(), Condition::None)]);
+        assert!(world.down().is_empty());
+        let lease = LeaseId(world.state.revision().0);
+        world.apply([Command::Observe { tenant: tenant(), id: id("b"), lease, verdict: Verdict::Error }]);
+        assert_eq!((world.offered(), world.down().get("web").copied()), (0, cause));
+    }
+}
+
+#[test]
+fn crash_at_the_start_is_one_outage_of_a_service_that_has_served() {
+    let failed_start = |instance: &str| {
+        let mut command = register(instance, "web", "a", LONG_MS);
+        if let Command::Register { status, .. } = &mut command {
+            *status = Some(RegisteredStatus::Now(Status::Error));
+        }
+        [command, crash(instance), leave(instance)]
+    };
+    let mut world = World::new();
+    world.apply(failed_start("first"));
+    world.apply([register("good", "web", "a", LONG_MS)]);
+    world.apply(failed_start("beside"));
+    world.apply([leave("good")]);
+    assert_eq!(world.state.downs_of(&tenant()).count(), 0);
+    world.apply(failed_start("broken"));
+    world.apply(failed_start("again"));
+    let downs = world.state.downs_of(&tenant()).map(|down| (down.instance.key().1, down.cause, down.end));
+    assert_eq!(downs.collect::<Vec<_>>(), [(id("broken"), Cause::Crash, None)]);
 }
 
 #[test]
