@@ -1,12 +1,12 @@
 //! Maintenance and drains for all instances of a host or a service.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use rollcall_registry::{
     ClientOrder, Command, FeatureLevel, Filter, FilterOrder, HealthChange, Instance, OrderFilter, OrderKind, Outcome,
-    Refusal, Revision, SettingChange, Status, Subject, Viewer,
+    Refusal, Revision, SettingChange, Status, Subject, Viewer, marks, plain_host,
 };
 use rollcall_replica::SubmitError;
 use tokio::time::Instant;
@@ -75,7 +75,8 @@ impl Node {
         }
     }
 
-    /// Ends the maintenance with this very filter, or the drains of all matches. Returns whether anything changed.
+    /// Ends the maintenance with this very filter, also a client's for that machine, or the drains of all matches.
+    /// Returns whether anything changed.
     pub async fn lift_filter_order(
         &self,
         by: &Caller,
@@ -89,24 +90,21 @@ impl Node {
             return self.order_each(by, &found, |it| SettingChange::LiftOrder { id: it.key().1, kind }).await;
         }
         let outcome = self.submit_setting(by, SettingChange::LiftFilterOrder(Box::new(filter.clone()))).await?;
-        self.finish_sweeps(by).await.map(|_| outcome.changed)
+        let is_of_machine =
+            self.read(by, |view| view.state.machine_orders(&by.tenant).any(|it| it.filter == *filter));
+        if let Some(host) = filter.host.clone().filter(|_| is_of_machine) {
+            self.change_health(by, Subject::Machine(host), HealthChange::Order(ClientOrder::default())).await?;
+        }
+        self.finish_sweeps(by).await.map(|_| outcome.changed || is_of_machine)
     }
 
     /// Gives or ends a client's maintenance for the machine with this address. It covers all instances at that address,
-    /// so it is refused if the caller sees one that it may not change.
+    /// so it is refused if the caller sees one of that machine which would stay in service.
     pub async fn order_machine(&self, by: &Caller, address: Box<str>, order: ClientOrder) -> Result<Revision, Error> {
         let covers = order.maintenance.is_some() && self.require_level(by, FILTER_ORDERS_LEVEL).is_ok();
-        if covers && let Some(actor) = by.actor() {
+        if covers {
             self.wait_for_latest(by).await?;
-            let found =
-                self.matching(by, &OrderFilter { host: Some(address.clone()), name: None, version: None }).await;
-            if let Some(other) = found.iter().find(|it| !it.has_named_machine() && !actor.may_change(it)) {
-                return Err(forbidden(format!(
-                    "the token's scope lacks the instance `{}` of this machine, which would stay in service: use an \
-                     operator's token, or order maintenance for single services",
-                    other.id()
-                )));
-            }
+            self.check_covers_machine(by, &address).await?;
         }
         self.change_health(by, Subject::Machine(address.clone()), HealthChange::Order(order)).await?;
         if covers {
@@ -115,10 +113,41 @@ impl Node {
         self.finish_sweeps(by).await
     }
 
+    async fn check_covers_machine(&self, by: &Caller, address: &str) -> Result<(), Error> {
+        let on = |host: &str| OrderFilter { host: Some(host.into()), name: None, version: None };
+        let found = self.matching(by, &on(address)).await;
+        if let Some(actor) = by.actor()
+            && let Some(other) = found.iter().find(|it| !it.has_named_machine() && !actor.may_change(it))
+        {
+            return Err(forbidden(format!(
+                "the token's scope lacks the instance `{}` of this machine, which would stay in service: use an \
+                 operator's token, or order maintenance for single services",
+                other.id()
+            )));
+        }
+        // The catalog lists copies under the name of their machine, whichever address they have.
+        for name in found.iter().filter_map(|it| it.mark(marks::MACHINE)).map(plain_host).collect::<BTreeSet<_>>() {
+            let listed = self.matching(by, &on(&name)).await;
+            if let Some(other) = listed.iter().find(|it| it.serves() && !on(address).matches(it)) {
+                return Err(forbidden(format!(
+                    "the instance `{}` of this machine has another address, and would stay in service: use \
+                     `rollcall maintenance on --host {name}`",
+                    other.id()
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// The maintenance of hosts and services. A caller that cannot see all instances gets the orders that cover one it sees.
     pub async fn filter_orders(&self, by: &Caller) -> Vec<(FilterOrder, Coverage)> {
         let mut shown = Vec::new();
-        for order in self.read(by, |view| view.state.filter_orders(&by.tenant).collect::<Vec<_>>()) {
+        let (mut orders, of_machines): (Vec<_>, Vec<_>) = self.read(by, |view| {
+            (view.state.filter_orders(&by.tenant).collect(), view.state.machine_orders(&by.tenant).collect())
+        });
+        let filters: BTreeSet<_> = orders.iter().map(|it| it.filter.clone()).collect();
+        orders.extend(of_machines.into_iter().filter(|it| !filters.contains(&it.filter)));
+        for order in orders {
             let coverage = self.coverage(by, &order.filter).await;
             shown.extend((by.viewer == Viewer::All || coverage.instances > 0).then_some((order, coverage)));
             pause().await;

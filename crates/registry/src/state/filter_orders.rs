@@ -145,6 +145,15 @@ impl State {
         own.into_iter().flat_map(BTreeMap::values).filter_map(OrderRow::in_force)
     }
 
+    /// The maintenance that clients of Consul have ordered for their machines, as orders for those hosts.
+    pub fn machine_orders(&self, tenant: &TenantId) -> impl Iterator<Item = FilterOrder> + use<'_> {
+        self.tables.filter_orders.tenants.get(tenant).into_iter().flatten().filter_map(|(scope, row)| {
+            let Scope::Machine(host) = scope else { return None };
+            let filter = OrderFilter { host: Some(host.clone()), name: None, version: None };
+            Some(FilterOrder { order: row.order.clone()?, filter })
+        })
+    }
+
     /// Whether some instances may not show yet that an order was given or lifted.
     pub fn is_sweeping(&self, tenant: &TenantId) -> bool {
         self.tables.filter_orders.sweeping.iter().any(|key| key.0 == *tenant)

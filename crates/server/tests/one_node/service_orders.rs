@@ -76,6 +76,29 @@ async fn machine_of_consul_takes_all_instances_at_its_address() {
 }
 
 #[tokio::test]
+async fn operator_sees_and_ends_the_maintenance_of_a_machine_of_consul() {
+    let node = Node::start().await;
+    node.register(web("a", "127.0.0.2")).await;
+    Machine::new(&node, 2).put("/agent/maintenance?enable=true").await;
+    assert_eq!(members(&node.get("/api/orders").await, "filters", "hidden_services"), [json!(["web"])]);
+    let lifted = answer(node.request(Method::DELETE, MAINTENANCE).json(&json!({"host": "127.0.0.2"}))).await;
+    assert_eq!(lifted.body["changed"], true);
+    assert_eq!(ids(&node, "status=active").await, ["a"]);
+}
+
+#[tokio::test]
+async fn machine_of_consul_is_refused_if_a_copy_at_another_address_would_stay() {
+    let node = Node::start().await;
+    for (id, host) in [("a", "127.0.0.2"), ("b", "127.0.0.3")] {
+        let mut copy = web(id, host);
+        copy["metadata"] = json!({"rollcall-machine": "box"});
+        node.register(copy).await;
+    }
+    assert_eq!(Machine::new(&node, 2).put("/agent/maintenance?enable=true").await.status, 403);
+    assert_eq!(ids(&node, "status=active").await, ["a", "b"]);
+}
+
+#[tokio::test]
 async fn expiry_shows_in_the_metrics_and_in_the_changes_of_its_time() {
     let node = Node::start().await;
     let series = |name| format!(r#"rollcall_service_{name}{{tenant="default",service="Mail\"er"}}"#);
