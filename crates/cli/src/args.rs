@@ -5,6 +5,7 @@ pub(crate) mod binding;
 mod cluster;
 mod cluster_init;
 mod doctor;
+mod durations;
 mod federation;
 mod help;
 mod history;
@@ -13,6 +14,8 @@ mod mdns;
 mod node_directory;
 mod operator;
 mod orders;
+#[cfg(test)]
+mod reference;
 mod run;
 mod sign;
 pub(crate) mod sync;
@@ -25,7 +28,7 @@ mod variables;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 use rollcall_bench::args::parse_positive_duration;
 use rollcall_client::{Consistency, DiscoverQuery, Federated, Filters, Sort, WatchQuery, WatchStart};
 use rollcall_server::config::Settings;
@@ -75,6 +78,11 @@ pub(crate) struct Cli {
     pub(crate) global: Global,
     #[command(subcommand)]
     pub(crate) command: Command,
+}
+
+/// All commands and flags, as people may type them.
+pub(crate) fn command() -> clap::Command {
+    durations::with_twins(Cli::command())
 }
 
 const EXIT_CODES: &str = "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 conflict, 5 not allowed, 6 unavailable, 7 timeout, 8 this node was removed from its cluster, 9 `cluster doctor` or `tls renew` found something to do";
@@ -164,6 +172,10 @@ pub(crate) enum Command {
     /// Show and manage the cluster
     #[command(subcommand)]
     Cluster(Cluster),
+    /// Show the nodes and the leader; short for `cluster status`
+    Status(StatusFlags),
+    /// Say what should be done about the cluster; short for `cluster doctor`
+    Doctor(Doctor),
     /// Run a program, and offer it to callers while it serves
     #[command(after_help = run::EXAMPLES)]
     Run(Box<Run>),
@@ -377,6 +389,9 @@ impl From<&Freshness> for Consistency {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Filters")]
 pub(crate) struct FilterFlags {
+    /// Name of the service; short for --name
+    #[arg(value_name = "NAME")]
+    service: Option<String>,
     /// Name of the service. Repeat any filter, or separate its values by commas. Write a comma within a value as `\,`
     #[arg(long)]
     name: Vec<String>,
@@ -428,7 +443,7 @@ pub(crate) struct FilterFlags {
 impl From<FilterFlags> for Filters {
     fn from(flags: FilterFlags) -> Self {
         Self {
-            names: flags.name,
+            names: flags.service.into_iter().chain(flags.name).collect(),
             types: flags.kind,
             tags: flags.tags,
             capabilities: flags.capabilities,
@@ -571,14 +586,13 @@ fn parse_start(text: &str) -> Result<WatchStart, String> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
     use rollcall_api::ResumePoint;
 
     use super::*;
 
     #[test]
     fn command_line_is_consistent() {
-        Cli::command().debug_assert();
+        command().debug_assert();
     }
 
     #[test]

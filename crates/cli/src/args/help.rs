@@ -2,8 +2,8 @@
 
 use clap::Command;
 
-const GROUPS: &[(&str, &[&str])] = &[
-    ("Run a cluster", &["dev", "serve", "cluster", "config", "bench"]),
+pub(super) const GROUPS: &[(&str, &[&str])] = &[
+    ("Run a cluster", &["dev", "serve", "status", "doctor", "cluster", "config", "bench"]),
     ("Register instances", &["run", "register", "heartbeat", "deregister"]),
     ("Find instances", &["services", "discover", "get", "pick", "watch", "history"]),
     (

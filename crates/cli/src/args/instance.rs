@@ -74,6 +74,12 @@ pub(crate) struct RegistrationFields {
     /// Team or person that the instance belongs to
     #[arg(long)]
     pub(crate) owner: Option<String>,
+    /// Region in which the instance runs
+    #[arg(long)]
+    pub(crate) region: Option<String>,
+    /// Zone in which the instance runs
+    #[arg(long)]
+    pub(crate) zone: Option<String>,
     /// Which clients see the instance: private, internal, restricted or public [default: internal with authentication,
     /// else private]
     #[arg(long)]

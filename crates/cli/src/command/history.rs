@@ -1,13 +1,16 @@
 //! `rollcall history`: past changes of instances, with their causes.
 
-use jiff::Timestamp;
-use rollcall_api::History;
+use jiff::{SignedDuration, Timestamp};
+use rollcall_api::{History, HistoryEntry, Status};
 use rollcall_client::{ChangesQuery, Consistency};
 
 use super::{attempt, client_for_filters, get};
 use crate::args::{self, Global};
 use crate::failure::Failure;
 use crate::output::{self, Table};
+
+/// The nodes give a new instance this long to pass its checks.
+const START: SignedDuration = SignedDuration::from_secs(60);
 
 pub(super) async fn run(global: &Global, args: args::History) -> Result<(), Failure> {
     let args::History { since, until, id, filters, limit, before_revision, freshness } = args;
@@ -37,6 +40,20 @@ pub(super) async fn run(global: &Global, args: args::History) -> Result<(), Fail
     Ok(())
 }
 
+fn status(HistoryEntry { service: instance, update_type, timestamp, .. }: &HistoryEntry) -> String {
+    let time = |text: &str| text.parse::<Timestamp>().ok();
+    let age =
+        time(timestamp).zip(time(&instance.registered_at)).map(|(at, registered)| at.duration_since(registered));
+    let has_never_passed = instance.reported_status == Some(Status::Active)
+        && instance.status_since.as_ref() == Some(&instance.registered_at);
+    match instance.status {
+        // The entry has the instance as it was before, and an expired one must not look active.
+        _ if update_type.is_gone() => "-".to_owned(),
+        Status::Error if has_never_passed && age.is_some_and(|age| age < START) => "starting".to_owned(),
+        status => status.to_string(),
+    }
+}
+
 fn describe(history: &History) -> String {
     let mut table = Table::new(&["TIME", "CHANGE", "NAME", "ID", "URL", "STATUS", "CAUSE"]);
     for change in &history.changes {
@@ -47,8 +64,7 @@ fn describe(history: &History) -> String {
             instance.name.clone(),
             instance.id.clone(),
             instance.url.clone(),
-            // The entry has the instance as it was before, and an expired one must not look active.
-            if change.update_type.is_gone() { "-".to_owned() } else { instance.status.to_string() },
+            status(change),
             get::cause_of_change(change).unwrap_or_default(),
         ]);
     }

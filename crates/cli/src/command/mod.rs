@@ -93,6 +93,8 @@ pub(crate) fn run(cli: Cli) -> Result<u8, Failure> {
         Command::Man { dir } => man::run(&dir).map(done),
         Command::Dev(args) => block_on(dev::run(&global, &args)).map(done),
         Command::Cluster(args) => block_on(cluster::run(&global, &args)).map(done),
+        Command::Status(flags) => block_on(cluster_status::run(&global, &flags)).map(done),
+        Command::Doctor(args) => block_on(doctor::run(&global, &args)).map(done),
         Command::Run(args) => block_on(run::run(&global, *args)),
         Command::Register(args) => block_on(register::run(&global, *args)),
         Command::Heartbeat(args) => block_on(instance::heartbeat(&global, args)).map(done),

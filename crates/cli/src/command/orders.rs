@@ -58,6 +58,9 @@ async fn give_for_id(global: &Global, kind: Order, id: &str, reason: Option<&str
         let before = if answer.changed { "" } else { ", as before" };
         format!("{what} of {} is ordered{before}{}\n", printable(&answer.service_id), status(answer))
     })?;
+    if id.parse::<std::net::IpAddr>().is_ok() && !answer.present {
+        output::warn(&format!("no instance has this id; for all instances at that address, write --host {id}"));
+    }
     if kind == Order::Maintenance && looks_generated(id) {
         output::warn(
             "this id looks generated, and the order will not cover the new id after a restart; \

@@ -144,15 +144,24 @@ pub(super) fn document(file: Option<&Path>, fields: RegistrationFields) -> Resul
     if let Some(health_check) = fields.health_check {
         document.insert("health_check".to_owned(), Value::Object(health_check));
     }
-    if !fields.metadata.is_empty() {
-        let mut metadata = match document.remove("metadata") {
-            Some(Value::Object(metadata)) => metadata,
-            _ => Map::new(),
-        };
-        metadata.extend(fields.metadata);
-        document.insert("metadata".to_owned(), Value::Object(metadata));
-    }
+    let places = [("region", fields.region), ("zone", fields.zone)];
+    let places = places.into_iter().filter_map(|(key, text)| Some((key.to_owned(), Value::from(text?))));
+    add_members(&mut document, "locality", places.collect());
+    add_members(&mut document, "metadata", fields.metadata);
     Ok(Value::Object(document))
+}
+
+/// The object keeps the other members that the file gives it.
+fn add_members(document: &mut Map<String, Value>, object: &str, members: Vec<(String, Value)>) {
+    if members.is_empty() {
+        return;
+    }
+    let mut all = match document.remove(object) {
+        Some(Value::Object(all)) => all,
+        _ => Map::new(),
+    };
+    all.extend(members);
+    document.insert(object.to_owned(), Value::Object(all));
 }
 
 /// The flags replace the file's headers. No error repeats one, because it may be a token.
@@ -218,19 +227,20 @@ mod tests {
         let file = directory.path().join("web.json");
         std::fs::write(
             &file,
-            r#"{"name": "web", "url": "http://a", "weight": 3, "metadata": {"a": 1}, "unknown": true}"#,
+            r#"{"name": "web", "url": "http://a", "weight": 3, "metadata": {"a": 1}, "locality": {"region": "eu"}, "unknown": true}"#,
         )
         .expect("a file");
         let fields = RegistrationFields {
             url: Some("http://b".into()),
             tags: vec!["x".into()],
             ttl_ms: Some(5_000),
+            zone: Some("eu-1".into()),
             status: Some(rollcall_client::api::Status::Degraded),
             metadata: vec![("env".into(), "prod".into())],
             ..RegistrationFields::default()
         };
         let expected = json!({
-            "name": "web", "url": "http://b", "weight": 3, "unknown": true,
+            "name": "web", "url": "http://b", "weight": 3, "unknown": true, "locality": {"region": "eu", "zone": "eu-1"},
             "ttl_ms": 5_000, "status": "degraded", "tags": ["x"], "metadata": {"a": 1, "env": "prod"},
         });
         assert_eq!(document(Some(&file), fields).expect("a document"), expected);

@@ -52,10 +52,11 @@ pub(super) fn is_in_maintenance(ServiceGroup { statuses, .. }: &ServiceGroup) ->
 }
 
 async fn down(client: &Client, query: &GroupsQuery, groups: &[ServiceGroup]) -> Option<Vec<DownService>> {
-    // Here a status selects whole services by their registered instances, and not by the one that failed last.
-    let filters = Filters { statuses: Vec::new(), ..query.filters.clone() };
-    let is_selected =
-        |down: &DownService| query.filters.statuses.is_empty() || groups.iter().any(|group| group.name == down.name);
+    // A status selects whole services by their registered instances. What is down has failed, even without any.
+    let (statuses, filters) = (&query.filters.statuses, Filters { statuses: Vec::new(), ..query.filters.clone() });
+    let is_failure = |status: &str| matches!(status.trim(), "error" | "offline");
+    let wants_all = statuses.is_empty() || statuses.iter().flat_map(|list| list.split(',')).any(is_failure);
+    let is_selected = |down: &DownService| wants_all || groups.iter().any(|group| group.name == down.name);
     match client.down_services(&filters, query.consistency).await {
         Ok(down) => Some(down.services.into_iter().filter(is_selected).collect()),
         Err(error) if is_unknown_to_node(&error) => None,

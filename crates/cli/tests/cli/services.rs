@@ -125,6 +125,38 @@ fn host_reaches_the_node_and_an_old_node_is_named() {
 }
 
 #[test]
+fn history_tells_a_start_from_a_failure() {
+    let (mut instance, registered_at) = (service("web-1"), "2026-01-02T00:00:00Z");
+    for (member, value) in [
+        ("status", "error"),
+        ("reported_status", "active"),
+        ("registered_at", registered_at),
+        ("status_since", registered_at),
+    ] {
+        instance[member] = json!(value);
+    }
+    for (at, status) in [("2026-01-02T00:00:01Z", " starting "), ("2026-01-02T00:01:01Z", " error ")] {
+        let change =
+            json!({"update_type": "updated", "service": instance, "revision": 3, "timestamp": at, "changed": {}});
+        says(&node(vec![("GET /api/changes", json!({"changes": [change], "revision": 3}))]), "history", 0, &[status]);
+    }
+}
+
+#[test]
+fn service_without_instances_is_found_by_the_status_error() {
+    let stub = node(vec![groups(&[]), down()]);
+    says(&stub, "services --status error,offline", 0, &["mailer"]);
+    assert!(!says(&stub, "services --status active", 0, &[]).contains("mailer"));
+}
+
+#[test]
+fn name_and_durations_can_be_typed_as_people_do() {
+    let stub = node(vec![("GET /api/services?", discovered(vec![service("web-1")]))]);
+    says(&stub, "discover web --max-staleness 2s", 0, &["web-1"]);
+    assert!(stub.requests.try_iter().any(|line| line.contains("name=web") && line.contains("max_staleness_ms=2000")));
+}
+
+#[test]
 fn history_takes_local_times_and_says_where_it_ends() {
     let stub = node(vec![crash()]);
     let line = "history --since 2026-01-01T22:00 --until 2026-01-02T06:00:00Z";
