@@ -1,0 +1,28 @@
+# Sourced by scripts/site and scripts/test.
+# shellcheck shell=bash
+
+# site/site.js and site/site.css depend on mdBook's own scripts and markup. With a new version, try the search and the themes in a browser.
+mdbook_version=0.5.2
+
+# Puts mdBook on the PATH. If conda-forge does not serve, a copy of the user's does.
+want_mdbook() {
+  if from_conda_forge mdbook "$mdbook_version" "which builds the site"; then
+    export PATH="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/mdbook/bin:$PATH"
+  fi
+  command -v mdbook >/dev/null
+}
+
+# The gate's step: builds the site, and checks style and types of the program that does it.
+check_site() {
+  local home="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/python-sdk"
+  if command -v mdbook >/dev/null && command -v python3 >/dev/null; then
+    scripts/site
+  else
+    skip_step "the site" "mdBook or Python is not installed"
+  fi
+  # check_python_sdk reports that these tools are missing.
+  [[ -r "$home/installed" ]] || return 0
+  "$home/bin/ruff" format --no-cache --check scripts/lib/site
+  "$home/bin/ruff" check --no-cache scripts/lib/site
+  "$home/bin/mypy" --cache-dir "$home/mypy" --strict scripts/lib/site
+}
