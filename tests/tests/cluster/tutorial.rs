@@ -1,4 +1,4 @@
-//! Types the commands of `docs/start.md` into one shell, and compares their output with the page.
+//! Types the commands of `docs/start.md` or `README.md` into one shell, and compares their output with the page.
 //!
 //! - `…` on the page stands for any text, and the amount of white space does not count.
 //! - A reader is slower than this test. So a command with output is repeated until it prints what the page shows.
@@ -15,6 +15,16 @@ use tokio::process::{Child, ChildStdout};
 
 const DEADLINE: Duration = Duration::from_secs(90);
 const PORTS: [&str; 11] = ["7900", "7901", "7910", "7911", "7920", "7921", "8600", "8610", "8620", "8081", "8082"];
+
+/// The README's reader has these nodes from `./scripts/run`, which would build the program and choose its own ports.
+const NODES_OF_THE_SCRIPT: &str = "```console
+$ rollcall serve --bootstrap --data-dir a --listen 127.0.0.1:7900 --peer-listen 127.0.0.1:7901 2>a.log &
+$ NODE1=$!
+$ rollcall serve --join 127.0.0.1:7901 --data-dir b --listen 127.0.0.1:7910 --peer-listen 127.0.0.1:7911 2>b.log &
+$ rollcall serve --join 127.0.0.1:7901 --data-dir c --listen 127.0.0.1:7920 --peer-listen 127.0.0.1:7921 2>c.log &
+$ ROLLCALL_ENDPOINTS=127.0.0.1:7900,127.0.0.1:7910,127.0.0.1:7920 rollcall cluster wait --ready --voters 3
+ready
+```";
 
 struct Step {
     command: String,
@@ -105,28 +115,55 @@ impl Shell {
             }
         }
     }
+
+    async fn follow_page(&mut self, page: &str, ports: &[Port]) {
+        let steps = steps(&with_addresses(page, ports));
+        assert!(!steps.is_empty(), "this text has no commands:\n{page}");
+        for step in &steps {
+            self.follow(step).await;
+        }
+    }
+}
+
+fn first_missing(tools: &[&'static str]) -> Option<&'static str> {
+    tools.iter().copied().find(|tool| Command::new(tool).arg("-h").output().is_err())
 }
 
 #[tokio::test]
 async fn commands_print_what_the_page_shows() {
-    for (tool, flag) in [("curl", "--version"), ("dig", "-v"), ("python3", "--version")] {
-        if Command::new(tool).arg(flag).output().is_err() {
-            return skip("the tutorial", Missing::Tool(tool));
-        }
+    if let Some(tool) = first_missing(&["curl", "dig", "python3"]) {
+        return skip("the tutorial", Missing::Tool(tool));
     }
     let mut ports = PORTS.map(|_| Port::reserve());
     // The page sorts DNS records, which begin with the port.
     ports.sort_by_key(Port::number);
     let page = fs::read_to_string(workspace().join("docs/start.md")).expect("the page");
-    let steps = steps(&with_addresses(&page, &ports));
-    assert!(!steps.is_empty(), "the page has no commands");
 
     let directory = tempfile::tempdir().expect("a directory");
     let mut shell = Shell::start(directory.path()).await;
-    for step in &steps {
-        shell.follow(step).await;
-    }
+    shell.follow_page(&page, &ports).await;
     assert_eq!(shell.run("jobs -r").await.1, "", "the tutorial leaves programs running");
+}
+
+#[tokio::test]
+async fn three_steps_of_the_readme_print_what_it_shows() {
+    if let Some(tool) = first_missing(&["awk", "curl", "python3"]) {
+        return skip("the README's steps", Missing::Tool(tool));
+    }
+    let ports = PORTS.map(|_| Port::reserve());
+    let page = fs::read_to_string(workspace().join("README.md")).expect("the page");
+    // Here the reader copies a command from the script's output, which kills the first node.
+    let (before, after) = page.split_once("`Kill a node`").expect("the step that kills a node");
+    let script = fs::read_to_string(workspace().join("scripts/run")).expect("the script");
+    assert!(script.contains("say \"Kill a node"), "the script does not print the line that the README names");
+
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut shell = Shell::start(directory.path()).await;
+    shell.follow_page(NODES_OF_THE_SCRIPT, &ports).await;
+    shell.follow_page(before, &ports).await;
+    assert!(shell.run("kill -9 $NODE1").await.0, "the first node has ended by itself");
+    shell.follow_page(after, &ports).await;
+    shell.run("kill -9 $(jobs -pr); wait").await;
 }
 
 #[test]
