@@ -11,14 +11,14 @@ use rollcall_bench::args::parse_duration;
 
 #[derive(Clone, Copy)]
 struct Unit {
-    suffix: &'static str,
+    word: &'static str,
     length: Duration,
     name: &'static str,
 }
 
 const UNITS: [Unit; 2] = [
-    Unit { suffix: "-ms", length: Duration::from_millis(1), name: "milliseconds" },
-    Unit { suffix: "-s", length: Duration::from_secs(1), name: "seconds" },
+    Unit { word: "ms", length: Duration::from_millis(1), name: "milliseconds" },
+    Unit { word: "s", length: Duration::from_secs(1), name: "seconds" },
 ];
 
 impl Unit {
@@ -34,11 +34,17 @@ pub(super) fn with_twins(command: Command) -> Command {
     command.args(twins).mut_subcommands(with_twins)
 }
 
+/// The name of a flag without its unit, if it has one.
+fn split_unit(long: &str) -> Option<(String, Unit)> {
+    let unit = UNITS.into_iter().find(|unit| long.split('-').any(|word| word == unit.word))?;
+    Some((long.split('-').filter(|word| *word != unit.word).collect::<Vec<_>>().join("-"), unit))
+}
+
 fn twin(original: &Arg) -> Option<Arg> {
     let long = original.get_long()?;
-    let (name, unit) = UNITS.into_iter().find_map(|unit| Some((long.strip_suffix(unit.suffix)?, unit)))?;
+    let (name, unit) = split_unit(long)?;
     // Clap keeps only static texts.
-    let name: &'static str = name.to_owned().leak();
+    let name: &'static str = name.leak();
     let twin = Arg::new(&*format!("{name} with unit").leak())
         .long(name)
         .value_name("DURATION")
@@ -79,8 +85,8 @@ pub(super) fn expand(root: &Command, words: impl IntoIterator<Item = OsString>) 
 }
 
 fn as_original(command: &Command, name: &str, value: Option<&str>) -> Option<String> {
-    UNITS.into_iter().find_map(|unit| {
-        let original = find(command, &format!("{name}{}", unit.suffix))?.get_long()?;
+    command.get_arguments().filter_map(Arg::get_long).find_map(|original| {
+        let (_, unit) = split_unit(original).filter(|(twin, _)| twin == name)?;
         Some(format!("--{original}={}", unit.count(value?).ok()?))
     })
 }
@@ -111,6 +117,7 @@ mod tests {
             ("rollcall run --ttl 10 -- x --ttl 1s", "rollcall run --ttl-ms=10000 -- x --ttl 1s"),
             ("rollcall alerts set a --interval 2m", "rollcall alerts set a --interval-ms=120000"),
             ("rollcall serve --dns-ttl 1m --drain 0", "rollcall serve --dns-ttl-s=60 --drain-ms=0"),
+            ("rollcall serve --election-timeout-min 1s", "rollcall serve --election-timeout-ms-min=1000"),
         ] {
             assert_eq!(expanded(typed), released);
         }
