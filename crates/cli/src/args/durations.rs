@@ -52,6 +52,7 @@ fn twin(original: &Arg) -> Option<Arg> {
         .help(format!("As --{long}, but with a unit, such as `10s` or `2m`"))
         .help_heading(original.get_help_heading().map(|heading| &*heading.to_owned().leak()))
         .display_order(original.get_display_order())
+        .hide_short_help(original.is_hide_short_help_set())
         .hide(original.is_hide_set());
     Some(twin)
 }
