@@ -31,6 +31,7 @@
     [/\b(disappear|vanish)\w*/g, "gone"],
     [/\b(die[sd]?|crash\w*)\b/g, "fail"],
     [/\b(roll(ing)? back|go(ing)? back|downgrad\w*)\b/g, "rollback"],
+    [/\b(change ?log|release notes)\b/g, "upgrade notes"],
     [/\bk8s\b/g, "kubernetes"],
     [/\bssl\b/g, "tls"],
     [/\bcert(s?)\b/g, "certificate$1"],
