@@ -216,7 +216,8 @@ async fn restart_with_the_same_id_is_a_new_registration() {
 #[tokio::test]
 async fn second_start_of_the_same_command_leaves_the_first_in_service() {
     let (cluster, port) = (Cluster::start(1).await, Port::reserve());
-    let (line, _open) = (format!("run --port {}", port.number()), TcpListener::bind(port.address()).expect("a port"));
+    let line = format!("run --port {} --ttl 20s", port.number());
+    let _open = TcpListener::bind(port.address()).expect("the reserved port");
     let mut first = Wrapped::offered(&cluster, &line).await;
     let before = first.is("active").await;
     let mut failed = Wrapped::start(&cluster, rollcall(), &line).await;
@@ -226,8 +227,9 @@ async fn second_start_of_the_same_command_leaves_the_first_in_service() {
     // Behind a proxy, the port never closes.
     let successor = Wrapped::start(&cluster, rollcall(), &line).await;
     successor.says("waiting until the instance web-1").await;
-    first.end().await;
+    first.process.kill9();
     successor.says("registered web-1").await;
+    assert_eq!(successor.is("active").await["created_revision"], before["created_revision"], "it has expired");
 }
 
 #[tokio::test]

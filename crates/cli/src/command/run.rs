@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::{OptionFuture, select_ok};
-use rollcall_api::Status;
+use rollcall_api::Instance;
 use rollcall_api::address::{Address, Host};
 use rollcall_client::{Client, Consistency, Federated, Reporter};
 use rollcall_signature::statement::SIGNATURE;
@@ -30,6 +30,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const STARTED: &str = "rollcall-started";
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const TWIN_PAUSE: Duration = Duration::from_millis(500);
+
+/// A program that has run for so long probably shares its port, or is behind a proxy. This ends before a slow start is
+/// reported under the same id.
+const TWIN_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// When the command first says why it still waits. Each further time is twice as late.
 const FIRST_REMINDER: Duration = Duration::from_secs(5);
@@ -59,7 +63,7 @@ pub(super) async fn run(global: &Global, args: Run) -> Result<u8, Failure> {
     let ready = async {
         let mut document = document.clone();
         if let Some(address) = taken {
-            until_twin_has_left(&client, &document, address).await;
+            let _ = timeout(TWIN_WAIT_MAX, until_twin_has_left(&client, &document, address)).await;
         }
         let serves = OptionFuture::from(address.as_deref().map(until_it_accepts));
         tokio::join!(serves, differ_from_predecessor(&client, &mut document));
@@ -75,7 +79,7 @@ async fn until_twin_has_left(client: &Client, document: &Value, address: &str) {
     let (client, mut has_said) = (client.with_timeout(LOOKUP_TIMEOUT), false);
     while connect(address).await.is_ok() {
         match client.instance(id, Consistency::default(), Federated::No).await {
-            Ok(twin) if document["url"] == twin.url && twin.status != Status::Offline => {
+            Ok(twin) if document["url"] == twin.url && sends_heartbeats(&twin) => {
                 if !std::mem::replace(&mut has_said, true) {
                     note(&format!("waiting until the instance {} at {address} has left", printable(id)));
                 }
@@ -85,6 +89,11 @@ async fn until_twin_has_left(client: &Client, document: &Value, address: &str) {
         }
         sleep(TWIN_PAUSE).await;
     }
+}
+
+/// A killed process must be replaced before its lease expires, because that would count as an outage.
+fn sends_heartbeats(instance: &Instance) -> bool {
+    instance.lease.expires_in_ms > u64::from(instance.ttl_ms) / 2
 }
 
 /// A killed process may have left its instance behind. The same content would only renew that lease, so its last status
