@@ -89,8 +89,10 @@ impl ConditionChange {
         };
         let begins_to_serve =
             change.after.is_some_and(|it| it.serves()) && !change.before.is_some_and(|it| it.serves());
+        // Later changes no longer show the problem, and the history may have lost its beginning.
+        let stops_with_problem = !before.is_harmless() && change.after.is_some_and(|it| it.is_stopping());
         // A new instance may have expired before, and so recover now.
-        if before == now && change.kind != ChangeKind::Registered && !begins_to_serve {
+        if before == now && change.kind != ChangeKind::Registered && !begins_to_serve && !stops_with_problem {
             return None;
         }
         let start_ends_at = change.after.filter(|_| !now.is_harmless()).and_then(|after| state.start_ends_at(after));

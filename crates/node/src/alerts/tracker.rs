@@ -92,7 +92,8 @@ impl Tracker {
         } else if self.successors.is_replaced(&change) {
             (change.before, change.now) = (InstanceCondition::Fine, InstanceCondition::Removed);
         }
-        if !self.knows(&key) && (change.before.is_equivalent(change.now) || self.is_crash_loop(&change)) {
+        let is_harmless = change.before.is_harmless() && change.now.is_harmless();
+        if !self.knows(&key) && (is_harmless || self.is_crash_loop(&change)) {
             return None;
         }
         let new = Entry { sent: change.before, sent_at: 0, pending: None, timer: None, place: None };
@@ -350,6 +351,10 @@ mod tests {
         assert_eq!(world.at(200_000, Some(stop)), []);
         let left = world.at(207_000, Some(Command::deregister(tenant(), id(), None, Condition::None)));
         assert_eq!(left, [(InstanceCondition::Error, InstanceCondition::Removed)]);
+        // The history of this leader begins with the stop.
+        let mut late = Tracker::new(INTERVAL_MS, EXPIRED_MEMORY_MS);
+        let alerts = world.changes[2..].iter().map(|change| late.apply(change).map(|alert| alert.now));
+        assert_eq!(alerts.collect::<Vec<_>>(), [None, Some(InstanceCondition::Removed)]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! This follows from the changes, so no digest and no checkpoint has it, and no outcome depends on it. A node that
 //! starts derives it from the history. Only [dismissals](super::dismissals) are stored.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -109,12 +109,23 @@ impl DownServices {
         if own.len() > TENANT_SERVICES_MAX {
             self.bytes -= forget_a_tenth(own);
         }
-        while self.bytes > BYTES_MAX {
-            // One tenant's failures must not end the alerts of a smaller one.
-            let largest = self.tenants.values_mut().max_by_key(|own| own.values().map(Down::bytes).sum::<usize>());
-            self.bytes -= forget_a_tenth(largest.expect("some tenant has the bytes"));
-            self.tenants.retain(|_, own| !own.is_empty());
+        if self.bytes > BYTES_MAX {
+            self.shrink_largest_tenants();
         }
+    }
+
+    /// One tenant's failures must not end the alerts of a smaller one. Frees a tenth, because it reads all failures.
+    fn shrink_largest_tenants(&mut self) {
+        let mut tenants: Vec<_> = self.tenants.values_mut().collect();
+        let mut largest: BinaryHeap<(usize, usize)> =
+            tenants.iter().map(|own| own.values().map(Down::bytes).sum()).zip(0..).collect();
+        while self.bytes > BYTES_MAX / 10 * 9 {
+            let (bytes, at) = largest.pop().expect("some tenant has the bytes");
+            let freed = forget_a_tenth(tenants[at]);
+            self.bytes -= freed;
+            largest.push((bytes - freed, at));
+        }
+        self.tenants.retain(|_, own| !own.is_empty());
     }
 
     fn note_served(&mut self, instance: &Instance) {

@@ -204,6 +204,28 @@ fn p11_tenant_with_a_name_for_each_job_keeps_its_latest_failures() {
 }
 
 #[test]
+fn p10_p11_failures_of_large_tenants_displace_none_of_a_small_one() {
+    let mut world = World::new();
+    world.apply([register("a", "web", "a", LONG_MS), crash("a")]);
+    let job = |n: u32| {
+        let (tenant, name) = (TenantId::parse(&format!("t{}", n / 1_000)).expect("a name"), format!("j{n}"));
+        Command::register(
+            tenant,
+            Registration::new(id(&name), service(&name), "http://h", 500).pack(),
+            Condition::None,
+        )
+    };
+    // Restarts would take long with so many changes.
+    for (at, commands) in [(2_000, (0..17_000).map(job).collect()), (3_000, vec![EXPIRE])] {
+        world
+            .state
+            .apply(Term(1), &Proposal { stamp: ClusterTime(at), wall: WallTime(at), commands, once: Vec::new() });
+    }
+    let all: usize = world.state.tenants_with_downs().map(|tenant| world.state.downs_of(tenant).count()).sum();
+    assert!((10_000..16_000).contains(&all) && world.down().contains_key("web"), "{all}");
+}
+
+#[test]
 fn order_reaches_present_instances_in_steps_and_new_ones_at_once() {
     let mut world = World::new();
     world.apply((0..600).map(|n| register(&format!("i{n}"), "web", "Box.", LONG_MS)));
