@@ -1,0 +1,127 @@
+// Rules 14, 16 and 17: which instance gets a call. Sends nothing.
+
+import { isIP } from "node:net";
+import { now } from "./time.js";
+import type { Instance } from "./types.js";
+
+const FAILURE_MS = 30_000;
+
+interface Failure {
+  at: number;
+  isUnreachable: boolean;
+}
+
+/** Takes the outcome of one attempt. */
+export interface Verdict {
+  succeeded(): void;
+  failed(isUnreachable: boolean): void;
+}
+
+export class Balancer {
+  /** The instances that may get calls. */
+  offered: Instance[] = [];
+  /** Whether the program's filters name statuses, which then count as equals. */
+  readonly #isFlat: boolean;
+  /** By lease, so that a successor at the same address inherits nothing. */
+  readonly #failures = new Map<string, Failure>();
+  #isOneServer = false;
+  #turn = Math.floor(Math.random() * 2 ** 30);
+
+  constructor(isFlat: boolean) {
+    this.#isFlat = isFlat;
+  }
+
+  offer(instances: Instance[]): void {
+    const serving = instances.filter(({ status }) => this.#isFlat || status === "active" || status === "degraded");
+    this.offered = prefer(serving, ({ url }) => hasUsableAddress(url));
+    this.#isOneServer = this.offered.every(({ url }) => url === this.offered[0]?.url);
+  }
+
+  hasFailed(instance: Instance): boolean {
+    return !!this.#failure(instance);
+  }
+
+  choose(pool: Instance[], isFirstAttempt: boolean): Instance | undefined {
+    const candidates = this.candidates(pool, isFirstAttempt);
+    // By turns, the instances that have failed could get every call.
+    const isRandom = candidates.some((instance) => this.hasFailed(instance));
+    return candidates[(isRandom ? Math.floor(Math.random() * 2 ** 30) : this.#turn++) % candidates.length];
+  }
+
+  /** The three steps of rule 17. */
+  candidates(pool: Instance[], isFirstAttempt: boolean): Instance[] {
+    const reachable = prefer(pool, (instance) => !this.#failure(instance)?.isUnreachable);
+    const inTier = (tier: number): Instance[] => reachable.filter((instance) => this.#tier(instance) === tier);
+    const tiers = [0, 1, 2, 3].map((tier) => prefer(inTier(tier), ({ weight }) => weight > 0));
+    const sound =
+      tiers.map((tier) => tier.filter((each) => !this.hasFailed(each))).find((tier) => tier.length > 0) ?? [];
+    if (!isFirstAttempt && sound.length > 0) return sound;
+    const unmarked = new Set(this.#withoutLatestFailures(tiers.flat()));
+    const rest = this.#withoutLatestFailures(tiers.find((tier) => tier.some((each) => unmarked.has(each))) ?? []);
+    return rest.every((instance) => this.hasFailed(instance)) ? [...rest, ...sound] : rest;
+  }
+
+  /** Begins an attempt. The workers of a server fail and recover together. */
+  begin(instance: Instance): Verdict {
+    const beganAt = now();
+    const workers = this.#isOneServer ? [] : this.offered.filter(({ url }) => url === instance.url);
+    const leases = [instance, ...workers].map(leaseOf);
+    return {
+      failed: (isUnreachable) => {
+        for (const [lease, { at }] of this.#failures) if (now() - at > FAILURE_MS) this.#failures.delete(lease);
+        const at = now();
+        for (const lease of leases) this.#failures.set(lease, { at, isUnreachable });
+      },
+      succeeded: () => {
+        const failure = this.#failure(instance);
+        for (const lease of leases)
+          if ((this.#failures.get(lease)?.at ?? Infinity) < beganAt) this.#failures.delete(lease);
+        // The outage may have been this machine's own.
+        if (failure?.isUnreachable && failure.at < beganAt)
+          for (const other of this.#failures.values()) other.isUnreachable = false;
+      },
+    };
+  }
+
+  #failure(instance: Instance): Failure | undefined {
+    const failure = this.#failures.size > 0 ? this.#failures.get(leaseOf(instance)) : undefined;
+    return failure && now() - failure.at <= FAILURE_MS ? failure : undefined;
+  }
+
+  #tier({ status, suspect }: Instance): number {
+    return (suspect ? 2 : 0) + (status === "degraded" && !this.#isFlat ? 1 : 0);
+  }
+
+  /** Leaves out up to half of the servers. */
+  #withoutLatestFailures(instances: Instance[]): Instance[] {
+    const failedAt = (instance: Instance): number => this.#failure(instance)?.at ?? 0;
+    const server = (instance: Instance): string => (this.#isOneServer ? instance.id : instance.url);
+    const failed = instances.filter(failedAt).sort((a, b) => failedAt(b) - failedAt(a));
+    if (failed.length === 0) return instances;
+    const half = Math.floor(new Set(instances.map(server)).size / 2);
+    const latest = new Set([...new Set(failed.map(server))].slice(0, half));
+    return instances.filter((instance) => !failedAt(instance) || !latest.has(server(instance)));
+  }
+}
+
+/** Returns those that pass the test, or all if none does. */
+export function prefer<T>(all: T[], test: (each: T) => boolean): T[] {
+  const passing = all.filter(test);
+  return passing.length > 0 ? passing : all;
+}
+
+function leaseOf({ id, lease }: Instance): string {
+  return `${lease.id} ${id}`;
+}
+
+/** The rule in `docs/reference/discovery.md`. A URL without a host is no mistake: its callers know another way. */
+function hasUsableAddress(text: string): boolean {
+  if (!URL.canParse(text)) return false;
+  const { hostname, port } = new URL(text);
+  if (port === "0") return false;
+  if (hostname.startsWith("[")) return !/^\[(::\]|ff..:|::ffff:(0:0\]|e...:|ffff:ffff))/.test(hostname);
+  if (isIP(hostname)) return !/^(0\.0\.0\.0$|255\.255\.255\.255|(22[4-9]|23\d)\.)/.test(hostname);
+  const name = hostname.replace(/\.$/, "");
+  const isName = name.length <= 253 && name.split(".").every((part) => /^(?!-)[\w-]{1,63}(?<!-)$/.test(part));
+  return hostname === "" || (isName && !/(^|\.)\d+$/.test(name));
+}

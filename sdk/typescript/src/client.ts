@@ -1,0 +1,236 @@
+import { ownHost } from "./address.js";
+import { Directory } from "./directory.js";
+import { hasCode, nobodyFits, RollcallError, UnavailableError } from "./errors.js";
+import { type Filters, instancePath, toQuery } from "./filters.js";
+import { Nodes, STALE_MS } from "./nodes.js";
+import { isReplica, servesTask } from "./provider.js";
+import { type RegisterOptions, Registration } from "./registration.js";
+import { Requests } from "./requests.js";
+import { type ClientOptions, readSettings, type Settings, type Tls } from "./settings.js";
+import { handleExit, type Stoppable } from "./shutdown.js";
+import { Scope, within } from "./time.js";
+import type { Description, Instance, Match } from "./types.js";
+import { Watch } from "./watch.js";
+
+/** The most instances that a node lists at once. */
+const PAGE_MAX = 1_000;
+
+export interface CallOptions {
+  signal?: AbortSignal | undefined;
+}
+
+export interface FindOptions extends CallOptions {
+  /** The most instances to return. */
+  limit?: number;
+  /** `linearizable` includes every write that any node has acknowledged, and needs a leader. */
+  consistency?: "local" | "linearizable";
+}
+
+export interface PickOptions extends CallOptions {
+  /** By default `weighted`, which spreads the picks over the instances. */
+  strategy?: "weighted" | "round_robin" | "least_loaded" | "rank";
+}
+
+/** `signal` cancels only the opening. */
+export interface DirectoryOptions extends CallOptions {
+  /** For instances with https: their authority, and your certificate with its key, as PEM texts. */
+  tls?: Tls;
+}
+
+interface Page<T> {
+  services: T[];
+  next_cursor?: string | null;
+}
+
+/** One is enough for a program. It needs one node that answers, and learns the others from it. */
+export class Client {
+  readonly #settings: Settings;
+  readonly #requests: Requests;
+  readonly #scope = new Scope([]);
+  readonly #registrations = new Set<Registration>();
+  #stalenessMs = 0;
+  #closing: Promise<void> | undefined;
+  #releaseSignals: (() => void) | undefined;
+
+  /** Connects at the first request. Fails with a `SettingsError` if a setting is wrong. */
+  constructor(options: ClientOptions = {}) {
+    this.#settings = readSettings(options);
+    this.#requests = new Requests(new Nodes(this.#settings, this.#scope.signal));
+  }
+
+  /** How old the result of the last lookup may be, if that is more than 3 s because no node has a leader. */
+  get stalenessMs(): number | undefined {
+    return this.#stalenessMs > STALE_MS ? this.#stalenessMs : undefined;
+  }
+
+  /**
+   * Registers an instance, and keeps it registered. Fails if a node refuses it. If no node answers, this returns all
+   * the same, and the instance is registered as soon as one does: your program does not depend on the registry.
+   */
+  async register(description: Description, { onState, signal }: RegisterOptions = {}): Promise<Registration> {
+    if (this.#closing) throw closed();
+    signal?.throwIfAborted();
+    const registration: Registration = new Registration(this.#requests, description, (state, error) => {
+      if (state === "closed") this.#registrations.delete(registration);
+      onState?.(state, error);
+    });
+    this.#registrations.add(registration);
+    const started = registration.start();
+    try {
+      await within(Infinity, started, signal);
+      signal?.throwIfAborted();
+      await started;
+      return registration;
+    } catch (error) {
+      void registration.close();
+      throw error;
+    }
+  }
+
+  /** Registers an instance that something else keeps alive, and returns it. The SDK sends no heartbeats for it. */
+  async registerOnce(description: Description, { signal }: CallOptions = {}): Promise<Instance> {
+    const body = { ...description, id: description.id ?? crypto.randomUUID() };
+    const answer = await this.#requests.write({
+      method: "POST",
+      path: "/api/services/register",
+      body,
+      expects: "lease",
+      signal,
+    });
+    return (answer.body as { service: Instance }).service;
+  }
+
+  /** Removes any instance by its id. For your own, use `close` of its registration. */
+  async deregister(id: string, { signal }: CallOptions = {}): Promise<void> {
+    await this.#requests.write({
+      method: "DELETE",
+      path: instancePath(id),
+      expects: "deregistered",
+      isOnce: true,
+      signal,
+    });
+  }
+
+  /** Returns `http://ADDRESS:PORT`, with the address from which this machine reaches the cluster. */
+  async ownUrl(port: number): Promise<string> {
+    if (!/^\d+$/.test(String(port)) || port < 1 || port > 65_535) throw new TypeError(`${port} is not a port`);
+    const endpoints = await this.#requests.nodes.endpoints.inOrder(this.#scope.signal);
+    return `http://${await ownHost(endpoints.filter(({ isGiven }) => isGiven).map(({ address }) => address))}:${port}`;
+  }
+
+  /**
+   * Lets the process end as with `rollcall run`. At SIGTERM, callers get `pauseMs` to move to other replicas, by default
+   * 6.5 s. Then the server is closed, all instances are deregistered, and the process exits. Ctrl-C skips the pause.
+   * An uncaught exception is reported as a crash.
+   */
+  stopOnSignal(server: Stoppable, { pauseMs }: { pauseMs?: number } = {}): void {
+    const owner = { registrations: () => [...this.#registrations], close: () => this.close(), log: this.#settings.log };
+    this.#releaseSignals?.();
+    this.#releaseSignals = handleExit(owner, server, pauseMs);
+  }
+
+  /** Returns all matching instances, in the order of their ids. */
+  find(filters: Filters = {}, options: FindOptions = {}): Promise<Instance[]> {
+    return this.#list(filters, options);
+  }
+
+  /** Returns the instances that can do a task, the best first. By default, these are up to ten. */
+  search(task: string, filters: Filters = {}, { limit = 10, ...options }: FindOptions = {}): Promise<Match[]> {
+    return this.#list({ ...filters, task }, { ...options, limit });
+  }
+
+  /** Lets a node pick one healthy instance. Fails with the code `nobody_fits` if there is none. */
+  async pick(filters: Filters, { strategy = "weighted", signal }: PickOptions = {}): Promise<Instance> {
+    const query = toQuery(filters);
+    query.set("strategy", strategy);
+    return (await this.#lookUp<{ service: Instance }>(`/api/services/pick?${query}`, "service", signal)).service;
+  }
+
+  /** Returns the matching instances and their changes, for `for await`. It waits until a node answers. */
+  watch(filters: Filters = {}, { signal }: CallOptions = {}): Watch {
+    if (this.#closing) throw closed();
+    return new Watch(this.#requests, toQuery(filters), signal);
+  }
+
+  /**
+   * Opens a directory, and returns when it has all instances. With `task`, it searches once, and then follows the agent
+   * that fits best. With a result of `search`, it follows only the replicas of that very release.
+   */
+  async directory(
+    wanted: (Filters & { task?: string }) | Instance,
+    options: DirectoryOptions = {},
+  ): Promise<Directory> {
+    if (typeof wanted !== "object") throw new TypeError(`filters are an object such as { name: "${wanted}" }`);
+    if ("lease" in wanted) return await this.#open({ name: wanted.name }, (each) => isReplica(each, wanted), options);
+    const { task, ...filters } = wanted;
+    if (task === undefined) return await this.#open(filters, () => true, options);
+    const [match] = await this.search(task, filters, { limit: 1, signal: options.signal });
+    if (!match || match.weak) {
+      throw nobodyFits(`no instance can do "${task}"${match ? `; ${match.name} fits only weakly` : ""}`);
+    }
+    return await this.#open({ ...filters, name: match.name }, (each) => servesTask(each, match), options);
+  }
+
+  /** Deregisters the client's instances within 3 s, and ends its watches and directories. The process can then end. */
+  close(): Promise<void> {
+    this.#closing ??= Promise.all([...this.#registrations].map((each) => each.close())).then(() => {
+      this.#scope.abort(closed());
+      this.#releaseSignals?.();
+    });
+    return this.#closing;
+  }
+
+  async #open(
+    filters: Filters,
+    admits: (instance: Instance) => boolean,
+    { signal, tls = {} }: DirectoryOptions,
+  ): Promise<Directory> {
+    const { timeoutMs } = this.#settings;
+    const directory = new Directory(this.watch(filters), filters, tls);
+    let outcome: { error?: unknown } | undefined;
+    const complete = new Promise<void>((resolve, reject) => {
+      directory.follow(admits, resolve).then(() => reject(closed()), reject);
+    });
+    await within(
+      timeoutMs,
+      complete.then(
+        () => (outcome = {}),
+        (error) => (outcome = { error }),
+      ),
+      signal,
+    );
+    if (outcome && !outcome.error) return directory;
+    directory.close();
+    signal?.throwIfAborted();
+    throw outcome?.error ?? new UnavailableError(directory.error?.message ?? `no node answered within ${timeoutMs} ms`);
+  }
+
+  async #list<T>(filters: Filters & { task?: string }, options: FindOptions, restarts = 2): Promise<T[]> {
+    const { limit = Infinity, consistency, signal } = options;
+    const query = toQuery(filters);
+    query.set("limit", String(Math.min(limit, PAGE_MAX)));
+    if (consistency) query.set("consistency", consistency);
+    const found: T[] = [];
+    try {
+      for (;;) {
+        const page = await this.#lookUp<Page<T>>(`/api/services?${query}`, "services", signal);
+        found.push(...page.services);
+        if (!page.next_cursor || found.length >= limit) return found.slice(0, limit);
+        query.set("cursor", page.next_cursor);
+      }
+    } catch (error) {
+      if (restarts === 0 || !hasCode(error, "cursor_expired")) throw error;
+      return await this.#list(filters, options, restarts - 1);
+    }
+  }
+
+  async #lookUp<T>(path: string, expects: string, signal: AbortSignal | undefined): Promise<T> {
+    const answer = await this.#requests.lookUp({ method: "GET", path, expects, signal });
+    this.#stalenessMs = answer.stalenessMs;
+    return answer.body as T;
+  }
+}
+
+function closed(): RollcallError {
+  return new RollcallError("the client is closed");
+}

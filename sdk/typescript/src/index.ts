@@ -1,0 +1,21 @@
+/**
+ * The TypeScript SDK of Rollcall: register instances, keep them registered, and find and call others.
+ *
+ * The numbers of rules mean those of `docs/reference/client-rules.md`. Read in this order:
+ *
+ * - `client` is what programs call, and `settings` what they configure.
+ * - `endpoints`, `nodes`, `race` and `requests` bring a request to a node (rules 1 to 9).
+ * - `registration` and `shutdown` keep an instance registered, and end it (rules 10, 11, 19 and 20).
+ * - `watch` follows changes (rules 12 and 13).
+ * - `directory`, `balancer`, `routes`, `call` and `provider` call instances (rules 14 to 18).
+ */
+
+export { type CallOptions, Client, type DirectoryOptions, type FindOptions, type PickOptions } from "./client.js";
+export type { Directory } from "./directory.js";
+export { RefusedError, RollcallError, SettingsError, UnavailableError } from "./errors.js";
+export type { Filters } from "./filters.js";
+export type { LeaseState, RegisterOptions, Registration, Report } from "./registration.js";
+export type { ClientOptions } from "./settings.js";
+export type { Stoppable } from "./shutdown.js";
+export type * from "./types.js";
+export type { Watch, WatchEvent } from "./watch.js";

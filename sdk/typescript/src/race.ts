@@ -1,0 +1,149 @@
+// Rules 6 and 8: how one request goes over the endpoints until a node answers it.
+
+import type { Endpoint } from "./endpoints.js";
+import { UnavailableError } from "./errors.js";
+import { ConnectionError } from "./http.js";
+import { type Answer, NoAnswer, type NodeRequest, type Nodes, TRUST_MS } from "./nodes.js";
+import { backoff, now, Scope, sleep } from "./time.js";
+
+const CONNECT_MS = 1_000;
+const PAUSE_MS_MAX = 1_000;
+
+/** For so long after a learned endpoint has hung, the client hardly waits for it. */
+const HUNG_MS = 60_000;
+
+/** The attempts at one endpoint. */
+interface Lane {
+  /** Whether the request is on its way to the node. */
+  isSent: boolean;
+  failure?: NoAnswer;
+}
+
+/**
+ * Begins at one endpoint after the other. Each is then tried again at its own pace, so an endpoint that hangs delays
+ * none that recovers.
+ */
+export class Race {
+  readonly #nodes: Nodes;
+  readonly #request: NodeRequest;
+  readonly #timeoutMs: number;
+  readonly #deadline: number;
+  readonly #scope: Scope;
+  readonly #lanes = new Map<Endpoint, Lane>();
+  /** The only lane that may send a write that must not arrive twice. */
+  #writer: Lane | undefined;
+  #hasTriedAll = false;
+  #mayHaveBeenApplied = false;
+  #result: { answer: Answer } | { error: unknown } | undefined;
+
+  constructor(nodes: Nodes, request: NodeRequest) {
+    this.#nodes = nodes;
+    this.#request = request;
+    this.#timeoutMs = request.timeoutMs ?? nodes.settings.timeoutMs;
+    this.#deadline = now() + this.#timeoutMs;
+    this.#scope = new Scope([nodes.closing, request.signal], this.#timeoutMs);
+  }
+
+  /** Returns the first answer of a node, which may be a refusal. */
+  async run(): Promise<Answer> {
+    const { signal } = this.#scope;
+    // A name may get further addresses meanwhile.
+    while (!signal.aborted) {
+      const fresh = (await this.#nodes.endpoints.inOrder(signal)).filter((endpoint) => !this.#lanes.has(endpoint));
+      for (const [index, endpoint] of fresh.entries()) {
+        this.#hasTriedAll = false;
+        if (!signal.aborted) await this.#begin(endpoint, fresh.length - index);
+      }
+      this.#hasTriedAll = true;
+      this.#giveUpIfHopeless();
+      await sleep(250, signal);
+    }
+    if (this.#result && "answer" in this.#result) return this.#result.answer;
+    if (this.#result) throw this.#result.error;
+    this.#request.signal?.throwIfAborted();
+    this.#nodes.closing.throwIfAborted();
+    for (const [endpoint, lane] of this.#lanes) if (!lane.isSent && !lane.failure) endpoint.hungAt = now();
+    throw this.#unavailable(`no node answered within ${Math.round(this.#timeoutMs)} ms`);
+  }
+
+  /** Returns when the next endpoint should be tried too. */
+  async #begin(endpoint: Endpoint, remaining: number): Promise<void> {
+    const lane: Lane = { isSent: false };
+    const shareMs = Math.min((this.#deadline - now()) / remaining, this.#request.patienceMs ?? Infinity);
+    const turn = new Scope([this.#scope.signal], remaining === 1 ? CONNECT_MS : shareMs);
+    this.#lanes.set(endpoint, lane);
+    void this.#persist(endpoint, lane, turn);
+    await sleep(hasHung(endpoint) ? TRUST_MS : CONNECT_MS, turn.signal);
+    if (lane.isSent) await sleep(shareMs, turn.signal);
+    turn.abort();
+  }
+
+  async #persist(endpoint: Endpoint, lane: Lane, turn: Scope): Promise<void> {
+    const { signal } = this.#scope;
+    for (let failures = 0; !signal.aborted; failures++) {
+      try {
+        const answer = await this.#attempt(endpoint, lane);
+        if (signal.aborted) answer.events?.destroy();
+        this.#finish({ answer });
+      } catch (error) {
+        if (signal.aborted) return;
+        if (!(error instanceof NoAnswer)) return this.#finish({ error });
+        this.#mayHaveBeenApplied ||= lane.isSent && error.mayHaveBeenApplied;
+        lane.isSent = false;
+        lane.failure = error;
+        if (this.#writer === lane) this.#writer = undefined;
+        if (this.#request.isOnce && this.#mayHaveBeenApplied)
+          this.#finish({ error: this.#unavailable("the answer is lost") });
+        this.#giveUpIfHopeless();
+      }
+      turn.abort();
+      await sleep(backoff(failures, PAUSE_MS_MAX), signal);
+    }
+  }
+
+  async #attempt(endpoint: Endpoint, lane: Lane): Promise<Answer> {
+    const { signal } = this.#scope;
+    if (this.#request.isOnce) {
+      if (now() - endpoint.answeredAt > TRUST_MS && (await this.#nodes.probe(endpoint, signal)).status >= 500) {
+        throw new NoAnswer("it is not ready");
+      }
+      if (this.#writer) throw new NoAnswer("the request is on its way to another node");
+      this.#writer = lane;
+    }
+    const onSent = (): void => {
+      lane.isSent = true;
+    };
+    return await this.#nodes.ask(endpoint, this.#request, { signal, deadline: this.#deadline, onSent });
+  }
+
+  /** Waiting does not help if nothing listens, or if the address or the token is wrong. */
+  #giveUpIfHopeless(): void {
+    if (!this.#hasTriedAll || this.#nodes.endpoints.isResolving) return;
+    const isRead = this.#request.method === "GET";
+    const lanes = [...this.#lanes].filter(([endpoint]) => !(isRead && hasHung(endpoint))).map(([, lane]) => lane);
+    if (lanes.some((lane) => lane.isSent || !lane.failure)) return;
+    const reasons = lanes.map((lane) => lane.failure?.reason);
+    const isClosed = reasons.every((reason) => reason instanceof ConnectionError && !reason.wasSent);
+    const isWrong = reasons.some(
+      (reason) => reason === 401 || (typeof reason === "number" && !this.#nodes.hasEverAnswered),
+    );
+    if (isClosed || isWrong) this.#finish({ error: this.#unavailable("no node answers") });
+  }
+
+  #finish(result: { answer: Answer } | { error: unknown }): void {
+    if (!this.#scope.signal.aborted) this.#result = result;
+    this.#scope.abort();
+  }
+
+  #unavailable(summary: string): UnavailableError {
+    const lanes = [...this.#lanes];
+    const reasons = lanes.map(([endpoint, lane]) => `${endpoint}: ${lane.failure?.message ?? "no answer"}`);
+    const wasSent = this.#mayHaveBeenApplied || lanes.some(([, lane]) => lane.isSent);
+    const message = `${summary} (${[...reasons, ...this.#nodes.endpoints.unresolved].join("; ")})`;
+    return new UnavailableError(message, wasSent && this.#request.method !== "GET");
+  }
+}
+
+function hasHung(endpoint: Endpoint): boolean {
+  return !endpoint.isGiven && now() - endpoint.hungAt < HUNG_MS;
+}

@@ -1,0 +1,287 @@
+// Rules 10, 11, 19 and 20: one instance, from its registration to its stop or crash.
+
+import { randomUUID } from "node:crypto";
+import { asError, hasCode, RefusedError } from "./errors.js";
+import { instancePath } from "./filters.js";
+import type { Requests } from "./requests.js";
+import { backoff, now, Scope, sleep, within } from "./time.js";
+import type { Description, Instance, Metadata, Status } from "./types.js";
+
+export const STOPPING = "rollcall-stopping";
+const CRASHED = "rollcall-crashed";
+const STATUSES = ["active", "degraded", "maintenance", "error", "offline"];
+
+/** As with `rollcall run`. */
+const TTL_MS = 10_000;
+const STOP_PAUSE_MS = 6_500;
+const END_MS = 3_000;
+
+/**
+ * - `waiting`: no node has accepted the registration yet.
+ * - `held`: a node accepted the last heartbeat.
+ * - `at_risk`: no node accepts heartbeats. An outage of the cluster expires no lease.
+ * - `lapsed`: the lease is lost, and the SDK registers the instance again.
+ * - `superseded`: another process has registered this id. That is final, as is `closed`.
+ */
+export type LeaseState = "waiting" | "held" | "at_risk" | "lapsed" | "superseded" | "closed";
+
+export interface RegisterOptions {
+  /** Hears of each change of `state`. */
+  onState?: (state: LeaseState, error: Error | undefined) => void;
+  /** Cancels the call of `register`. Afterwards it has no effect. */
+  signal?: AbortSignal | undefined;
+}
+
+/** What a program says about itself. The registry merges the metadata key by key. */
+export interface Report {
+  status?: Status;
+  metadata?: Metadata;
+}
+
+interface Lease {
+  id: number;
+  ttl_ms: number;
+  heartbeat_interval_ms: number;
+  cluster: string | undefined;
+}
+
+/** Keeps one instance registered, and the process alive, until it is closed. */
+export class Registration {
+  readonly id: string;
+  readonly #requests: Requests;
+  readonly #description: Description;
+  readonly #onState: RegisterOptions["onState"];
+  #state: LeaseState = "waiting";
+  #error: Error | undefined;
+  #lease: Lease | undefined;
+  #answeredAt = -Infinity;
+
+  #status: Status;
+  #metadata: Metadata = {};
+  /** The part of `#metadata` that stays if a node refuses the rest. */
+  #accepted: Metadata = {};
+  /** How many more heartbeats carry the report. It goes twice, because an older one may arrive late by another node. */
+  #reportsDue = 0;
+
+  #loop: Promise<void> = Promise.resolve();
+  /** Aborting `#rest` begins the next heartbeat early, and aborting `#heartbeat` also gives up the present one. */
+  #rest = new Scope([]);
+  #heartbeat = new Scope([]);
+  /** Aborts when a node has accepted the last step of the stop. */
+  #unheard = new Scope([]);
+  readonly #pause = new Scope([]);
+  readonly #life = new Scope([]);
+  #stopBeganAt: number | undefined;
+  #isEnding = false;
+  #end: Promise<void> | undefined;
+
+  /** @internal */
+  constructor(requests: Requests, description: Description, onState: RegisterOptions["onState"]) {
+    this.id = description.id ?? randomUUID();
+    this.#requests = requests;
+    this.#description = { ...toJson(description), id: this.id, ttl_ms: description.ttl_ms ?? TTL_MS };
+    this.#status = description.status ?? "active";
+    this.#onState = onState;
+  }
+
+  get state(): LeaseState {
+    return this.#state;
+  }
+
+  /** Why the state is not `held`. */
+  get error(): Error | undefined {
+    return this.#error;
+  }
+
+  /** @internal Returns after the first attempt, and fails only if a node refuses the instance for good. */
+  start(): Promise<void> {
+    return new Promise((resolve, reject) => {
+      this.#loop = this.#keep(resolve, reject);
+    });
+  }
+
+  /** Sends a heartbeat with this report at once, and repeats it until a node accepts it. A stop ignores reports. */
+  report({ status = this.#status, metadata }: Report): void {
+    if (!STATUSES.includes(status)) throw new TypeError(`a status is one of ${STATUSES.join(", ")}, not "${status}"`);
+    const merged = toJson({ ...this.#metadata, ...metadata });
+    const isNew = status !== this.#status || JSON.stringify(merged) !== JSON.stringify(this.#metadata);
+    if (isNew && this.#stopBeganAt === undefined) this.#tell(status, merged);
+  }
+
+  /**
+   * Lets callers move to other replicas, and returns when the program may close its port. Call `close` after that.
+   * A second call with a shorter pause also shortens the first.
+   */
+  async stop({ pauseMs = STOP_PAUSE_MS }: { pauseMs?: number | undefined } = {}): Promise<void> {
+    if (this.#isEnding) return;
+    if (this.#stopBeganAt === undefined) {
+      this.#stopBeganAt = now();
+      const serves = this.#status === "active" || this.#status === "degraded";
+      this.#announce(serves && pauseMs > 0 ? "degraded" : "maintenance");
+    }
+    await sleep(pauseMs, this.#pause.signal);
+    this.#pause.abort();
+    if (this.#status !== "maintenance") this.#announce("maintenance");
+    await sleep(250, this.#unheard.signal);
+  }
+
+  /** Deregisters the instance, within 3 s. If no node answers, the lease expires. */
+  close(): Promise<void> {
+    this.#end ??= this.#deregister();
+    return this.#end;
+  }
+
+  /** As `close`, but raises an alert. The registry learns only the type of an error, whose message may have secrets. */
+  crash(cause: Error | string): Promise<void> {
+    this.#end ??= this.#deregister(typeof cause === "string" ? cause : cause.constructor.name);
+    return this.#end;
+  }
+
+  #tell(status: Status, metadata: Metadata): void {
+    this.#status = status;
+    this.#metadata = metadata;
+    this.#reportsDue = 2;
+    this.#rest.abort();
+  }
+
+  #announce(status: Status): void {
+    this.#tell(status, { [STOPPING]: "true" });
+    this.#unheard = new Scope([]);
+    this.#heartbeat.abort();
+  }
+
+  async #keep(onFirstAttempt: () => void, onRefusal: (error: Error) => void): Promise<void> {
+    for (let failures = 0, isFirst = true; !this.#isEnding; isFirst = false) {
+      const beganAt = now();
+      this.#rest = new Scope([]);
+      this.#heartbeat = new Scope([]);
+      let restMs = 0;
+      try {
+        if (this.#lease) await this.#renew(this.#lease);
+        else if (this.#stopBeganAt === undefined) await this.#register();
+        else return;
+        this.#answeredAt = now();
+        this.#enter("held");
+        failures = 0;
+        restMs = beganAt + (this.#lease?.heartbeat_interval_ms ?? 0) - now();
+      } catch (thrown) {
+        const error = asError(thrown);
+        if (isFirst && isLasting(error)) return onRefusal(error);
+        if (this.#lease && this.#heartbeat.signal.aborted) continue;
+        if (hasCode(error, "lease_superseded", "lease_not_found", "other_cluster")) this.#lease = undefined;
+        if (hasCode(error, "lease_superseded")) return this.#enter("superseded", error);
+        this.#enter(this.#lease ? "at_risk" : this.#state === "waiting" ? "waiting" : "lapsed", error);
+        restMs = backoff(failures++, this.#lease ? Math.min(this.#lease.ttl_ms / 10, 2_000) : 2_000);
+      }
+      onFirstAttempt();
+      await sleep(restMs, this.#rest.signal);
+    }
+  }
+
+  async #register(): Promise<void> {
+    const { body, cluster } = await this.#requests.write({
+      method: "POST",
+      path: "/api/services/register",
+      body: { ...this.#description, status: this.#status },
+      expects: "lease",
+      signal: this.#life.signal,
+    });
+    const { lease, service } = body as { lease: Lease; service: Instance };
+    this.#lease = { ...lease, cluster };
+    // The same content again keeps what a predecessor reported before it was killed.
+    const inherited = [STOPPING, CRASHED].filter((mark) => service.metadata[mark]).map((mark) => [mark, ""]);
+    const metadata = { ...Object.fromEntries(inherited), ...this.#metadata };
+    if (Object.keys(metadata).length > 0) this.#tell(this.#status, metadata);
+  }
+
+  async #renew(lease: Lease): Promise<void> {
+    const [status, metadata, unheard] = [this.#status, this.#metadata, this.#unheard];
+    const report = this.#reportsDue > 0 ? { status, metadata } : {};
+    const timeoutMs = Math.min(lease.ttl_ms / 2, this.#requests.nodes.settings.timeoutMs);
+    const isWhole = await this.#beat(lease, report, timeoutMs, this.#heartbeat.signal);
+    unheard.abort();
+    if (isWhole && report.metadata) this.#accepted = metadata;
+    if (this.#metadata !== metadata || this.#status !== status) return;
+    if (!isWhole) this.#metadata = this.#accepted;
+    this.#reportsDue = Math.max(this.#reportsDue - 1, 0);
+  }
+
+  /** Returns false if the node took only the status, and not the metadata. */
+  async #beat(lease: Lease, report: Report, timeoutMs: number, signal: AbortSignal): Promise<boolean> {
+    const path = `${instancePath(this.id)}/heartbeat`;
+    const request = { method: "POST", path, expects: "lease", cluster: lease.cluster, timeoutMs, signal } as const;
+    // A stop cannot wait for a frozen node's share of the time.
+    const patienceMs = this.#stopBeganAt === undefined ? undefined : 1_000;
+    try {
+      await this.#requests.write({ ...request, patienceMs, body: { lease_id: lease.id, ...report } });
+      return true;
+    } catch (error) {
+      if (!report.metadata || !isLasting(error) || ![400, 413, 429].includes(error.status)) throw error;
+      this.#log(`the node refuses the reported metadata: ${error.message}`);
+      await this.#requests.write({ ...request, patienceMs, body: { lease_id: lease.id, status: report.status } });
+      return false;
+    }
+  }
+
+  async #deregister(crash?: string): Promise<void> {
+    const stopBeganAt = this.#stopBeganAt ?? Infinity;
+    const silentMs = this.#answeredAt < stopBeganAt ? Math.max(now() - stopBeganAt, 0) : 0;
+    const deadline = now() + Math.max(END_MS - silentMs, 250);
+    this.#isEnding = true;
+    for (const scope of [this.#pause, this.#rest, this.#heartbeat, this.#unheard]) scope.abort();
+    // A registration that is on its way may yet get a lease.
+    await within(deadline - now(), this.#loop);
+    const lease = this.#lease;
+    const scope = new Scope([], deadline - now());
+    try {
+      if (lease && crash && this.#stopBeganAt === undefined) {
+        const report: Report = { status: "error", metadata: { [CRASHED]: crash } };
+        // Without the mark, a deregistration would look like a stop. An expiry raises an alert too.
+        if (!(await this.#beat(lease, report, deadline - now(), scope.signal))) return;
+      }
+      if (!lease) return;
+      const path = `${instancePath(this.id)}?lease_id=${lease.id}`;
+      const timeoutMs = deadline - now();
+      await this.#requests.write({
+        method: "DELETE",
+        path,
+        expects: "deregistered",
+        cluster: lease.cluster,
+        timeoutMs,
+      });
+    } catch (error) {
+      if (!hasCode(error, "not_found", "lease_not_found", "lease_superseded", "other_cluster")) {
+        this.#log(`it stays registered until its lease expires: ${asError(error).message}`);
+      }
+    } finally {
+      scope.abort();
+      this.#life.abort();
+      this.#enter("closed");
+    }
+  }
+
+  #enter(state: LeaseState, error?: Error): void {
+    if (this.#isEnding && state !== "closed") return;
+    const [before, hadError] = [this.#state, !!this.#error];
+    this.#state = state;
+    this.#error = error;
+    if (error && (state !== before || !hadError)) this.#log(`its state is ${state}: ${error.message}`);
+    if (state === "held" && hadError) this.#log("it is registered");
+    // An error of the program's function is the program's own, and must not end the heartbeats.
+    if (state !== before) queueMicrotask(() => this.#onState?.(state, error));
+  }
+
+  #log(message: string): void {
+    this.#requests.nodes.settings.log(`instance ${this.id} of ${this.#description.name}: ${message}`);
+  }
+}
+
+/** Copies a value as it will be sent. What JSON cannot hold then fails in the program's call, not in the background. */
+function toJson<T>(value: T): T {
+  return JSON.parse(JSON.stringify(value));
+}
+
+/** Whether a node would refuse the same request again. */
+function isLasting(error: unknown): error is RefusedError {
+  return error instanceof RefusedError && error.status < 500 && error.quota !== "requests_per_second";
+}

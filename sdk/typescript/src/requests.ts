@@ -1,0 +1,109 @@
+// Rules 5 and 9: reads that are neither stale nor older than the client's own writes.
+
+import { hasCode, UnavailableError } from "./errors.js";
+import { type Answer, type Head, type NodeRequest, type Nodes, STALE_MS } from "./nodes.js";
+import { Race } from "./race.js";
+import { now, Scope } from "./time.js";
+
+const COMPARISON_MS = 2_500;
+const COMPARE_EVERY_MS = 3_000;
+
+/** Each node that is behind gets at least a second to catch up. */
+const OWN_WRITE_MS = 2_000;
+
+/** Each method throws a node's refusal. */
+export class Requests {
+  readonly nodes: Nodes;
+  #lastWrite: Head | undefined;
+  #comparison: Promise<boolean> | undefined;
+  #compareAgainAt = 0;
+
+  constructor(nodes: Nodes) {
+    this.nodes = nodes;
+  }
+
+  async write(request: NodeRequest): Promise<Answer> {
+    const answer = orThrow(await this.#send(request));
+    if (answer.revision && !this.#isBehind(answer)) this.#lastWrite = answer;
+    return answer;
+  }
+
+  /** Asks again if the node is stale, and a better one answers. */
+  async read(request: NodeRequest): Promise<Answer> {
+    return orThrow(await this.#readCurrent(request));
+  }
+
+  /** As `read`, but also asks again if the node lacks the client's last write. */
+  async lookUp(request: NodeRequest): Promise<Answer> {
+    const answer = await this.#readCurrent(request);
+    const own = this.#lastWrite;
+    if (!own || !this.#isBehind(answer)) return orThrow(answer);
+    const path = `${request.path}&min_revision=${own.revision}&epoch=${own.epoch ?? 0}`;
+    try {
+      return await this.read({ ...request, path, timeoutMs: OWN_WRITE_MS, patienceMs: 250 });
+    } catch (error) {
+      if (!(error instanceof UnavailableError || hasCode(error, "revision_compacted"))) throw error;
+      if (this.#lastWrite === own) this.#lastWrite = undefined;
+      return orThrow(answer);
+    }
+  }
+
+  /** Moves the client and its watches to a better node than this one. Returns whether there is any. */
+  async leaveStale(stale: Head): Promise<boolean> {
+    if (now() < this.#compareAgainAt) return false;
+    this.#comparison ??= this.#compare(stale).finally(() => {
+      this.#comparison = undefined;
+    });
+    return await this.#comparison;
+  }
+
+  async #send(request: NodeRequest): Promise<Answer> {
+    const answer = await new Race(this.nodes, request).run();
+    this.nodes.accept(answer);
+    return answer;
+  }
+
+  async #readCurrent(request: NodeRequest): Promise<Answer> {
+    const answer = await this.#send(request);
+    if (answer.stalenessMs <= STALE_MS || !(await this.leaveStale(answer))) return answer;
+    answer.events?.destroy();
+    return await this.#send(request);
+  }
+
+  #isBehind({ cluster, epoch, revision = Infinity }: Head): boolean {
+    const own = this.#lastWrite;
+    return !!own && cluster === own.cluster && epoch === own.epoch && revision < (own.revision ?? 0);
+  }
+
+  async #compare(stale: Head): Promise<boolean> {
+    const scope = new Scope([this.nodes.closing], COMPARISON_MS);
+    const attempt = { signal: scope.signal, deadline: now() + COMPARISON_MS };
+    // A probe would not say which of several stale nodes knows most.
+    const request: NodeRequest = { method: "GET", path: "/api/services?limit=1", expects: "services" };
+    const others = (await this.nodes.endpoints.inOrder(scope.signal)).filter((each) => each !== stale.endpoint);
+    let best = stale;
+    await Promise.allSettled(
+      others.map(async (endpoint) => {
+        const answer = await this.nodes.ask(endpoint, request, attempt);
+        if (!answer.refusal && isBetter(answer, best)) best = answer;
+        if (best.stalenessMs <= STALE_MS) scope.abort();
+      }),
+    );
+    scope.abort();
+    if (best.stalenessMs > STALE_MS) this.#compareAgainAt = now() + COMPARE_EVERY_MS;
+    if (best !== stale) this.nodes.moveTo(best.endpoint);
+    return best !== stale;
+  }
+}
+
+function isBetter(answer: Head, best: Head): boolean {
+  if (answer.cluster !== best.cluster) return (answer.epoch ?? 0) > (best.epoch ?? 0);
+  return (
+    best.stalenessMs > STALE_MS && (answer.stalenessMs <= STALE_MS || (answer.revision ?? 0) > (best.revision ?? 0))
+  );
+}
+
+function orThrow(answer: Answer): Answer {
+  if (answer.refusal) throw answer.refusal;
+  return answer;
+}

@@ -1,0 +1,110 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { RefusedError, RollcallError, UnavailableError } from "../dist/index.js";
+import { connect, node, reservePort, serve, until } from "./support.js";
+
+const url = "http://127.0.0.1:9";
+const ids = (instances) => instances.map(({ id }) => id);
+
+test("with a node", async (t) => {
+  const endpoint = await node(t);
+
+  await t.test("any text can be an id or the value of a filter", async (t) => {
+    const client = connect(t, endpoint);
+    const texts = ["Acme, Inc.", " blank ", "a\\,b", "..", "50% of a/b?c#d", "翻訳 🙂"];
+    const kept = await Promise.all(texts.map((text) => client.register({ id: text, name: text, tags: [text], url })));
+    for (const text of texts) assert.deepEqual(ids(await client.find({ name: text, tags: [text] })), [text]);
+    await Promise.all(kept.map((each) => each.close()));
+    assert.deepEqual([await client.find(), client.warnings], [[], []]);
+  });
+
+  await t.test("find returns all pages", async (t) => {
+    const client = connect(t, endpoint);
+    for (let begun = 0; begun < 1_050; begun += 50) {
+      await Promise.all(Array.from({ length: 50 }, () => client.registerOnce({ name: "web", url, ttl_ms: 600_000 })));
+    }
+    assert.equal(new Set(ids(await client.find({ name: "web" }))).size, 1_050);
+    assert.equal((await client.find({}, { limit: 1_001 })).length, 1_001);
+  });
+
+  await t.test("a search finds the tools of an MCP server", async (t) => {
+    const client = connect(t, endpoint);
+    const tool = { name: "translate", description: "Translates a word into French", inputSchema: { type: "object" } };
+    const me = await client.register({ name: "translator", url, version: "1.2.0", capabilities: [tool] });
+    const [best] = await client.search("translate a word, please", { version: ">=1.0, <2.0" });
+    assert.deepEqual([best.id, best.matched_skills, best.ttl_ms], [me.id, ["translate"], 10_000]);
+    await assert.rejects(client.directory({ task: "refund an invoice" }), { code: "nobody_fits" });
+  });
+
+  await t.test("bad input fails in the call that gave it", async (t) => {
+    const client = connect(t, endpoint);
+    await assert.rejects(client.register({ name: "web", url: "nowhere" }), { code: "invalid_request", message: /url/ });
+    await assert.rejects(client.find({ nmae: "web" }), (error) => error instanceof RefusedError && /nmae/.test(error));
+    await assert.rejects(client.directory({ nmae: "web" }), { status: 400 });
+    await assert.rejects(client.find("web"), TypeError);
+    await assert.rejects(client.find({ name: [] }), TypeError);
+    await assert.rejects(client.ownUrl(undefined), TypeError);
+    const me = await client.register({ name: "web", url });
+    assert.throws(() => me.report({ status: "busy" }), TypeError);
+    assert.throws(() => me.report({ metadata: { count: 1n } }), TypeError);
+  });
+
+  await t.test("refused metadata costs neither the status nor later reports", async (t) => {
+    const client = connect(t, endpoint);
+    const me = await client.register({ name: "web", url });
+    me.report({ status: "degraded", metadata: { large: "x".repeat(200_000) } });
+    await until("the status arrives", async () => (await client.find())[0].status === "degraded");
+    assert.match(client.warnings.join(), /refuses the reported metadata/);
+    me.report({ metadata: { load: 0.5 } });
+    await until("the load arrives", async () => (await client.find())[0].metadata.load === 0.5);
+  });
+
+  await t.test("a watch ends by close, by its signal, and with its client", async (t) => {
+    const [client, controller] = [connect(t, endpoint), new AbortController()];
+    const watches = [client.watch(), client.watch({}, controller), client.watch()];
+    const [closed, aborted, last] = watches.map((watch) => watch[Symbol.asyncIterator]());
+    for (const events of [closed, aborted, last]) {
+      assert.deepEqual((await events.next()).value, { type: "snapshot", instances: [] });
+    }
+    const ends = [closed.next(), aborted.next(), last.next()];
+    watches[0].close();
+    assert.equal((await ends[0]).done, true);
+    controller.abort(new Error("enough"));
+    await assert.rejects(ends[1], /enough/);
+    await client.close();
+    assert.equal((await ends[2]).done, true);
+    await assert.rejects(client.find(), (error) => error instanceof RollcallError && /closed/.test(error));
+  });
+});
+
+test("a signal cancels each call that waits for a node", async (t) => {
+  let arrivals = 0;
+  const client = connect(t, (await serve(t, () => arrivals++)).url);
+  const calls = [
+    (options) => client.find({}, options),
+    (options) => client.search("count words", {}, options),
+    (options) => client.pick({}, options),
+    (options) => client.directory({ name: "web" }, options),
+    (options) => client.register({ name: "web", url }, options),
+    (options) => client.deregister("web", options),
+  ];
+  for (const call of calls) {
+    const [controller, before] = [new AbortController(), arrivals];
+    const cancelled = assert.rejects(call({ signal: controller.signal }), /enough/);
+    await until("the request arrives", () => arrivals > before);
+    controller.abort(new Error("enough"));
+    await cancelled;
+  }
+});
+
+test("a program starts while no node answers, and is registered later", async (t) => {
+  const [endpoint, states] = [`127.0.0.1:${await reservePort()}`, []];
+  const client = connect(t, endpoint);
+  const me = await client.register({ name: "web", url }, { onState: (state) => states.push(state) });
+  assert.equal(me.state, "waiting");
+  assert.match(client.warnings.join(), /ECONNREFUSED/);
+  await assert.rejects(client.find(), (error) => error instanceof UnavailableError && error.message.includes(endpoint));
+  await node(t, endpoint);
+  await until("it is registered", () => states.length > 0);
+  assert.deepEqual([states, ids(await client.find())], [["held"], [me.id]]);
+});

@@ -1,0 +1,93 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { connect, node, reservePort, start, until } from "./support.js";
+
+/** `/slow` answers only after the port has closed, `/events` never ends, and `/bug` throws. */
+const SERVER = `
+  const server = http.createServer(({ url }, response) => {
+    if (url === "/bug") throw new RangeError("a secret");
+    response.flushHeaders();
+    if (url === "/slow") setInterval(() => server.listening || response.writableEnded || response.end("finished"), 300);
+    else if (url !== "/events") response.end("served");
+  });
+  await events.once(server.listen(process.env.PORT, "127.0.0.1"), "listening");
+  client.stopOnSignal(server, { pauseMs: 600_000 });
+  await client.register({ name: "web", url: await client.ownUrl(process.env.PORT) });
+  console.log("registered");
+`;
+
+test("with a node", { concurrency: true }, async (t) => {
+  const endpoint = await node(t);
+
+  /** Starts a program, and returns it with a client of its tenant, and the ends that the history shows. */
+  async function program(t, code) {
+    const [client, port] = [connect(t, endpoint), await reservePort()];
+    const source = `import http from "node:http"; import events from "node:events";
+      import { Client } from "rollcall-client"; const client = new Client(); ${code}`;
+    const env = { ROLLCALL_ENDPOINTS: endpoint, ROLLCALL_TENANT: client.tenant, PORT: port };
+    const child = start(t, [process.execPath, "--input-type=module", "--eval", source], { env });
+    const ends = async () => {
+      const response = await fetch(`http://${endpoint}/api/changes`, { headers: { "x-tenant-id": client.tenant } });
+      const gone = (await response.json()).changes.filter(({ update_type }) => update_type === "deregistered");
+      return gone.map(({ service }) => [service.status, service.metadata]);
+    };
+    return { child, client, ends, url: `http://127.0.0.1:${port}` };
+  }
+
+  await t.test("a closed client lets the process end", async (t) => {
+    const code = `client.stopOnSignal(() => {});
+      await client.register({ name: "web", url: "http://127.0.0.1:9" });
+      await client.directory({ name: "web" });
+      await client.watch()[Symbol.asyncIterator]().next();
+      await client.close();
+      console.log(process.listenerCount("SIGTERM"));`;
+    const { child, ends } = await program(t, code);
+    assert.deepEqual([await child.exit, child.output, await ends()], [0, "0\n", [["active", {}]]]);
+  });
+
+  await t.test("a program that only looks up needs no close", async (t) => {
+    const { child } = await program(t, "await client.find();");
+    assert.deepEqual([await child.exit, child.output], [0, ""]);
+  });
+
+  await t.test("SIGTERM keeps the port open, and then waits for requests but not for streams", async (t) => {
+    const { child, client, ends, url } = await program(t, SERVER);
+    await child.says("registered");
+    child.kill("SIGTERM");
+    await until("it is degraded", async () => (await client.find())[0].status === "degraded");
+    const slow = await fetch(`${url}/slow`);
+    const events = await fetch(`${url}/events`, { headers: { accept: "text/event-stream" } });
+    child.kill("SIGTERM");
+    await assert.rejects(events.text());
+    assert.deepEqual([await slow.text(), await child.exit, child.output], ["finished", 0, "registered\n"]);
+    assert.deepEqual(await ends(), [["maintenance", { "rollcall-stopping": "true" }]]);
+  });
+
+  await t.test("Ctrl-C has no pause", async (t) => {
+    const { child, ends } = await program(t, SERVER);
+    await child.says("registered");
+    child.kill("SIGINT");
+    assert.deepEqual([await child.exit, (await ends()).length], [0, 1]);
+  });
+
+  await t.test("an uncaught exception is a crash, whose message stays in the process", async (t) => {
+    const { child, ends, url } = await program(t, SERVER);
+    await child.says("registered");
+    await assert.rejects(fetch(`${url}/bug`));
+    assert.equal(await child.exit, 1);
+    assert.match(child.output, /RangeError: a secret/);
+    assert.deepEqual(await ends(), [["error", { "rollcall-crashed": "RangeError" }]]);
+  });
+
+  await t.test("the program's own handler decides whether an exception ends it", async (t) => {
+    const { child, client, url } = await program(
+      t,
+      `${SERVER} process.on("uncaughtException", () => console.log("caught"));`,
+    );
+    await child.says("registered");
+    fetch(`${url}/bug`).catch(() => {});
+    await child.says("caught");
+    assert.equal(await (await fetch(url)).text(), "served");
+    assert.equal((await client.find())[0].status, "active");
+  });
+});
