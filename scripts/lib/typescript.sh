@@ -1,4 +1,4 @@
-# Sourced by scripts/test and scripts/package. The tools of the TypeScript SDK come from conda-forge, so no script needs a registry of npm.
+# Sourced by the scripts that need TypeScript. The tools of the TypeScript SDK come from conda-forge, so no script needs a registry of npm.
 # shellcheck shell=bash
 
 typescript_cache="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall"
@@ -12,12 +12,13 @@ want_typescript_tools() {
 
 has_typescript_tools() { [[ -r "$typescript_cache/typescript/installed" ]]; }
 
-# Runs a command in sdk/typescript, with these tools. conda-forge's tsc finds itself by CONDA_PREFIX.
-in_typescript_sdk() (
-  cd sdk/typescript || return
+# Runs a command with these tools. conda-forge's tsc finds itself by CONDA_PREFIX.
+with_typescript_tools() {
   PATH="$typescript_cache/typescript/bin:$PATH" CONDA_PREFIX="$typescript_cache/conda/envs/typescript" \
     DENO_DIR="$typescript_cache/typescript/deno" DENO_NO_UPDATE_CHECK=1 npm_config_update_notifier=false "$@"
-)
+}
+
+in_typescript_sdk() (cd sdk/typescript && with_typescript_tools "$@")
 
 # Checks style and types, and builds sdk/typescript/dist for the tests.
 check_typescript_sdk() {
