@@ -33,6 +33,7 @@ pub(crate) fn body_missing() -> Failure {
 }
 
 /// Parses a body of the usual size. Returns `None` if the request has no body, like all functions here.
+/// The body `null` counts as none.
 pub(crate) fn parse_body<T>(
     request: Request<Body>,
     deadline: Instant,
@@ -48,7 +49,8 @@ pub(crate) async fn parse_body_up_to<T>(
     deadline: Instant,
     parse: impl FnOnce(Value) -> Result<T, Faults>,
 ) -> Result<Option<T>, Failure> {
-    let body = read_json_body(request, bytes_max, deadline).await?;
+    // Generated clients send `null` for an optional body that their caller leaves out.
+    let body = read_json_body(request, bytes_max, deadline).await?.filter(|body| !body.value.is_null());
     body.map(|body| parse(body.value).map_err(Failure::from_faults)).transpose()
 }
 

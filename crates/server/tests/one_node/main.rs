@@ -53,6 +53,7 @@ mod node;
 mod observability;
 mod openapi;
 mod operations;
+mod optional_bodies;
 mod overviews;
 mod pages;
 mod ports;
