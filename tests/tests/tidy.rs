@@ -48,7 +48,10 @@ const CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
             "rollcall-text-file",
         ],
     ),
-    ("rollcall-client", &["rollcall-api", "rollcall-mdns", "rollcall-names", "rollcall-signature"]),
+    (
+        "rollcall-client",
+        &["rollcall-api", "rollcall-mdns", "rollcall-names", "rollcall-signature", "rollcall-text-file"],
+    ),
     ("rollcall-template", &["rollcall-client", "rollcall-text-file"]),
     (
         "rollcall-sync",

@@ -21,7 +21,7 @@ use crate::backup::Backup;
 use crate::cluster::{ChangeTerms, ClusterChange};
 use crate::departures::Departures;
 use crate::endpoints::Endpoints;
-use crate::error::Error;
+use crate::error::{BuildError, Error};
 use crate::fallback::Returning;
 use crate::granting_cluster::GrantingCluster;
 use crate::node_search::NodeSearch;
@@ -92,6 +92,14 @@ pub enum Condition {
 impl Client {
     pub fn builder() -> Builder {
         Builder::default()
+    }
+
+    /// A client with the settings in the variables `ROLLCALL_…`. See [`Builder::from_env`].
+    ///
+    /// # Errors
+    /// If a variable or a file that it names cannot be used. The error names the variable.
+    pub fn from_env() -> Result<Self, BuildError> {
+        Builder::from_env().build()
     }
 
     fn new(shared: Arc<Shared>, timeout: Option<Duration>) -> Self {

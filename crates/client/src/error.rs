@@ -58,6 +58,13 @@ pub enum BuildError {
         #[source]
         source: std::io::Error,
     },
+    /// A setting that [`Builder::from_env`](crate::Builder::from_env) took from these variables cannot be used.
+    #[error("use {}", variables.join(" and "))]
+    Environment {
+        variables: Vec<&'static str>,
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
 }
 
 /// Why a request failed.

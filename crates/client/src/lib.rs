@@ -16,6 +16,7 @@
 //! - One request renews all leases that a client keeps.
 //! - Only the cluster that granted a lease may renew or end it. If the endpoints lead to another one, the client
 //!   registers its instances there, and watches start again.
+//! - Only [`Client::from_env`] and [`Builder::from_env`] read the variables `ROLLCALL_…`.
 //! - The client enforces no rules of the registry. The node decides.
 //! - Only a [`Directory`] has a cache. Its background task ends when the directory is dropped. A client that had to
 //!   fall back on other members has such a task too, which probes the given endpoints.
@@ -27,10 +28,7 @@
 //! use rollcall_client::{Client, DiscoverQuery, Filters, Registration, build};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let client = Client::builder()
-//!     .endpoint("http://127.0.0.1:7900")
-//!     .endpoint("http://127.0.0.1:7910")
-//!     .build()?;
+//! let client = Client::from_env()?;
 //!
 //! let translator = build!(Registration {
 //!     id: Some("translator-1".into()),
@@ -62,7 +60,7 @@
 //! use rollcall_client::{Client, Directory, Filters};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let client = Client::builder().endpoint("http://127.0.0.1:7900").endpoint("http://127.0.0.1:7910").build()?;
+//! let client = Client::from_env()?;
 //! let translators = Filters {
 //!     capabilities: vec!["translate".into()],
 //!     statuses: vec!["active".into()],
@@ -111,6 +109,7 @@ mod diagnostics;
 mod directory;
 mod endpoint;
 mod endpoints;
+mod environment;
 mod error;
 mod fallback;
 mod federation;
@@ -142,10 +141,14 @@ mod token;
 mod turns;
 mod watch;
 
-/// Compiles the examples of the guide.
+/// Compiles the examples of the guide. The file is a link, which `cargo package` replaces by a copy.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guides/rust-sdk.md")]
+#[doc = include_str!("../tests/guide.txt")]
 struct Guide;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
 
 pub use backup::Backup;
 pub use client::{Builder, Client, Condition, Readiness};

@@ -77,6 +77,8 @@ impl Tls {
     }
 
     pub(crate) fn configure(&self, http: ClientBuilder) -> ClientBuilder {
+        // If the program turns on reqwest's `native-tls`, that becomes the default, and refuses this identity.
+        let http = http.tls_backend_rustls();
         let http = self.authorities.clone().into_iter().fold(http, ClientBuilder::tls_certs_only);
         self.identity.clone().into_iter().fold(http, ClientBuilder::identity)
     }

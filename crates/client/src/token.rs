@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use reqwest::header::HeaderValue;
+use rollcall_text_file as text_file;
 
 use crate::error::BuildError;
 
@@ -105,10 +106,11 @@ fn is_token(text: &str) -> bool {
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    let text = io::read_to_string(File::open(path)?.take(FILE_BYTES_MAX + 1))?;
-    let fault = match text.trim_start_matches('\u{feff}').trim() {
+    let mut file = File::open(path).map_err(|error| text_file::explain_denial(path, error))?.take(FILE_BYTES_MAX + 1);
+    let text = text_file::read_from(&mut file)?;
+    let fault = match text_file::trim_secret(&text) {
         "" => "it is empty",
-        token if is_token(token) && text.len() as u64 <= FILE_BYTES_MAX => return Ok(token.to_owned()),
+        token if is_token(token) && file.limit() > 0 => return Ok(token.to_owned()),
         _ => "it must have one token and nothing else",
     };
     Err(io::Error::new(io::ErrorKind::InvalidData, fault))

@@ -21,7 +21,8 @@ const ID_DIGITS: usize = 32;
 /// As [`canonical`].
 pub fn registration(document: &Map<String, Value>) -> Result<String, NotCanonical> {
     let mut signed = document.clone();
-    signed.shift_remove(SIGNATURE);
+    // This may reorder the other members, but the canonical text sorts them.
+    signed.remove(SIGNATURE);
     canonical(&Value::Object(signed))
 }
 

@@ -3,7 +3,10 @@
 //! Notepad starts UTF-8 with a byte order mark, and `>` in Windows PowerShell writes UTF-16 with one. This crate reads
 //! both. It refuses other encodings and names the first invalid line. The file does not say its encoding, and a wrong
 //! guess would silently change a name or a secret.
+//!
+//! It also has the rules for the text of a setting, so that the command line and the SDK read a variable alike.
 
+#[cfg(unix)]
 mod denial;
 
 use std::fs;
@@ -12,7 +15,14 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
+#[cfg(unix)]
 pub use denial::explain_denial;
+
+/// The SDK also compiles for systems whose files have no owner and mode to tell about.
+#[cfg(not(unix))]
+pub fn explain_denial(_: &Path, error: io::Error) -> io::Error {
+    error
+}
 
 const UTF_8_BOM: &[u8] = b"\xef\xbb\xbf";
 const UTF_16_LE_BOM: &[u8] = b"\xff\xfe";
@@ -78,6 +88,27 @@ pub fn stream<'r>(mut input: impl BufRead + 'r) -> io::Result<Box<dyn BufRead + 
 /// Removes what often surrounds a token or secret in a file: white space, a line end, a byte order mark.
 pub fn trim_secret(secret: &str) -> &str {
     secret.trim_matches(|character: char| character.is_whitespace() || character == '\u{feff}')
+}
+
+/// Removes blanks, line ends, and quotes around the whole text. `docker run --env-file` leaves such quotes in place.
+pub fn trim_setting(text: &str) -> &str {
+    let text = trim_secret(text);
+    let unquoted = ['"', '\''].into_iter().find_map(|quote| text.strip_prefix(quote)?.strip_suffix(quote));
+    unquoted.map_or(text, trim_secret)
+}
+
+/// The items of a setting that is a list with commas, without the blank ones.
+pub fn split_setting(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(trim_setting).filter(|item| !item.is_empty())
+}
+
+/// Parses a setting that is on or off. Returns `None` for any other word.
+pub fn parse_switch(text: &str) -> Option<bool> {
+    match &*text.to_lowercase() {
+        "true" | "yes" | "on" | "1" | "t" | "y" | "enabled" => Some(true),
+        "false" | "no" | "off" | "0" | "f" | "n" | "disabled" => Some(false),
+        _ => None,
+    }
 }
 
 /// Decodes the bytes of a text file.

@@ -1,5 +1,6 @@
 //! The settings of a client.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -14,6 +15,7 @@ use super::{Client, Shared};
 use crate::departures::Departures;
 use crate::endpoint::parse_url;
 use crate::endpoints::Endpoints;
+use crate::environment::Environment;
 use crate::error::BuildError;
 use crate::fallback::Returning;
 use crate::node_search::{self, NodeSearch};
@@ -33,7 +35,7 @@ const WATCH_SILENCE_MAX_DEFAULT: Duration = Duration::from_secs(10);
 #[must_use]
 pub struct Builder {
     endpoints: Vec<String>,
-    has_fixed_endpoints: bool,
+    has_fixed_endpoints: Option<bool>,
     token: Option<GivenToken>,
     tenant: Option<String>,
     ca: Option<Vec<u8>>,
@@ -43,10 +45,35 @@ pub struct Builder {
     watch_silence_max: Option<Duration>,
     on_staleness: Listener,
     probes: bool,
+    environment: Option<Environment>,
     pub(crate) resolver: Resolver,
 }
 
 impl Builder {
+    /// Begins with the variables that the command line and the Python SDK read:
+    ///
+    /// | variable | stands for |
+    /// |---|---|
+    /// | `ROLLCALL_ENDPOINTS` | [`endpoints`](Self::endpoints), separated by commas. Default: `127.0.0.1:7900` |
+    /// | `ROLLCALL_FIXED_ENDPOINTS` | [`fixed_endpoints`](Self::fixed_endpoints): `true` or `false` |
+    /// | `ROLLCALL_TENANT` | [`tenant`](Self::tenant) |
+    /// | `ROLLCALL_TOKEN` | [`token`](Self::token) |
+    /// | `ROLLCALL_TOKEN_FILE` | [`token_file`](Self::token_file), unless `ROLLCALL_TOKEN` is set |
+    /// | `ROLLCALL_CA` | a file for [`ca`](Self::ca) |
+    /// | `ROLLCALL_CLIENT_CERT`, `ROLLCALL_CLIENT_KEY` | files for [`client_certificate`](Self::client_certificate) |
+    /// | `ROLLCALL_SIGN_KEY` | a file for [`signing_key`](Self::signing_key) |
+    ///
+    /// A blank variable counts as not set. A call of one of these methods overrides its variables, which are then not
+    /// checked. So [`endpoint`](Self::endpoint) replaces the endpoints of the variable, and does not add to them.
+    /// [`build`](Self::build) reads the files, and reports a fault as [`BuildError::Environment`].
+    pub fn from_env() -> Self {
+        Self::from_variables(std::env::var_os)
+    }
+
+    pub(crate) fn from_variables(lookup: impl Fn(&'static str) -> Option<OsString>) -> Self {
+        Self { environment: Some(Environment::capture(lookup)), ..Self::default() }
+    }
+
     /// Adds the client port of a node, as `https://10.0.0.1:7900`, `http://10.0.0.1:7900` or
     /// `10.0.0.1:7900`. Without a scheme it is `https` if a [`ca`](Self::ca) is set, else `http`. Give a DNS name
     /// for all nodes, or else each node, so that the program can start while one is down. Once a node has answered,
@@ -74,7 +101,7 @@ impl Builder {
     /// Uses only the given endpoints, in their order. By default the client shuffles them once, and falls back on the
     /// other members of the cluster.
     pub fn fixed_endpoints(mut self, are_fixed: bool) -> Self {
-        self.has_fixed_endpoints = are_fixed;
+        self.has_fixed_endpoints = Some(are_fixed);
         self
     }
 
@@ -154,7 +181,42 @@ impl Builder {
     /// # Errors
     /// If there is no endpoint, an endpoint is not the URL of a node, the token or tenant does not fit into a header,
     /// the token file or the certificates cannot be used, or a token is given with `mdns:` but without an authority.
-    pub fn build(self) -> Result<Client, BuildError> {
+    pub fn build(mut self) -> Result<Client, BuildError> {
+        let Some(mut environment) = self.environment.take() else { return self.build_as_given() };
+        self.complete(&mut environment)?.build_as_given().map_err(|error| environment.blame(error))
+    }
+
+    /// Takes from the variables what no call has set.
+    fn complete(mut self, environment: &mut Environment) -> Result<Self, BuildError> {
+        if self.endpoints.is_empty() {
+            self.endpoints = environment.endpoints()?;
+        }
+        if self.has_fixed_endpoints.is_none() {
+            self.has_fixed_endpoints = environment.fixed_endpoints()?;
+        }
+        if self.tenant.is_none() {
+            self.tenant = environment.tenant()?;
+        }
+        if self.token.is_none() {
+            self.token = environment.token()?;
+        }
+        if self.ca.is_none() {
+            self.ca = environment.ca()?;
+        }
+        if self.identity.is_none()
+            && let Some([certificate, key]) = environment.client_certificate()?
+        {
+            self = self.client_certificate(certificate, key);
+        }
+        if self.signing_key.is_none()
+            && let Some(pem) = environment.signing_key()?
+        {
+            self = self.signing_key(&String::from_utf8_lossy(&pem));
+        }
+        Ok(self)
+    }
+
+    fn build_as_given(self) -> Result<Client, BuildError> {
         let secure = self.ca.is_some();
         let search = NodeSearch::parse(&self.endpoints, secure)?;
         if search.is_some() && self.token.is_some() && !secure {
@@ -170,7 +232,7 @@ impl Builder {
             return Err(BuildError::Header { what: "tenant", header: "X-Tenant-ID" });
         }
         let tls = Tls::new(self.ca, self.identity, &urls)?;
-        let endpoints = Arc::new(Mutex::new(Endpoints::new(urls, self.has_fixed_endpoints)));
+        let endpoints = Arc::new(Mutex::new(Endpoints::new(urls, self.has_fixed_endpoints.unwrap_or_default())));
         let pools = Pools::new(tls, resolver, &endpoints).map_err(|source| BuildError::Http { source })?;
         let watch_silence_max = self.watch_silence_max.unwrap_or(WATCH_SILENCE_MAX_DEFAULT);
         let signing_key = self.signing_key.transpose().map_err(|source| BuildError::SigningKey { source })?;

@@ -14,6 +14,7 @@ use rollcall_node::Secret;
 use rollcall_node::checks::Network;
 use rollcall_registry::{AccessRole, TenantId};
 use rollcall_text_file as text_file;
+pub(crate) use rollcall_text_file::trim_setting as trimmed;
 
 pub trait Value: Sized {
     /// Parses a trimmed text.
@@ -38,13 +39,6 @@ fn single(values: &[OsString]) -> Result<&OsStr, String> {
 
 fn utf8(value: &OsStr) -> Result<&str, String> {
     value.to_str().ok_or_else(|| "is not UTF-8".to_owned())
-}
-
-/// Removes blanks, line ends, and quotes around the whole text. `docker run --env-file` leaves such quotes in place.
-pub(crate) fn trimmed(text: &str) -> &str {
-    let text = text_file::trim_secret(text);
-    let unquoted = ['"', '\''].into_iter().find_map(|quote| text.strip_prefix(quote)?.strip_suffix(quote));
-    unquoted.map_or(text, text_file::trim_secret)
 }
 
 impl Value for String {
@@ -94,11 +88,7 @@ impl Value for Secret {
 
 impl Value for bool {
     fn parse(text: &str) -> Result<Self, String> {
-        match &*text.to_lowercase() {
-            "true" | "yes" | "on" | "1" | "t" | "y" | "enabled" => Ok(true),
-            "false" | "no" | "off" | "0" | "f" | "n" | "disabled" => Ok(false),
-            _ => Err(KnownWords::new(&["true", "false"]).fault(text)),
-        }
+        text_file::parse_switch(text).ok_or_else(|| KnownWords::new(&["true", "false"]).fault(text))
     }
 
     fn adapt(arg: Arg) -> Arg {
@@ -155,7 +145,7 @@ impl Value for TenantId {
 /// Commas separate the items, and a flag may be repeated. Blank items are ignored.
 impl<T: Value> Value for Vec<T> {
     fn parse(text: &str) -> Result<Self, String> {
-        text.split(',').map(trimmed).filter(|item| !item.is_empty()).map(T::parse).collect()
+        text_file::split_setting(text).map(T::parse).collect()
     }
 
     fn read(values: &[OsString]) -> Result<Option<Self>, String> {
