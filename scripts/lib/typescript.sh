@@ -3,7 +3,7 @@
 
 typescript_cache="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall"
 
-# Node is the oldest version that the SDK supports. Deno only checks the types, because it brings those of Node's modules.
+# Node has the oldest major version that the SDK supports. Deno only checks the types, because it brings those of Node's modules.
 want_typescript_tools() {
   from_conda_forge_as typescript "which check and test the TypeScript SDK" "node npm tsc biome deno" \
     nodejs=20 typescript=5.9.3 biome=2.4.10 deno=2.8.0 ||

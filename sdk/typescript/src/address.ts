@@ -1,27 +1,32 @@
-import { createSocket } from "node:dgram";
-import { once } from "node:events";
-import { isIPv6 } from "node:net";
-import { UnavailableError } from "./errors.js";
+import { isIP } from "node:net";
+import type { Instance } from "./types.js";
 
-/** Addresses that are reserved for documentation, so the route to them is the machine's default route. */
-const ELSEWHERE = ["192.0.2.1", "2001:db8::1"];
+export interface Address {
+  protocol: string;
+  /** With the port. */
+  host: string;
+  isUsable: boolean;
+}
 
-/** Returns the address from which this machine reaches these nodes, as the host of a URL. Sends nothing. */
-export async function ownHost(nodes: string[]): Promise<string> {
-  // More servers listen on IPv4 alone than on IPv6 alone.
-  for (const target of [...nodes.filter((each) => !isIPv6(each)), ...nodes.filter(isIPv6), ...ELSEWHERE]) {
-    const socket = createSocket(isIPv6(target) ? "udp6" : "udp4");
-    try {
-      // For UDP, this only chooses the route.
-      socket.connect(9, target);
-      await once(socket, "connect");
-      const { address } = socket.address();
-      return isIPv6(address) ? `[${address.replace(/%.*/, "")}]` : address;
-    } catch {
-      // The next target may have a route.
-    } finally {
-      socket.close();
-    }
+/** Each call looks at all instances, so each URL is parsed once. */
+const parsed = new WeakMap<Instance, Address>();
+
+export function addressOf(instance: Instance): Address {
+  let address = parsed.get(instance);
+  if (!address) {
+    const url = URL.canParse(instance.url) ? new URL(instance.url) : undefined;
+    address = { protocol: url?.protocol ?? "", host: url?.host ?? "", isUsable: !!url && isUsable(url) };
+    parsed.set(instance, address);
   }
-  throw new UnavailableError("this machine has no route to the nodes");
+  return address;
+}
+
+/** The rule in `docs/reference/discovery.md`. A URL without a host is no mistake: its callers know another way. */
+function isUsable({ hostname, port }: URL): boolean {
+  if (port === "0") return false;
+  if (hostname.startsWith("[")) return !/^\[(::\]|ff..:|::ffff:(0:0\]|e...:|ffff:ffff))/.test(hostname);
+  if (isIP(hostname)) return !/^(0\.0\.0\.0$|255\.255\.255\.255|(22[4-9]|23\d)\.)/.test(hostname);
+  const name = hostname.replace(/\.$/, "");
+  const isName = name.length <= 253 && name.split(".").every((part) => /^(?!-)[\w-]{1,63}(?<!-)$/.test(part));
+  return hostname === "" || (isName && !/(^|\.)\d+$/.test(name));
 }

@@ -1,6 +1,6 @@
 // Rules 14, 16 and 17: which instance gets a call. Sends nothing.
 
-import { isIP } from "node:net";
+import { addressOf } from "./address.js";
 import { now } from "./time.js";
 import type { Instance } from "./types.js";
 
@@ -20,10 +20,15 @@ export interface Verdict {
 export class Balancer {
   /** The instances that may get calls. */
   offered: Instance[] = [];
+  /** Those of them that `fetch` can call, and those that it can call with TLS. */
+  byHttp: Instance[] = [];
+  byHttps: Instance[] = [];
   /** Whether the program's filters name statuses, which then count as equals. */
   readonly #isFlat: boolean;
   /** By lease, so that a successor at the same address inherits nothing. */
   readonly #failures = new Map<string, Failure>();
+  /** The candidates of each of the three lists, for the usual case that no instance has failed. */
+  readonly #best = new WeakMap<Instance[], Instance[]>();
   #isOneServer = false;
   #turn = Math.floor(Math.random() * 2 ** 30);
 
@@ -33,7 +38,9 @@ export class Balancer {
 
   offer(instances: Instance[]): void {
     const serving = instances.filter(({ status }) => this.#isFlat || status === "active" || status === "degraded");
-    this.offered = prefer(serving, ({ url }) => hasUsableAddress(url));
+    this.offered = prefer(serving, (instance) => addressOf(instance).isUsable);
+    this.byHttp = this.offered.filter((instance) => /^https?:$/.test(addressOf(instance).protocol));
+    this.byHttps = this.byHttp.filter((instance) => addressOf(instance).protocol === "https:");
     this.#isOneServer = this.offered.every(({ url }) => url === this.offered[0]?.url);
   }
 
@@ -48,8 +55,16 @@ export class Balancer {
     return candidates[(isRandom ? Math.floor(Math.random() * 2 ** 30) : this.#turn++) % candidates.length];
   }
 
-  /** The three steps of rule 17. */
   candidates(pool: Instance[], isFirstAttempt: boolean): Instance[] {
+    for (const [lease, { at }] of this.#failures) if (now() - at > FAILURE_MS) this.#failures.delete(lease);
+    if (this.#failures.size > 0) return this.#select(pool, isFirstAttempt);
+    const best = this.#best.get(pool) ?? this.#select(pool, isFirstAttempt);
+    this.#best.set(pool, best);
+    return best;
+  }
+
+  /** The three steps of rule 17. */
+  #select(pool: Instance[], isFirstAttempt: boolean): Instance[] {
     const reachable = prefer(pool, (instance) => !this.#failure(instance)?.isUnreachable);
     const inTier = (tier: number): Instance[] => reachable.filter((instance) => this.#tier(instance) === tier);
     const tiers = [0, 1, 2, 3].map((tier) => prefer(inTier(tier), ({ weight }) => weight > 0));
@@ -68,7 +83,6 @@ export class Balancer {
     const leases = [instance, ...workers].map(leaseOf);
     return {
       failed: (isUnreachable) => {
-        for (const [lease, { at }] of this.#failures) if (now() - at > FAILURE_MS) this.#failures.delete(lease);
         const at = now();
         for (const lease of leases) this.#failures.set(lease, { at, isUnreachable });
       },
@@ -112,16 +126,4 @@ export function prefer<T>(all: T[], test: (each: T) => boolean): T[] {
 
 function leaseOf({ id, lease }: Instance): string {
   return `${lease.id} ${id}`;
-}
-
-/** The rule in `docs/reference/discovery.md`. A URL without a host is no mistake: its callers know another way. */
-function hasUsableAddress(text: string): boolean {
-  if (!URL.canParse(text)) return false;
-  const { hostname, port } = new URL(text);
-  if (port === "0") return false;
-  if (hostname.startsWith("[")) return !/^\[(::\]|ff..:|::ffff:(0:0\]|e...:|ffff:ffff))/.test(hostname);
-  if (isIP(hostname)) return !/^(0\.0\.0\.0$|255\.255\.255\.255|(22[4-9]|23\d)\.)/.test(hostname);
-  const name = hostname.replace(/\.$/, "");
-  const isName = name.length <= 253 && name.split(".").every((part) => /^(?!-)[\w-]{1,63}(?<!-)$/.test(part));
-  return hostname === "" || (isName && !/(^|\.)\d+$/.test(name));
 }

@@ -1,13 +1,14 @@
 // Rule 15: one call of a directory's `fetch`.
 
 import type { IncomingMessage } from "node:http";
-import { addAbortSignal } from "node:stream";
+import { addressOf } from "./address.js";
 import { type Balancer, prefer, type Verdict } from "./balancer.js";
+import { toStream } from "./body.js";
 import { nobodyFits, UnavailableError } from "./errors.js";
 import { ConnectionError, type Connections } from "./http.js";
 import { STOPPING } from "./registration.js";
 import type { Route, Routes } from "./routes.js";
-import { now } from "./time.js";
+import { now, orAbort } from "./time.js";
 import type { Instance } from "./types.js";
 
 const ATTEMPTS_MAX = 3;
@@ -16,6 +17,9 @@ const CONNECT_MS = 2_000;
 /** These two are as with the global `fetch`. */
 const LAST_CONNECT_MS = 10_000;
 const REDIRECTS_MAX = 20;
+
+/** Enough for the URL with which a stream of MCP's transport `sse` begins. */
+const FIRST_EVENT_BYTES_MAX = 8_192;
 
 const CARD = /^\/\.well-known\/agent(-card)?\.json$/;
 
@@ -39,20 +43,24 @@ export class Call {
   #method: string;
   #headers: Record<string, string>;
   #body: Uint8Array | undefined;
+  /** Whether an instance has answered, if only by a redirect. */
+  #hasArrived = false;
 
   constructor(caller: Caller, request: Request) {
     this.#caller = caller;
     this.#request = request;
     this.#url = new URL(request.url);
     this.#method = request.method;
+    this.#headers = { accept: "*/*", "user-agent": "node", ...caller.routes.outgoing(request.headers) };
     // The response is passed on as it arrives, so it must not be compressed.
-    this.#headers = { accept: "*/*", ...caller.routes.outgoing(request.headers), "accept-encoding": "identity" };
+    this.#headers["accept-encoding"] = "identity";
     delete this.#headers["content-length"];
   }
 
   async run(route: Route): Promise<Response> {
     // In memory, because a further attempt or a redirect sends it again.
-    if (this.#request.body) this.#body = new Uint8Array(await this.#request.arrayBuffer());
+    if (this.#request.body)
+      this.#body = new Uint8Array(await orAbort(this.#request.arrayBuffer(), this.#request.signal));
     const isCard = this.#method === "GET" && CARD.test(this.#url.pathname) && !route.named;
     let reached = await this.#reach(isCard ? { at: ({ url }) => this.#cardIn(new URL(url)) } : route);
     for (let redirects = 0; ; ) {
@@ -108,11 +116,10 @@ export class Call {
   async #reach(route: Route): Promise<Reached> {
     const { balancer } = this.#caller;
     // A request for https never travels in clear text.
-    const schemes = this.#url.protocol === "https:" ? /^https:/i : /^https?:/i;
-    const pool = route.bound ? [] : balancer.offered.filter(({ url }) => schemes.test(url) && URL.canParse(url));
+    const pool = route.bound ? [] : this.#url.protocol === "https:" ? balancer.byHttps : balancer.byHttp;
     const tried: Instance[] = [];
-    const isElsewhere = ({ url }: Instance): boolean =>
-      !tried.some((each) => new URL(each.url).host === new URL(url).host);
+    const isElsewhere = (other: Instance): boolean =>
+      !tried.some((each) => addressOf(each).host === addressOf(other).host);
     const reasons: string[] = [];
     let instance = route.bound ?? this.#stay(route.named, pool) ?? balancer.choose(pool, true) ?? route.named;
     if (!instance)
@@ -130,7 +137,7 @@ export class Call {
       } catch (error) {
         this.#request.signal.throwIfAborted();
         if (!(error instanceof ConnectionError)) throw error;
-        reasons.push(`${instance.id} at ${new URL(instance.url).host}: ${error.message}`);
+        reasons.push(`${instance.id} at ${addressOf(instance).host}: ${error.message}`);
         if (error.wasSent)
           throw new UnavailableError(`the call got no answer (${reasons.join("; ")})`, true, { cause: error.cause });
         if (isBrief && error.code === "ETIMEDOUT") slow ??= instance;
@@ -138,7 +145,7 @@ export class Call {
       instance = balancer.choose(prefer(untried, isElsewhere), false);
       if (!instance && !isLastChance && now() - beganAt < CONNECT_MS) [instance, isLastChance] = [slow, true];
     }
-    throw new UnavailableError(`no instance accepts the connection (${reasons.join("; ")})`);
+    throw new UnavailableError(`no instance accepts the connection (${reasons.join("; ")})`, this.#hasArrived);
   }
 
   /** The instance at the URL that the request names, unless its calls should go elsewhere (rule 14). */
@@ -158,6 +165,11 @@ export class Call {
       const outgoing = { url, method: this.#method, headers: this.#headers, body: this.#body, signal, connectMs };
       const message = await this.#caller.connections.send(outgoing);
       const status = message.statusCode ?? 0;
+      this.#hasArrived = true;
+      if (status < 200 || status > 599) {
+        message.destroy();
+        throw new ConnectionError(new Error(`HTTP has no final status ${status}`), true);
+      }
       if (status >= 502 && status <= 504) verdict.failed(false);
       else verdict.succeeded();
       return { instance, url, message, verdict };
@@ -192,35 +204,22 @@ export class Call {
   }
 
   #stream({ instance, url, message, verdict }: Reached): ReadableStream<Uint8Array> {
-    const chunks = addAbortSignal(this.#request.signal, message)[Symbol.asyncIterator]();
+    const { signal } = this.#request;
     let beginning = this.#isSubscription ? "" : undefined;
     let isAwaited = !this.#isSubscription;
-    let isCancelled = false;
-    return new ReadableStream({
-      pull: async (controller) => {
-        try {
-          const { done, value } = await chunks.next();
-          if (isCancelled) return;
-          if (done) return controller.close();
-          isAwaited = false;
-          if (beginning !== undefined) {
-            beginning += value;
-            if (this.#caller.routes.noteStream(beginning, this.#url, url, instance) || beginning.length > 8_192)
-              beginning = undefined;
-          }
-          controller.enqueue(new Uint8Array(value));
-        } catch (cause) {
-          const { signal } = this.#request;
-          if (isCancelled) return;
-          if (!signal.aborted || isAwaited) verdict.failed(false);
-          throw signal.aborted
-            ? signal.reason
-            : new UnavailableError(`the answer of ${instance.id} broke off`, true, { cause });
-        }
+    return toStream(message, signal, {
+      onChunk: (chunk) => {
+        isAwaited = false;
+        if (beginning === undefined) return;
+        beginning += chunk;
+        const hasBegun = this.#caller.routes.noteStream(beginning, this.#url, url, instance);
+        if (hasBegun || beginning.length > FIRST_EVENT_BYTES_MAX) beginning = undefined;
       },
-      cancel: () => {
-        isCancelled = true;
-        message.destroy();
+      onBreak: (cause) => {
+        if (!signal.aborted || isAwaited) verdict.failed(false);
+        return signal.aborted
+          ? signal.reason
+          : new UnavailableError(`the answer of ${instance.id} broke off`, true, { cause });
       },
     });
   }

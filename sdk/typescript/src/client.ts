@@ -1,14 +1,14 @@
-import { ownHost } from "./address.js";
 import { Directory } from "./directory.js";
 import { hasCode, nobodyFits, RollcallError, UnavailableError } from "./errors.js";
 import { type Filters, instancePath, toQuery } from "./filters.js";
 import { Nodes, STALE_MS } from "./nodes.js";
+import { ownHost } from "./own-host.js";
 import { isReplica, servesTask } from "./provider.js";
 import { type RegisterOptions, Registration } from "./registration.js";
 import { Requests } from "./requests.js";
 import { type ClientOptions, readSettings, type Settings, type Tls } from "./settings.js";
 import { handleExit, type Stoppable } from "./shutdown.js";
-import { Scope, within } from "./time.js";
+import { orAbort, Scope } from "./time.js";
 import type { Description, Instance, Match } from "./types.js";
 import { Watch } from "./watch.js";
 
@@ -75,11 +75,8 @@ export class Client {
       onState?.(state, error);
     });
     this.#registrations.add(registration);
-    const started = registration.start();
     try {
-      await within(Infinity, started, signal);
-      signal?.throwIfAborted();
-      await started;
+      await orAbort(registration.start(), signal);
       return registration;
     } catch (error) {
       void registration.close();
@@ -125,8 +122,9 @@ export class Client {
    */
   stopOnSignal(server: Stoppable, { pauseMs }: { pauseMs?: number } = {}): void {
     const owner = { registrations: () => [...this.#registrations], close: () => this.close(), log: this.#settings.log };
+    const release = handleExit(owner, server, pauseMs);
     this.#releaseSignals?.();
-    this.#releaseSignals = handleExit(owner, server, pauseMs);
+    this.#releaseSignals = release;
   }
 
   /** Returns all matching instances, in the order of their ids. */
@@ -162,6 +160,9 @@ export class Client {
   ): Promise<Directory> {
     if (typeof wanted !== "object") throw new TypeError(`filters are an object such as { name: "${wanted}" }`);
     if ("lease" in wanted) return await this.#open({ name: wanted.name }, (each) => isReplica(each, wanted), options);
+    // An environment variable that is not set would otherwise send the calls, and their credentials, to all services.
+    const unset = (["name", "task"] as const).find((key) => key in wanted && !wanted[key]);
+    if (unset) throw new TypeError(`the ${unset} of a directory is ${JSON.stringify(wanted[unset])}`);
     const { task, ...filters } = wanted;
     if (task === undefined) return await this.#open(filters, () => true, options);
     const [match] = await this.search(task, filters, { limit: 1, signal: options.signal });
@@ -187,22 +188,20 @@ export class Client {
   ): Promise<Directory> {
     const { timeoutMs } = this.#settings;
     const directory = new Directory(this.watch(filters), filters, tls);
-    let outcome: { error?: unknown } | undefined;
-    const complete = new Promise<void>((resolve, reject) => {
-      directory.follow(admits, resolve).then(() => reject(closed()), reject);
-    });
-    await within(
-      timeoutMs,
-      complete.then(
-        () => (outcome = {}),
-        (error) => (outcome = { error }),
-      ),
-      signal,
-    );
-    if (outcome && !outcome.error) return directory;
-    directory.close();
-    signal?.throwIfAborted();
-    throw outcome?.error ?? new UnavailableError(directory.error?.message ?? `no node answered within ${timeoutMs} ms`);
+    const scope = new Scope([signal, this.#scope.signal], timeoutMs);
+    try {
+      await orAbort(
+        new Promise<void>((resolve, reject) => directory.follow(admits, resolve).catch(reject)),
+        scope.signal,
+      );
+      return directory;
+    } catch (error) {
+      directory.close();
+      if (!scope.signal.aborted || signal?.aborted || this.#scope.signal.aborted) throw error;
+      throw new UnavailableError(directory.error?.message ?? `no node answered within ${timeoutMs} ms`);
+    } finally {
+      scope.abort();
+    }
   }
 
   async #list<T>(filters: Filters & { task?: string }, options: FindOptions, restarts = 2): Promise<T[]> {

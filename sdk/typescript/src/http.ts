@@ -85,6 +85,11 @@ export class Connections {
         settle();
         reject(new ConnectionError(error, wasSent));
       });
+      // The status 101 causes neither of those events.
+      request.on("upgrade", (_response, socket) => {
+        socket.destroy();
+        request.emit("error", new Error("the server changes the protocol"));
+      });
     });
   }
 

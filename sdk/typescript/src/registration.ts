@@ -100,12 +100,15 @@ export class Registration {
     });
   }
 
-  /** Sends a heartbeat with this report at once, and repeats it until a node accepts it. A stop ignores reports. */
+  /**
+   * Reports a new status at once, and new metadata with the next heartbeat, so you can call this as often as you like.
+   * The SDK repeats a report until a node accepts it. A stop ignores reports.
+   */
   report({ status = this.#status, metadata }: Report): void {
     if (!STATUSES.includes(status)) throw new TypeError(`a status is one of ${STATUSES.join(", ")}, not "${status}"`);
     const merged = toJson({ ...this.#metadata, ...metadata });
     const isNew = status !== this.#status || JSON.stringify(merged) !== JSON.stringify(this.#metadata);
-    if (isNew && this.#stopBeganAt === undefined) this.#tell(status, merged);
+    if (isNew && this.#stopBeganAt === undefined) this.#tell(status, merged, status !== this.#status);
   }
 
   /**
@@ -137,11 +140,11 @@ export class Registration {
     return this.#end;
   }
 
-  #tell(status: Status, metadata: Metadata): void {
+  #tell(status: Status, metadata: Metadata, isUrgent = true): void {
     this.#status = status;
     this.#metadata = metadata;
     this.#reportsDue = 2;
-    this.#rest.abort();
+    if (isUrgent) this.#rest.abort();
   }
 
   #announce(status: Status): void {
@@ -262,12 +265,14 @@ export class Registration {
 
   #enter(state: LeaseState, error?: Error): void {
     if (this.#isEnding && state !== "closed") return;
-    const [before, hadError] = [this.#state, !!this.#error];
+    const [before, lastError] = [this.#state, this.#error];
+    const codeOf = (cause?: Error): unknown => (cause instanceof RefusedError ? cause.code : !!cause);
     this.#state = state;
     this.#error = error;
-    if (error && (state !== before || !hadError)) this.#log(`its state is ${state}: ${error.message}`);
-    if (state === "held" && hadError) this.#log("it is registered");
-    // An error of the program's function is the program's own, and must not end the heartbeats.
+    if (error && (state !== before || codeOf(error) !== codeOf(lastError)))
+      this.#log(`its state is ${state}: ${error.message}`);
+    if (state === "held" && lastError) this.#log("it is registered");
+    // So an exception of the program's function is an uncaught one, and does not pass for a failed heartbeat.
     if (state !== before) queueMicrotask(() => this.#onState?.(state, error));
   }
 

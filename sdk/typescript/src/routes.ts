@@ -55,6 +55,7 @@ export class Routes {
 
   /** Returns nothing for a request to another host. */
   find(url: URL, headers: Headers): Route | undefined {
+    if (!/^https?:$/.test(url.protocol)) return undefined;
     const bound = this.#sessions.get(headers.get(SESSION) ?? "");
     const ofMessages = this.#messageUrls.get(url.href);
     if (ofMessages) return ofMessages;

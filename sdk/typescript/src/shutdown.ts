@@ -1,12 +1,12 @@
 // Ends the process as `rollcall run` ends its program (rules 19 and 20).
 
-import { Server, type ServerResponse } from "node:http";
+import { type IncomingMessage, Server, type ServerResponse } from "node:http";
 import { Server as SecureServer } from "node:https";
 import { asError } from "./errors.js";
 import type { Registration } from "./registration.js";
 
-/** A server of Node, or a function that closes the program's port and returns when its requests are finished. */
-export type Stoppable = { close(done: (error?: Error) => void): unknown } | (() => unknown);
+/** A server of `node:http` or `node:https`, or a function that closes the program's port and awaits its requests. */
+export type Stoppable = { readonly listening: boolean; close(): unknown } | (() => unknown);
 
 export interface Owner {
   registrations(): Registration[];
@@ -16,7 +16,7 @@ export interface Owner {
 
 /** Returns the function that removes the handlers again. */
 export function handleExit(owner: Owner, server: Stoppable, pauseMs: number | undefined): () => void {
-  const closeServer = typeof server === "function" ? server : closer(server);
+  const closeServer = closer(server);
   const stopAll = (ms?: number): Promise<unknown> =>
     Promise.all(owner.registrations().map((each) => each.stop({ pauseMs: ms })));
   const exit = (code?: number): Promise<void> => owner.close().then(() => process.exit(code));
@@ -52,24 +52,27 @@ export function handleExit(owner: Owner, server: Stoppable, pauseMs: number | un
   };
 }
 
-/** `close` alone would wait for connections that have become idle, and for streams of notifications, which never end. */
-function closer(server: Exclude<Stoppable, () => unknown>): () => Promise<void> {
-  const http = server instanceof Server || server instanceof SecureServer ? (server as Server) : undefined;
-  const streams = new Set<ServerResponse>();
-  http?.on("request", ({ method, headers }, response) => {
-    if (method !== "GET" || !headers.accept?.includes("text/event-stream")) return;
-    streams.add(response.on("close", () => streams.delete(response)));
+/**
+ * Returns a function that closes the port and waits for the open requests. `close` alone would also wait for WebSockets,
+ * for streams of notifications, and for connections that never send a request.
+ */
+function closer(server: Stoppable): () => unknown {
+  if (!(server instanceof Server || server instanceof SecureServer)) {
+    // An application of Express is a function too.
+    if (typeof server === "function" && !("listen" in server)) return server;
+    throw new TypeError("stopOnSignal takes the HTTP server that `listen` returns, or a function that closes the port");
+  }
+  let open = 0;
+  let onIdle = (): void => {};
+  server.prependListener("request", ({ method, headers }: IncomingMessage, response: ServerResponse) => {
+    if (method === "GET" && headers.accept?.includes("text/event-stream")) return;
+    open++;
+    response.on("close", () => --open === 0 && onIdle());
   });
-  return async () => {
-    const timer = setInterval(() => {
-      for (const stream of streams) stream.destroy();
-      http?.closeIdleConnections();
-    }, 100);
-    // The `close` of some frameworks returns a promise instead.
-    await new Promise((resolve) => {
-      const closing = server.close(resolve);
-      if (closing instanceof Promise) resolve(closing);
+  return () =>
+    new Promise<void>((resolve) => {
+      server.close();
+      onIdle = resolve;
+      if (open === 0) resolve();
     });
-    clearInterval(timer);
-  };
 }

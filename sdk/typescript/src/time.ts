@@ -21,6 +21,16 @@ export async function within(ms: number, promise: Promise<unknown>, signal?: Abo
   scope.abort();
 }
 
+/** Settles as the promise does, unless the signal aborts first. */
+export function orAbort<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const abort = (): void => reject(signal?.reason);
+    if (signal?.aborted) abort();
+    signal?.addEventListener("abort", abort);
+    promise.then(resolve, reject).finally(() => signal?.removeEventListener("abort", abort));
+  });
+}
+
 /** A growing pause. It is random, so that clients that failed together do not return together. */
 export function backoff(failures: number, msMax: number): number {
   return Math.min(100 * 2 ** failures, msMax) * (0.5 + Math.random() / 2);

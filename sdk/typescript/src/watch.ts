@@ -24,6 +24,8 @@ export type WatchEvent =
   | { type: Present; instance: Instance; isGone: false }
   | { type: Absent; instance: Instance; isGone: true };
 
+class Silence extends Error {}
+
 /** The last event that was delivered. */
 interface Position {
   cluster: string | undefined;
@@ -86,6 +88,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
           // Later, a refusal may pass: a token file gets renewed, or an operator raises a quota.
           if (error instanceof RefusedError && !this.#position) throw error;
           this.#error = asError(error);
+          if (error instanceof Silence) this.#currentAt ??= now() - SILENCE_MS;
         }
         this.#currentAt ??= now();
         hasWarned &&= this.#failures > 0;
@@ -181,7 +184,7 @@ function toEvent(type: Present | Absent, instance: Instance): WatchEvent {
 /** Parses Server-Sent Events. The time in which the consumer is busy does not count as silence. */
 async function* readEvents(stream: IncomingMessage): AsyncGenerator<{ name: string; id: string; data: string }> {
   const watchdog = (): ReturnType<typeof setTimeout> =>
-    setTimeout(() => stream.destroy(new Error("the stream is silent")), SILENCE_MS);
+    setTimeout(() => stream.destroy(new Silence("the stream is silent")), SILENCE_MS);
   let timer = watchdog();
   let rest = "";
   let event = { name: "", id: "", data: "" };

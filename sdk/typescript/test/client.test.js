@@ -44,6 +44,8 @@ test("with a node", async (t) => {
     await assert.rejects(client.find("web"), TypeError);
     await assert.rejects(client.find({ name: [] }), TypeError);
     await assert.rejects(client.ownUrl(undefined), TypeError);
+    await assert.rejects(client.directory({ name: undefined }), TypeError);
+    assert.throws(() => client.stopOnSignal(Object.assign(() => {}, { listen() {} })), TypeError);
     const me = await client.register({ name: "web", url });
     assert.throws(() => me.report({ status: "busy" }), TypeError);
     assert.throws(() => me.report({ metadata: { count: 1n } }), TypeError);
@@ -57,6 +59,18 @@ test("with a node", async (t) => {
     assert.match(client.warnings.join(), /refuses the reported metadata/);
     me.report({ metadata: { load: 0.5 } });
     await until("the load arrives", async () => (await client.find())[0].metadata.load === 0.5);
+  });
+
+  await t.test("frequent reports of the load make few changes", async (t) => {
+    const client = connect(t, endpoint);
+    const me = await client.register({ name: "web", url });
+    const [before] = await client.find();
+    for (let load = 1; load <= 100; load++) {
+      me.report({ metadata: { load } });
+      await client.find();
+    }
+    const after = await until("the last load arrives", async () => (await client.find({ selector: "load=100" }))[0]);
+    assert.ok(after.revision - before.revision < 30);
   });
 
   await t.test("a watch ends by close, by its signal, and with its client", async (t) => {
@@ -95,6 +109,28 @@ test("a signal cancels each call that waits for a node", async (t) => {
     controller.abort(new Error("enough"));
     await cancelled;
   }
+});
+
+test("a refusal is logged also if the first attempt found no node", async (t) => {
+  const problem = JSON.stringify({ status: 401, code: "token_invalid", detail: "no", request_id: "1" });
+  const server = await serve(t, (_request, response) => response.writeHead(401).end(problem));
+  const { port } = server.address();
+  server.end();
+  const client = connect(t, server.url);
+  await client.register({ name: "web", url });
+  server.listen(port, "127.0.0.1");
+  await until("the refusal is logged", () => client.warnings.length > 1);
+  assert.match(client.warnings[1], /token_invalid/);
+});
+
+test("the age of a silent watch counts from its last event", async (t) => {
+  let streams = 0;
+  const server = await serve(t, (_request, response) => {
+    if (streams++ === 0)
+      response.setHeader("content-type", "text/event-stream").write("event: synced\nid: 0-1\ndata: {}\n\n");
+  });
+  const directory = await connect(t, server.url).directory({ name: "web" });
+  assert.ok((await until("it is stale", () => directory.stalenessMs)) >= 10_000);
 });
 
 test("a program starts while no node answers, and is registered later", async (t) => {

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { Readable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { UnavailableError } from "../dist/index.js";
@@ -40,6 +41,8 @@ test("with a node", async (t) => {
     for (const [url, answer] of Object.entries(cases)) assert.equal(await ask(url), answer);
     const request = new Request(new URL("http://agent/x"), { method: "PUT", body: "été" });
     assert.equal(await ask(request), "a PUT /v1/x?key=k été");
+    // OpenAI's client asks for this before its first upload.
+    assert.equal(await ask("data:,"), "");
     await assert.rejects(ask("https://agent"), { code: "nobody_fits" });
   });
 
@@ -47,7 +50,7 @@ test("with a node", async (t) => {
     const { ask, servers } = await replicas(t, "ab");
     servers.a.end();
     for (let count = 0; count < 2; count++) {
-      const body = new Blob(["one", "two"]).stream();
+      const body = Readable.toWeb(Readable.from([Buffer.from("one"), Buffer.from("two")]));
       assert.equal(await ask("/", { method: "POST", body, duplex: "half" }), "b POST / onetwo");
     }
     servers.b.end();
@@ -73,6 +76,23 @@ test("with a node", async (t) => {
     assert.equal(await ask("/out", { headers: { authorization: "secret" } }), "token undefined");
     assert.equal((await fetch("/mcp", { redirect: "manual" })).status, 307);
     await assert.rejects(ask("/loop"), /too often/);
+  });
+
+  await t.test("a call that a replica has answered by a redirect may have been applied", async (t) => {
+    const { ask, servers } = await replicas(t, "a", (id, _request, response) => {
+      response.writeHead(303, { location: "/result", connection: "close" }).end();
+      servers[id].close();
+    });
+    await assert.rejects(ask("/", { method: "POST" }), { name: "UnavailableError", mayHaveBeenApplied: true });
+  });
+
+  await t.test("neither a stalled upload nor an odd status hangs a call", async (t) => {
+    const { ask } = await replicas(t, "a", (_id, { url, socket }) => {
+      socket.write(`HTTP/1.1 ${url.slice(1)} Odd\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n`);
+    });
+    const stalled = { method: "POST", body: new ReadableStream(), duplex: "half", signal: AbortSignal.timeout(1) };
+    await assert.rejects(ask("/", stalled), { name: "TimeoutError" });
+    for (const path of ["/101", "/999"]) await assert.rejects(ask(path), UnavailableError);
   });
 
   await t.test("an MCP session stays with its replica, even if all give the same id", async (t) => {

@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createConnection } from "node:net";
 import { test } from "node:test";
-import { connect, node, reservePort, start, until } from "./support.js";
+import { connect, node, reservePort, serve, start, until } from "./support.js";
 
 /** `/slow` answers only after the port has closed, `/events` never ends, and `/bug` throws. */
 const SERVER = `
@@ -45,23 +47,41 @@ test("with a node", { concurrency: true }, async (t) => {
     assert.deepEqual([await child.exit, child.output, await ends()], [0, "0\n", [["active", {}]]]);
   });
 
+  await t.test("a short body that nobody reads does not keep the process", async (t) => {
+    const server = await serve(t, (_request, response) =>
+      response.write("one", () => setTimeout(() => response.end("two"), 20)),
+    );
+    server.keepAliveTimeout = 600_000;
+    const code = `await client.register({ name: "web", url: "${server.url}" });
+      globalThis.response = await (await client.directory({ name: "web" })).fetch("/");
+      await client.close();`;
+    assert.equal(await (await program(t, code)).child.exit, 0);
+  });
+
   await t.test("a program that only looks up needs no close", async (t) => {
     const { child } = await program(t, "await client.find();");
     assert.deepEqual([await child.exit, child.output], [0, ""]);
   });
 
-  await t.test("SIGTERM keeps the port open, and then waits for requests but not for streams", async (t) => {
-    const { child, client, ends, url } = await program(t, SERVER);
-    await child.says("registered");
-    child.kill("SIGTERM");
-    await until("it is degraded", async () => (await client.find())[0].status === "degraded");
-    const slow = await fetch(`${url}/slow`);
-    const events = await fetch(`${url}/events`, { headers: { accept: "text/event-stream" } });
-    child.kill("SIGTERM");
-    await assert.rejects(events.text());
-    assert.deepEqual([await slow.text(), await child.exit, child.output], ["finished", 0, "registered\n"]);
-    assert.deepEqual(await ends(), [["maintenance", { "rollcall-stopping": "true" }]]);
-  });
+  await t.test(
+    "SIGTERM keeps the port open, and then waits for requests but not for streams or silent connections",
+    async (t) => {
+      const { child, client, ends, url } = await program(t, SERVER);
+      await child.says("registered");
+      child.kill("SIGTERM");
+      await until("it is degraded", async () => (await client.find())[0].status === "degraded");
+      const slow = await fetch(`${url}/slow`);
+      const events = await fetch(`${url}/events`, { headers: { accept: "text/event-stream" } });
+      await once(
+        createConnection(new URL(url).port, "127.0.0.1").on("error", () => {}),
+        "connect",
+      );
+      child.kill("SIGTERM");
+      await assert.rejects(events.text());
+      assert.deepEqual([await slow.text(), await child.exit, child.output], ["finished", 0, "registered\n"]);
+      assert.deepEqual(await ends(), [["maintenance", { "rollcall-stopping": "true" }]]);
+    },
+  );
 
   await t.test("Ctrl-C has no pause", async (t) => {
     const { child, ends } = await program(t, SERVER);

@@ -43,7 +43,7 @@ export async function reservePort(count = 1) {
       await once(createSocket("udp4").unref().bind(port, "127.0.0.1"), "listening");
       const server = createServer();
       await once(server.listen(port, "127.0.0.1"), "listening");
-      await once(server.close(), "close");
+      await new Promise((resolve) => server.close(resolve));
     }
     return first;
   } catch (error) {
@@ -98,7 +98,10 @@ export async function serve(test, handler) {
   const server = createServer(handler);
   await once(server.listen(await reservePort(), "127.0.0.1"), "listening");
   server.url = `http://127.0.0.1:${server.address().port}`;
-  server.end = () => server.close().closeAllConnections();
+  server.end = () => {
+    server.close();
+    server.closeAllConnections();
+  };
   test.after(server.end);
   return server;
 }

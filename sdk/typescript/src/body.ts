@@ -1,0 +1,46 @@
+import type { IncomingMessage } from "node:http";
+import { addAbortSignal } from "node:stream";
+
+/** A shorter body arrives whole even if nobody reads it, and so frees its connection. */
+const BUFFER_BYTES = 64 << 10;
+
+/** Closes the connection of a longer body that the program has dropped, as the global `fetch` does. */
+const abandoned = new FinalizationRegistry((message: IncomingMessage) => message.destroy());
+
+export interface BodyObserver {
+  onChunk(chunk: Buffer): void;
+  /** The connection broke, or the signal aborted. Returns the error for the reader. */
+  onBreak(cause: unknown): unknown;
+}
+
+/** Makes the body of a response into the kind of stream that `fetch` returns. */
+export function toStream(
+  message: IncomingMessage,
+  signal: AbortSignal,
+  observer: BodyObserver,
+): ReadableStream<Uint8Array> {
+  const chunks = addAbortSignal(signal, message)[Symbol.asyncIterator]();
+  let isCancelled = false;
+  const stream = new ReadableStream<Uint8Array>(
+    {
+      async pull(controller) {
+        try {
+          const { done, value } = await chunks.next();
+          if (isCancelled) return;
+          if (done) return controller.close();
+          observer.onChunk(value);
+          controller.enqueue(new Uint8Array(value));
+        } catch (cause) {
+          if (!isCancelled) throw observer.onBreak(cause);
+        }
+      },
+      cancel() {
+        isCancelled = true;
+        message.destroy();
+      },
+    },
+    { highWaterMark: BUFFER_BYTES, size: (chunk) => chunk?.length ?? 0 },
+  );
+  abandoned.register(stream, message);
+  return stream;
+}
