@@ -88,11 +88,12 @@ def main() -> None:
     parser.add_argument("only", nargs="?", default="", help="a pattern for the claim or the name of its file")
     parser.add_argument("--nodes", type=Path, help="another program for the nodes")
     parser.add_argument("--rust-driver", type=Path, help="default: examples/contract-driver beside the program")
+    parser.add_argument("--node", type=Path, help="the program `node`; without it, the TypeScript SDK is left out")
     parser.add_argument("--sdk", action="append", help="only this SDK; can be repeated")
     parser.add_argument("--jobs", type=int, default=12, help="the most scenarios that run at once")
     options = parser.parse_intermixed_args()
     program = options.rollcall.resolve()
-    known = drivers((options.rust_driver or program.parent / "examples/contract-driver").resolve())
+    known = drivers((options.rust_driver or program.parent / "examples/contract-driver").resolve(), options.node)
     chosen = {name: known[name] for name in options.sdk or known}
     programs = Programs(str((options.nodes or program).resolve()), str(program), chosen)
 

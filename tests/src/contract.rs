@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::{Missing, binary_path, python_command, python_tool, run_program, skip, workspace};
+use crate::{Missing, binary_path, python_command, python_tool, run_program, skip, typescript_node, workspace};
 
 /// Runs the scenarios whose claims match the pattern. `nodes` is another program for the nodes than that of the commands.
 pub async fn run_client_scenarios(pattern: &str, nodes: Option<&Path>) {
@@ -15,6 +15,9 @@ pub async fn run_client_scenarios(pattern: &str, nodes: Option<&Path>) {
     command.arg(binary_path("rollcall", "rollcall", "ROLLCALL_BIN")).arg(pattern).arg("--rust-driver").arg(driver);
     if let Some(nodes) = nodes {
         command.arg("--nodes").arg(nodes);
+    }
+    if let Some(node) = typescript_node("the scenarios for the TypeScript SDK") {
+        command.arg("--node").arg(node);
     }
     let report = run_program(command).await;
     for (claim, why) in report.lines().filter_map(|line| line.strip_prefix("skipped\t")?.split_once('\t')) {

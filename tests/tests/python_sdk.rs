@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use rollcall_tests::{Missing, binary_path, python_command, python_tool, skip, workspace};
+use rollcall_tests::{Missing, binary_path, python_command, python_tool, skip, typescript_node, workspace};
 
 /// The tests that start further interpreters. They take about as long as all others together.
 const WITH_PROGRAMS: [&str; 6] = [
@@ -15,7 +15,7 @@ const WITH_PROGRAMS: [&str; 6] = [
     "test_stops.py",
 ];
 
-/// These need nginx.
+/// These need nginx, and the TypeScript SDK.
 const DEPLOYS: &str = "test_deploys.py";
 
 /// Runs the files that are wanted. Many tests wait until a lease expires or a request times out. So several
@@ -29,6 +29,11 @@ fn run_tests(is_wanted: fn(&str) -> bool) {
     command.args(["-m", "pytest", "-q", "-p", "no:cacheprovider"]).current_dir(&home).stdin(Stdio::null());
     command.env("PYTHONPATH", home.join("src"));
     command.env("ROLLCALL_BIN", binary_path("rollcall", "rollcall", "ROLLCALL_BIN"));
+    if is_wanted(DEPLOYS)
+        && let Some(node) = typescript_node("the TypeScript SDK in a deploy")
+    {
+        command.env("NODE_BIN", node);
+    }
     let tests = home.join("tests").read_dir().expect("the tests").map(|entry| entry.expect("an entry").path());
     let is_chosen = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();

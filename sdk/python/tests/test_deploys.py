@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from support.manual import example
 from support.nodes import reserved_port, three_nodes
-from support.program import PROGRAMS, Program, run_command
+from support.program import PROGRAMS, Program, node_command, run_command
 from support.traffic import traffic
 from support.until import DEADLINE, until
 
@@ -45,6 +45,17 @@ def by_fastapi(host: str, port: int, version: str, home: Path) -> list[str]:
     return [sys.executable, "-m", "uvicorn", *flags, "--app-dir", str(home)]
 
 
+def by_typescript(host: str, port: int, version: str, _home: Path) -> list[str]:
+    changes = {
+        "process.argv[2]": str(port),
+        "listen(port)": f'listen(port, "{host}")',
+        "`Hello from port ${port}`": f"'\"{version}\"'",
+        '"greeter", url: await client.ownUrl(port)': f'"web", url: "http://{host}:{port}", version: "{version}"',
+        '"greet"': '"count-words"',
+    }
+    return node_command(example("sdk/typescript/README.md", "createServer", changes))
+
+
 def wait_until_active(address: str, endpoints: list[str]) -> None:
     rollcall = shlex.join([os.environ["ROLLCALL_BIN"], "--endpoint", ",".join(endpoints)])
     script = example(GUIDE, "until rollcall", {"rollcall": rollcall, "10.0.0.7:8080": address})
@@ -56,10 +67,10 @@ def stop(replica: Program) -> None:
     replica.finish()
 
 
-@pytest.mark.parametrize("replica", [by_rollcall_run, by_fastapi])
+@pytest.mark.parametrize("replica", [by_rollcall_run, by_fastapi, by_typescript])
 def test_deploy_loses_no_call(replica: Replica, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    if "ROLLCALL_BIN" not in os.environ or not shutil.which("nginx"):
-        pytest.skip("it needs ROLLCALL_BIN and nginx")
+    if not {"ROLLCALL_BIN", "NODE_BIN"} <= os.environ.keys() or not shutil.which("nginx"):
+        pytest.skip("it needs ROLLCALL_BIN, NODE_BIN and nginx")
     monkeypatch.delenv("ROLLCALL_FIXED_ENDPOINTS")
     with three_nodes(with_dns=True) as nodes, reserved_port() as port, ExitStack() as block:
 

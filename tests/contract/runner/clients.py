@@ -13,11 +13,14 @@ Json = dict[str, Any]
 URL = "http://127.0.0.1:9"
 """For the instances that nothing calls."""
 
+WITHOUT_CACHE_FILE = {"typescript"}
 
-def drivers(rust: Path) -> dict[str, list[str]]:
+
+def drivers(rust: Path, node: Path | None) -> dict[str, list[str]]:
     """The command that starts each SDK's driver."""
     home = Path(__file__).parent.parent / "drivers"
-    return {"python": [sys.executable, str(home / "driver.py")], "rust": [str(rust)]}
+    typescript = {"typescript": [str(node), str(home / "driver.mjs")]} if node else {}
+    return {"python": [sys.executable, str(home / "driver.py")], "rust": [str(rust)], **typescript}
 
 
 class Client(ABC):

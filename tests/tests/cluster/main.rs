@@ -49,6 +49,7 @@ mod sync_agents;
 mod template;
 mod traces;
 mod tutorial;
+mod typescript_sdk;
 mod unhealthy;
 mod watches;
 mod wrong_data;

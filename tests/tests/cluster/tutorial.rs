@@ -1,4 +1,4 @@
-//! Types the commands of `docs/start.md` or `README.md` into one shell, and compares their output with the page.
+//! Types the commands of a page, such as `docs/start.md`, into one shell, and compares their output with the page.
 //!
 //! - `…` on the page stands for any text, and the amount of white space does not count.
 //! - A reader is slower than this test. So a command with output is repeated until it prints what the page shows.
@@ -23,6 +23,12 @@ $ NODE1=$!
 $ rollcall serve --join 127.0.0.1:7901 --data-dir b --listen 127.0.0.1:7910 --peer-listen 127.0.0.1:7911 2>b.log &
 $ rollcall serve --join 127.0.0.1:7901 --data-dir c --listen 127.0.0.1:7920 --peer-listen 127.0.0.1:7921 2>c.log &
 $ ROLLCALL_ENDPOINTS=127.0.0.1:7900,127.0.0.1:7910,127.0.0.1:7920 rollcall cluster wait --ready --voters 3
+ready
+```";
+
+const ONE_NODE: &str = "```console
+$ rollcall serve --bootstrap --data-dir a --listen 127.0.0.1:7900 --peer-listen 127.0.0.1:7901 2>a.log &
+$ ROLLCALL_ENDPOINTS=127.0.0.1:7900 rollcall cluster wait --ready
 ready
 ```";
 
@@ -163,6 +169,21 @@ async fn three_steps_of_the_readme_print_what_it_shows() {
     shell.follow_page(before, &ports).await;
     assert!(shell.run("kill -9 $NODE1").await.0, "the first node has ended by itself");
     shell.follow_page(after, &ports).await;
+    shell.run("kill -9 $(jobs -pr); wait").await;
+}
+
+#[tokio::test]
+async fn requests_for_any_language_print_what_the_page_shows() {
+    if let Some(tool) = first_missing(&["curl"]) {
+        return skip("the page for any language", Missing::Tool(tool));
+    }
+    let ports = PORTS.map(|_| Port::reserve());
+    let page = fs::read_to_string(workspace().join("docs/guides/any-language.md")).expect("the page");
+
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut shell = Shell::start(directory.path()).await;
+    shell.follow_page(ONE_NODE, &ports).await;
+    shell.follow_page(&page, &ports).await;
     shell.run("kill -9 $(jobs -pr); wait").await;
 }
 

@@ -8,6 +8,8 @@ from collections.abc import Generator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 
+from .manual import ROOT
+
 PROGRAMS = Path(__file__).parent.parent / "programs"
 
 
@@ -39,6 +41,12 @@ def run(
 ) -> AbstractContextManager[Program]:
     """Runs a program of the directory `programs`, or one with its path."""
     return run_command([sys.executable, str(PROGRAMS / name), *arguments], endpoints, variables)
+
+
+def node_command(code: str) -> list[str]:
+    """Returns the command that runs this JavaScript with the TypeScript SDK. `NODE_BIN` names the program `node`."""
+    sdk = (ROOT / "sdk/typescript/dist/index.js").as_uri()
+    return [os.environ["NODE_BIN"], "--input-type=module", "--eval", code.replace("rollcall-client", sdk)]
 
 
 @contextmanager

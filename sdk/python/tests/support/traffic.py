@@ -13,10 +13,30 @@ from rollcall_client import Client
 
 from .manual import example
 from .nodes import Nodes, reserved_port
-from .program import run_command
+from .program import node_command, run_command
 from .until import DEADLINE, until
 
 Call = Callable[[], httpx2.Response]
+
+RELAY = """
+import { createServer } from "node:http";
+import { Client } from "rollcall-client";
+
+const client = new Client();
+const directories = {
+  "/name": await client.directory({ name: "web" }),
+  "/task": await client.directory({ task: "count words" }),
+};
+createServer(async ({ url }, response) => {
+  try {
+    const answer = await directories[url].fetch("/", { method: "POST", body: "{}" });
+    response.writeHead(answer.status).end(await answer.text());
+  } catch (error) {
+    response.writeHead(500, encodeURI(error)).end();
+  }
+}).listen(process.env.PORT, "127.0.0.1", () => console.log("listening"));
+"""
+"""Makes one call by a directory of the TypeScript SDK for each request that it gets."""
 
 
 class Traffic:
@@ -61,10 +81,16 @@ def traffic(nodes: Nodes, port: int, home: Path) -> Generator[Traffic]:
         # At a reload, nginx closes the idle connections of its own clients.
         plain = block.enter_context(httpx2.Client(headers={"Connection": "close"}, timeout=DEADLINE, trust_env=False))
         by_template, by_dns = _by_template(block, nodes, home / "template"), _by_dns(block, nodes, port, home / "dns")
+        relay = block.enter_context(reserved_port())
+        block.enter_context(run_command(node_command(RELAY), nodes.endpoints, {"PORT": str(relay)})).wait_for(
+            "listening"
+        )
         calls: dict[str, Call] = {
             "name": lambda: by_name.post("http://web/", json={}),
             "task": lambda: by_task.post("http://agent/", json={}),
             "pick": lambda: plain.post(client.pick(name="web", strategy="round_robin").url, json={}),
+            "TypeScript by name": lambda: plain.post(f"http://127.0.0.1:{relay}/name"),
+            "TypeScript by task": lambda: plain.post(f"http://127.0.0.1:{relay}/task"),
             "template": lambda: plain.post(by_template, json={}),
             "dns": lambda: plain.post(by_dns, json={}),
         }

@@ -1,13 +1,15 @@
 """Steps that create clients, and let them send single requests."""
 
-from ..clients import COMMANDS, URL, Client, Command, Driver, Json
+from ..clients import COMMANDS, URL, WITHOUT_CACHE_FILE, Client, Command, Driver, Json
 from ..front import PORT
-from ..machine import DNS_NAME, expect, until
+from ..machine import DNS_NAME, MissingError, expect, until
 from ..nodes import TENANT
 from ..world import World
 from .table import SERVERS, step
 
 FAILURE = r"fails(?: with (\w+))?(, perhaps applied|, not applied)?"
+
+SYSTEM_AUTHORITIES = ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS")
 
 
 @step(
@@ -28,7 +30,7 @@ async def _connect(world: World, who: str, names: str, fixed: str = "", https: s
         "fixed": fixed == ", fixed",
         "ca": authority if https == ", by https" else None,
         "timeout_ms": int(timeout) * 1000 if timeout else None,
-        "variables": variables | ({"SSL_CERT_FILE": authority} if "system" in https else {}),
+        "variables": variables | (dict.fromkeys(SYSTEM_AUTHORITIES, authority) if "system" in https else {}),
     }
 
     async def connect(client: Client) -> None:
@@ -39,6 +41,13 @@ async def _connect(world: World, who: str, names: str, fixed: str = "", https: s
         await client.do("connect", token=token, **settings)
 
     await world.each("connect", connect)
+
+
+@step(r"only those with a cache file go on")
+async def _need_cache_file(world: World) -> None:
+    world.clients = [client for client in world.clients if client.name not in WITHOUT_CACHE_FILE]
+    if not world.clients:
+        raise MissingError("none of the chosen SDKs has a cache file")
 
 
 @step(rf"new clients that know ([\w ]+)(, fixed)? spread over {SERVERS}, and each stays with its node")
