@@ -24,7 +24,7 @@ pub(super) struct Load {
     /// How often each instance is renewed [default: a third of the TTL, as by the SDKs]
     #[arg(long, value_parser = parse_positive_duration)]
     pub(super) every: Option<Duration>,
-    /// Number of leases that one request renews. A program that uses an SDK sends one request for all its instances
+    /// Number of leases that one request renews. The SDKs for Python and Rust renew all leases of a program together
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(super) batch: u32,
     /// Registrations and changes of instances per second [default: each instance registers once a day]

@@ -46,7 +46,7 @@ settings! {
         /// The domains in which this node answers. Each has the same names.
         // `internal` is reserved for private use.
         dns_domains: Vec<DomainName> = "rollcall.internal", "DOMAIN,…";
-        /// How many seconds resolvers may keep an answer. They never keep it longer than the first lease in it.
+        /// How many seconds resolvers may keep an answer. It is less if the lease of an instance in it ends sooner.
         dns_ttl_s: u32 = 5, "S" in 0..=60;
         /// The largest answer by UDP. Clients get larger ones by TCP.
         // The default holds some hundred instances, and networks do not yet lose such answers.
