@@ -50,8 +50,8 @@ def by_typescript(host: str, port: int, version: str, _home: Path) -> list[str]:
         "process.argv[2]": str(port),
         "listen(port)": f'listen(port, "{host}")',
         "`Hello from port ${port}`": f"'\"{version}\"'",
-        '"greeter", url: await client.ownUrl(port)': f'"web", url: "http://{host}:{port}", version: "{version}"',
-        '"greet"': '"count-words"',
+        '"greeter"': f'"web", version: "{version}", capabilities: ["count-words"]',
+        "await client.ownUrl(port)": f'"http://{host}:{port}"',
     }
     return node_command(example("sdk/typescript/README.md", "createServer", changes))
 

@@ -5,7 +5,7 @@ import { addressOf } from "./address.js";
 import { type Balancer, prefer, type Verdict } from "./balancer.js";
 import { toStream } from "./body.js";
 import { nobodyFits, UnavailableError } from "./errors.js";
-import { ConnectionError, type Connections } from "./http.js";
+import { ConnectionError, type Connections, isSubscription } from "./http.js";
 import { STOPPING } from "./registration.js";
 import type { Route, Routes } from "./routes.js";
 import { now, orAbort } from "./time.js";
@@ -24,6 +24,8 @@ const FIRST_EVENT_BYTES_MAX = 8_192;
 const CARD = /^\/\.well-known\/agent(-card)?\.json$/;
 
 export interface Caller {
+  /** The directory's filters, for messages. */
+  filters: string;
   balancer: Balancer;
   routes: Routes;
   connections: Connections;
@@ -123,7 +125,7 @@ export class Call {
     const reasons: string[] = [];
     let instance = route.bound ?? this.#stay(route.named, pool) ?? balancer.choose(pool, true) ?? route.named;
     if (!instance)
-      throw nobodyFits(`the directory has no instance that serves ${this.#url.protocol.slice(0, -1)} calls`);
+      throw nobodyFits(`no instance with ${this.#caller.filters} takes calls by ${this.#url.protocol.slice(0, -1)}`);
     let slow: Instance | undefined;
     let isLastChance = false;
     while (instance) {
@@ -180,9 +182,9 @@ export class Call {
     }
   }
 
-  /** Such a stream is silent until something happens, and cancelling it is its ordinary end. */
+  /** To cancel such a request is its ordinary end, and no failure. */
   get #isSubscription(): boolean {
-    return this.#method === "GET" && !!this.#headers.accept?.includes("text/event-stream");
+    return isSubscription(this.#method, this.#headers);
   }
 
   #respond(reached: Reached, redirected: boolean): Response {

@@ -7,7 +7,7 @@ import { isReplica, servesTask } from "./provider.js";
 import { type RegisterOptions, Registration } from "./registration.js";
 import { Requests } from "./requests.js";
 import { type ClientOptions, readSettings, type Settings, type Tls } from "./settings.js";
-import { handleExit, type Stoppable } from "./shutdown.js";
+import { handleExit, type StopOptions, type Stoppable } from "./shutdown.js";
 import { orAbort, Scope } from "./time.js";
 import type { Description, Instance, Match } from "./types.js";
 import { Watch } from "./watch.js";
@@ -120,9 +120,9 @@ export class Client {
    * 6.5 s. Then the server is closed, all instances are deregistered, and the process exits. Ctrl-C skips the pause.
    * An uncaught exception is reported as a crash.
    */
-  stopOnSignal(server: Stoppable, { pauseMs }: { pauseMs?: number } = {}): void {
+  stopOnSignal(server: Stoppable, options: StopOptions = {}): void {
     const owner = { registrations: () => [...this.#registrations], close: () => this.close(), log: this.#settings.log };
-    const release = handleExit(owner, server, pauseMs);
+    const release = handleExit(owner, server, options);
     this.#releaseSignals?.();
     this.#releaseSignals = release;
   }

@@ -22,6 +22,7 @@ export class Directory {
   constructor(watch: Watch, filters: Filters, tls: Tls) {
     this.#watch = watch;
     this.#caller = {
+      filters: JSON.stringify(filters),
       balancer: new Balancer(filters.status !== undefined),
       routes: new Routes([filters.name ?? []].flat()),
       connections: new Connections(tls),
@@ -66,7 +67,7 @@ export class Directory {
   pick(): Instance {
     const { balancer } = this.#current();
     const instance = balancer.choose(balancer.offered, true);
-    if (!instance) throw nobodyFits(`none of the directory's ${this.#instances.size} instances takes calls`);
+    if (!instance) throw nobodyFits(`no instance with ${this.#caller.filters} takes calls`);
     return instance;
   }
 

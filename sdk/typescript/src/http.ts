@@ -1,8 +1,9 @@
 // The global `fetch` takes no certificate authority, cannot limit the time for connecting, and does not tell whether a
 // request that failed was sent. The rules need all three, so the SDK uses Node's own HTTP client.
 
-import http, { type IncomingMessage } from "node:http";
+import http, { type IncomingHttpHeaders, type IncomingMessage } from "node:http";
 import https from "node:https";
+import { createSecureContext } from "node:tls";
 import type { Tls } from "./settings.js";
 
 /** Many servers close an idle connection after 5 s, and a request that is sent at that moment fails. */
@@ -44,7 +45,7 @@ export class Connections {
 
   constructor(tls: Tls) {
     this.#plain = new http.Agent({ keepAlive: true, timeout: IDLE_MS });
-    this.#secure = new https.Agent({ keepAlive: true, timeout: IDLE_MS, ...tls });
+    this.#secure = new https.Agent({ keepAlive: true, timeout: IDLE_MS, secureContext: createSecureContext(tls) });
   }
 
   /** Returns when the head of the response has arrived. Fails with a `ConnectionError`. */
@@ -97,6 +98,13 @@ export class Connections {
     this.#plain.destroy();
     this.#secure.destroy();
   }
+}
+
+/** Such a request opens a stream of notifications, which is silent until something happens, and never ends by itself. */
+export function isSubscription(method: string | undefined, headers: IncomingHttpHeaders): boolean {
+  return method === "GET"
+    ? !!headers.accept?.includes("text/event-stream")
+    : headers["mcp-method"] === "subscriptions/listen";
 }
 
 /** The host without its port, and without the brackets of an IPv6 address. */

@@ -16,6 +16,6 @@ export { RefusedError, RollcallError, SettingsError, UnavailableError } from "./
 export type { Filters } from "./filters.js";
 export type { LeaseState, RegisterOptions, Registration, Report } from "./registration.js";
 export type { ClientOptions } from "./settings.js";
-export type { Stoppable } from "./shutdown.js";
+export type { StopOptions, Stoppable } from "./shutdown.js";
 export type * from "./types.js";
 export type { Watch, WatchEvent } from "./watch.js";

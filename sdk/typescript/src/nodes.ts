@@ -30,6 +30,8 @@ export interface NodeRequest {
   cluster?: string | undefined;
   /** A write that must not arrive twice. */
   isOnce?: boolean;
+  /** A heartbeat or a watch, which waits behind no other request. */
+  isUrgent?: boolean;
   /** The longest time that one endpoint has the request for itself, if that is less than its share. */
   patienceMs?: number | undefined;
   timeoutMs?: number | undefined;

@@ -5,12 +5,15 @@ import { UnavailableError } from "./errors.js";
 import { ConnectionError } from "./http.js";
 import { type Answer, NoAnswer, type NodeRequest, type Nodes, TRUST_MS } from "./nodes.js";
 import { backoff, now, Scope, sleep } from "./time.js";
+import type { Turns } from "./turns.js";
 
 const CONNECT_MS = 1_000;
 const PAUSE_MS_MAX = 1_000;
 
 /** For so long after a learned endpoint has hung, the client hardly waits for it. */
 const HUNG_MS = 60_000;
+
+const ADVICE_ON_AUTHORITY = "; if the cluster has its own certificate authority, name its file in ROLLCALL_CA";
 
 /** The attempts at one endpoint. */
 interface Lane {
@@ -45,8 +48,9 @@ export class Race {
   }
 
   /** Returns the first answer of a node, which may be a refusal. */
-  async run(): Promise<Answer> {
+  async run(turns: Turns | undefined): Promise<Answer> {
     const { signal } = this.#scope;
+    await turns?.take(signal);
     // A name may get further addresses meanwhile.
     while (!signal.aborted) {
       const fresh = (await this.#nodes.endpoints.inOrder(signal)).filter((endpoint) => !this.#lanes.has(endpoint));
@@ -139,7 +143,9 @@ export class Race {
     const lanes = [...this.#lanes];
     const reasons = lanes.map(([endpoint, lane]) => `${endpoint}: ${lane.failure?.message ?? "no answer"}`);
     const wasSent = this.#mayHaveBeenApplied || lanes.some(([, lane]) => lane.isSent);
-    const message = `${summary} (${[...reasons, ...this.#nodes.endpoints.unresolved].join("; ")})`;
+    const causes = [...reasons, ...this.#nodes.endpoints.unresolved].join("; ") || "other requests took all the time";
+    const advice = /certificate/.test(causes) && !this.#nodes.settings.tls.ca ? ADVICE_ON_AUTHORITY : "";
+    const message = `${summary} (${causes})${advice}`;
     return new UnavailableError(message, wasSent && this.#request.method !== "GET");
   }
 }

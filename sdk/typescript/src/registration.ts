@@ -212,16 +212,26 @@ export class Registration {
   /** Returns false if the node took only the status, and not the metadata. */
   async #beat(lease: Lease, report: Report, timeoutMs: number, signal: AbortSignal): Promise<boolean> {
     const path = `${instancePath(this.id)}/heartbeat`;
-    const request = { method: "POST", path, expects: "lease", cluster: lease.cluster, timeoutMs, signal } as const;
     // A stop cannot wait for a frozen node's share of the time.
     const patienceMs = this.#stopBeganAt === undefined ? undefined : 1_000;
+    const { cluster } = lease;
+    const request = {
+      method: "POST",
+      path,
+      expects: "lease",
+      cluster,
+      isUrgent: true,
+      patienceMs,
+      timeoutMs,
+      signal,
+    } as const;
     try {
-      await this.#requests.write({ ...request, patienceMs, body: { lease_id: lease.id, ...report } });
+      await this.#requests.write({ ...request, body: { lease_id: lease.id, ...report } });
       return true;
     } catch (error) {
       if (!report.metadata || !isLasting(error) || ![400, 413, 429].includes(error.status)) throw error;
       this.#log(`the node refuses the reported metadata: ${error.message}`);
-      await this.#requests.write({ ...request, patienceMs, body: { lease_id: lease.id, status: report.status } });
+      await this.#requests.write({ ...request, body: { lease_id: lease.id, status: report.status } });
       return false;
     }
   }

@@ -4,6 +4,10 @@ import { hasCode, UnavailableError } from "./errors.js";
 import { type Answer, type Head, type NodeRequest, type Nodes, STALE_MS } from "./nodes.js";
 import { Race } from "./race.js";
 import { now, Scope } from "./time.js";
+import { Turns } from "./turns.js";
+
+/** Each request needs a connection. The handshakes of a larger burst would take so long that they pass for dead nodes. */
+const AT_ONCE_MAX = 20;
 
 const COMPARISON_MS = 2_500;
 const COMPARE_EVERY_MS = 3_000;
@@ -14,6 +18,8 @@ const OWN_WRITE_MS = 2_000;
 /** Each method throws a node's refusal. */
 export class Requests {
   readonly nodes: Nodes;
+  readonly #reads = new Turns(AT_ONCE_MAX);
+  readonly #writes = new Turns(AT_ONCE_MAX);
   #lastWrite: Head | undefined;
   #comparison: Promise<boolean> | undefined;
   #compareAgainAt = 0;
@@ -58,7 +64,8 @@ export class Requests {
   }
 
   async #send(request: NodeRequest): Promise<Answer> {
-    const answer = await new Race(this.nodes, request).run();
+    const turns = request.method === "GET" ? this.#reads : this.#writes;
+    const answer = await new Race(this.nodes, request).run(request.isUrgent ? undefined : turns);
     this.nodes.accept(answer);
     return answer;
   }

@@ -3,10 +3,18 @@
 import { type IncomingMessage, Server, type ServerResponse } from "node:http";
 import { Server as SecureServer } from "node:https";
 import { asError } from "./errors.js";
+import { isSubscription } from "./http.js";
 import type { Registration } from "./registration.js";
 
 /** A server of `node:http` or `node:https`, or a function that closes the program's port and awaits its requests. */
 export type Stoppable = { readonly listening: boolean; close(): unknown } | (() => unknown);
+
+export interface StopOptions {
+  /** How long the program goes on serving after SIGTERM. By default 6,500. */
+  pauseMs?: number;
+  /** Runs after the last request, and before the process exits. */
+  cleanUp?: () => unknown;
+}
 
 export interface Owner {
   registrations(): Registration[];
@@ -15,7 +23,7 @@ export interface Owner {
 }
 
 /** Returns the function that removes the handlers again. */
-export function handleExit(owner: Owner, server: Stoppable, pauseMs: number | undefined): () => void {
+export function handleExit(owner: Owner, server: Stoppable, { pauseMs, cleanUp }: StopOptions): () => void {
   const closeServer = closer(server);
   const stopAll = (ms?: number): Promise<unknown> =>
     Promise.all(owner.registrations().map((each) => each.stop({ pauseMs: ms })));
@@ -32,7 +40,12 @@ export function handleExit(owner: Owner, server: Stoppable, pauseMs: number | un
     phase = "pausing";
     await stopAll(signal === "SIGINT" ? 0 : pauseMs);
     phase = "closing";
+    setTimeout(
+      () => owner.log("the stop waits for open requests or the clean-up; another signal ends it now"),
+      3_000,
+    ).unref();
     await closeServer();
+    await cleanUp?.();
     return exit();
   }
 
@@ -65,7 +78,7 @@ function closer(server: Stoppable): () => unknown {
   let open = 0;
   let onIdle = (): void => {};
   server.prependListener("request", ({ method, headers }: IncomingMessage, response: ServerResponse) => {
-    if (method === "GET" && headers.accept?.includes("text/event-stream")) return;
+    if (isSubscription(method, headers)) return;
     open++;
     response.on("close", () => --open === 0 && onIdle());
   });

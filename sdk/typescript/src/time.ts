@@ -53,6 +53,8 @@ export class Scope extends AbortController {
       const follow = (): void => this.abort(parent.reason);
       if (parent.aborted) follow();
       else {
+        // A program may give one signal to any number of calls.
+        setMaxListeners(0, parent);
         parent.addEventListener("abort", follow);
         this.signal.addEventListener("abort", () => parent.removeEventListener("abort", follow));
       }

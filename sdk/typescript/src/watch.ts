@@ -94,7 +94,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
         hasWarned &&= this.#failures > 0;
         if (this.#error && this.stalenessMs && !hasWarned) {
           hasWarned = true;
-          log(`the watch of ${this.#path} has no node, and keeps trying: ${this.#error.message}`);
+          log(`the watch of ${this.#path} is interrupted, and keeps trying: ${this.#error.message}`);
         }
         await sleep(backoff(++this.#failures, PAUSE_MS_MAX), signal);
       }
@@ -112,6 +112,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
         path: this.#path,
         headers: { accept: "text/event-stream", ...(from && { "last-event-id": `${from.epoch}-${from.revision}` }) },
         expects: "events",
+        isUrgent: true,
         cluster: from?.cluster,
         // The node that the watch has just lost comes first, and may be frozen.
         patienceMs: this.#position && 1_500,

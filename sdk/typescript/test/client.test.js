@@ -111,6 +111,30 @@ test("a signal cancels each call that waits for a node", async (t) => {
   }
 });
 
+test("a burst of lookups needs few connections, and holds up no heartbeat", async (t) => {
+  const held = [];
+  let [isOpen, heartbeats] = [false, 0];
+  const lease = { id: 1, ttl_ms: 600_000, heartbeat_interval_ms: 200_000 };
+  const server = await serve(t, ({ url, method }, response) => {
+    heartbeats += url.endsWith("/heartbeat");
+    if (method === "POST" || isOpen)
+      response.end(JSON.stringify({ lease, service: { metadata: {} }, services: [], deregistered: true }));
+    else held.push(response);
+  });
+  const [client, { signal }] = [connect(t, server.url), new AbortController()];
+  const onWarning = t.mock.fn();
+  process.on("warning", onWarning);
+  const lookups = Array.from({ length: 200 }, () => client.find({}, { signal }));
+  (await client.register({ name: "web", url })).report({ status: "degraded" });
+  await until("the heartbeat arrives", () => heartbeats > 0 && held.length >= 20);
+  assert.equal(held.length, 20);
+  isOpen = true;
+  for (const response of held) response.end('{"services": []}');
+  assert.equal((await Promise.all(lookups)).length, 200);
+  assert.equal(onWarning.mock.callCount(), 0);
+  await client.close();
+});
+
 test("a refusal is logged also if the first attempt found no node", async (t) => {
   const problem = JSON.stringify({ status: 401, code: "token_invalid", detail: "no", request_id: "1" });
   const server = await serve(t, (_request, response) => response.writeHead(401).end(problem));

@@ -33,7 +33,10 @@ test("from its archive, the README's example outlives a node and a replica, with
   const nodes = names.map(serve);
   const operate = (line) => run(t, [ROLLCALL, "--client-config", "prod/client.toml", ...line.split(" ")], { cwd });
   await operate("cluster wait --ready --voters 3");
-  const [token] = /rctoken-\S+/.exec(await operate("token create --role agent --tenant default"));
+  await operate("tenant access set strict");
+  const [token] = /rctoken-\S+/.exec(
+    await operate("token create --role agent --tenant default --exact-service greeter"),
+  );
   writeFileSync(join(cwd, "web.token"), `${token}\n`);
 
   // One address is enough.
@@ -49,6 +52,10 @@ test("from its archive, the README's example outlives a node and a replica, with
     return Object.assign(child, { port });
   };
   const [first, second] = [await greeter(), await greeter()];
+  const distrustful = start(t, [process.execPath, "caller.mjs"], {
+    cwd,
+    env: { ROLLCALL_ENDPOINTS: `https://127.0.0.1:${ports[2]}` },
+  });
   const caller = start(t, [process.execPath, "caller.mjs"], { cwd, env });
   const isGreetedBy = async (...replicas) => {
     caller.output = "";
@@ -66,5 +73,7 @@ test("from its archive, the README's example outlives a node and a replica, with
   caller.kill("SIGCONT");
   await until("its lease has expired", async () => !(await operate("discover greeter")).includes(`:${second.port}`));
   await isGreetedBy(first, third);
+  assert.equal(await distrustful.exit, 1);
+  assert.match(distrustful.output, /ROLLCALL_CA/);
   assert.equal((await operate("history greeter")).match(/^.*expired.*$/gm).length, 1);
 });

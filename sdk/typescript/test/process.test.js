@@ -13,7 +13,7 @@ const SERVER = `
     else if (url !== "/events") response.end("served");
   });
   await events.once(server.listen(process.env.PORT, "127.0.0.1"), "listening");
-  client.stopOnSignal(server, { pauseMs: 600_000 });
+  client.stopOnSignal(server, { pauseMs: 600_000, cleanUp: () => console.log("clean") });
   await client.register({ name: "web", url: await client.ownUrl(process.env.PORT) });
   console.log("registered");
 `;
@@ -72,13 +72,14 @@ test("with a node", { concurrency: true }, async (t) => {
       await until("it is degraded", async () => (await client.find())[0].status === "degraded");
       const slow = await fetch(`${url}/slow`);
       const events = await fetch(`${url}/events`, { headers: { accept: "text/event-stream" } });
+      await fetch(`${url}/events`, { method: "POST", headers: { "mcp-method": "subscriptions/listen" } });
       await once(
         createConnection(new URL(url).port, "127.0.0.1").on("error", () => {}),
         "connect",
       );
       child.kill("SIGTERM");
       await assert.rejects(events.text());
-      assert.deepEqual([await slow.text(), await child.exit, child.output], ["finished", 0, "registered\n"]);
+      assert.deepEqual([await slow.text(), await child.exit, /clean/.test(child.output)], ["finished", 0, true]);
       assert.deepEqual(await ends(), [["maintenance", { "rollcall-stopping": "true" }]]);
     },
   );
