@@ -18,6 +18,9 @@ mod rotation;
 mod services;
 mod settings;
 mod sign;
+#[expect(dead_code, unreachable_pub, reason = "the tests of clusters share this file, and use all of it")]
+#[path = "../../../../tests/src/skip.rs"]
+mod skip;
 mod supervised;
 mod support;
 mod task;

@@ -7,6 +7,7 @@ use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::skip::{Missing, skip};
 use crate::support::{Reply, Running, Stub, problem, reserve, rollcall, run, service};
 
 const WEB: &str = "{% for s in services(\"web\", at_least=1) %}\n{{ s.address }}\n{% endfor %}";
@@ -162,7 +163,7 @@ fn template_asks_for_the_folder_of_a_mounted_file() {
         command
     };
     if !in_mount(&mut Command::new("true")).output().is_ok_and(|output| output.status.success()) {
-        return;
+        return skip("a file that is a mount", Missing::Root("`unshare --mount` fails".to_owned()));
     }
     for mode in [&["--once"][..], &[]] {
         let arguments = [&["template", "--exec", "true", &file, "--endpoint", &stub.endpoint][..], mode].concat();

@@ -10,6 +10,9 @@ mod log;
 mod offline;
 #[path = "../power_loss/mod.rs"]
 mod power_loss;
+#[expect(dead_code, unreachable_pub, reason = "the tests of clusters share this file, and use all of it")]
+#[path = "../../../../tests/src/skip.rs"]
+mod skip;
 mod state;
 mod steps;
 mod suite;

@@ -19,6 +19,7 @@ use rollcall_storage::{
 use crate::common::{
     IDENTITY, TERM, append, apply, checkpoint, copy_dir, digest, digest_after, lock, log_id, memory_dir, open, replay,
 };
+use crate::skip::{Missing, skip};
 
 pub(crate) const NEW: Identity = Identity { cluster_id: ClusterId(0xC2), node_id: 1, removed: false };
 
@@ -435,7 +436,6 @@ fn owners(path: &Path) -> Vec<(String, u32)> {
     snapshot_of_files(path).into_iter().map(owner).collect()
 }
 
-/// Only root can change owners. As another user, this test checks nothing.
 #[tokio::test]
 async fn files_written_by_root_get_the_directory_owner() {
     const NODE_UID: u32 = 1_234;
@@ -444,8 +444,8 @@ async fn files_written_by_root_get_the_directory_owner() {
     let (data, foreign) = (dir.path().join("data"), dir.path().join("foreign"));
     for path in [&data, &foreign] {
         fs::create_dir(path).unwrap();
-        if chown(path, Some(NODE_UID), Some(NODE_UID)).is_err() {
-            return;
+        if let Err(error) = chown(path, Some(NODE_UID), Some(NODE_UID)) {
+            return skip("the owners of files", Missing::Root(format!("only root can change an owner: {error}")));
         }
     }
     restore_to(&bytes, &data).unwrap();

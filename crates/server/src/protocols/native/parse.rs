@@ -253,13 +253,30 @@ mod tests {
         assert_eq!(faulty_fields(request), ["metadata.allowed_requesters"]);
     }
 
+    /// Objects with the members that these requests have, and with values of any shape.
+    fn body() -> impl Strategy<Value = Value> {
+        let object = |value: BoxedStrategy<Value>| {
+            let name = "leases|reports|lease_id|status|metadata|deregistration_signature|type|filters|from_revision|epoch|\
+                subscription_id|include_federated|name|version|selector|allowed_requesters|\\PC{0,2}";
+            prop::collection::vec((name, value), 0..4).prop_map(Value::from_iter)
+        };
+        let leaf = prop_oneof![
+            any::<Option<bool>>().prop_map(Value::from),
+            prop_oneof![0..3_u64, any::<u64>()].prop_map(Value::from),
+            any::<f64>().prop_map(Value::from),
+            "degraded|subscribe|unsubscribe|ping|\\PC{0,4}".prop_map(Value::from),
+        ];
+        let value = leaf.prop_recursive(3, 24, 3, move |inner| {
+            prop_oneof![prop::collection::vec(inner.clone(), 0..4).prop_map(Value::from), object(inner)]
+        });
+        prop_oneof![1 => value.clone(), 9 => object(value.boxed())]
+    }
+
     proptest! {
         #[test]
-        fn parsing_never_panics(text in "[\\[\\]{}:,\"a-z0-9]{0,40}") {
-            if let Ok(body) = serde_json::from_str::<Value>(&text) {
-                let _ = (heartbeat(body.clone()), heartbeats(body.clone()), deregister(body.clone()));
-                let _ = deregistrations(body);
-            }
+        fn parsing_never_panics(body in body()) {
+            let _ = (heartbeat(body.clone()), heartbeats(body.clone()), deregister(body.clone()));
+            let _ = (deregistrations(body.clone()), socket_request(body));
         }
     }
 }
