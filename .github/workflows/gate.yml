@@ -10,7 +10,33 @@ permissions:
   contents: read
 
 jobs:
+  # For rolling upgrades. A release never changes, so its program is built again only if the cache has lost it.
+  earlier-release:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    strategy:
+      # If a release of tests/tests/compat/releases.rs is missing here, its tests are skipped, and that fails the gate.
+      matrix: {version: ["0.1", "0.2", "0.3", "0.4"]}
+    steps:
+      - id: cache
+        uses: actions/cache@v4
+        with:
+          key: release-${{ matrix.version }}-ubuntu-24.04
+          path: ~/.cache/rollcall/target/tmp
+      - if: steps.cache.outputs.cache-hit != 'true'
+        uses: actions/checkout@v5
+        with: {fetch-depth: 0}
+      - if: steps.cache.outputs.cache-hit != 'true'
+        run: |
+          rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+          ./scripts/build-release ${{ matrix.version }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: earlier-release-${{ matrix.version }}
+          path: ~/.cache/rollcall/target/tmp
+
   test:
+    needs: earlier-release
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -21,8 +47,8 @@ jobs:
       # For RocksDB, Consul, Helm and Kubernetes.
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}
+      - uses: actions/download-artifact@v5
+        with: {pattern: earlier-release-*, merge-multiple: true, path: ~/.cache/rollcall/target/tmp}
+      - run: chmod +x ~/.cache/rollcall/target/tmp/rollcall-*
       # Network faults and the full disk need root.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
-        env:
-          # The programs of earlier releases are not in the repository.
-          GATE_ALLOW_SKIPS: release

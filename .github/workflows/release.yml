@@ -11,6 +11,9 @@ jobs:
   gate:
     uses: ./.github/workflows/gate.yml
 
+  advisories:
+    uses: ./.github/workflows/advisories.yml
+
   packages:
     runs-on: ubuntu-24.04
     steps:
@@ -44,14 +47,14 @@ jobs:
         with: {name: image-aarch64, path: rollcall-aarch64-image.tar.gz}
 
   publish:
-    needs: [gate, packages, image-aarch64]
+    needs: [gate, advisories, packages, image-aarch64]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
     steps:
       - uses: actions/checkout@v5
       - uses: actions/download-artifact@v5
-        with: {path: dist, merge-multiple: true}
+        with: {pattern: "{packages,image-aarch64}", path: dist, merge-multiple: true}
       # The repository's variable REGISTRY is HOST/PATH. Without it, the release has the images only as files.
       - name: Push the image and the chart
         if: vars.REGISTRY != ''
