@@ -83,6 +83,7 @@ check_sdk_features() {
   tree=$(cargo tree --quiet --offline --manifest-path "$1" --edges normal,no-proc-macro --prefix none --format '{p} {f}') ||
     die "a program cannot depend on the archives of the Rust SDK"
   while read -r library allowed; do
+    # shellcheck disable=SC2013 # each line is one word
     for feature in $(awk -v library="$library" '$1 == library && $3 != "(*)" { gsub(",", "\n", $3); print $3 }' <<<"$tree" | sort -u); do
       [[ " $allowed " == *" $feature "* ]] || faults+=("$library/$feature")
     done
