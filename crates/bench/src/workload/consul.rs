@@ -35,10 +35,12 @@ pub struct Args {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 enum Asked {
     /// Register new instances, each with a TTL check
     Register,
+    /// Register new instances directly in the catalog, each on its own node. They stay until they are deregistered
+    CatalogRegister,
     /// Pass a TTL check. Each session has its own
     Heartbeat,
     /// Read the health of a service of 100 instances, from the node's own state
@@ -65,7 +67,7 @@ impl Work for Args {
         let mut connections = self.closed_loop.connect(run).await?;
         let services = Services { name: format!("bench-{}", run.name), ttl_ms: self.closed_loop.lasting_ttl_ms() };
         let instances = match self.operation {
-            Asked::Register => 0,
+            Asked::Register | Asked::CatalogRegister => 0,
             Asked::Heartbeat => connections.len(),
             Asked::Lookup => LOOKUP_INSTANCES,
             Asked::Dns => DNS_INSTANCES,
@@ -78,6 +80,10 @@ impl Work for Args {
         let report = match self.operation {
             Asked::Register => {
                 closed_loop.run(run, "consul", kinds, with_operation(connections, |_| services.clone()), own).await.0
+            }
+            Asked::CatalogRegister => {
+                let sessions = with_operation(connections, |_| Catalog(services.clone()));
+                closed_loop.run(run, "consul", kinds, sessions, own).await.0
             }
             Asked::Heartbeat | Asked::Lookup => {
                 let call =
@@ -102,6 +108,11 @@ async fn version(connection: &mut Connection) -> Result<Value, RequestError> {
     Ok(serde_json::from_slice::<Value>(connection.body()).unwrap_or_default()["Config"]["Version"].clone())
 }
 
+/// Each instance has its own address, on loopback.
+fn address(number: u64) -> Ipv4Addr {
+    Ipv4Addr::from(0x7f80_0000 | (number as u32 & 0x3f_ffff))
+}
+
 /// The services of this run.
 #[derive(Clone)]
 struct Services {
@@ -113,7 +124,7 @@ impl Services {
     fn register(&self, service: &str, number: u64) -> Call {
         let id = format!("{}-{number}", self.name);
         let body = json!({
-            "ID": id, "Name": service, "Address": Ipv4Addr::from(0x7f80_0000 | (number as u32 & 0x3f_ffff)),
+            "ID": id, "Name": service, "Address": address(number),
             "Port": 8080, "Tags": ["http"], "Meta": { "stage": "live", "pod": format!("p{number}") },
             "Check": {
                 "CheckID": format!("ttl-{id}"), "TTL": format!("{}ms", self.ttl_ms), "Status": "passing",
@@ -161,6 +172,27 @@ impl Services {
 impl Operation for Services {
     async fn operate(&mut self, connection: &mut Connection, number: u64) -> Result<u64, RequestError> {
         connection.send(&self.register(&format!("{}-{}", self.name, number % SERVICES), number)).await.map(|()| 1)
+    }
+}
+
+/// Registers a new instance without an agent.
+struct Catalog(Services);
+
+impl Operation for Catalog {
+    async fn operate(&mut self, connection: &mut Connection, number: u64) -> Result<u64, RequestError> {
+        let name = &self.0.name;
+        let id = format!("{name}-{number}");
+        // The node must not be that of an agent, which would remove the services that it does not know.
+        let body = json!({
+            "Node": id, "Address": address(number),
+            "Service": {
+                "ID": id, "Service": format!("{name}-{}", number % SERVICES), "Port": 8080, "Tags": ["http"],
+                "Meta": { "stage": "live", "pod": format!("p{number}") },
+            },
+            "Check": { "CheckID": format!("alive-{id}"), "Name": "alive", "Status": "passing", "ServiceID": id },
+        });
+        let call = Call::new(Method::PUT, uri("/v1/catalog/register".to_owned()), body.to_string());
+        connection.send(&call).await.map(|()| 1)
     }
 }
 
