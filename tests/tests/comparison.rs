@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use rollcall_tests::consul::consul_binary;
 use rollcall_tests::etcd::etcd_binary;
 use rollcall_tests::zookeeper::zookeeper_class_path;
-use rollcall_tests::{Missing, skip};
+use rollcall_tests::{Missing, python_tool, skip};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -99,11 +99,10 @@ fn suite_compares_with_etcd() {
         return skip("the comparison with etcd", Missing::Tool("etcd"));
     }
     let output = directory();
-    assert_success(&suite(&output, &["--only", "register-64,failover-kill,watch,watch-expiry"], |_| ()));
+    assert_success(&suite(&output, &["--only", "register-64,watch,watch-expiry"], |_| ()));
     let document = text(&output, "BENCHMARKS.md");
     let titles = [
         "register, 64 sessions",
-        "write gap after kill -9 of the leader",
         "change seen by one watcher at a follower, p50",
         "change seen by the last of 1,000 watchers of one node, p50",
         "expiry of 1,000 instances seen by a watcher after the deadline, p99",
@@ -113,6 +112,37 @@ fn suite_compares_with_etcd() {
         assert!(!cells[2].contains("failed") && !cells[4].is_empty() && cells[6].ends_with('×'), "{cells:?}");
     }
     assert!(text(&output, "benchmarks.svg").contains("register, 64 sessions"));
+}
+
+#[test]
+fn suite_measures_what_callers_feel() {
+    if etcd_binary().is_none() || python_tool("python-sdk", "python").is_none() {
+        return skip("what callers feel", Missing::Tool("etcd or the Python SDK's environment"));
+    }
+    let output = directory();
+    assert_success(&suite(&output, &["--only", "callers"], |_| ()));
+    let document = text(&output, "BENCHMARKS.md");
+    let number = |title: &str, column: usize| -> f64 {
+        let cell = row(&document, title)[column].trim_end_matches(" ms").replace(',', "");
+        cell.parse().unwrap_or_else(|_| panic!("{title} has no number:\n{document}"))
+    };
+    let (deploy, crash) = ("rolling deploy of 3 replicas", "kill -9 of 1 of 3 replicas");
+    for event in [deploy, crash] {
+        for (failed, all) in
+            [("through a directory", "through a directory"), ("by picks, without retries", "by picks")]
+        {
+            let failed = number(&format!("{event}: failed calls {failed}"), 2);
+            assert!(failed < number(&format!("{event}: all calls {all}"), 2), "{document}");
+        }
+    }
+    assert!(number(&format!("{crash}: failed calls by picks, without retries"), 2) > 0.0, "{document}");
+    for column in [2, 4] {
+        assert!(number("write gap after kill -9 of the leader", column) > 0.0, "{document}");
+        // These are lower bounds, which a slow machine cannot break: an election timeout, and a part of the TTL.
+        assert!(number("write gap after the leader freezes", column) > 300.0, "{document}");
+        assert!(number(&format!("{crash}: still offered for"), column) > 500.0, "{document}");
+    }
+    assert!(row(&document, "repeated")[2].starts_with("0 of 7 measurements"), "{document}");
 }
 
 #[test]
@@ -145,7 +175,14 @@ fn suite_compares_with_consul() {
     assert_success(&suite(&output, &["--only", "consul"], |_| ()));
     let document = text(&output, "BENCHMARKS.md");
     assert!(row(&document, "peers")[2].starts_with("Consul "), "{document}");
-    for title in ["register with a TTL check", "pass a TTL check", "health of a service of 100", "DNS lookup of 10"] {
+    let titles = [
+        "register with a TTL check",
+        "register in the catalog",
+        "pass a TTL check",
+        "health of a service of 100",
+        "DNS lookup of 10",
+    ];
+    for title in titles {
         let cells = row(&document, title);
         assert!(cells[2].ends_with("/s") && cells[4].ends_with("/s") && cells[6].ends_with('×'), "{document}");
     }

@@ -60,6 +60,11 @@ impl EtcdNode {
         self.process.kill9();
     }
 
+    /// Sends SIGSTOP, and waits until the process is suspended.
+    pub fn stop(&self) {
+        self.process.suspend();
+    }
+
     /// Sends SIGTERM.
     pub fn term(&self) {
         self.process.signal(Signal::TERM);

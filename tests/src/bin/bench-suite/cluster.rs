@@ -9,6 +9,7 @@ use rollcall_tests::etcd::messages::RangeRequest;
 use rollcall_tests::etcd::{EtcdCluster, range_of_prefix};
 use rollcall_tests::zookeeper::{ZooKeeperCluster, ZooKeeperNode};
 use rollcall_tests::{Cluster, Node, binary_path, clean_command, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Command;
 
 use crate::peers::Peers;
@@ -149,7 +150,30 @@ impl BenchCluster {
         Processes::new(self.pids().into_iter().enumerate().map(watched).collect())
     }
 
-    /// Starts a node again that the load generator has ended.
+    /// Suspends the leader, and returns its process.
+    pub(crate) async fn freeze_leader(&self) -> u32 {
+        match self {
+            Self::Rollcall(cluster) => {
+                let leader = &cluster.nodes[cluster.leader().await];
+                leader.stop();
+                leader.pid()
+            }
+            Self::Etcd(cluster) => {
+                let leader = &cluster.nodes[cluster.leader().await];
+                leader.stop();
+                leader.pid()
+            }
+            Self::ZooKeeper(_) | Self::Consul(_) => no_restart(),
+        }
+    }
+
+    /// Sends SIGKILL to the process of a node. [`Self::restart_ended`] waits for its end.
+    pub(crate) fn kill(&self, pid: u32) {
+        let own = self.pids().into_iter().find(|own| *own == pid).and_then(|pid| Pid::from_raw(pid as i32));
+        kill_process(own.expect("the process of a node"), Signal::KILL).expect("a signal reaches a node");
+    }
+
+    /// Starts a node again that a signal has ended.
     pub(crate) async fn restart_ended(&mut self, pid: u32) {
         let node = self.pids().iter().position(|own| *own == pid).expect("the process of a node");
         match self {

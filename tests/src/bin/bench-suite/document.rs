@@ -9,6 +9,8 @@ use crate::store::{Outcome, Record, Run, Target};
 /// A part of the document. Each says how it was measured, so one can be measured again without the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
+    /// What callers feel, against etcd.
+    Callers,
     Fleet,
     /// Single operations, against etcd and ZooKeeper.
     Operations,
@@ -16,14 +18,18 @@ pub(crate) enum Part {
 }
 
 impl Part {
-    pub(crate) const ALL: [Self; 3] = [Self::Fleet, Self::Operations, Self::Consul];
+    pub(crate) const ALL: [Self; 4] = [Self::Callers, Self::Fleet, Self::Operations, Self::Consul];
 
     pub(crate) fn of(step: &str) -> Self {
+        if step == "failover-kill" {
+            return Self::Callers;
+        }
         Self::ALL.into_iter().find(|part| step.starts_with(part.word())).unwrap_or(Self::Operations)
     }
 
     fn word(self) -> &'static str {
         match self {
+            Self::Callers => "callers",
             Self::Fleet => "fleet",
             Self::Operations => "measured",
             Self::Consul => "consul",
@@ -45,6 +51,16 @@ pub(crate) const PLOT: &str = "benchmarks.svg";
 
 /// How much of a failure is shown in the table.
 const FAILURE_CHARS_MAX: usize = 120;
+
+/// It stands between the marks, so that a page without these figures has no empty section.
+const CALLERS_HEADING: &str = "\
+### What callers feel
+
+These rows show what a deploy, a crash and the loss of the leader cost your callers, with the default settings. A directory of an SDK tries
+another replica if it cannot connect, whereas the caller that uses picks never tries again. The
+[method](#deploys-crashes-and-lost-leaders) has the details.
+
+";
 
 /// The method of the rows that are no headlines.
 const NOTES: &str = "\
@@ -102,14 +118,21 @@ pub(crate) fn replace(document: &str, part: Part, measured: &str) -> Result<Stri
 
 /// Writes a part from its rows and records.
 pub(crate) fn render(part: Part, run: &Run, rows: &[Row], records: &[Record]) -> String {
-    if part == Part::Operations {
-        return format!("{}\n![Rollcall against etcd]({PLOT})\n\n{}", setting(run, records), results(rows, records));
-    }
-    let mut text = format!(
-        "{}\n",
-        origin(run, records, version(records, Target::Consul).map(|version| format!("Consul {version}")))
-    );
-    table(&mut text, rows, records, (part == Part::Consul).then_some((Target::Consul, "Consul")));
+    let (heading, peer, version) = match part {
+        Part::Callers => (CALLERS_HEADING, Some((Target::Etcd, "etcd")), run.etcd_version.as_deref()),
+        Part::Fleet => ("", None, None),
+        Part::Operations => {
+            return format!(
+                "{}\n![Rollcall against etcd]({PLOT})\n\n{}",
+                setting(run, records),
+                results(rows, records)
+            );
+        }
+        Part::Consul => ("", Some((Target::Consul, "Consul")), version(records, Target::Consul)),
+    };
+    let peers = peer.zip(version).map(|((_, name), version)| format!("{name} {version}"));
+    let mut text = format!("{heading}{}\n", origin(run, records, peers));
+    table(&mut text, rows, records, peer);
     failures(&mut text, records);
     text
 }
@@ -146,13 +169,14 @@ fn origin(run: &Run, records: &[Record], peers: Option<String>) -> String {
     let day = run.begun_at.split('T').next().unwrap_or_default();
     let warning = if run.quick { "**This was a quick run. Its figures mean nothing.**\n\n" } else { "" };
     format!(
-        "{warning}| | |\n|---|---|\n| measured | {day}, commit {}, by `{}` |\n{}| CPU | {}, {} cores |\n{}",
+        "{warning}| | |\n|---|---|\n| measured | {day}, commit {}, by `{}` |\n{}| CPU | {}, {} cores |\n{}{}",
         commits.join(", "),
         run.command,
         peers.map(|peers| format!("| peers | {peers} |\n")).unwrap_or_default(),
         cell_text(&run.machine.cpu),
         run.machine.cores,
         stolen_time(records).unwrap_or_default(),
+        repeated(records).unwrap_or_default(),
     )
 }
 
@@ -188,10 +212,27 @@ fn version(records: &[Record], peer: Target) -> Option<&str> {
 
 /// The line on other virtual machines of the host. Without it, a disturbed run would look like a slow program.
 fn stolen_time(records: &[Record]) -> Option<String> {
-    let percents: Vec<f64> = records.iter().filter_map(|record| Some(record.stolen_percent? as f64)).collect();
+    let percents: Vec<f64> = records.iter().filter_map(|record| Some(record.host.stolen_percent? as f64)).collect();
     let Summary { median, max, .. } = Summary::from_numbers(&percents)?;
     let share = format!("{median:.0} % of a measurement's CPU time (median), {max:.0} % at most");
     Some(format!("| steal time | the host withheld {share} |\n"))
+}
+
+/// The line on the measurements that the host has disturbed.
+fn repeated(records: &[Record]) -> Option<String> {
+    // The parts of a step are repeated together.
+    let all: Vec<&Record> = records.iter().filter(|record| record.part == 1 && record.attempt.is_some()).collect();
+    let repeated = all.iter().filter(|record| record.attempt > Some(1)).count();
+    let disturbed = all.iter().filter(|record| record.host.has_disturbed());
+    let mut names: Vec<_> = disturbed.map(|record| format!("{} at {}", record.step, record.target.word())).collect();
+    let count = names.len();
+    names.dedup();
+    let stayed = match count {
+        0 => "none stayed disturbed".to_owned(),
+        _ => format!("{count} stayed disturbed: {}", names.join(", ")),
+    };
+    let share = format!("{repeated} of {} measurements", all.len());
+    (!all.is_empty()).then(|| format!("| repeated | {share}, because the host disturbed them; {stayed} |\n"))
 }
 
 fn table<'a>(

@@ -5,6 +5,7 @@ use std::path::Path;
 use rollcall_bench::{NodeUsage, Report};
 use serde_json::json;
 
+use crate::disturbance::Host;
 use crate::document::Part;
 use crate::machine::{Disk, Machine};
 use crate::rows::{Row, published, rows};
@@ -30,7 +31,7 @@ fn run(etcd_version: Option<&str>) -> Run {
     }
 }
 
-fn record(step: &str, target: Target, repetition: u32, outcome: Outcome) -> Record {
+pub(crate) fn record(step: &str, target: Target, repetition: u32, outcome: Outcome) -> Record {
     Record {
         step: step.to_owned(),
         target,
@@ -39,12 +40,16 @@ fn record(step: &str, target: Target, repetition: u32, outcome: Outcome) -> Reco
         commit: "0123456789ab".to_owned(),
         at: "2026-11-22T10:00:00Z".to_owned(),
         command: format!("{} bench {step}", target.word()),
-        stolen_percent: (repetition < 3).then_some(u64::from(repetition * repetition * 2)),
+        host: Host {
+            stolen_percent: (repetition < 3).then_some(u64::from(repetition * repetition * 2)),
+            ..Host::default()
+        },
+        attempt: None,
         outcome,
     }
 }
 
-fn report(per_s: f64, cpu_us: f64, p99_us: u64) -> Report {
+pub(crate) fn report(per_s: f64, cpu_us: f64, p99_us: u64) -> Report {
     let node = |label: &str, growth: u64| NodeUsage {
         label: label.to_owned(),
         pid: 7,
@@ -66,7 +71,7 @@ fn report(per_s: f64, cpu_us: f64, p99_us: u64) -> Report {
     serde_json::from_value(report).expect("a report")
 }
 
-fn good(report: Report) -> Outcome {
+pub(crate) fn good(report: Report) -> Outcome {
     Outcome::Report(Box::new(report))
 }
 
@@ -140,8 +145,40 @@ fn page_has_its_marks_and_every_headline() {
     for part in Part::ALL {
         document::replace(&page, part, "").expect("both marks");
     }
-    for row in published(rows(), &[]) {
+    // The page has no figures of these steps yet.
+    let unmeasured = ["callers-deploy", "callers-crash", "callers-freeze", "consul-catalog-register"];
+    for row in published(rows(), &[]).iter().filter(|row| !unmeasured.contains(&row.step.as_str())) {
         assert!(page.contains(&format!("\n| {} |", row.title)), "the page lacks `{}`", row.title);
+    }
+}
+
+#[test]
+fn what_callers_feel_is_the_first_table_of_the_page() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/BENCHMARKS.md");
+    let page = std::fs::read_to_string(path).expect("the page");
+    let page = document::replace(&page, Part::Callers, &document::render(Part::Callers, &run(None), &[], &[]));
+    let page = page.expect("both marks");
+    assert_eq!(page.lines().find(|line| line.starts_with("### ")), Some("### What callers feel"));
+    assert!(page.contains("\n### Deploys, crashes and lost leaders\n"), "the table links to this heading");
+}
+
+#[test]
+fn header_counts_repeated_measurements_and_names_those_that_stayed_disturbed() {
+    let measured = |step, part, attempt, flush_ms| Record {
+        part,
+        attempt: Some(attempt),
+        host: Host { flush_ms_max: Some(flush_ms), ..Host::default() },
+        ..record(step, Target::Etcd, 1, good(report(1.0, 1.0, 1)))
+    };
+    let records = [measured("a", 1, 1, 1), measured("b", 1, 2, 1), measured("b", 2, 2, 1), measured("c", 1, 3, 900)];
+    for (records, line) in [
+        (&records[..3], "1 of 2 measurements, because the host disturbed them; none stayed disturbed"),
+        (&records[..], "2 of 3 measurements, because the host disturbed them; 1 stayed disturbed: c at etcd"),
+    ] {
+        for part in Part::ALL {
+            let text = document::render(part, &run(None), &[], records);
+            assert!(text.contains(&format!("\n| repeated | {line} |\n")), "{text}");
+        }
     }
 }
 
@@ -193,8 +230,8 @@ fn command_is_shown_once_and_outlasts_the_part_that_showed_it() {
     };
     let counts = |page: &str| ["`first`", "`second`", "the same command"].map(|text| page.matches(text).count());
     let page = Part::ALL.into_iter().fold(document::frame(&Part::ALL), |page, part| measure(page, part, "first"));
-    assert_eq!(counts(&page), [1, 0, 2]);
-    assert_eq!(counts(&measure(page, Part::Fleet, "second")), [1, 1, 1]);
+    assert_eq!(counts(&page), [1, 0, 3]);
+    assert_eq!(counts(&measure(page, Part::Callers, "second")), [1, 1, 2]);
 }
 
 #[test]

@@ -70,6 +70,7 @@ impl Disk {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProcessorTime {
     used: u64,
+    idle: u64,
     /// A virtual processor had work, but the host ran something else.
     stolen: u64,
 }
@@ -83,14 +84,20 @@ impl ProcessorTime {
     fn parse(stat: &str) -> Option<Self> {
         let columns = stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace();
         let ticks: Vec<u64> = columns.map(|column| column.parse().ok()).collect::<Option<_>>()?;
-        let [user, nice, system, _idle, _io_wait, irq, soft_irq, stolen, ..] = ticks[..] else { return None };
-        Some(Self { used: user + nice + system + irq + soft_irq, stolen })
+        let [user, nice, system, idle, io_wait, irq, soft_irq, stolen, ..] = ticks[..] else { return None };
+        Some(Self { used: user + nice + system + irq + soft_irq, idle: idle + io_wait, stolen })
     }
 
     /// How much of the processor time that the machine wanted since `earlier` it did not get, in percent.
     pub(crate) fn stolen_percent_since(self, earlier: Self) -> Option<u64> {
         let (used, stolen) = (self.used.checked_sub(earlier.used)?, self.stolen.checked_sub(earlier.stolen)?);
         (100 * stolen).checked_div(used + stolen)
+    }
+
+    /// How much of the time of all processors since `earlier` the host took, in percent. Idle time counts too.
+    pub(crate) fn stolen_percent_of_all_since(self, earlier: Self) -> Option<u64> {
+        let all = |time: Self| time.used + time.idle + time.stolen;
+        (100 * self.stolen.checked_sub(earlier.stolen)?).checked_div(all(self).checked_sub(all(earlier))?)
     }
 }
 
@@ -152,6 +159,8 @@ mod tests {
         let later = time("cpu  150 2 30 9000 70 6 13 65 0 0\n");
         assert_eq!(later.stolen_percent_since(earlier), Some(25));
         assert_eq!(later.stolen_percent_since(later), None);
+        let half_idle = time("cpu  150 2 30 5090 17 6 13 65 0 0\n");
+        assert_eq!(half_idle.stolen_percent_of_all_since(earlier), Some(12));
         assert_eq!(ProcessorTime::parse("cpu  100 1 20 5000\n"), None);
     }
 

@@ -4,13 +4,17 @@
 //! - All get the same load on the same machine, in turn. Only one cluster runs at a time, and its data is on a real
 //!   disk.
 //! - Every number in the document comes from a JSON report that is kept. Failed measurements are shown as failed.
+//! - A measurement that the host has disturbed is repeated, whatever its result.
 //! - The document has every figure in which a peer is better.
 //! - Each part of the document is between two marks. Only parts with reports are replaced.
 //!
 //! Read in this order: `plan` (the measurements), `rows` (the figures), `suite` (runs everything),
-//! `measure`, `document`, `plot`.
+//! `measure`, `callers`, `disturbance`, `attempts`, `document`, `plot`.
 
+mod attempts;
+mod callers;
 mod cluster;
+mod disturbance;
 mod document;
 mod figures;
 #[cfg(test)]
@@ -48,7 +52,7 @@ pub(crate) struct Args {
     /// How long to run each load before measuring it
     #[arg(long, default_value = "3s", value_parser = parse_duration)]
     warm_up: Duration,
-    /// Measure only these, and all that share a cluster with them: `register-64`, `heartbeat`, `memory` …
+    /// Measure only these, and all that share a cluster with them: `callers`, `register-64`, `memory` …
     #[arg(long, value_name = "ROW,…", value_delimiter = ',')]
     only: Vec<String>,
     /// Also run the measurements that take minutes: a million registrations kept alive, and memory over ten minutes

@@ -9,6 +9,7 @@ use rollcall_bench::{Percentiles, Report};
 use rollcall_tests::{wait_for, wait_until};
 use serde_json::{Map, Value, json};
 
+use crate::callers;
 use crate::cluster::BenchCluster;
 use crate::plan::{Action, DNS_PORTS, Scale, Step};
 use crate::store::Target;
@@ -57,6 +58,15 @@ pub(crate) async fn perform(
                 let pid = ended_pid(&measured.report).ok_or(MeasureError::NoEndedProcess)?;
                 cluster.restart_ended(pid).await;
                 all.push(measured);
+            }
+            Ok(all)
+        }
+        Action::Deploy => Ok(vec![callers::deploy(cluster, scale).await]),
+        Action::Crash => Ok(vec![callers::crash(cluster, scale).await?]),
+        Action::Freeze => {
+            let mut all = Vec::new();
+            for _ in 0..scale.kills {
+                all.push(callers::freeze(cluster, scale).await?);
             }
             Ok(all)
         }
@@ -189,12 +199,12 @@ async fn flat(cluster: &BenchCluster, arguments: &[String]) -> Result<Measured, 
     Ok(measured)
 }
 
-fn ms(duration: Duration) -> f64 {
+pub(crate) fn ms(duration: Duration) -> f64 {
     (duration.as_secs_f64() * 10_000.0).round() / 10.0
 }
 
 /// A report about something that the suite has measured without the load generator.
-fn own_report(work: &str, target: Target, took: Duration, extra: Value) -> Report {
+pub(crate) fn own_report(work: &str, target: Target, took: Duration, extra: Value) -> Report {
     let Value::Object(extra) = extra else { unreachable!("extras are given as objects") };
     Report {
         work: work.to_owned(),

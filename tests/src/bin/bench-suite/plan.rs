@@ -35,8 +35,8 @@ pub(crate) struct Scale {
     idle_watchers: u32,
     unwatched_rate: u32,
     /// How long clients write before a leader ends, and after it.
-    before_kill: Duration,
-    after_kill: Duration,
+    pub(crate) before_kill: Duration,
+    pub(crate) after_kill: Duration,
     /// How long the leadership moves once per second.
     transfer_duration: Duration,
     hold_ttl: Duration,
@@ -44,6 +44,10 @@ pub(crate) struct Scale {
     hold_every: Duration,
     /// How many leaders end in each repetition.
     pub(crate) kills: u32,
+    /// The TTL and the stop pause of `rollcall run`. `None` leaves both at their defaults.
+    replica_times: Option<(Duration, Duration)>,
+    /// How often a measurement runs at most if the host disturbs it.
+    pub(crate) attempts_max: u32,
 }
 
 impl Scale {
@@ -72,6 +76,9 @@ impl Scale {
             hold_ttl: Duration::from_secs(60),
             hold_every: Duration::from_secs(20),
             kills: KILLS_MIN.div_ceil(repetitions),
+            replica_times: None,
+            // A host that disturbs three attempts is busy for longer, and more would only prolong the run.
+            attempts_max: 3,
         }
     }
 
@@ -100,9 +107,25 @@ impl Scale {
             hold_ttl: Duration::from_secs(6),
             hold_every: Duration::from_secs(1),
             kills: 1,
+            replica_times: Some((Duration::from_secs(3), Duration::from_millis(500))),
+            // Other tests disturb it all the time, and its figures mean nothing.
+            attempts_max: 1,
         }
     }
+
+    pub(crate) fn replica_ttl(&self) -> Duration {
+        self.replica_times.map_or(RUN_TTL, |(ttl, _)| ttl)
+    }
+
+    /// Flags for `rollcall run`.
+    pub(crate) fn replica_flags(&self) -> Vec<String> {
+        let flags = |(ttl, pause)| vec![format!("--ttl={}", shown(ttl)), format!("--stop-pause={}", shown(pause))];
+        self.replica_times.map(flags).unwrap_or_default()
+    }
 }
+
+/// The default TTL of `rollcall run`, which etcd gets too. The measurement fails if the program has another.
+const RUN_TTL: Duration = Duration::from_secs(10);
 
 /// How many leaders must end in all repetitions together, for a median.
 const KILLS_MIN: u32 = 5;
@@ -143,6 +166,12 @@ pub(crate) enum Action {
     Load(Vec<String>),
     /// The load generator ends leaders, and the suite starts them again.
     Failover(Vec<String>),
+    /// Replaces the replicas of a service while callers call it.
+    Deploy,
+    /// Kills a replica, and waits until no node offers it.
+    Crash,
+    /// Freezes leaders while clients write, and starts them again.
+    Freeze,
     /// Kills a node and starts it again.
     Restart,
     /// Starts one node without data.
@@ -230,10 +259,7 @@ pub(crate) fn scenarios(scale: &Scale) -> Vec<Scenario> {
     let failover = |key: &str, signal: &str| {
         let (before, after) = (shown(scale.before_kill), shown(scale.after_kill));
         let text = format!("failover --kill --signal {signal} --warm-up {before} --duration {after}");
-        Scenario::new(
-            if signal == "KILL" { "failover-kill" } else { "failover-term" },
-            vec![Step::new(key, Action::Failover(words(text))).with_etcd()],
-        )
+        vec![Step::new(key, Action::Failover(words(text))).with_etcd()]
     };
     let watch = |key: &str, watchers: u32, rate: u32| {
         let text = format!("watch --watchers {watchers} --at followers --rate {rate} {window}");
@@ -265,12 +291,20 @@ pub(crate) fn scenarios(scale: &Scale) -> Vec<Scenario> {
     };
 
     vec![
+        Scenario::new(
+            "callers",
+            vec![Step::new("callers-deploy", Action::Deploy), Step::new("callers-crash", Action::Crash).with_etcd()],
+        ),
+        Scenario::new("callers", failover("failover-kill", "KILL")),
+        Scenario::new("callers", vec![Step::new("callers-freeze", Action::Freeze).with_etcd()]),
         agents("fleet-ordinary", fleet_duration, ""),
         agents("fleet-agents", fleet_duration, "--agents-only"),
         agents("fleet-kill", scale.fleet_kill_duration, "--kill-leader"),
         fleet("fleet-overload", many / 4, fleet_duration, format!("--greedy {} --kill-follower", scale.greedy)),
         // Registrations come last, because they leave more instances in the faster system.
         with_dns("consul", ["heartbeat", "lookup", "dns", "register"].map(consul).into()),
+        // On a new cluster, because Consul's agents go on copying their registrations to the catalog.
+        with_dns("consul", vec![consul("catalog-register")]),
         Scenario::new("register", vec![register("register-64", few), register("register-256", *sessions_most)]),
         Scenario::new(
             "heartbeat",
@@ -312,8 +346,7 @@ pub(crate) fn scenarios(scale: &Scale) -> Vec<Scenario> {
             "query",
             vec![load("query", format!("query --sessions 4 --rate 400 --instances {many} --hits 20 {window}"))],
         ),
-        failover("failover-kill", "KILL"),
-        failover("failover-term", "TERM"),
+        Scenario::new("failover-term", failover("failover-term", "TERM")),
         Scenario::new(
             "transfer",
             vec![load(

@@ -236,6 +236,34 @@ fn rows_of_reads() -> Vec<Row> {
     rows
 }
 
+fn write_gap_ms(report: &Report) -> Option<f64> {
+    extra(report, &["longest_gap_ms"])
+}
+
+fn rows_of_callers() -> Vec<Row> {
+    type Count = fn(&Report) -> Option<f64>;
+    let counts: [(&str, Count); 4] = [
+        ("failed calls through a directory", |report| extra(report, &["calls", "directory", "failed"])),
+        ("all calls through a directory", |report| extra(report, &["calls", "directory", "all"])),
+        ("failed calls by picks, without retries", |report| extra(report, &["calls", "picks", "failed"])),
+        ("all calls by picks", |report| extra(report, &["calls", "picks", "all"])),
+    ];
+    let calls = |step: &str, event: &str| {
+        counts.map(|(what, of)| {
+            Row::new(step, format!("{event}: {what}"), Unit::Count, Metric::Direct(of)).only_rollcall()
+        })
+    };
+    let time = |step: &str, title: &str, of| Row::new(step, title, Unit::Ms, Metric::Direct(of));
+    let mut rows = Vec::from(calls("callers-deploy", "rolling deploy of 3 replicas"));
+    rows.push(time("callers-crash", "kill -9 of 1 of 3 replicas: still offered for", |report| {
+        extra(report, &["offered_ms"])
+    }));
+    rows.extend(calls("callers-crash", "kill -9 of 1 of 3 replicas"));
+    rows.push(time("failover-kill", "write gap after kill -9 of the leader", write_gap_ms));
+    rows.push(time("callers-freeze", "write gap after the leader freezes", write_gap_ms));
+    rows.into_iter().map(Row::headline).collect()
+}
+
 fn wave_ms(report: &Report, heartbeats: &str, percentile: &str) -> Option<f64> {
     extra_ms(report, &["agents", heartbeats, "wave_latency_us", percentile])
 }
@@ -309,6 +337,7 @@ fn rows_of_consul() -> Vec<Row> {
     };
     let steps = [
         ("consul-register", "register with a TTL check"),
+        ("consul-catalog-register", "register in the catalog"),
         ("consul-heartbeat", "pass a TTL check"),
         ("consul-lookup", "health of a service of 100"),
         ("consul-dns", "DNS lookup of 10"),
@@ -319,7 +348,7 @@ fn rows_of_consul() -> Vec<Row> {
 /// All rows, in the order in which they are shown.
 pub(crate) fn rows() -> Vec<Row> {
     use Unit::{Bytes, Count, Ms, PerS, Times, Us};
-    let mut rows = Vec::new();
+    let mut rows = rows_of_callers();
     let cpu = |report: &Report| report.server_cpu_us_per_operation;
     let cpu_per_item = |report: &Report| report.server_cpu_us_per_item;
 
@@ -388,12 +417,11 @@ pub(crate) fn rows() -> Vec<Row> {
         .headline(),
     );
 
-    let gap = |report: &Report| extra(report, &["longest_gap_ms"]);
     let handed = |report: &Report| extra(report, &["gap_p50_ms"]);
     let handed_most = |report: &Report| extra(report, &["gap_max_ms"]);
     rows.extend([
-        Row::new("failover-kill", "write gap after kill -9 of the leader", Ms, Metric::Direct(gap)).headline(),
-        Row::new("failover-term", "write gap after SIGTERM to the leader", Ms, Metric::Direct(gap)).headline(),
+        Row::new("failover-term", "write gap after SIGTERM to the leader", Ms, Metric::Direct(write_gap_ms))
+            .headline(),
         Row::new("transfer", "write gap at a transfer of leadership, p50", Ms, Metric::Direct(handed)),
         Row::new("transfer", "… at most", Ms, Metric::Direct(handed_most)),
     ]);

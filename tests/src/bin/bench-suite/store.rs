@@ -9,6 +9,7 @@ use rollcall_bench::Report;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::disturbance::Host;
 use crate::machine::Machine;
 
 const RUN: &str = "run.json";
@@ -62,9 +63,18 @@ pub(crate) struct Record {
     /// RFC 3339.
     pub(crate) at: String,
     pub(crate) command: String,
-    /// The share of the wanted processor time that the host gave to others during the step. `None` if it is unknown.
-    pub(crate) stolen_percent: Option<u64>,
+    #[serde(flatten)]
+    pub(crate) host: Host,
+    /// From 1. The host has disturbed all earlier attempts. `None` in the reports of older versions.
+    pub(crate) attempt: Option<u32>,
     pub(crate) outcome: Outcome,
+}
+
+impl Record {
+    fn file_name(&self) -> String {
+        let Self { step, target, repetition, part, .. } = self;
+        format!("{step}.{}.{repetition}.{part}.json", target.word())
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -144,8 +154,14 @@ impl Store {
     }
 
     pub(crate) fn save(&self, record: &Record) -> Result<(), StoreError> {
-        let Record { step, target, repetition, part, .. } = record;
-        self.write(&format!("{step}.{}.{repetition}.{part}.json", target.word()), record)
+        self.write(&record.file_name(), record)
+    }
+
+    /// Moves a saved record to a directory for its attempt. There it counts for no figure, but can still be read.
+    pub(crate) fn set_aside(&self, record: &Record, attempt: u32) -> Result<(), StoreError> {
+        Self::open(&self.directory.join(format!("disturbed-{attempt}")))?.save(record)?;
+        let path = self.directory.join(record.file_name());
+        fs::remove_file(&path).map_err(|source| StoreError::Remove { path, source })
     }
 
     fn paths(&self) -> Result<Vec<PathBuf>, StoreError> {

@@ -1,7 +1,6 @@
 //! Runs all scenarios in repetitions, for Rollcall and its peers in turn.
 
 use std::any::Any;
-use std::cell::Cell;
 use std::fs;
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -13,9 +12,11 @@ use futures_util::FutureExt;
 use rollcall_bench::chain;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::attempts::Attempts;
 use crate::cluster::BenchCluster;
+use crate::disturbance::{self, Host};
 use crate::document::Part;
-use crate::machine::{Machine, ProcessorTime};
+use crate::machine::Machine;
 use crate::measure::{Measured, perform, start_empty};
 use crate::peers::Peers;
 use crate::plan::{Action, Scale, Scenario, Step, scenarios};
@@ -145,24 +146,35 @@ impl Suite {
         Ok(failed)
     }
 
-    /// Runs one scenario on a new cluster. The test harness reports errors by panics. A panic counts as a failed
-    /// measurement, and the suite continues.
+    /// Runs one scenario on a new cluster, and again if the host has disturbed it. The test harness reports errors by
+    /// panics. A panic counts as a failed measurement, and the suite continues.
     async fn scenario(&self, scenario: &Scenario, target: Target, repetition: u32) -> crate::Outcome<usize> {
-        let steps = scenario.steps_for(target);
-        let (finished, failed) = (Cell::new(0), Cell::new(0));
-        let work = self.steps(scenario, &steps, target, repetition, &finished, &failed);
-        match AssertUnwindSafe(work).catch_unwind().await {
-            Ok(result) => result?,
-            Err(panic) => {
-                let why = panic_text(&*panic);
-                // A panic after the last step comes from the end of the cluster. It is reported for the last step.
-                for step in &steps[finished.get().min(steps.len() - 1)..] {
-                    self.fail(step, target, repetition, &why)?;
-                    failed.set(failed.get() + 1);
+        let mut steps = scenario.steps_for(target);
+        let mut attempts = Attempts::new(&self.store, self.scale.attempts_max);
+        loop {
+            let mut finished = 0;
+            let work = self.steps(scenario, &steps, target, repetition, &mut finished, &mut attempts);
+            match AssertUnwindSafe(work).catch_unwind().await {
+                Ok(result) => result?,
+                Err(panic) => {
+                    let why = panic_text(&*panic);
+                    // A panic after the last step comes from the end of the cluster. It is reported for the last step.
+                    for step in &steps[finished.min(steps.len() - 1)..] {
+                        attempts.fail(self.failure(step, target, repetition, &why))?;
+                    }
                 }
             }
+            if !attempts.repeat()? {
+                return Ok(attempts.failed_steps());
+            }
+            while steps.pop_if(|step| !attempts.needs(&step.key)).is_some() {}
+            let keys: Vec<_> = steps.iter().map(|step| step.key.as_str()).filter(|key| attempts.needs(key)).collect();
+            print_line(&format!(
+                "{repetition}: the host disturbed {} at {}; repeating",
+                keys.join(", "),
+                target.word()
+            ));
         }
-        Ok(failed.get())
     }
 
     async fn steps(
@@ -171,8 +183,8 @@ impl Suite {
         steps: &[&Step],
         target: Target,
         repetition: u32,
-        finished: &Cell<usize>,
-        failed: &Cell<usize>,
+        finished: &mut usize,
+        attempts: &mut Attempts<'_>,
     ) -> crate::Outcome<()> {
         let start = |nodes| {
             BenchCluster::start(target, &self.peers, &self.data, nodes, &scenario.settings, scenario.security)
@@ -181,31 +193,34 @@ impl Suite {
         cluster.add_learners(scenario.learners).await;
         let mut scale = self.scale.clone();
         for step in steps {
-            let (started, time_before) = (Instant::now(), ProcessorTime::now());
-            let result = match step.action {
-                Action::StartEmpty => {
-                    let (node, measured) = start_empty(start(1)).await;
-                    drop(node);
-                    Ok(vec![measured])
+            let (started, is_needed) = (Instant::now(), attempts.needs(&step.key));
+            let work = async {
+                match step.action {
+                    Action::StartEmpty => {
+                        let (node, measured) = start_empty(start(1)).await;
+                        drop(node);
+                        Ok(vec![measured])
+                    }
+                    _ => perform(&mut cluster, step, &scale).await,
                 }
-                _ => perform(&mut cluster, step, &scale).await,
             };
+            let watched = disturbance::watch(&self.data, work).await;
+            let (result, host) = watched.map_err(file("watch the disk of", &self.data))?;
             scale.java_warm_up = Duration::ZERO;
-            let stolen_percent = ProcessorTime::now().and_then(|now| now.stolen_percent_since(time_before?));
             match result {
                 Ok(parts) => {
-                    for (part, Measured { command, report }) in (1..).zip(parts) {
+                    let record = |(part, Measured { command, report })| {
                         let record = self.record(step, target, repetition, Outcome::Report(Box::new(report)));
-                        self.store.save(&Record { part, command, stolen_percent, ..record })?;
+                        Record { part, command, host, ..record }
+                    };
+                    attempts.keep((1..).zip(parts).map(record).collect())?;
+                    if is_needed {
+                        self.show(step, target, repetition, started)?;
                     }
-                    self.show(step, target, repetition, started)?;
                 }
-                Err(error) => {
-                    self.fail(step, target, repetition, &chain(&*error))?;
-                    failed.set(failed.get() + 1);
-                }
+                Err(error) => attempts.fail(self.failure(step, target, repetition, &chain(&*error)))?,
             }
-            finished.set(finished.get() + 1);
+            *finished += 1;
         }
         Ok(())
     }
@@ -219,15 +234,16 @@ impl Suite {
             commit: self.commit.clone(),
             at: jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
             command: String::new(),
-            stolen_percent: None,
+            host: Host::default(),
+            attempt: None,
             outcome,
         }
     }
 
-    fn fail(&self, step: &Step, target: Target, repetition: u32, why: &str) -> crate::Outcome<()> {
+    /// Prints a failure, and returns its record.
+    fn failure(&self, step: &Step, target: Target, repetition: u32, why: &str) -> Record {
         print_line(&format!("{repetition}: {} at {} FAILED: {why}", step.key, target.word()));
-        let outcome = Outcome::Failure(why.to_owned());
-        Ok(self.store.save(&self.record(step, target, repetition, outcome))?)
+        self.record(step, target, repetition, Outcome::Failure(why.to_owned()))
     }
 
     /// Prints the figures of one step in this repetition.
