@@ -30,7 +30,7 @@ export interface NodeRequest {
   cluster?: string | undefined;
   /** A write that must not arrive twice. */
   isOnce?: boolean;
-  /** A heartbeat or a watch, which waits behind no other request. */
+  /** It has little time, as a heartbeat has, and so waits behind no other request. */
   isUrgent?: boolean;
   /** The longest time that one endpoint has the request for itself, if that is less than its share. */
   patienceMs?: number | undefined;

@@ -259,6 +259,7 @@ export class Registration {
         method: "DELETE",
         path,
         expects: "deregistered",
+        isUrgent: true,
         cluster: lease.cluster,
         timeoutMs,
       });

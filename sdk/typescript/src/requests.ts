@@ -46,7 +46,7 @@ export class Requests {
     if (!own || !this.#isBehind(answer)) return orThrow(answer);
     const path = `${request.path}&min_revision=${own.revision}&epoch=${own.epoch ?? 0}`;
     try {
-      return await this.read({ ...request, path, timeoutMs: OWN_WRITE_MS, patienceMs: 250 });
+      return await this.read({ ...request, path, isUrgent: true, timeoutMs: OWN_WRITE_MS, patienceMs: 250 });
     } catch (error) {
       if (!(error instanceof UnavailableError || hasCode(error, "revision_compacted"))) throw error;
       if (this.#lastWrite === own) this.#lastWrite = undefined;

@@ -75,17 +75,24 @@ function closer(server: Stoppable): () => unknown {
     if (typeof server === "function" && !("listen" in server)) return server;
     throw new TypeError("stopOnSignal takes the HTTP server that `listen` returns, or a function that closes the port");
   }
-  let open = 0;
-  let onIdle = (): void => {};
+  const open = new Set<ServerResponse>();
+  let onIdle: (() => void) | undefined;
+  // A caller that keeps its connection busy would otherwise go on sending requests.
+  const makeLast = (response: ServerResponse): unknown =>
+    response.headersSent || response.setHeader("connection", "close");
   server.prependListener("request", ({ method, headers }: IncomingMessage, response: ServerResponse) => {
+    if (onIdle) makeLast(response);
     if (isSubscription(method, headers)) return;
-    open++;
-    response.on("close", () => --open === 0 && onIdle());
+    open.add(response);
+    response.on("close", () => open.delete(response) && open.size === 0 && onIdle?.());
   });
-  return () =>
-    new Promise<void>((resolve) => {
-      server.close();
+  return async () => {
+    server.close();
+    open.forEach(makeLast);
+    await new Promise<void>((resolve) => {
       onIdle = resolve;
-      if (open === 0) resolve();
+      if (open.size === 0) resolve();
     });
+    server.closeIdleConnections();
+  };
 }

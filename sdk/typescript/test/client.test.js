@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { RefusedError, RollcallError, UnavailableError } from "../dist/index.js";
 import { connect, node, reservePort, serve, until } from "./support.js";
@@ -133,6 +134,27 @@ test("a burst of lookups needs few connections, and holds up no heartbeat", asyn
   assert.equal((await Promise.all(lookups)).length, 200);
   assert.equal(onWarning.mock.callCount(), 0);
   await client.close();
+});
+
+test("waiting requests delay neither the read of an own write nor a deregistration", async (t) => {
+  const lease = { id: 1, ttl_ms: 600_000, heartbeat_interval_ms: 200_000 };
+  const server = await serve(t, async (request, response) => {
+    const answer = (revision, body) => response.setHeader("rollcall-revision", revision).end(JSON.stringify(body));
+    if (request.url.includes("min_revision=7")) answer(7, { services: ["own"] });
+    else if (request.url.includes("name=me")) answer(6, { services: [] });
+    else if (request.method === "DELETE") answer(8, { deregistered: true });
+    else if ((await text(request)).includes('"me"')) answer(7, { lease, service: { metadata: {} } });
+  });
+  const client = connect(t, server.url);
+  const me = await client.register({ name: "me", url });
+  const first = client.find({ name: "me" });
+  // The node answers none of these.
+  void Promise.allSettled(
+    Array.from({ length: 40 }, () => [client.find(), client.registerOnce({ name: "x", url })]).flat(),
+  );
+  assert.deepEqual(await first, ["own"]);
+  await me.close();
+  assert.deepEqual(client.warnings, []);
 });
 
 test("a refusal is logged also if the first attempt found no node", async (t) => {

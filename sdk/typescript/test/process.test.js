@@ -1,15 +1,19 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { Agent, get } from "node:http";
 import { createConnection } from "node:net";
+import { text } from "node:stream/consumers";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { connect, node, reservePort, serve, start, until } from "./support.js";
 
-/** `/slow` answers only after the port has closed, `/events` never ends, and `/bug` throws. */
+/** `/busy` takes a moment, `/slow` answers only after the port has closed, `/events` never ends, and `/bug` throws. */
 const SERVER = `
   const server = http.createServer(({ url }, response) => {
     if (url === "/bug") throw new RangeError("a secret");
     response.flushHeaders();
     if (url === "/slow") setInterval(() => server.listening || response.writableEnded || response.end("finished"), 300);
+    else if (url === "/busy") setTimeout(() => response.end("served"), 200);
     else if (url !== "/events") response.end("served");
   });
   await events.once(server.listen(process.env.PORT, "127.0.0.1"), "listening");
@@ -84,11 +88,21 @@ test("with a node", { concurrency: true }, async (t) => {
     },
   );
 
-  await t.test("Ctrl-C has no pause", async (t) => {
-    const { child, ends } = await program(t, SERVER);
+  await t.test("Ctrl-C has no pause, and busy connections do not keep the process", async (t) => {
+    const { child, ends, url } = await program(t, SERVER);
     await child.says("registered");
+    let answers = 0;
+    const callers = [0, 50, 100, 150].map(async (offsetMs) => {
+      const agent = new Agent({ keepAlive: true });
+      await sleep(offsetMs);
+      for (; ; answers++) await text((await once(get(`${url}/busy`, { agent }), "response"))[0]);
+    });
+    const refused = Promise.allSettled(callers);
+    await until("the callers are served", () => answers >= 8);
     child.kill("SIGINT");
-    assert.deepEqual([await child.exit, (await ends()).length], [0, 1]);
+    await until("the process has ended", () => child.exitCode !== null);
+    await refused;
+    assert.deepEqual([child.exitCode, (await ends()).length], [0, 1]);
   });
 
   await t.test("an uncaught exception is a crash, whose message stays in the process", async (t) => {
