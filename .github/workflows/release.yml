@@ -20,6 +20,7 @@ jobs:
       - uses: actions/checkout@v5
       - name: Compare the tag with the version
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: rustup toolchain install 1.95.0 --profile default && rustup default 1.95.0
       # No cache: the run of a tag cannot restore what the run of another tag has saved.
       - run: ./scripts/package
         env:
