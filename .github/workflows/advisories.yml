@@ -1,5 +1,5 @@
-# Looks for known vulnerabilities in the libraries of Cargo.lock. This is no part of the gate, because a new advisory would then fail
-# a change that has nothing to do with it. The workflow of releases calls it too.
+# Looks for known vulnerabilities in the libraries of Cargo.lock. This is no part of the gate, because a new advisory would then
+# fail a change that has nothing to do with it. The workflow of releases calls it too.
 name: advisories
 "on":
   schedule:
