@@ -14,8 +14,9 @@ import type { Instance } from "./types.js";
 const ATTEMPTS_MAX = 3;
 const CONNECT_MS = 2_000;
 
-/** These two are as with the global `fetch`. */
+/** These three are as with the global `fetch`. */
 const LAST_CONNECT_MS = 10_000;
+const REDIRECTS = [301, 302, 303, 307, 308];
 const REDIRECTS_MAX = 20;
 
 /** Enough for the URL with which a stream of MCP's transport `sse` begins. */
@@ -72,11 +73,7 @@ export class Call {
       if (isCard && (status === 404 || status === 405) && !CARD.test(url.pathname) && redirects === 0) {
         // The nearest card counts, because the one at the root may be another agent's.
         next = this.#cardIn(new URL("../..", url));
-      } else if (
-        [301, 302, 303, 307, 308].includes(status) &&
-        headers.location &&
-        this.#request.redirect !== "manual"
-      ) {
+      } else if (REDIRECTS.includes(status) && headers.location && this.#request.redirect !== "manual") {
         next = new URL(headers.location, url);
         this.#redirect(message, ++redirects);
       } else return this.#respond(reached, redirects > 0);
@@ -106,12 +103,8 @@ export class Call {
   /** Another origin gets no credentials. */
   #leave(url: URL): Promise<Response> {
     const { authorization: _a, cookie: _c, "proxy-authorization": _p, ...headers } = this.#headers;
-    return fetch(url, {
-      method: this.#method,
-      headers,
-      body: this.#body as RequestInit["body"],
-      signal: this.#request.signal,
-    });
+    const body = this.#body as RequestInit["body"];
+    return fetch(url, { method: this.#method, headers, body, signal: this.#request.signal });
   }
 
   /** Tries instances until one accepts the connection. */
@@ -219,9 +212,8 @@ export class Call {
       },
       onBreak: (cause) => {
         if (!signal.aborted || isAwaited) verdict.failed(false);
-        return signal.aborted
-          ? signal.reason
-          : new UnavailableError(`the answer of ${instance.id} broke off`, true, { cause });
+        if (signal.aborted) return signal.reason;
+        return new UnavailableError(`the answer of ${instance.id} broke off`, true, { cause });
       },
     });
   }

@@ -1,6 +1,7 @@
+import { randomUUID } from "node:crypto";
 import { Directory } from "./directory.js";
 import { hasCode, nobodyFits, RollcallError, UnavailableError } from "./errors.js";
-import { type Filters, instancePath, toQuery } from "./filters.js";
+import { type Filters, toQuery } from "./filters.js";
 import { Nodes, STALE_MS } from "./nodes.js";
 import { ownHost } from "./own-host.js";
 import { isReplica, servesTask } from "./provider.js";
@@ -86,26 +87,13 @@ export class Client {
 
   /** Registers an instance that something else keeps alive, and returns it. The SDK sends no heartbeats for it. */
   async registerOnce(description: Description, { signal }: CallOptions = {}): Promise<Instance> {
-    const body = { ...description, id: description.id ?? crypto.randomUUID() };
-    const answer = await this.#requests.write({
-      method: "POST",
-      path: "/api/services/register",
-      body,
-      expects: "lease",
-      signal,
-    });
+    const answer = await this.#requests.register({ ...description, id: description.id ?? randomUUID() }, { signal });
     return (answer.body as { service: Instance }).service;
   }
 
   /** Removes any instance by its id. For your own, use `close` of its registration. */
   async deregister(id: string, { signal }: CallOptions = {}): Promise<void> {
-    await this.#requests.write({
-      method: "DELETE",
-      path: instancePath(id),
-      expects: "deregistered",
-      isOnce: true,
-      signal,
-    });
+    await this.#requests.deregister(id, undefined, { signal });
   }
 
   /** Returns `http://ADDRESS:PORT`, with the address from which this machine reaches the cluster. */
@@ -190,10 +178,8 @@ export class Client {
     const directory = new Directory(this.watch(filters), filters, tls);
     const scope = new Scope([signal, this.#scope.signal], timeoutMs);
     try {
-      await orAbort(
-        new Promise<void>((resolve, reject) => directory.follow(admits, resolve).catch(reject)),
-        scope.signal,
-      );
+      const complete = new Promise<void>((resolve, reject) => directory.follow(admits, resolve).catch(reject));
+      await orAbort(complete, scope.signal);
       return directory;
     } catch (error) {
       directory.close();

@@ -45,8 +45,3 @@ export function toQuery(filters: Filters & { task?: string }): URLSearchParams {
   }
   return query;
 }
-
-/** Writes an id as one segment of a path. */
-export function instancePath(id: string): string {
-  return `/api/services/${/^\.\.?$/.test(id) ? `%1F${id}` : encodeURIComponent(id)}`;
-}

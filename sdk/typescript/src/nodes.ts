@@ -5,7 +5,7 @@ import { addAbortSignal } from "node:stream";
 import { text } from "node:stream/consumers";
 import { type Endpoint, Endpoints } from "./endpoints.js";
 import { asError, type Problem, RefusedError } from "./errors.js";
-import { ConnectionError, Connections } from "./http.js";
+import { ConnectionError, Connections, type Outgoing } from "./http.js";
 import type { Settings } from "./settings.js";
 import { now, Scope, sleep } from "./time.js";
 
@@ -18,7 +18,18 @@ const PROBE_MS = 1_500;
 const RETURN_EVERY_MS = 3_000;
 const OUTAGE_MS = 10_000;
 
-export interface NodeRequest {
+export interface RequestOptions {
+  /** The only cluster in which the request's lease or resume point has a meaning. */
+  cluster?: string | undefined;
+  /** It has little time, as a heartbeat has, and so waits behind no other request. */
+  isUrgent?: boolean;
+  /** The longest time that one endpoint has the request for itself, if that is less than its share. */
+  patienceMs?: number | undefined;
+  timeoutMs?: number | undefined;
+  signal?: AbortSignal | undefined;
+}
+
+export interface NodeRequest extends RequestOptions {
   method: "GET" | "POST" | "DELETE";
   /** With the query. */
   path: string;
@@ -26,16 +37,8 @@ export interface NodeRequest {
   headers?: Record<string, string>;
   /** A member that only a node's JSON has, or `events` for an event stream. */
   expects: string;
-  /** The only cluster in which the request's lease or resume point has a meaning. */
-  cluster?: string | undefined;
   /** A write that must not arrive twice. */
   isOnce?: boolean;
-  /** It has little time, as a heartbeat has, and so waits behind no other request. */
-  isUrgent?: boolean;
-  /** The longest time that one endpoint has the request for itself, if that is less than its share. */
-  patienceMs?: number | undefined;
-  timeoutMs?: number | undefined;
-  signal?: AbortSignal | undefined;
 }
 
 export interface Attempt {
@@ -97,7 +100,7 @@ export class Nodes {
 
   /** Asks without the token whether a node is ready. */
   async probe(endpoint: Endpoint, signal: AbortSignal): Promise<Head> {
-    const response = await this.#send(endpoint, "GET", "/readyz", {}, undefined, { signal });
+    const response = await this.#send(endpoint, "/readyz", { method: "GET", headers: {}, signal });
     addAbortSignal(signal, response).resume();
     endpoint.hungAt = -Infinity;
     return readHead(endpoint, response);
@@ -139,7 +142,7 @@ export class Nodes {
       endpoints.learn(answer.members);
       endpoint.answeredAt = now();
       this.#memberAcceptsToken ||= endpoints.isOfMember(endpoint);
-      if (answer.stalenessMs <= STALE_MS) this.#outageSince = undefined;
+      if (!isStale(answer)) this.#outageSince = undefined;
     }
     if (hasMoved) this.moveTo(endpoint);
     else this.#stayAt(endpoint);
@@ -211,20 +214,16 @@ export class Nodes {
       ...(request.body !== undefined && { "content-type": "application/json" }),
       "x-request-timeout-ms": String(Math.min(Math.max(Math.round(attempt.deadline - now()), 1), 60_000)),
     };
-    const response = await this.#send(
-      endpoint,
-      request.method,
-      request.path,
+    const { method, path, expects } = request;
+    const response = await this.#send(endpoint, path, {
+      method,
       headers,
-      JSON.stringify(request.body),
-      attempt,
-    );
+      body: JSON.stringify(request.body),
+      ...attempt,
+    });
     const head = readHead(endpoint, response);
-    if (
-      request.expects === "events" &&
-      head.status === 200 &&
-      response.headers["content-type"]?.startsWith("text/event-stream")
-    ) {
+    const isStream = head.status === 200 && response.headers["content-type"]?.startsWith("text/event-stream");
+    if (expects === "events" && isStream) {
       this.hasEverAnswered = true;
       return { ...head, events: response };
     }
@@ -232,30 +231,27 @@ export class Nodes {
       throw new NoAnswer(`the answer broke off: ${asError(error).message}`, true);
     });
     const isProblem = head.status >= 400 && typeof body.code === "string" && typeof body.request_id === "string";
-    if (!isProblem && !(head.status < 300 && request.expects in body)) return judgeForeign(head);
+    if (!isProblem && !(head.status < 300 && expects in body)) return judgeForeign(head);
     this.hasEverAnswered = true;
     return isProblem ? judgeProblem(head, body as unknown as Problem, cluster) : { ...head, body };
   }
 
-  async #send(
-    { url: base, address }: Endpoint,
-    method: string,
-    path: string,
-    headers: Record<string, string>,
-    body: string | undefined,
-    { signal, onSent }: Omit<Attempt, "deadline">,
-  ): Promise<IncomingMessage> {
+  async #send({ url: base, address }: Endpoint, path: string, rest: Omit<Outgoing, "url">): Promise<IncomingMessage> {
     const url = new URL(base.href.replace(/\/+$/, "") + path);
     try {
-      return await this.#connections.send({ url, address, method, headers, body, signal, onSent });
+      return await this.#connections.send({ ...rest, url, address });
     } catch (error) {
       throw error instanceof ConnectionError ? new NoAnswer(error.message, error.wasSent, error) : error;
     }
   }
 }
 
+export function isStale({ stalenessMs }: Head): boolean {
+  return stalenessMs > STALE_MS;
+}
+
 function isCurrent(found: Head | Error | undefined): found is Head {
-  return !!found && !(found instanceof Error) && found.status === 200 && found.stalenessMs <= STALE_MS;
+  return !!found && !(found instanceof Error) && found.status === 200 && !isStale(found);
 }
 
 function readHead(endpoint: Endpoint, { statusCode, headers }: IncomingMessage): Head {

@@ -27,15 +27,8 @@ export function isReplica(instance: Instance, result: Instance): boolean {
 }
 
 function provider({ name, owner, public_key, origin, protocol, metadata }: Instance): string {
-  return JSON.stringify([
-    name,
-    owner,
-    public_key,
-    origin,
-    protocol,
-    metadata["mcp.transport"],
-    metadata["a2a.binding"],
-  ]);
+  const transport = [protocol, metadata["mcp.transport"], metadata["a2a.binding"]];
+  return JSON.stringify([name, owner, public_key, origin, ...transport]);
 }
 
 function description({ metadata }: Instance): string | undefined {

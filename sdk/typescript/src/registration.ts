@@ -2,7 +2,6 @@
 
 import { randomUUID } from "node:crypto";
 import { asError, hasCode, RefusedError } from "./errors.js";
-import { instancePath } from "./filters.js";
 import type { Requests } from "./requests.js";
 import { backoff, now, Scope, sleep, within } from "./time.js";
 import type { Description, Instance, Metadata, Status } from "./types.js";
@@ -182,13 +181,8 @@ export class Registration {
   }
 
   async #register(): Promise<void> {
-    const { body, cluster } = await this.#requests.write({
-      method: "POST",
-      path: "/api/services/register",
-      body: { ...this.#description, status: this.#status },
-      expects: "lease",
-      signal: this.#life.signal,
-    });
+    const description = { ...this.#description, status: this.#status };
+    const { body, cluster } = await this.#requests.register(description, { signal: this.#life.signal });
     const { lease, service } = body as { lease: Lease; service: Instance };
     this.#lease = { ...lease, cluster };
     // The same content again keeps what a predecessor reported before it was killed.
@@ -201,7 +195,7 @@ export class Registration {
     const [status, metadata, unheard] = [this.#status, this.#metadata, this.#unheard];
     const report = this.#reportsDue > 0 ? { status, metadata } : {};
     const timeoutMs = Math.min(lease.ttl_ms / 2, this.#requests.nodes.settings.timeoutMs);
-    const isWhole = await this.#beat(lease, report, timeoutMs, this.#heartbeat.signal);
+    const isWhole = await this.#sendHeartbeat(lease, report, timeoutMs, this.#heartbeat.signal);
     unheard.abort();
     if (isWhole && report.metadata) this.#accepted = metadata;
     if (this.#metadata !== metadata || this.#status !== status) return;
@@ -210,28 +204,17 @@ export class Registration {
   }
 
   /** Returns false if the node took only the status, and not the metadata. */
-  async #beat(lease: Lease, report: Report, timeoutMs: number, signal: AbortSignal): Promise<boolean> {
-    const path = `${instancePath(this.id)}/heartbeat`;
+  async #sendHeartbeat(lease: Lease, report: Report, timeoutMs: number, signal: AbortSignal): Promise<boolean> {
     // A stop cannot wait for a frozen node's share of the time.
     const patienceMs = this.#stopBeganAt === undefined ? undefined : 1_000;
-    const { cluster } = lease;
-    const request = {
-      method: "POST",
-      path,
-      expects: "lease",
-      cluster,
-      isUrgent: true,
-      patienceMs,
-      timeoutMs,
-      signal,
-    } as const;
+    const options = { cluster: lease.cluster, isUrgent: true, patienceMs, timeoutMs, signal };
     try {
-      await this.#requests.write({ ...request, body: { lease_id: lease.id, ...report } });
+      await this.#requests.heartbeat(this.id, { lease_id: lease.id, ...report }, options);
       return true;
     } catch (error) {
       if (!report.metadata || !isLasting(error) || ![400, 413, 429].includes(error.status)) throw error;
       this.#log(`the node refuses the reported metadata: ${error.message}`);
-      await this.#requests.write({ ...request, body: { lease_id: lease.id, status: report.status } });
+      await this.#requests.heartbeat(this.id, { lease_id: lease.id, status: report.status }, options);
       return false;
     }
   }
@@ -250,19 +233,11 @@ export class Registration {
       if (lease && crash && this.#stopBeganAt === undefined) {
         const report: Report = { status: "error", metadata: { [CRASHED]: crash } };
         // Without the mark, a deregistration would look like a stop. An expiry raises an alert too.
-        if (!(await this.#beat(lease, report, deadline - now(), scope.signal))) return;
+        if (!(await this.#sendHeartbeat(lease, report, deadline - now(), scope.signal))) return;
       }
       if (!lease) return;
-      const path = `${instancePath(this.id)}?lease_id=${lease.id}`;
-      const timeoutMs = deadline - now();
-      await this.#requests.write({
-        method: "DELETE",
-        path,
-        expects: "deregistered",
-        isUrgent: true,
-        cluster: lease.cluster,
-        timeoutMs,
-      });
+      const options = { cluster: lease.cluster, isUrgent: true, timeoutMs: deadline - now() };
+      await this.#requests.deregister(this.id, lease.id, options);
     } catch (error) {
       if (!hasCode(error, "not_found", "lease_not_found", "lease_superseded", "other_cluster")) {
         this.#log(`it stays registered until its lease expires: ${asError(error).message}`);

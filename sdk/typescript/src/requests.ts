@@ -1,10 +1,11 @@
 // Rules 5 and 9: reads that are neither stale nor older than the client's own writes.
 
 import { hasCode, UnavailableError } from "./errors.js";
-import { type Answer, type Head, type NodeRequest, type Nodes, STALE_MS } from "./nodes.js";
+import { type Answer, type Head, isStale, type NodeRequest, type Nodes, type RequestOptions } from "./nodes.js";
 import { Race } from "./race.js";
 import { now, Scope } from "./time.js";
 import { Turns } from "./turns.js";
+import type { Description } from "./types.js";
 
 /** Each request needs a connection. The handshakes of a larger burst would take so long that they pass for dead nodes. */
 const AT_ONCE_MAX = 20;
@@ -28,10 +29,18 @@ export class Requests {
     this.nodes = nodes;
   }
 
-  async write(request: NodeRequest): Promise<Answer> {
-    const answer = orThrow(await this.#send(request));
-    if (answer.revision && !this.#isBehind(answer)) this.#lastWrite = answer;
-    return answer;
+  register(body: Description, options: RequestOptions): Promise<Answer> {
+    return this.#write({ ...options, method: "POST", path: "/api/services/register", body, expects: "lease" });
+  }
+
+  heartbeat(id: string, body: unknown, options: RequestOptions): Promise<Answer> {
+    return this.#write({ ...options, method: "POST", path: `${pathOf(id)}/heartbeat`, body, expects: "lease" });
+  }
+
+  /** Without the lease, a repetition could remove a successor with the same id. */
+  deregister(id: string, lease: number | undefined, options: RequestOptions): Promise<Answer> {
+    const path = lease === undefined ? pathOf(id) : `${pathOf(id)}?lease_id=${lease}`;
+    return this.#write({ ...options, method: "DELETE", path, expects: "deregistered", isOnce: lease === undefined });
   }
 
   /** Asks again if the node is stale, and a better one answers. */
@@ -70,9 +79,15 @@ export class Requests {
     return answer;
   }
 
+  async #write(request: NodeRequest): Promise<Answer> {
+    const answer = orThrow(await this.#send(request));
+    if (answer.revision && !this.#isBehind(answer)) this.#lastWrite = answer;
+    return answer;
+  }
+
   async #readCurrent(request: NodeRequest): Promise<Answer> {
     const answer = await this.#send(request);
-    if (answer.stalenessMs <= STALE_MS || !(await this.leaveStale(answer))) return answer;
+    if (!isStale(answer) || !(await this.leaveStale(answer))) return answer;
     answer.events?.destroy();
     return await this.#send(request);
   }
@@ -93,21 +108,24 @@ export class Requests {
       others.map(async (endpoint) => {
         const answer = await this.nodes.ask(endpoint, request, attempt);
         if (!answer.refusal && isBetter(answer, best)) best = answer;
-        if (best.stalenessMs <= STALE_MS) scope.abort();
+        if (!isStale(best)) scope.abort();
       }),
     );
     scope.abort();
-    if (best.stalenessMs > STALE_MS) this.#compareAgainAt = now() + COMPARE_EVERY_MS;
+    if (isStale(best)) this.#compareAgainAt = now() + COMPARE_EVERY_MS;
     if (best !== stale) this.nodes.moveTo(best.endpoint);
     return best !== stale;
   }
 }
 
+/** Writes an id as one segment of a path. */
+function pathOf(id: string): string {
+  return `/api/services/${/^\.\.?$/.test(id) ? `%1F${id}` : encodeURIComponent(id)}`;
+}
+
 function isBetter(answer: Head, best: Head): boolean {
   if (answer.cluster !== best.cluster) return (answer.epoch ?? 0) > (best.epoch ?? 0);
-  return (
-    best.stalenessMs > STALE_MS && (answer.stalenessMs <= STALE_MS || (answer.revision ?? 0) > (best.revision ?? 0))
-  );
+  return isStale(best) && (!isStale(answer) || (answer.revision ?? 0) > (best.revision ?? 0));
 }
 
 function orThrow(answer: Answer): Answer {

@@ -111,11 +111,8 @@ function directoryOf(url: URL): string {
 /** Where a request to the directory's name goes at the instance with this URL. */
 function below(base: URL, { pathname, search }: URL): URL {
   const isComplete = `${pathname}/`.startsWith(`${directoryOf(base)}/`) || pathname.startsWith("/.well-known/");
-  return withTarget(
-    base,
-    pathname === "/" ? base.pathname : isComplete ? pathname : directoryOf(base) + pathname,
-    pairsOf(search),
-  );
+  if (pathname === "/") return withTarget(base, base.pathname, pairsOf(search));
+  return withTarget(base, isComplete ? pathname : directoryOf(base) + pathname, pairsOf(search));
 }
 
 /** Where a request below the URL of one instance goes at another. */

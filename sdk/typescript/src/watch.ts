@@ -137,9 +137,8 @@ export class Watch implements AsyncIterable<WatchEvent> {
     let snapshot: Instance[] | undefined = this.#canResume ? undefined : [];
     endpoints.followers.add(follower);
     try {
-      for await (const { name, id, data } of readEvents(
-        addAbortSignal(stream.signal, answer.events as IncomingMessage),
-      )) {
+      const events = readEvents(addAbortSignal(stream.signal, answer.events as IncomingMessage));
+      for await (const { name, id, data } of events) {
         if (stream.signal.aborted) return;
         if (name === "members") endpoints.learn(JSON.parse(data));
         if (name === "snapshot") snapshot?.push(JSON.parse(data).service);
