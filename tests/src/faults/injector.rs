@@ -289,9 +289,7 @@ impl FaultInjector {
             Fault::HandOver => {
                 for index in nodes.iter().copied() {
                     let node = &testbed.cluster.nodes[index];
-                    // Just after its start, a process does not handle SIGTERM yet.
-                    let is_up = || async { node.api.try_get("/livez").await.ok() };
-                    wait_until("a node that is asked to end is up", END_DEADLINE, is_up).await;
+                    wait_until_up(node).await;
                     node.term();
                 }
             }
@@ -330,6 +328,7 @@ impl FaultInjector {
     async fn exhaust_descriptors(&mut self, testbed: &Testbed, index: usize) {
         const MORE: u64 = 4;
         let node = &testbed.cluster.nodes[index];
+        wait_until_up(node).await;
         let open = std::fs::read_dir(format!("/proc/{}/fd", node.pid())).map_or(64, Iterator::count) as u64;
         set_descriptor_limit(node, open + MORE);
         let address = node.client_address();
@@ -486,6 +485,13 @@ impl FaultInjector {
             testbed.cluster.ready().await;
         }
     }
+}
+
+/// A fault may follow a restart at once. A process that is just starting does not handle SIGTERM yet. It has not opened
+/// the descriptors of its runtime either, and would raise a limit on them again.
+async fn wait_until_up(node: &Node) {
+    let is_up = || async { node.api.try_get("/livez").await.ok() };
+    wait_until("the node for the next fault is up", END_DEADLINE, is_up).await;
 }
 
 /// P12: a node that cannot open a file that it needs must end with an error.
