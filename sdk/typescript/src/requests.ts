@@ -120,6 +120,7 @@ export class Requests {
 
 /** Writes an id as one segment of a path. */
 function pathOf(id: string): string {
+  if (!id) throw new TypeError(`the id of an instance is ${JSON.stringify(id)}`);
   return `/api/services/${/^\.\.?$/.test(id) ? `%1F${id}` : encodeURIComponent(id)}`;
 }
 

@@ -2,9 +2,14 @@
 
 import { type IncomingMessage, Server, type ServerResponse } from "node:http";
 import { Server as SecureServer } from "node:https";
+import { type Socket, Server as TcpServer } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
 import { asError } from "./errors.js";
 import { isSubscription } from "./http.js";
 import type { Registration } from "./registration.js";
+
+/** A busy caller sends its next request within this time. It then gets an answer, instead of a broken connection. */
+const QUIET_MS = 250;
 
 /** A server of `node:http` or `node:https`, or a function that closes the program's port and awaits its requests. */
 export type Stoppable = { readonly listening: boolean; close(): unknown } | (() => unknown);
@@ -75,24 +80,35 @@ function closer(server: Stoppable): () => unknown {
     if (typeof server === "function" && !("listen" in server)) return server;
     throw new TypeError("stopOnSignal takes the HTTP server that `listen` returns, or a function that closes the port");
   }
-  const open = new Set<ServerResponse>();
-  let onIdle: (() => void) | undefined;
-  // A caller that keeps its connection busy would otherwise go on sending requests.
-  const makeLast = (response: ServerResponse): unknown =>
-    response.headersSent || response.setHeader("connection", "close");
-  server.prependListener("request", ({ method, headers }: IncomingMessage, response: ServerResponse) => {
-    if (onIdle) makeLast(response);
+  // Only a connection's latest response counts. Those before it are sent first, and none follows if it breaks.
+  const open = new Map<Socket, ServerResponse>();
+  const known = new WeakSet<Socket>();
+  let isClosing = false;
+  server.prependListener("request", ({ method, headers, socket }: IncomingMessage, response: ServerResponse) => {
+    if (isClosing) makeLast(response);
     if (isSubscription(method, headers)) return;
-    open.add(response);
-    response.on("close", () => open.delete(response) && open.size === 0 && onIdle?.());
+    if (!known.has(socket)) known.add(socket.once("close", () => open.delete(socket)));
+    open.set(socket, response);
+    response.on("close", () => open.get(socket) === response && open.delete(socket));
   });
   return async () => {
-    server.close();
+    isClosing = true;
+    // The HTTP server's own `close` also cuts responses that have ended, but are not yet sent.
+    TcpServer.prototype.close.call(server);
     open.forEach(makeLast);
-    await new Promise<void>((resolve) => {
-      onIdle = resolve;
-      if (open.size === 0) resolve();
-    });
-    server.closeIdleConnections();
+    do {
+      while (open.size > 0) await sleep(10);
+      await sleep(QUIET_MS);
+    } while (open.size > 0);
+    server.closeAllConnections();
   };
+}
+
+/** A caller that keeps its connection busy would otherwise go on sending requests. */
+function makeLast(response: ServerResponse): void {
+  if (response.headersSent) return;
+  const setHeader = response.setHeader.bind(response);
+  // MCP's transport sets this header itself.
+  response.setHeader = (name, value) => setHeader(name, /^connection$/i.test(name) ? "close" : value);
+  response.setHeader("connection", "close");
 }

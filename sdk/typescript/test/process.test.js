@@ -7,11 +7,15 @@ import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect, node, reservePort, serve, start, until } from "./support.js";
 
-/** `/busy` takes a moment, `/slow` answers only after the port has closed, `/events` never ends, and `/bug` throws. */
+/**
+ * `/busy` takes a moment, `/slow` answers only after the port has closed, `/events` never ends, and `/bug` throws.
+ * `/large` does not fit into the buffers of a connection. The responses ask to keep the connection, as those of MCP do.
+ */
 const SERVER = `
   const server = http.createServer(({ url }, response) => {
     if (url === "/bug") throw new RangeError("a secret");
-    response.flushHeaders();
+    if (url === "/large") return response.end(Buffer.alloc(30e6));
+    response.writeHead(200, { Connection: "keep-alive" }).flushHeaders();
     if (url === "/slow") setInterval(() => server.listening || response.writableEnded || response.end("finished"), 300);
     else if (url === "/busy") setTimeout(() => response.end("served"), 200);
     else if (url !== "/events") response.end("served");
@@ -104,6 +108,26 @@ test("with a node", { concurrency: true }, async (t) => {
     await refused;
     assert.deepEqual([child.exitCode, (await ends()).length], [0, 1]);
   });
+
+  await t.test(
+    "a stop waits for a slow reader and for queued requests, but not for those of a lost caller",
+    async (t) => {
+      const { child, url } = await program(t, SERVER);
+      await child.says("registered");
+      const [large] = await once(get(`${url}/large`), "response");
+      const [lost, patient] = [0, 1].map(() => createConnection(new URL(url).port, "127.0.0.1"));
+      for (const socket of [lost, patient]) {
+        socket.write("GET /slow HTTP/1.1\r\nHost: web\r\n\r\n".repeat(2));
+        await once(socket, "readable");
+      }
+      lost.destroy();
+      child.kill("SIGINT");
+      const answers = text(patient);
+      await until("the port is closed", () => fetch(url).then(({ body }) => body.cancel(), Boolean));
+      assert.equal((await text(large)).length, 30e6);
+      assert.deepEqual([(await answers).match(/finished/g).length, await child.exit], [2, 0]);
+    },
+  );
 
   await t.test("an uncaught exception is a crash, whose message stays in the process", async (t) => {
     const { child, ends, url } = await program(t, SERVER);
