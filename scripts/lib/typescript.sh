@@ -26,8 +26,13 @@ check_typescript_sdk() {
     skip_step "style and types of the TypeScript SDK" "node, tsc, biome and deno are not installed"
     return
   fi
-  in_typescript_sdk biome check --error-on-warnings --config-path biome.json . ../../tests/contract/drivers/driver.mjs
+  in_typescript_sdk biome check --error-on-warnings --config-path biome.json . ../../tests/contract/drivers/driver.mjs \
+    ../../tests/drill/agent.mjs ../../tests/drill/directory.mjs
   in_typescript_sdk deno check --quiet --config tsconfig.json --sloppy-imports --no-lock --no-remote --no-npm src/index.ts
+  build_typescript_sdk
+}
+
+build_typescript_sdk() {
   rm -rf sdk/typescript/dist
   in_typescript_sdk tsc --noCheck
 }

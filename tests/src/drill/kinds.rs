@@ -76,9 +76,10 @@ const fn checked(name: &'static str, keep: fn(Agent) -> BoxFuture<'static, ()>) 
 
 pub static KINDS: &[Kind] = &[
     kind("Rust SDK", |agent| agent.keep_alive(Given::AllFrom, TOKEN.to_owned()).boxed()),
-    kind("Python SDK", |agent| agent.python(Given::AllFrom).boxed()),
+    kind("Python SDK", |agent| agent.script("agent.py", Given::AllFrom).boxed()),
     kind("Rust SDK, one address", |agent| agent.keep_alive(Given::Only, TOKEN.to_owned()).boxed()),
-    kind("Python SDK, one address", |agent| agent.python(Given::Only).boxed()),
+    kind("Python SDK, one address", |agent| agent.script("agent.py", Given::Only).boxed()),
+    kind("TypeScript SDK, one address", |agent| agent.script("agent.mjs", Given::Only).boxed()),
     // With its default lease, and one instance for each node's address.
     Kind {
         offered_ms_max: 10_000,
@@ -171,9 +172,9 @@ impl Agent {
         .await;
     }
 
-    async fn python(self, given: fn(usize) -> Given) {
+    async fn script(self, script: &str, given: fn(usize) -> Given) {
         self.supervise(|| {
-            let mut command = self.world.python("agent.py", given(self.first));
+            let mut command = self.world.script(script, given(self.first));
             command.args([self.id(), self.service.clone(), self.url(), TTL_MS.to_string()]);
             command
         })

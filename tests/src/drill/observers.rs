@@ -52,17 +52,16 @@ const fn ours(name: &'static str, watch: fn(Lookout) -> BoxFuture<'static, ()>) 
     Observer { is_ours: true, ..theirs(name, watch) }
 }
 
+const fn directory(name: &'static str, watch: fn(Lookout) -> BoxFuture<'static, ()>) -> Observer {
+    Observer { keeps_state: true, ..ours(name, watch) }
+}
+
 pub static OBSERVERS: &[Observer] = &[
-    Observer { keeps_state: true, ..ours("Rust directory", |it| it.rust_directory(Given::AllFrom).boxed()) },
-    Observer { keeps_state: true, ..ours("Python directory", |it| it.python_directory(Given::AllFrom).boxed()) },
-    Observer {
-        keeps_state: true,
-        ..ours("Rust directory, one address", |it| it.rust_directory(Given::Only).boxed())
-    },
-    Observer {
-        keeps_state: true,
-        ..ours("Python directory, one address", |it| it.python_directory(Given::Only).boxed())
-    },
+    directory("Rust directory", |it| it.rust_directory(Given::AllFrom).boxed()),
+    directory("Python directory", |it| it.script("directory.py", Given::AllFrom).boxed()),
+    directory("Rust directory, one address", |it| it.rust_directory(Given::Only).boxed()),
+    directory("Python directory, one address", |it| it.script("directory.py", Given::Only).boxed()),
+    directory("TypeScript directory, one address", |it| it.script("directory.mjs", Given::Only).boxed()),
     ours("command line", |it| it.command_line().boxed()),
     theirs("DNS", |it| it.dns(|_| Some(SERVICE.to_owned())).boxed()),
     theirs("DNS for a new service", |it| it.dns(new_service).boxed()),
@@ -124,9 +123,9 @@ impl Lookout {
         panic!("`rollcall template` has ended: {:?}", fs::read_to_string(log));
     }
 
-    async fn python_directory(self, given: fn(usize) -> Given) {
+    async fn script(self, script: &str, given: fn(usize) -> Given) {
         let log = format!("caller-{}.log", self.caller);
-        follow_python(&self.world, "directory.py", given(self.first), &log, |line| {
+        follow_script(&self.world, script, given(self.first), &log, |line| {
             let line: Value = serde_json::from_str(&line).expect("a line of JSON");
             self.note(SERVICE, self.world.now(), Ok(Offer { says_stale: line["stale"].as_bool(), ..native(&line) }));
         })
@@ -181,17 +180,17 @@ impl Lookout {
 
 /// Records calls until the future is dropped.
 pub(super) async fn call_instances(world: Arc<World>) {
-    follow_python(&world, "calls.py", Given::All, "calls.log", |line| {
+    follow_script(&world, "calls.py", Given::All, "calls.log", |line| {
         let call = Call { ended: world.now(), failure: Some(line).filter(|line| line != "ok") };
         world.record().calls.push(call);
     })
     .await;
 }
 
-async fn follow_python(world: &World, script: &str, given: Given, log: &str, each_line: impl Fn(String)) {
-    let (log, mut command) = (world.directory.join(log), tokio::process::Command::from(world.python(script, given)));
+async fn follow_script(world: &World, script: &str, given: Given, log: &str, each_line: impl Fn(String)) {
+    let (log, mut command) = (world.directory.join(log), tokio::process::Command::from(world.script(script, given)));
     command.arg(SERVICE).stdout(Stdio::piped()).stderr(fs::File::create(&log).expect("a log file"));
-    let mut child = command.kill_on_drop(true).spawn().expect("Python starts");
+    let mut child = command.kill_on_drop(true).spawn().expect("the interpreter starts");
     let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
     while let Ok(Some(line)) = lines.next_line().await {
         each_line(line);

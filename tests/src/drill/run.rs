@@ -26,6 +26,7 @@ use super::verdict::{clock, heading};
 use super::world::{CALLERS, INSTANCES, MACHINES, PROXIES, TOKEN, World, dns_address, millis};
 use super::{KINDS, OBSERVERS, Plan, Scene};
 use crate::faults::{FaultInjector, Network, Testbed};
+use crate::typescript::find_typescript_node;
 use crate::{Missing, Node, python_tool, wait_for};
 
 /// After a repair, so that a lease that the fault has cost expires before the next fault.
@@ -38,6 +39,7 @@ const PAIR_MS_MAX: Ms = 32_000;
 /// Plays the plan, and writes a line to `progress` for each fault. The calling thread moves to a network of its own.
 pub fn run(plan: &Plan, seed: u64, progress: &mut impl Write) -> Result<Record, Missing<'static>> {
     let python = python_tool("python-sdk", "python").ok_or(Missing::Tool("the Python SDK's environment"))?;
+    let node_js = find_typescript_node().ok_or(Missing::Tool("node and tsc"))?;
     Command::new("haproxy").arg("-v").output().map_err(|_| Missing::Tool("haproxy"))?;
     let network = Network::with_machines(NODES, MACHINES, seed).map_err(|error| Missing::Root(error.to_string()))?;
     let files = getrlimit(Resource::Nofile);
@@ -55,6 +57,7 @@ pub fn run(plan: &Plan, seed: u64, progress: &mut impl Write) -> Result<Record, 
             machines: stage.network().machines.iter().map(|machine| machine.address.clone()).collect(),
             directory: directory.path().to_owned(),
             python,
+            node_js,
             jwt: stage.issuer.token.clone(),
             started: Instant::now(),
             record: Mutex::default(),

@@ -37,6 +37,7 @@ pub(super) struct World {
     pub(super) machines: Vec<String>,
     pub(super) directory: PathBuf,
     pub(super) python: PathBuf,
+    pub(super) node_js: PathBuf,
     pub(super) jwt: String,
     pub(super) started: Instant,
     pub(super) record: Mutex<Record>,
@@ -60,9 +61,10 @@ impl World {
         self.client(rollcall(), given)
     }
 
-    /// A program in `tests/drill`.
-    pub(super) fn python(&self, script: &str, given: Given) -> Command {
-        let mut command = python_command(&self.python);
+    /// A program in `tests/drill`, which uses the SDK for Python or TypeScript.
+    pub(super) fn script(&self, script: &str, given: Given) -> Command {
+        let mut command =
+            if script.ends_with(".py") { python_command(&self.python) } else { Command::new(&self.node_js) };
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("ROLLCALL_")) {
             command.env_remove(name);
         }
