@@ -162,17 +162,21 @@ use_debian() {
   "${apt[@]}" update
 }
 
-# Removes the compiled crates of this project if another checkout used the shared target directory last. Cargo identifies these
-# crates only by their path within a checkout, so it could reuse those of the other checkout. Crates from crates.io stay.
+# Takes the shared target directory over from the checkout that used it last. Cargo knows a source only by its path within a checkout, and
+# by the time of its last change. So a file that is the same in both checkouts gets the time that it has there, and all others count as
+# changed. So do the tests, which contain the path of their checkout.
 own_the_target() {
-  local mark="$CARGO_TARGET_DIR/checkout" packages=() profile directory
-  if [[ -r "$mark" && "$(<"$mark")" != "$PWD" ]]; then
-    mapfile -t packages < <(grep -h '^name = "rollcall' crates/*/Cargo.toml tests/Cargo.toml | cut -d'"' -f2 | sort -u)
-    for profile in dev release; do cargo clean --profile "$profile" --quiet "${packages[@]/#/--package=}"; done
-    # The crates that scripts/package compiled.
-    for directory in "$CARGO_TARGET_DIR"/*-linux-gnu; do
-      [[ ! -d "$directory" ]] || cargo clean --profile dist --target "${directory##*/}" --quiet "${packages[@]/#/--package=}"
-    done
+  local mark="$CARGO_TARGET_DIR/checkout" last=$PWD file
+  [[ ! -r "$mark" ]] || last=$(<"$mark")
+  if [[ "$last" != "$PWD" ]]; then
+    while IFS= read -r -d '' file; do
+      # An earlier time could hide a change from the checkout's own target directory.
+      if [[ ! -d target/debug && ! -d target/release && ! "$file" =~ ^(crates/[^/]*/)?tests/ ]] && cmp -s "$file" "$last/$file"; then
+        touch -r "$last/$file" "$file"
+      else
+        touch "$file"
+      fi
+    done < <(find crates tests/src tests/tests scripts/rocksdb -type f -print0)
   fi
   mkdir -p "$CARGO_TARGET_DIR"
   printf '%s\n' "$PWD" >"$mark"
@@ -189,8 +193,9 @@ prepare_build() {
 # scripts/run and scripts/test share these settings, so that each reuses all that the other has compiled.
 prepare_quick_build() {
   prepare_build --quick
-  # It changes only the builds of tests, but cargo keeps all crates of this project apart for each wrapper.
-  export RUSTC_WORKSPACE_WRAPPER="$PWD/scripts/lib/lint-rustc"
+  # It changes only the builds of tests, but cargo keeps all crates of this project apart for each path of a wrapper.
+  export RUSTC_WORKSPACE_WRAPPER="$CARGO_TARGET_DIR/lint-rustc"
+  ln -sf "$PWD/scripts/lib/lint-rustc" "$RUSTC_WORKSPACE_WRAPPER"
   # It would only help later builds.
   export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
 }

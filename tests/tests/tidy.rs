@@ -229,6 +229,19 @@ fn registry_uses_no_clock_and_no_unordered_map() {
     assert_none(faults);
 }
 
+/// Checkouts with equal sources share these builds (`own_the_target` in `scripts/lib/common.sh`). A unit test runs in the
+/// directory of its package, so it can read a relative path.
+#[test]
+fn crates_contain_no_path_of_their_checkout() {
+    let leaves_package = |path: &str, line: &str| {
+        let climbs = |(_, rest): (&str, &str)| rest.matches("../").count() > path.matches('/').count() - 2;
+        line.contains("CARGO_MANIFEST_DIR") || line.split_once("include_").is_some_and(climbs)
+    };
+    let sources = sources("crates").into_iter().filter(|(path, _)| path.split('/').nth(2) == Some("src"));
+    let faulty = sources.filter(|(path, source)| source.lines().any(|line| leaves_package(path, line)));
+    assert_none(faulty.map(|(path, _)| format!("{path} is compiled with a path of the checkout")).collect());
+}
+
 #[test]
 fn restricted_libraries_stay_in_their_crates() {
     let mut faults = Vec::new();

@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn manual_has_the_shares() {
-        let manual = include_str!("../../../docs/operate/connections.md").replace(',', "");
+        let manual = std::fs::read_to_string("../../docs/operate/connections.md").unwrap().replace(',', "");
         for files in [256, 1_024, 2_048, 10_000, 20_000, 40_000] {
             let FileBudget { clients, watching, checks, .. } = FileBudget::new(files, None);
             let row = format!("| {files} | {} | {watching} | {checks} |", clients.max);

@@ -1,6 +1,7 @@
 //! Tests of the example deployments in `cluster/` and `docker-compose.yml`.
 
 mod chart;
+mod checkouts;
 mod compose;
 mod debian;
 mod kubernetes;

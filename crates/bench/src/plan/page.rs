@@ -118,7 +118,7 @@ fn memory(costs: &Costs) -> String {
 #[test]
 fn pages_on_sizing_show_the_built_in_costs_and_their_plans() {
     for (name, parts) in PAGES {
-        let path = format!("{}/../../{name}", env!("CARGO_MANIFEST_DIR"));
+        let path = format!("../../{name}");
         let page = fs::read_to_string(&path).expect("the page");
         let current = with_costs(&page, &Costs::built_in());
         assert!(parts.iter().all(|part| page.contains(part)), "{name} lacks a plan or a table");

@@ -1,29 +1,63 @@
-//! Keeps docs/reference/commands.md equal to the help of the program.
+//! Keeps the reference of commands and that of settings equal to the help of the program. `UPDATE_GOLDEN=1` writes them.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use clap::{Arg, Command};
+use clap::{Arg, Command, CommandFactory};
 
-use super::command;
 use super::help::GROUPS;
+use super::{Cli, Settings, command};
 
-/// Everything from this heading on is generated.
-const GENERATED: &str = "## Global options\n";
-
-/// `UPDATE_GOLDEN=1` writes the page.
 #[test]
 fn page_has_every_command_and_flag() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/commands.md");
-    let page = std::fs::read_to_string(path).expect("the page");
-    let (introduction, generated) = page.split_once(GENERATED).expect("the first generated heading");
+    check_page("commands.md", "## Global options\n", &commands());
+}
+
+#[test]
+fn settings_page_has_every_setting() {
+    check_page("settings.md", "## Settings of a node\n", &settings());
+}
+
+/// Everything below the heading is generated.
+fn check_page(name: &str, heading: &str, wanted: &str) {
+    let path = format!("../../docs/reference/{name}");
+    let page = std::fs::read_to_string(&path).expect("the page");
+    let (introduction, generated) = page.split_once(heading).expect("the first generated heading");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, format!("{introduction}{GENERATED}{}", render())).expect("a writable page");
+        std::fs::write(path, format!("{introduction}{heading}{wanted}")).expect("a writable page");
     } else {
-        assert!(generated == render(), "docs/reference/commands.md is outdated; UPDATE_GOLDEN=1 updates it");
+        assert!(generated == wanted, "docs/reference/{name} is outdated; UPDATE_GOLDEN=1 updates it");
     }
 }
 
-fn render() -> String {
+fn settings() -> String {
+    let mut text = "\n| setting | what it does | values | default |\n|---|---|---|---|\n".to_owned();
+    for setting in Settings::all() {
+        let words: Vec<_> =
+            setting.arg().get_possible_values().iter().map(|word| word.get_name().to_owned()).collect();
+        let values =
+            if words.is_empty() { setting.bounds.as_deref().unwrap_or(setting.form) } else { &words.join(", ") };
+        let (values, default) = (values.replace('|', "\\|"), setting.default.as_deref().unwrap_or_default());
+        let _ = writeln!(text, "| `{}` | {} | {values} | {default} |", setting.key, setting.help());
+    }
+    text += "\n## Variables of the commands\n\n| variable | flag | what it does |\n|---|---|---|\n";
+    let mut listed: BTreeSet<_> = Settings::all().iter().map(|setting| setting.variable.clone()).collect();
+    list_variables(&Cli::command(), &mut listed, &mut text);
+    text
+}
+
+fn list_variables(command: &Command, listed: &mut BTreeSet<String>, text: &mut String) {
+    for arg in command.get_arguments() {
+        let Some(variable) = arg.get_env().and_then(|name| name.to_str()) else { continue };
+        if listed.insert(variable.to_owned()) {
+            let (flag, help) = (arg.get_long().unwrap_or_default(), arg.get_help().cloned().unwrap_or_default());
+            let _ = writeln!(text, "| `{variable}` | `--{flag}` | {help} |");
+        }
+    }
+    command.get_subcommands().for_each(|command| list_variables(command, listed, text));
+}
+
+fn commands() -> String {
     let (mut root, mut text) = (command().disable_help_subcommand(true), String::new());
     root.build();
     list(root.get_arguments(), &mut text);

@@ -59,57 +59,11 @@ fn collect(command: &Command, names: &mut BTreeSet<String>) {
 
 #[cfg(test)]
 mod tests {
-    use std::fmt::Write;
-
-    use super::super::Settings;
     use super::*;
-
-    /// Everything below this heading is generated.
-    const GENERATED: &str = "## Settings of a node\n";
 
     #[test]
     fn unknown_variable_is_found() {
         let names = ["ROLLCALL_DATA_DIR", "ROLLCALL_DATADIR", "ROLLCALL_TOKEN", "ROLLCALL_CONFIG", "PATH"];
         assert_eq!(unknown_variables(names.map(str::to_owned)), ["ROLLCALL_DATADIR"]);
-    }
-
-    /// `UPDATE_GOLDEN=1` writes the tables.
-    #[test]
-    fn settings_page_has_every_setting() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/settings.md");
-        let page = std::fs::read_to_string(path).expect("the page");
-        let (introduction, tables) = page.split_once(GENERATED).expect("the heading of the tables");
-        if std::env::var_os("UPDATE_GOLDEN").is_some() {
-            std::fs::write(path, format!("{introduction}{GENERATED}{}", render())).expect("a writable page");
-        } else {
-            assert!(tables == render(), "docs/reference/settings.md is outdated; UPDATE_GOLDEN=1 updates it");
-        }
-    }
-
-    fn render() -> String {
-        let mut text = "\n| setting | what it does | values | default |\n|---|---|---|---|\n".to_owned();
-        for setting in Settings::all() {
-            let words: Vec<_> =
-                setting.arg().get_possible_values().iter().map(|word| word.get_name().to_owned()).collect();
-            let values =
-                if words.is_empty() { setting.bounds.as_deref().unwrap_or(setting.form) } else { &words.join(", ") };
-            let (values, default) = (values.replace('|', "\\|"), setting.default.as_deref().unwrap_or_default());
-            let _ = writeln!(text, "| `{}` | {} | {values} | {default} |", setting.key, setting.help());
-        }
-        text += "\n## Variables of the commands\n\n| variable | flag | what it does |\n|---|---|---|\n";
-        let mut listed: BTreeSet<_> = Settings::all().iter().map(|setting| setting.variable.clone()).collect();
-        render_commands(&Cli::command(), &mut listed, &mut text);
-        text
-    }
-
-    fn render_commands(command: &Command, listed: &mut BTreeSet<String>, text: &mut String) {
-        for arg in command.get_arguments() {
-            let Some(variable) = arg.get_env().and_then(|name| name.to_str()) else { continue };
-            if listed.insert(variable.to_owned()) {
-                let (flag, help) = (arg.get_long().unwrap_or_default(), arg.get_help().cloned().unwrap_or_default());
-                let _ = writeln!(text, "| `{variable}` | `--{flag}` | {help} |");
-            }
-        }
-        command.get_subcommands().for_each(|command| render_commands(command, listed, text));
     }
 }

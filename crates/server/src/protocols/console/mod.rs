@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn pages_have_all_files_and_stay_small() {
-        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/protocols/console/pages");
+        let directory = Path::new("src/protocols/console/pages");
         let files = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
         let files: BTreeSet<String> = files.collect();
         let served = PAGES.iter().chain(PARTS);
