@@ -1,5 +1,7 @@
 //! Containers, networks and volumes that are removed when their test ends.
 
+use std::fs::File;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -13,6 +15,9 @@ use crate::wait::{wait_for, wait_until};
 
 /// The base image of `cluster/Dockerfile`, unless `$ROLLCALL_BASE` names another.
 const BASE: &str = "debian:bookworm-slim";
+
+/// The repository of the images that tests share. `scripts/test` knows it too.
+const SHARED: &str = "rollcall-tests";
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
@@ -50,11 +55,33 @@ impl Docker {
         Some(docker)
     }
 
-    /// Builds an image of a program, and returns its name.
+    /// Gives the image of a program a name of this test, and returns that name.
     pub fn build_image(&self, program: &Path, tag: &str) -> String {
         let image = format!("{}:{tag}", self.image());
-        let mut script = Command::new(workspace().join("scripts/image"));
-        self.expect(script.env("ROLLCALL_BIN", program).env("ROLLCALL_IMAGE", &image));
+        self.docker(&["tag", &self.shared_image(program), &image]);
+        image
+    }
+
+    /// A build takes longer than most tests do, so the first test builds the image for all. It stays until the program
+    /// changes, or `scripts/test` ends.
+    fn shared_image(&self, program: &Path) -> String {
+        let [recipe, script] = ["cluster/Dockerfile", "scripts/image"].map(|file| workspace().join(file));
+        let lock = File::open(&recipe).expect("the Dockerfile");
+        lock.lock().expect("a lock, which ends with this function");
+        let mut hasher = DefaultHasher::new();
+        base_image().hash(&mut hasher);
+        for file in [program, &recipe, &script] {
+            file.metadata().and_then(|it| it.modified()).expect("the time of a file").hash(&mut hasher);
+        }
+        let name = format!("{SHARED}:{}", program.file_name().expect("a file").display());
+        let image = format!("{name}.{:x}", hasher.finish());
+        let built = self.docker(&["image", "ls", "--format", "{{.Repository}}:{{.Tag}}", &format!("{name}.*")]);
+        if !built.lines().any(|it| it == image) {
+            self.expect(Command::new(script).env("ROLLCALL_BIN", program).env("ROLLCALL_IMAGE", &image));
+            for outdated in built.lines() {
+                self.try_docker(&["image", "rm", outdated]);
+            }
+        }
         image
     }
 
