@@ -279,6 +279,18 @@ impl Cluster {
         assert!(rows.iter().all(|(_, digest)| *digest == rows[0].1), "nodes differ at one index: {rows:?}");
     }
 
+    /// Kills all nodes, starts them again, and waits until they are ready.
+    pub async fn restart_all(&mut self) {
+        self.nodes.iter_mut().for_each(Node::kill9);
+        self.nodes.iter_mut().for_each(Node::start);
+        self.ready().await;
+    }
+
+    /// The client addresses of all nodes, as a value of `ROLLCALL_ENDPOINTS`.
+    pub fn endpoints(&self) -> String {
+        self.nodes.iter().map(Node::client_address).collect::<Vec<_>>().join(",")
+    }
+
     /// The directory of the certificates, as `rollcall tls init` has written it.
     pub fn certificates(&self) -> &Path {
         self.certificates.as_deref().expect("a cluster with TLS")

@@ -17,39 +17,23 @@ pub(crate) fn keep_private() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 
-/// SIGINT and SIGTERM, which ask this program to end.
-pub(crate) struct Signals {
-    interrupt: unix::Signal,
-    terminate: unix::Signal,
-}
+/// Listens for a set of signals.
+pub(crate) struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
+    /// SIGINT and SIGTERM, which ask this program to end.
     pub(crate) fn new() -> Result<Self, Failure> {
-        let listen = |kind| unix::signal(kind).map_err(|source| Failure::Signals { source });
-        Ok(Self { interrupt: listen(SignalKind::interrupt())?, terminate: listen(SignalKind::terminate())? })
+        Self::of(&[Signal::INT, Signal::TERM])
     }
 
-    pub(crate) async fn next(&mut self) -> Signal {
-        tokio::select! {
-            _ = self.interrupt.recv() => Signal::INT,
-            _ = self.terminate.recv() => Signal::TERM,
-        }
+    /// The signals by which servers reload their configuration, reopen their logs or print their threads.
+    pub(crate) fn reloads() -> Result<Self, Failure> {
+        Self::of(&[Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2])
     }
-}
 
-/// SIGHUP, which asks a node to read its certificates again.
-pub(crate) fn hangups() -> Result<unix::Signal, Failure> {
-    unix::signal(SignalKind::hangup()).map_err(|source| Failure::Signals { source })
-}
-
-/// The signals by which servers reload their configuration, reopen their logs or print their threads.
-pub(crate) struct ReloadSignals(Vec<(Signal, unix::Signal)>);
-
-impl ReloadSignals {
-    pub(crate) fn new() -> Result<Self, Failure> {
-        let listen = |signal: Signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?));
-        let all = [Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2].into_iter().map(listen);
-        all.collect::<Result<_, _>>().map(Self).map_err(|source| Failure::Signals { source })
+    fn of(signals: &[Signal]) -> Result<Self, Failure> {
+        let listen = |signal: &Signal| Ok((*signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?));
+        signals.iter().map(listen).collect::<Result<_, _>>().map(Self).map_err(|source| Failure::Signals { source })
     }
 
     pub(crate) async fn next(&mut self) -> Signal {
@@ -60,6 +44,11 @@ impl ReloadSignals {
         })
         .await
     }
+}
+
+/// SIGHUP, which asks a node to read its certificates again.
+pub(crate) fn hangups() -> Result<unix::Signal, Failure> {
+    unix::signal(SignalKind::hangup()).map_err(|source| Failure::Signals { source })
 }
 
 /// A child process in its own process group. A terminal's Ctrl-C does not reach it directly, so it gets each signal once.

@@ -355,8 +355,9 @@ impl Client {
         self.timeout
     }
 
-    pub(crate) fn timeout_ms(&self) -> u64 {
-        u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX)
+    pub(crate) fn timed_out(&self, endpoint: String, may_have_been_applied: bool) -> Error {
+        let timeout_ms = u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX);
+        Error::Timeout { endpoint, timeout_ms, may_have_been_applied }
     }
 
     pub(crate) fn token(&self) -> Option<&Token> {

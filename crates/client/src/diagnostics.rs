@@ -112,7 +112,7 @@ impl Client {
             Ok(Err(source)) => {
                 Err(Error::Unreachable { endpoint, may_have_been_applied: false, source: source.without_url() })
             }
-            Err(_) => Err(Error::Timeout { endpoint, timeout_ms: self.timeout_ms(), may_have_been_applied: false }),
+            Err(_) => Err(self.timed_out(endpoint, false)),
         }
     }
 }

@@ -179,10 +179,8 @@ impl Registration {
                 None => Ok(()),
             }
         };
-        tokio::time::timeout(client.timeout(), withdrawn).await.unwrap_or_else(|_| {
-            let (endpoint, timeout_ms) = (client.first_url(), client.timeout_ms());
-            Err(Error::Timeout { endpoint, timeout_ms, may_have_been_applied: true })
-        })
+        let ended = tokio::time::timeout(client.timeout(), withdrawn).await;
+        ended.unwrap_or_else(|_| Err(client.timed_out(client.first_url(), true)))
     }
 }
 

@@ -86,14 +86,10 @@ impl FailedAttempts {
     fn into_error(self, client: &Client) -> Error {
         let error = match self.error {
             Some((_, Error::Timeout { endpoint, may_have_been_applied, .. })) => {
-                Error::Timeout { endpoint, timeout_ms: client.timeout_ms(), may_have_been_applied }
+                client.timed_out(endpoint, may_have_been_applied)
             }
             Some((_, error)) => error,
-            None => Error::Timeout {
-                endpoint: client.first_url(),
-                timeout_ms: client.timeout_ms(),
-                may_have_been_applied: false,
-            },
+            None => client.timed_out(client.first_url(), false),
         };
         error.after_unknown_outcome(self.outcome_unknown)
     }

@@ -117,12 +117,6 @@ impl Resolver {
         self
     }
 
-    /// Whether the resolver has ever found this host. Always true for an IP address.
-    pub fn is_known(&self, host: &str) -> bool {
-        address(host).is_some()
-            || self.0.hosts.lock().get(NO_TENANT, host).is_some_and(|host| !host.state.borrow().addresses.is_empty())
-    }
-
     /// Starts a lookup whose result serves the next caller. Needs a runtime.
     pub fn prefetch(&self, host: &str) {
         if address(host).is_none() {
@@ -236,6 +230,19 @@ mod tests {
     use super::*;
 
     const HOST: &str = "node-1.example";
+
+    impl Resolver {
+        /// Whether the resolver has ever found this host. Always true for an IP address.
+        fn is_known(&self, host: &str) -> bool {
+            address(host).is_some()
+                || self
+                    .0
+                    .hosts
+                    .lock()
+                    .get(NO_TENANT, host)
+                    .is_some_and(|host| !host.state.borrow().addresses.is_empty())
+        }
+    }
 
     /// Name servers that give the answers that the test sends them.
     struct Servers {

@@ -25,7 +25,7 @@ fn quote(text: &str) -> String {
 /// Why an instance is degraded or in error. None if it only reports so.
 pub(crate) fn reason(instance: &Instance) -> Option<String> {
     if instance.reported_status == instance.known_status() {
-        return instance.crash().or_else(|| instance.mark(REASON)).map(quote);
+        return instance.crash().or_else(|| instance.metadata_text(REASON)).map(quote);
     }
     let with = |state| instance.rare.health().all_checks().find(|check| check.state == state);
     let own_fails = instance.rare.observed().is_some_and(|own| own.verdict == Verdict::Error);

@@ -126,7 +126,9 @@ impl Node {
             )));
         }
         // The catalog lists copies under the name of their machine, whichever address they have.
-        for name in found.iter().filter_map(|it| it.mark(marks::MACHINE)).map(plain_host).collect::<BTreeSet<_>>() {
+        for name in
+            found.iter().filter_map(|it| it.metadata_text(marks::MACHINE)).map(plain_host).collect::<BTreeSet<_>>()
+        {
             let listed = self.matching(by, &on(&name)).await;
             if let Some(other) = listed.iter().find(|it| it.serves() && !on(address).matches(it)) {
                 return Err(forbidden(format!(

@@ -342,6 +342,14 @@ impl Instance {
         self.reported_value(key).or_else(|| self.registration().metadata.get(key))
     }
 
+    /// A text of the metadata. A heartbeat cannot remove a key, so an empty text counts as none.
+    pub fn metadata_text(&self, key: &str) -> Option<&str> {
+        match self.metadata_value(key)? {
+            MetadataValue::Text(text) if !text.is_empty() => Some(text),
+            MetadataValue::Text(_) | MetadataValue::Json(_) => None,
+        }
+    }
+
     fn reported_value(&self, key: &str) -> Option<MetadataValue<'_>> {
         self.rare.reported_metadata()?.pairs().get(key)
     }

@@ -62,5 +62,5 @@ pub fn plain_host(host: &str) -> Box<str> {
 pub(crate) fn hosts_of(instance: &Instance) -> impl Iterator<Item = Box<str>> {
     let address = host_and_port(instance.registration().url);
     let host = address.and_then(|address| address.split(if address.starts_with('[') { ']' } else { ':' }).next());
-    host.into_iter().chain(instance.mark(marks::MACHINE)).map(plain_host)
+    host.into_iter().chain(instance.metadata_text(marks::MACHINE)).map(plain_host)
 }

@@ -4,7 +4,6 @@ use crate::health::Verdict;
 use crate::history::{Change, ChangeKind};
 use crate::ids::WallTime;
 use crate::instance::Instance;
-use crate::metadata::MetadataValue;
 use crate::registration::Status;
 use crate::state::State;
 
@@ -33,21 +32,14 @@ pub enum Cause {
 }
 
 impl Instance {
-    /// A text of the metadata. A heartbeat cannot remove a key, so an empty text counts as none.
-    pub fn mark(&self, key: &str) -> Option<&str> {
-        match self.metadata_value(key)? {
-            MetadataValue::Text(text) if !text.is_empty() => Some(text),
-            MetadataValue::Text(_) | MetadataValue::Json(_) => None,
-        }
-    }
-
     /// How its program has failed.
     pub fn crash(&self) -> Option<&str> {
-        (self.reported_status == Status::Error).then(|| self.mark(marks::CRASHED)).flatten()
+        (self.reported_status == Status::Error).then(|| self.metadata_text(marks::CRASHED)).flatten()
     }
 
     pub fn is_stopping(&self) -> bool {
-        matches!(self.reported_status, Status::Degraded | Status::Maintenance) && self.mark(marks::STOPPING).is_some()
+        matches!(self.reported_status, Status::Degraded | Status::Maintenance)
+            && self.metadata_text(marks::STOPPING).is_some()
     }
 
     /// Whether it is offered, and will stay. So a service is down if its new version crashes while the old one stops.
@@ -111,7 +103,7 @@ impl Change<'_> {
         }
         match after.reported_status {
             _ if after.crash().is_some() => Some(Cause::Crash),
-            Status::Error => after.mark(marks::STARTING).is_none().then_some(Cause::Report),
+            Status::Error => after.metadata_text(marks::STARTING).is_none().then_some(Cause::Report),
             _ => Some(Cause::Check),
         }
     }

@@ -3,16 +3,15 @@
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use rollcall_tests::{Cluster, Node, rollcall, succeeds, wait_until};
+use rollcall_tests::{Cluster, rollcall, succeeds, wait_until};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
 /// A command of a user, with the additional flags `--token` and `--ca`.
 fn user(cluster: &Cluster, token: &str, arguments: &[&str]) -> Command {
-    let endpoints: Vec<String> = cluster.nodes.iter().map(Node::client_address).collect();
     let mut command = rollcall();
-    command.args(arguments).args(["--endpoint", &endpoints.join(","), "--token", token]);
+    command.args(arguments).args(["--endpoint", &cluster.endpoints(), "--token", token]);
     command.arg("--ca").arg(cluster.certificates().join("client-ca.pem"));
     command
 }
@@ -77,13 +76,7 @@ async fn cluster_with_tokens_works() {
         }
     };
     wait_for_refusal(&cluster).await;
-    for node in &mut cluster.nodes {
-        node.kill9();
-    }
-    for node in &mut cluster.nodes {
-        node.start();
-    }
-    cluster.ready().await;
+    cluster.restart_all().await;
     wait_for_refusal(&cluster).await;
     let list = succeeds(user(&cluster, &admin, &["token", "list"]));
     assert!(list.contains("revoked") && list.contains("another"), "{list}");

@@ -54,9 +54,7 @@ async fn p5_lease_that_checks_renew_outlasts_the_checking_node() {
     cluster.nodes[follower].stop();
     assert_servers_stay(&api, "a follower froze").await;
 
-    cluster.nodes.iter_mut().for_each(|node| node.kill9());
-    cluster.nodes.iter_mut().for_each(|node| node.start());
-    cluster.ready().await;
+    cluster.restart_all().await;
     assert_servers_stay(&api, "all nodes restarted").await;
 
     let leader = cluster.leader().await;

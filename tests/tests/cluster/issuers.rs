@@ -48,12 +48,6 @@ async fn until_failing(cluster: &Cluster, count: u64) {
     }
 }
 
-async fn restart(cluster: &mut Cluster) {
-    cluster.nodes.iter_mut().for_each(Node::kill9);
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.ready().await;
-}
-
 fn output_of(cluster: &Cluster, arguments: [&str; 2]) -> String {
     let mut command = rollcall();
     command.args(arguments).args(["--endpoint", &cluster.nodes[0].client_address(), "--token", cluster.token()]);
@@ -68,7 +62,7 @@ async fn rotate_and_restart(cluster: &mut Cluster, server: &KeyServer, [old, new
     until_logins_get(&cluster.nodes[..1], new, 200).await;
     server.fail();
     until_logins_get(&cluster.nodes, new, 200).await;
-    restart(cluster).await;
+    cluster.restart_all().await;
     until_logins_get(&cluster.nodes, new, 200).await;
     for node in &cluster.nodes {
         assert_eq!(login(node, old).await, 503, "the key was withdrawn, and the node cannot ask for it");
@@ -101,11 +95,11 @@ async fn p18_keys_of_the_setting_survive_restarts_and_count_only_for_their_url()
     let server = KeyServer::start(&[&old]).await;
     let mut cluster = start(&["--snapshot-entries", "2"]).await;
     cluster.nodes.iter_mut().for_each(|node| node.set_variable("ROLLCALL_JWT_JWKS_URL", Some(&server.url)));
-    restart(&mut cluster).await;
+    cluster.restart_all().await;
     rotate_and_restart(&mut cluster, &server, [&old, &new]).await;
 
     cluster.nodes[0].set_variable("ROLLCALL_JWT_JWKS_URL", Some(&format!("{}?secret", server.url)));
-    restart(&mut cluster).await;
+    cluster.restart_all().await;
     until_logins_get(&cluster.nodes[1..], &new, 200).await;
     assert_eq!(login(&cluster.nodes[0], &new).await, 503);
     let warnings = cluster.nodes[0].api.get("/readyz?verbose").await.ok()["warnings"].to_string();

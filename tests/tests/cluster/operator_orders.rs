@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use reqwest::Method;
-use rollcall_tests::{Api, Cluster, Node, wait_until};
+use rollcall_tests::{Api, Cluster, wait_until};
 use serde_json::{Value, json};
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -52,9 +52,7 @@ pub(crate) async fn orders_survive_restarts_and_deregistration(cluster: &mut Clu
     cluster.ready().await;
 
     // All nodes die, and start with their stored data.
-    cluster.nodes.iter_mut().for_each(Node::kill9);
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.ready().await;
+    cluster.restart_all().await;
     cluster.assert_equal_digests().await;
     for node in &cluster.nodes {
         let orders = node.api.get("/api/orders?consistency=linearizable").await.ok();

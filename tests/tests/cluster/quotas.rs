@@ -18,9 +18,8 @@ const FLOOD_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A command of a user, with the additional flags `--token` and `--ca`.
 fn user(cluster: &Cluster, token: &str, line: &str) -> Command {
-    let endpoints: Vec<String> = cluster.nodes.iter().map(Node::client_address).collect();
     let mut command = rollcall();
-    command.args(line.split(' ')).env("ROLLCALL_ENDPOINTS", endpoints.join(","));
+    command.args(line.split(' ')).env("ROLLCALL_ENDPOINTS", cluster.endpoints());
     command.args(["--token", token, "--ca"]).arg(cluster.certificates().join("client-ca.pem"));
     command
 }
@@ -96,9 +95,7 @@ async fn p2_a_quota_is_counted_exactly_by_all_nodes_together_and_outlives_them(m
     assert_enforced(&cluster, "after-the-leader").await;
     cluster.nodes[leader].start();
     cluster.ready().await;
-    cluster.nodes.iter_mut().for_each(Node::kill9);
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.ready().await;
+    cluster.restart_all().await;
     assert_enforced(&cluster, "after-all").await;
     cluster.assert_equal_digests().await;
 

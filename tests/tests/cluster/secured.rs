@@ -11,9 +11,8 @@ const DEADLINE: Duration = Duration::from_secs(120);
 
 /// A command of a user, with the additional flag `--ca`.
 fn user(cluster: &Cluster, arguments: &[&str]) -> Command {
-    let endpoints: Vec<String> = cluster.nodes.iter().map(Node::client_address).collect();
     let mut command = rollcall();
-    command.args(arguments).args(["--endpoint", &endpoints.join(",")]);
+    command.args(arguments).args(["--endpoint", &cluster.endpoints()]);
     command.arg("--ca").arg(cluster.certificates().join("client-ca.pem"));
     command
 }

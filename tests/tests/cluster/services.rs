@@ -26,16 +26,6 @@ async fn down(api: &Api) -> Vec<Value> {
     answer["services"].as_array().expect("a list").iter().map(|it| it["name"].clone()).collect()
 }
 
-async fn restart_all(cluster: &mut Cluster) {
-    for node in &mut cluster.nodes {
-        node.kill9();
-    }
-    for node in &mut cluster.nodes {
-        node.start();
-    }
-    cluster.ready().await;
-}
-
 #[tokio::test]
 async fn dead_service_has_one_alert_that_outlasts_a_restart_and_ends_at_its_return() {
     let mut cluster = Cluster::start_with(3, &["--alert-allow", "127.0.0.0/8"]).await;
@@ -57,7 +47,7 @@ async fn dead_service_has_one_alert_that_outlasts_a_restart_and_ends_at_its_retu
     hears("mailer", &["offline"]).await;
     hears("job", &["offline"]).await;
     api.delete("/api/down/job").await.ok();
-    restart_all(&mut cluster).await;
+    cluster.restart_all().await;
     for node in &cluster.nodes {
         assert_eq!(down(&node.api).await, ["mailer"]);
     }

@@ -2,15 +2,14 @@
 
 use std::process::{Command, Output};
 
-use rollcall_tests::{Cluster, Node, rollcall};
+use rollcall_tests::{Cluster, rollcall};
 use serde_json::{Value, json};
 
 use crate::operator_orders;
 
 fn run(cluster: &Cluster, arguments: &[&str]) -> Output {
-    let endpoints: Vec<String> = cluster.nodes.iter().map(Node::client_address).collect();
     let mut command: Command = rollcall();
-    command.args(arguments).args(["--endpoint", &endpoints.join(",")]).output().expect("the program starts")
+    command.args(arguments).args(["--endpoint", &cluster.endpoints()]).output().expect("the program starts")
 }
 
 fn succeeds(cluster: &Cluster, arguments: &[&str]) -> String {

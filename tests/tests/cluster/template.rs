@@ -24,9 +24,8 @@ async fn template_follows_its_registry_through_bursts_failovers_and_outages() {
     cluster.nodes[0].api.register("web-0", TTL_MS).await;
     cluster.catch_up().await;
 
-    let endpoints: Vec<_> = cluster.nodes.iter().map(|node| node.client_address()).collect();
     let mut command = rollcall();
-    command.current_dir(folder.path()).env("ROLLCALL_ENDPOINTS", endpoints.join(","));
+    command.current_dir(folder.path()).env("ROLLCALL_ENDPOINTS", cluster.endpoints());
     command.arg("--fixed-endpoints");
     command.args(["template", "--settle", SETTLE, "--exec", "wc -l < web >> reloads", "web.j2:web"]);
     let mut program = Process::default();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rollcall_tests::{Api, Cluster, Node, Process, clean_command, rollcall, wait_until};
+use rollcall_tests::{Api, Cluster, Process, clean_command, rollcall, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -37,7 +37,7 @@ type Change = (u64, String, String);
 impl Clients {
     /// Returns when all watchers have started and all agents are registered.
     pub(crate) async fn start(cluster: &Cluster, token: &str, old: &Path) -> Self {
-        let endpoints = cluster.nodes.iter().map(Node::client_address).collect::<Vec<_>>().join(",");
+        let endpoints = cluster.endpoints();
         let start = |program: Option<&Path>, arguments: &[&str], log: &Path| {
             let mut command = program.map_or_else(rollcall, clean_command);
             command.args(arguments).env("ROLLCALL_ENDPOINTS", &endpoints);

@@ -151,9 +151,7 @@ async fn p18_nodes_that_restart_while_name_servers_fail_change_no_status() {
     world.servers.set_modes([ServFail, Refuses]);
     world.until_checked(2).await;
 
-    world.cluster.nodes.iter_mut().for_each(|node| node.kill9());
-    world.cluster.nodes.iter_mut().for_each(|node| node.start());
-    world.cluster.ready().await;
+    world.cluster.restart_all().await;
     world.register("new", 80, false).await;
     world.until_doctor_says(Some("127.0.53.1 answers SERVFAIL; the name server 127.0.53.2 answers REFUSED")).await;
     let spared = async || {

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use rollcall_tests::{Cluster, ControlPlane, Events, Node, clean_command, rollcall, wait_until, workspace};
+use rollcall_tests::{Cluster, ControlPlane, Events, clean_command, rollcall, wait_until, workspace};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -96,8 +96,7 @@ impl Site {
                 list("volumeMounts").any(|mount| Path::new(value).starts_with(text(&mount["mountPath"])));
             command.env(text(&variable["name"]), if is_mounted { &value[1..] } else { value });
         }
-        let endpoints: Vec<_> = registry.cluster.nodes.iter().map(Node::client_address).collect();
-        command.env("ROLLCALL_ENDPOINTS", endpoints.join(",")).current_dir(&self.root);
+        command.env("ROLLCALL_ENDPOINTS", registry.cluster.endpoints()).current_dir(&self.root);
         command.env("KUBERNETES_SERVICE_HOST", "127.0.0.1").env("KUBERNETES_SERVICE_PORT", "6443");
         // The developer's kubeconfig may name a real cluster.
         command.env_remove("KUBECONFIG").env("HOME", self.root.path());

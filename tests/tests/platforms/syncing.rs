@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use rollcall_tests::{Api, Cluster, Node, Process, dns_query, rollcall, wait_until};
+use rollcall_tests::{Api, Cluster, Process, dns_query, rollcall, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::net::UdpSocket;
@@ -28,9 +28,8 @@ impl Registry {
 
     /// `rollcall sync` with these arguments.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let endpoints: Vec<_> = self.cluster.nodes.iter().map(Node::client_address).collect();
         let mut command = rollcall();
-        command.args(["--endpoint", &endpoints.join(","), "sync"]).args(arguments);
+        command.args(["--endpoint", &self.cluster.endpoints(), "sync"]).args(arguments);
         command
     }
 

@@ -206,9 +206,7 @@ fn builder(global: &Global, tenant: Option<&str>) -> Result<Builder, Failure> {
 fn tell_staleness(staleness: Option<Duration>) {
     let Some(age) = staleness else { return output::note("a current node answers again") };
     let age = format_duration(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
-    output::write_stderr(&format!(
-        "warning: only stale nodes answer: they have no leader, and the data is {age} old\n"
-    ));
+    output::warn(&format!("only stale nodes answer: they have no leader, and the data is {age} old"));
 }
 
 /// Adds to a failed request what was attempted.

@@ -60,10 +60,7 @@ pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> 
 
 pub(super) fn warn_of_unusable_address(document: &Value) {
     if let Some(url) = document["url"].as_str().filter(|url| has_unusable_address(url)) {
-        let url = output::printable(url);
-        output::write_stderr(&format!(
-            "warning: callers cannot connect to {url}, so they prefer any other instance\n"
-        ));
+        output::warn(&format!("callers cannot connect to {url}, so they prefer any other instance"));
     }
 }
 

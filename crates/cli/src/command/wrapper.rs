@@ -23,7 +23,7 @@ use super::register::announce;
 use super::{attempt, crash};
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::process::{ChildProcess, ReloadSignals, Signals, shell_code};
+use crate::process::{ChildProcess, Signals, shell_code};
 
 /// How long processes get to end if no service manager waits to kill them: a program whose registration was refused or
 /// lost, and what a program has left behind.
@@ -171,7 +171,7 @@ impl Wrapper {
 struct Program {
     process: ChildProcess,
     stops: Signals,
-    reloads: ReloadSignals,
+    reloads: Signals,
     /// How long it gets to end. After a signal, the sender decides that.
     timeout: Duration,
 }
@@ -190,7 +190,7 @@ impl Program {
         command.args(arguments);
         let process = ChildProcess::start(command)?;
         // Only now, so that the program inherits which of them are ignored, as SIGHUP is under `nohup`.
-        Ok(Self { process, stops, reloads: ReloadSignals::new()?, timeout: STOP_TIMEOUT })
+        Ok(Self { process, stops, reloads: Signals::reloads()?, timeout: STOP_TIMEOUT })
     }
 
     /// Returns when the program has ended, by itself or by a stop.

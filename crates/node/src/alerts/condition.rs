@@ -30,7 +30,7 @@ impl InstanceCondition {
             _ if is_excused(instance) => Self::Fine,
             _ if instance.crash().is_some() => Self::Crashed,
             Status::Degraded => Self::Degraded,
-            Status::Error if instance.mark(marks::STARTING).is_some() => Self::Fine,
+            Status::Error if instance.metadata_text(marks::STARTING).is_some() => Self::Fine,
             Status::Error => Self::Error,
             Status::Offline => Self::Offline,
         }

@@ -6,7 +6,7 @@ use std::fmt;
 use axum::http::StatusCode;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rollcall_registry::registration::Capability;
-use rollcall_registry::{Instance, InstanceId, KeySource, Lookup, MetadataValue, PackedRegistration, Registration};
+use rollcall_registry::{Instance, InstanceId, KeySource, Lookup, PackedRegistration, Registration};
 use sha2::{Digest, Sha256};
 
 use crate::http::Failure;
@@ -69,19 +69,11 @@ pub(crate) enum AgentProtocol<'a> {
 impl<'a> AgentProtocol<'a> {
     /// None for instances that speak neither.
     pub(crate) fn from_instance(instance: &'a Instance) -> Option<Self> {
-        let known = |key, words: &[&str]| text(instance, key).filter(|word| words.contains(word));
+        let known = |key, words: &[&str]| instance.metadata_text(key).filter(|word| words.contains(word));
         if a2a_card(instance).is_some() || known(key::A2A_BINDING, &A2A_BINDINGS).is_some() {
             return Some(Self::A2a);
         }
         known(key::MCP_TRANSPORT, &MCP_TRANSPORTS).map(Self::Mcp)
-    }
-}
-
-/// A text in an instance's metadata.
-pub(crate) fn text<'a>(instance: &'a Instance, key: &str) -> Option<&'a str> {
-    match instance.metadata_value(key) {
-        Some(MetadataValue::Text(text)) if !text.is_empty() => Some(text),
-        _ => None,
     }
 }
 

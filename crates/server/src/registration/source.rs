@@ -27,7 +27,7 @@ use rollcall_registry::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::agent::{a2a_card, id_from, key, pack_card, text};
+use super::agent::{a2a_card, id_from, key, pack_card};
 use super::card::{Card, UNSPECIFIED_HOST, has_unspecified_host};
 use super::terms::Terms;
 use super::{RegistrationLimits, distinct, json_text, local_card, metadata_in, tools};
@@ -418,7 +418,7 @@ impl Reader {
             http: &Outbound(reading.clone()),
             lasting_http: Arc::new(Lasting(reading.connector())),
             url,
-            transport: text(instance, key::MCP_TRANSPORT).and_then(Transport::parse),
+            transport: instance.metadata_text(key::MCP_TRANSPORT).and_then(Transport::parse),
             stored: Some(stored),
             // Between two checks, so that it does not depend on their delays which of them lists.
             list_after: interval * (2 * CHECKS_PER_LIST - 1) / 2,

@@ -8,7 +8,7 @@ use rollcall_registry::{Instance, MetadataValue};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::registration::agent::{A2A_BINDINGS, key, text};
+use crate::registration::agent::{A2A_BINDINGS, key};
 use crate::registration::card::SETTINGS;
 
 /// What an instance of another protocol certainly understands.
@@ -72,7 +72,7 @@ struct Detail<'a> {
 
 /// Makes a card as JSON. None if the labels do not say how the instance speaks A2A.
 pub(super) fn card_of(instance: &Instance) -> Option<Vec<u8>> {
-    let binding = text(instance, key::A2A_BINDING).filter(|binding| A2A_BINDINGS.contains(binding))?;
+    let binding = instance.metadata_text(key::A2A_BINDING).filter(|binding| A2A_BINDINGS.contains(binding))?;
     let label = |key: &str| instance.metadata_value(key).and_then(MetadataValue::label);
     let version = label(key::A2A_VERSION).filter(|version| !version.is_empty()).unwrap_or(VERSION);
     let registration = instance.registration();
@@ -92,7 +92,7 @@ pub(super) fn card_of(instance: &Instance) -> Option<Vec<u8>> {
     let settings = SETTINGS.iter().filter(|(_, name)| is_on(name));
     let card = Card {
         name: registration.name,
-        description: text(instance, key::DESCRIPTION).unwrap_or(registration.name),
+        description: instance.metadata_text(key::DESCRIPTION).unwrap_or(registration.name),
         version: registration.version.unwrap_or(AGENT_VERSION),
         endpoint,
         capabilities: settings.map(|(member, _)| ((*member).to_owned(), Value::Bool(true))).collect(),

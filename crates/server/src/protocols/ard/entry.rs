@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::identifier::{self, Publisher};
 use crate::registration::Namespace;
-use crate::registration::agent::{AgentProtocol, a2a_card_url, key, path_segment, text};
+use crate::registration::agent::{AgentProtocol, a2a_card_url, key, path_segment};
 
 const REGISTRY: &str = "application/ai-registry+json";
 const A2A_CARD: &str = "application/a2a-agent-card+json";
@@ -140,7 +140,7 @@ impl<'r> Entries<'r> {
             display_name: registration.name,
             media_type: media_type(instance),
             artifact: self.artifact(instance),
-            description: text(instance, key::DESCRIPTION),
+            description: instance.metadata_text(key::DESCRIPTION),
             details: Some(Details {
                 version: registration.version,
                 tags: registration.tags.collect(),
@@ -176,7 +176,7 @@ impl<'r> Entries<'r> {
     fn server_card(&self, instance: &Instance, transport: &str) -> Value {
         let registration = instance.registration();
         let name = self.namespace.server_name(registration.name);
-        let description = text(instance, key::DESCRIPTION).unwrap_or(registration.name);
+        let description = instance.metadata_text(key::DESCRIPTION).unwrap_or(registration.name);
         server_card(
             &name.unwrap_or_else(|| self.namespace.with(&identifier::name(registration.id))),
             registration.version.unwrap_or(SERVER_VERSION),

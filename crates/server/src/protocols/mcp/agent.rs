@@ -9,7 +9,7 @@ use rollcall_registry::{ClusterTime, Instance, InstanceView};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::registration::agent::{AgentProtocol, a2a_url, key, text};
+use crate::registration::agent::{AgentProtocol, a2a_url, key};
 use crate::render::search::relevance;
 
 /// A description in a list, in characters. A model reads several at once.
@@ -184,12 +184,12 @@ impl<'a, S> Agent<'a, S> {
         Self {
             id: instance.id(),
             name: clean(registration.name, NAME_CHARS_MAX),
-            description: clean(text(instance, key::DESCRIPTION).unwrap_or_default(), description_chars_max),
+            description: clean(instance.metadata_text(key::DESCRIPTION).unwrap_or_default(), description_chars_max),
             more_skills: skill_names(instance).count().checked_sub(skills.len()).filter(|count| *count > 0),
             skills,
             annotations: BTreeMap::new(),
             speaks,
-            transport: text(instance, key::MCP_TRANSPORT).filter(|_| speaks == "mcp"),
+            transport: instance.metadata_text(key::MCP_TRANSPORT).filter(|_| speaks == "mcp"),
             url,
             instances: None,
             relevance: None,

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::catalog::ServerKey;
 use super::document::published;
-use crate::registration::agent::{key, text};
+use crate::registration::agent::key;
 
 /// Clients refuse a page if a title or description on it is longer.
 const TEXT_CHARS_MAX: usize = 100;
@@ -77,11 +77,11 @@ pub(super) fn former(key: &ServerKey, last: &Instance, official: Official) -> Va
 fn server((name, version): &ServerKey, ranked: &[&Instance]) -> Value {
     let best = ranked[0];
     let mut server = published(best).unwrap_or_else(|| {
-        let title = ("title".to_owned(), json!(cut(text(best, key::TITLE).unwrap_or(name))));
+        let title = ("title".to_owned(), json!(cut(best.metadata_text(key::TITLE).unwrap_or(name))));
         Map::from_iter([("name".to_owned(), json!(name)), title])
     });
     server.insert("name".to_owned(), json!(name));
-    server.insert("description".to_owned(), json!(cut(text(best, key::DESCRIPTION).unwrap_or(name))));
+    server.insert("description".to_owned(), json!(cut(best.metadata_text(key::DESCRIPTION).unwrap_or(name))));
     server.insert("version".to_owned(), json!(version));
     server.insert("remotes".to_owned(), remotes(ranked).into());
     server.into()
@@ -109,7 +109,7 @@ fn remote(instance: &Instance, published: Option<Value>) -> Value {
         Some(Value::Object(remote)) => remote,
         _ => Map::new(),
     };
-    remote.insert("type".to_owned(), json!(text(instance, key::MCP_TRANSPORT)));
+    remote.insert("type".to_owned(), json!(instance.metadata_text(key::MCP_TRANSPORT)));
     remote.insert("url".to_owned(), json!(instance.registration().url));
     remote.into()
 }

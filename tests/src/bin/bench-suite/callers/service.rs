@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use rollcall_tests::{Api, Cluster, Node, Port, Process, python_tool, rollcall, wait_until, workspace};
+use rollcall_tests::{Api, Cluster, Port, Process, python_tool, rollcall, wait_until, workspace};
 
 use super::DEADLINE;
 use crate::plan::Scale;
@@ -35,11 +35,6 @@ impl<'a> Service<'a> {
         Self { name, cluster, python, flags: scale.replica_flags() }
     }
 
-    /// The value of `ROLLCALL_ENDPOINTS`.
-    pub(super) fn endpoints(&self) -> String {
-        self.cluster.nodes.iter().map(Node::client_address).collect::<Vec<_>>().join(",")
-    }
-
     /// The command of a replica, for the list of all figures.
     pub(super) fn shown_command(&self) -> String {
         let flags: String = self.flags.iter().flat_map(|flag| [" ", flag]).collect();
@@ -68,7 +63,7 @@ impl<'a> Service<'a> {
 
     fn command(&self, id: &str, port: &str) -> Command {
         let mut command = rollcall();
-        command.env("ROLLCALL_ENDPOINTS", self.endpoints());
+        command.env("ROLLCALL_ENDPOINTS", self.cluster.endpoints());
         command.args(["run", "--id", id, "--name", self.name, "--port", port]).args(&self.flags);
         command.arg("--").arg(&self.python).arg(workspace().join(SERVER)).args(["127.0.0.1", port, id]);
         command

@@ -105,7 +105,7 @@ impl DirectoryCaller {
     /// Waits until a call has succeeded.
     async fn start(service: &Service<'_>) -> Self {
         let mut command = clean_command(&service.python);
-        command.env("ROLLCALL_ENDPOINTS", service.endpoints()).env("NO_PROXY", "*");
+        command.env("ROLLCALL_ENDPOINTS", service.cluster.endpoints()).env("NO_PROXY", "*");
         command.env("PYTHONPATH", workspace().join("sdk/python/src"));
         command.arg(workspace().join("tests/bench/paced_calls.py")).arg(service.name);
         command.args([CALL_INTERVAL, CALL_TIMEOUT].map(|time| ms(time).to_string()));
