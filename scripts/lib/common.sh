@@ -193,7 +193,7 @@ prepare_build() {
 # scripts/run and scripts/test share these settings, so that each reuses all that the other has compiled.
 prepare_quick_build() {
   prepare_build --quick
-  # It changes only the builds of tests, but cargo keeps all crates of this project apart for each path of a wrapper.
+  # Cargo compiles the crates of this project again for each path of a wrapper, so all checkouts use one link.
   export RUSTC_WORKSPACE_WRAPPER="$CARGO_TARGET_DIR/lint-rustc"
   ln -sf "$PWD/scripts/lib/lint-rustc" "$RUSTC_WORKSPACE_WRAPPER"
   # It would only help later builds.
