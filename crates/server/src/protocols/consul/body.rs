@@ -25,14 +25,18 @@ pub(super) async fn read<T>(
 /// `null` and all other members.
 pub(super) fn with_known_names(value: Value, known: &[&str]) -> Value {
     let Value::Object(members) = value else { return value };
-    let mut kept = Map::new();
+    let mut kept = Map::with_capacity(members.len().min(known.len()));
     for (name, value) in members.into_iter().filter(|(_, value)| !value.is_null()) {
-        let plain = name.replace('_', "");
-        if let Some(known) = known.iter().find(|known| known.eq_ignore_ascii_case(&plain)) {
-            kept.insert((*known).to_owned(), value);
+        if let Some(known) = known.iter().find(|known| is_spelling_of(&name, known)) {
+            kept.insert(if name == *known { name } else { (*known).to_owned() }, value);
         }
     }
     kept.into()
+}
+
+fn is_spelling_of(name: &str, known: &str) -> bool {
+    let letters = name.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase());
+    letters.eq(known.bytes().map(|byte| byte.to_ascii_lowercase()))
 }
 
 /// The members of an object that Consul knows.
@@ -60,20 +64,21 @@ impl Members {
     }
 
     fn misspelled(&self, members: &Map<String, Value>) -> Vec<(String, &'static str)> {
-        let names: Vec<_> = members.keys().map(|name| name.replace('_', "").to_ascii_lowercase()).collect();
-        let is_known =
-            |name: &str| self.read.iter().chain(self.ignored).any(|known| known.eq_ignore_ascii_case(name));
+        let is_known = |name: &str| self.read.iter().chain(self.ignored).any(|known| is_spelling_of(name, known));
+        let is_absent = |known: &str| !members.keys().any(|name| is_spelling_of(name, known));
         let is_meant = |name: &str, known: &str| {
             name.chars().count().abs_diff(known.len()) <= 1
                 && strsim::osa_distance(name, &known.to_ascii_lowercase()) == 1
         };
-        let absent = self.read.iter().filter(|known| !names.iter().any(|name| known.eq_ignore_ascii_case(name)));
-        let absent: Vec<_> = absent.copied().collect();
-        let unknown = members.iter().zip(&names).filter(|((_, value), name)| !is_known(name) && has_value(value));
+        let mut absent = None;
+        let unknown = members.iter().filter(|(given, value)| !is_known(given) && has_value(value));
         unknown
-            .filter_map(|((given, _), name)| {
-                let meant = absent.iter().find(|known| is_meant(name, known))?;
-                Some((given.escape_debug().to_string(), *meant))
+            .filter_map(|(given, _)| {
+                let absent =
+                    absent.get_or_insert_with(|| Vec::from_iter(self.read.iter().filter(|it| is_absent(it))));
+                let name = given.replace('_', "").to_ascii_lowercase();
+                let meant = absent.iter().find(|known| is_meant(&name, known))?;
+                Some((given.escape_debug().to_string(), **meant))
             })
             .collect()
     }
