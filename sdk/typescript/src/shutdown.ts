@@ -100,7 +100,8 @@ function closer(server: Stoppable): () => unknown {
       while (open.size > 0) await sleep(10);
       await sleep(QUIET_MS);
     } while (open.size > 0);
-    server.closeAllConnections();
+    // Streams of notifications stay, so that the clean-up can end them with a last message.
+    server.closeIdleConnections();
   };
 }
 

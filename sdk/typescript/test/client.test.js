@@ -45,6 +45,7 @@ test("with a node", async (t) => {
     await assert.rejects(client.find("web"), TypeError);
     await assert.rejects(client.find({ name: [] }), TypeError);
     await assert.rejects(client.ownUrl(undefined), TypeError);
+    await assert.rejects(client.deregister(""), TypeError);
     await assert.rejects(client.directory({ name: undefined }), TypeError);
     assert.throws(() => client.stopOnSignal(Object.assign(() => {}, { listen() {} })), TypeError);
     const me = await client.register({ name: "web", url });

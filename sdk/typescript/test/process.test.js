@@ -8,20 +8,26 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { connect, node, reservePort, serve, start, until } from "./support.js";
 
 /**
- * `/busy` takes a moment, `/slow` answers only after the port has closed, `/events` never ends, and `/bug` throws.
+ * `/busy` takes a moment, `/slow` answers only after the port has closed, `/events` stays open, and `/bug` throws.
  * `/large` does not fit into the buffers of a connection. The responses ask to keep the connection, as those of MCP do.
  */
 const SERVER = `
+  let stream;
   const server = http.createServer(({ url }, response) => {
     if (url === "/bug") throw new RangeError("a secret");
     if (url === "/large") return response.end(Buffer.alloc(30e6));
     response.writeHead(200, { Connection: "keep-alive" }).flushHeaders();
     if (url === "/slow") setInterval(() => server.listening || response.writableEnded || response.end("finished"), 300);
     else if (url === "/busy") setTimeout(() => response.end("served"), 200);
-    else if (url !== "/events") response.end("served");
+    else if (url === "/events") stream = response;
+    else response.end("served");
   });
   await events.once(server.listen(process.env.PORT, "127.0.0.1"), "listening");
-  client.stopOnSignal(server, { pauseMs: 600_000, cleanUp: () => console.log("clean") });
+  const cleanUp = () => {
+    console.log("clean");
+    stream?.end("data: last\\n\\n");
+  };
+  client.stopOnSignal(server, { pauseMs: 600_000, cleanUp });
   await client.register({ name: "web", url: await client.ownUrl(process.env.PORT) });
   console.log("registered");
 `;
@@ -128,6 +134,14 @@ test("with a node", { concurrency: true }, async (t) => {
       assert.deepEqual([(await answers).match(/finished/g).length, await child.exit], [2, 0]);
     },
   );
+
+  await t.test("the clean-up can still end a stream of notifications", async (t) => {
+    const { child, url } = await program(t, SERVER);
+    await child.says("registered");
+    const [events] = await once(get(`${url}/events`, { headers: { accept: "text/event-stream" } }), "response");
+    child.kill("SIGINT");
+    assert.deepEqual([await text(events), await child.exit], ["data: last\n\n", 0]);
+  });
 
   await t.test("an uncaught exception is a crash, whose message stays in the process", async (t) => {
     const { child, ends, url } = await program(t, SERVER);
