@@ -32,6 +32,8 @@ fn commit_in(file: &Path) -> Option<String> {
 }
 
 fn commit_of_checkout() -> Option<String> {
+    // Checkouts with equal sources share their build, but may be at different commits.
+    println!("cargo::rerun-if-env-changed=PWD");
     let git = |arguments: &[&str]| {
         let output = Command::new("git").args(arguments).output().ok().filter(|output| output.status.success())?;
         Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
@@ -43,8 +45,6 @@ fn commit_of_checkout() -> Option<String> {
         // Cargo installs from a repository without the program git, and the checkout then has this file.
         None => return commit_in(Path::new("../../.git/HEAD")),
     }
-    // Checkouts with equal sources share their build, but may be at different commits.
-    println!("cargo::rerun-if-env-changed=PWD");
     // Git adds a line to this file when the checkout moves to another commit.
     let moves = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
     if Path::new(&moves).exists() {

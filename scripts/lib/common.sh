@@ -163,23 +163,29 @@ use_debian() {
 }
 
 # Takes the shared target directory over from the checkout that used it last. Cargo knows a source only by its path within a checkout, and
-# by the time of its last change. So a file that is the same in both checkouts gets the time that it has there, and all others count as
-# changed. So do the tests, which contain the path of their checkout.
+# by the time of its last change. So a file that is the same in both checkouts may have the time that it has there, and all others count
+# as changed. So do the tests, which contain the path of their checkout.
 own_the_target() {
-  local mark="$CARGO_TARGET_DIR/checkout" last=$PWD file
-  [[ ! -r "$mark" ]] || last=$(<"$mark")
-  if [[ "$last" != "$PWD" ]]; then
+  local mark="$CARGO_TARGET_DIR/checkout" own last="" file is_new=false
+  # With its inode, because another directory can take the path of a checkout.
+  own=$(ls -di "$PWD")
+  if [[ -r "$mark" && "$(<"$mark")" != "$own" ]]; then
+    read -r _ last <"$mark"
+    [[ "$(ls -di "$last" 2>/dev/null)" == "$(<"$mark")" ]] && cmp -s clippy.toml "$last/clippy.toml" || last=""
+    # An earlier time would hide a change from what was compiled here, so only a checkout that is younger than every build gets one.
+    [[ -d target || -n "$(find "$CARGO_TARGET_DIR"/*/.fingerprint -name 'dep-*' -newer LICENSE 2>&1)" ]] || is_new=true
     while IFS= read -r -d '' file; do
-      # An earlier time could hide a change from the checkout's own target directory.
-      if [[ ! -d target/debug && ! -d target/release && ! "$file" =~ ^(crates/[^/]*/)?tests/ ]] && cmp -s "$file" "$last/$file"; then
+      if [[ -z "$last" || "$file" =~ ^(crates/[^/]*/)?tests/ ]] || ! cmp -s "$file" "$last/$file"; then
+        touch "$file"
+      elif $is_new; then
         touch -r "$last/$file" "$file"
-      else
+      elif [[ "$file" -nt "$last/$file" || "$file" -ot "$last/$file" ]]; then
         touch "$file"
       fi
     done < <(find crates tests/src tests/tests scripts/rocksdb -type f -print0)
   fi
   mkdir -p "$CARGO_TARGET_DIR"
-  printf '%s\n' "$PWD" >"$mark"
+  printf '%s\n' "$own" >"$mark"
 }
 
 # Prepares everything that `cargo build --release` needs, or with `--quick`, what `cargo build` needs.
