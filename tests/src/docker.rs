@@ -1,7 +1,7 @@
 //! Containers, networks and volumes that are removed when their test ends.
 
 use std::fs::File;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -73,7 +73,8 @@ impl Docker {
         for file in [program, &recipe, &script] {
             file.metadata().and_then(|it| it.modified()).expect("the time of a file").hash(&mut hasher);
         }
-        let name = format!("{SHARED}:{}", program.file_name().expect("a file").display());
+        // The programs of all releases may have the same file name.
+        let name = format!("{SHARED}:{:x}", BuildHasherDefault::<DefaultHasher>::default().hash_one(program));
         let image = format!("{name}.{:x}", hasher.finish());
         let built = self.docker(&["image", "ls", "--format", "{{.Repository}}:{{.Tag}}", &format!("{name}.*")]);
         if !built.lines().any(|it| it == image) {

@@ -135,6 +135,8 @@ fn suite_measures_what_callers_feel() {
             assert!(failed < number(&format!("{event}: all calls {all}"), 2), "{document}");
         }
     }
+    let by_directory = |what: &str| number(&format!("{deploy}: {what} calls through a directory"), 2);
+    assert!(by_directory("failed") * 10.0 < by_directory("all"), "{document}");
     assert!(number(&format!("{crash}: failed calls by picks, without retries"), 2) > 0.0, "{document}");
     for column in [2, 4] {
         assert!(number("write gap after kill -9 of the leader", column) > 0.0, "{document}");
