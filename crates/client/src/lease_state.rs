@@ -80,7 +80,7 @@ impl StateReport {
         match state {
             LeaseState::Held => tracing::info!(id, "the instance is registered, and its lease is renewed again"),
             LeaseState::AtRisk => tracing::warn!(id, error = reason, "no node accepts heartbeats"),
-            LeaseState::Lapsed => tracing::warn!(id, error = reason, "the lease expired; registering again"),
+            LeaseState::Lapsed => tracing::warn!(id, error = reason, "the lease is gone; registering again"),
             // `KeepAlive::run` returns these.
             LeaseState::Superseded | LeaseState::Refused | LeaseState::Closed => {}
         }

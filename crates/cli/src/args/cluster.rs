@@ -159,6 +159,10 @@ pub(crate) struct Add {
 }
 
 #[derive(Args, Debug)]
+#[command(mut_arg("force", |arg| arg.help(
+    "Promote the node even if it cannot call the voters, or if too few voters answer. Until enough do, the cluster \
+     takes no writes"
+)))]
 pub(crate) struct Promote {
     #[command(flatten)]
     pub(crate) change: MemberChange,
