@@ -145,9 +145,7 @@ fn page_has_its_marks_and_every_headline() {
     for part in Part::ALL {
         document::replace(&page, part, "").expect("both marks");
     }
-    // The page has no figures of these steps yet.
-    let unmeasured = ["callers-deploy", "callers-crash", "callers-freeze", "consul-catalog-register"];
-    for row in published(rows(), &[]).iter().filter(|row| !unmeasured.contains(&row.step.as_str())) {
+    for row in published(rows(), &[]) {
         assert!(page.contains(&format!("\n| {} |", row.title)), "the page lacks `{}`", row.title);
     }
 }
