@@ -265,6 +265,22 @@ async fn check_moves_to_another_service_with_its_state() {
     assert_eq!(machine.instances("b", "/Checks/0/Output").await, ["slow"]);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn check_moves_although_another_node_has_just_registered_it() {
+    let first = Node::start().await;
+    let second = Node::join(&first).await;
+    let [at_first, at_second] = [&first, &second].map(|node| Machine::new(node, 2));
+    for round in 0..30 {
+        let (former, next) = (format!("a{round}"), format!("b{round}"));
+        let check = json!({"CheckID": format!("alive{round}"), "TTL": "10m"});
+        at_first.register(json!({"Name": former, "Check": check})).await;
+        // The second node may not know the first service yet.
+        at_second.register(json!({"Name": next, "Check": check})).await;
+        assert_ne!(at_second.instances(&former, "/Checks/0/CheckID").await, [check["CheckID"].clone()]);
+        assert_eq!(at_second.instances(&next, "/Checks/0/CheckID").await, [check["CheckID"].clone()]);
+    }
+}
+
 #[tokio::test]
 async fn first_check_replaces_the_reports_of_a_service_without_one() {
     let node = Node::start().await;
