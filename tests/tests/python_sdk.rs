@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use rollcall_tests::{Missing, binary_path, python_command, python_tool, skip, typescript_node, workspace};
 
-/// The tests that start further interpreters. They take about as long as all others together.
+/// The tests that start further interpreters.
 const WITH_PROGRAMS: [&str; 6] = [
     "test_examples.py",
     "test_killed_replicas.py",
@@ -13,6 +13,16 @@ const WITH_PROGRAMS: [&str; 6] = [
     "test_processes.py",
     "test_servers.py",
     "test_stops.py",
+];
+
+/// The longest of the files whose tests need only fake nodes.
+const WITHOUT_NODES: [&str; 6] = [
+    "test_cache_files.py",
+    "test_keep_alive.py",
+    "test_requests.py",
+    "test_stale_nodes.py",
+    "test_thread.py",
+    "test_transports.py",
 ];
 
 /// These need nginx, and the TypeScript SDK.
@@ -51,9 +61,17 @@ fn tests_with_programs_pass() {
     run_tests(|name| WITH_PROGRAMS.contains(&name));
 }
 
+/// A module, so that `.config/nextest.toml` can run it beside the tests of clusters.
+mod without_nodes {
+    #[test]
+    fn tests_pass() {
+        super::run_tests(|name| super::WITHOUT_NODES.contains(&name));
+    }
+}
+
 #[test]
 fn other_tests_pass() {
-    run_tests(|name| !WITH_PROGRAMS.contains(&name) && name != DEPLOYS);
+    run_tests(|name| !WITH_PROGRAMS.contains(&name) && !WITHOUT_NODES.contains(&name) && name != DEPLOYS);
 }
 
 #[test]
