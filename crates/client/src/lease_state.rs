@@ -12,7 +12,7 @@ pub enum LeaseState {
     Held,
     /// No node accepts heartbeats, but the lease has not expired.
     AtRisk,
-    /// The lease expired. The client keeps trying, and registers the instance again; then the state is `Held`.
+    /// The lease is gone. The client keeps trying, and registers the instance again; then the state is `Held`.
     Lapsed,
     /// A newer registration has the id, and keeps it.
     Superseded,

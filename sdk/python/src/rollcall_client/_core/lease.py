@@ -20,7 +20,7 @@ LeaseState = Literal["waiting", "held", "at_risk", "lapsed", "superseded", "refu
 - `waiting`: no node has accepted the registration yet.
 - `held`: a node accepted the last heartbeat.
 - `at_risk`: no node accepts heartbeats, but the lease has not expired.
-- `lapsed`: the lease expired. The SDK keeps trying, and registers the instance again.
+- `lapsed`: the lease is gone. The SDK keeps trying, and registers the instance again.
 - `superseded`: a newer registration has the id, and keeps it.
 - `refused`: a node refuses the registration.
 - `closed`: the program closed the registration, or this process is a forked child.
@@ -31,7 +31,7 @@ FINAL = ("superseded", "refused", "closed")
 MESSAGES: Mapping[LeaseState, tuple[int, str]] = {
     "held": (logging.INFO, "%s is registered"),
     "at_risk": (logging.WARNING, "the lease of %s is at risk"),
-    "lapsed": (logging.WARNING, "the lease of %s has expired, and the instance will be registered again"),
+    "lapsed": (logging.WARNING, "the lease of %s is gone, and the instance will be registered again"),
     "superseded": (logging.WARNING, "%s is superseded"),
     "refused": (logging.WARNING, "%s is refused"),
     "closed": (logging.INFO, "the registration of %s is closed"),
