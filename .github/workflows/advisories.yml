@@ -21,4 +21,4 @@ jobs:
       # For cargo-deny.
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}
-      - run: ./scripts/advisories
+      - run: ./scripts/tools/advisories

@@ -29,7 +29,7 @@ jobs:
       - if: steps.cache.outputs.cache-hit != 'true'
         run: |
           rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
-          ./scripts/build-release ${{ matrix.version }}
+          ./scripts/release/build-release ${{ matrix.version }}
       - uses: actions/upload-artifact@v4
         with:
           name: earlier-release-${{ matrix.version }}

@@ -63,7 +63,7 @@ jobs:
           : "${REGISTRY_USER:?set this variable of the repository}" "${REGISTRY_PASSWORD:?set this secret of the repository}"
           docker login "${REGISTRY%%/*}" --username "$REGISTRY_USER" --password-stdin <<<"$REGISTRY_PASSWORD"
           helm registry login "${REGISTRY%%/*}" --username "$REGISTRY_USER" --password-stdin <<<"$REGISTRY_PASSWORD"
-          ./scripts/publish "$REGISTRY"
+          ./scripts/release/publish "$REGISTRY"
         env:
           REGISTRY: ${{ vars.REGISTRY }}
           REGISTRY_USER: ${{ vars.REGISTRY_USER }}

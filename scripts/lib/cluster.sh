@@ -1,4 +1,4 @@
-# Sourced by scripts/run, scripts/overload and scripts/outage. Builds the program, and starts and stops three nodes and four agents.
+# Sourced by scripts/run and other scripts that need a cluster. Builds the program, and starts and stops three nodes and four agents.
 # shellcheck shell=bash
 
 bin="$CARGO_TARGET_DIR/release/rollcall"
@@ -100,7 +100,7 @@ start_node() {
   local number=$1 port=$((base + 10 * ($1 - 1))) check_allow=127.0.0.0/8,::1 address
   local founders="127.0.0.1:$((base + 1)),127.0.0.1:$((base + 11)),127.0.0.1:$((base + 21))"
   local founding=(--node-name "node$number" --bootstrap-expect 3 --join "$founders" --replace-lost)
-  # scripts/overload also measures earlier releases.
+  # scripts/long/overload also measures earlier releases.
   if [[ "$("$bin" serve --help)" != *--bootstrap-expect* ]]; then
     founding=(--bootstrap)
     ((number == 1)) || founding=(--join "$founders")

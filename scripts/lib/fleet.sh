@@ -1,4 +1,4 @@
-# Sourced by scripts/overload and scripts/outage, after cluster.sh.
+# Sourced by scripts/long/overload and scripts/long/outage, after cluster.sh.
 # shellcheck shell=bash
 
 directory=""

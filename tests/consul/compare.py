@@ -145,7 +145,7 @@ def _positive(text: str) -> int:
 
 def main() -> int:
     """Returns 1 if Rollcall differs in a way that is not in the list."""
-    parser = argparse.ArgumentParser(prog="scripts/compare-consul", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/long/compare-consul", description=__doc__)
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--seed", type=int, nargs="+", help="the seeds of the sequences (default: five new ones)")
     mode.add_argument("--record", action="store_true", help="write the gate's recordings again, and replay them")

@@ -1,4 +1,4 @@
-"""What operators do with the Helm chart. The gate runs `short`, and ./scripts/test-chart runs all."""
+"""What operators do with the Helm chart. The gate runs `short`, and ./scripts/long/test-chart runs all."""
 
 import argparse
 import os

@@ -485,8 +485,8 @@ fn tests_wait_for_conditions_only() {
     assert_none(faults);
 }
 
-/// `scripts/mutants` needs patches that apply, and the names of existing tests. It runs rarely, so this test checks
-/// both.
+/// `scripts/long/mutants` needs patches that apply, and the names of existing tests. It runs rarely, so this test
+/// checks both.
 #[test]
 fn every_mutant_applies_and_names_a_test() {
     let (sources, mut faults, mut count) = (all_sources(), Vec::new(), 0);

@@ -1,4 +1,4 @@
-//! Streams that arrive in parts. For unit tests and `scripts/fuzz`.
+//! Streams that arrive in parts. For unit tests and `scripts/long/fuzz`.
 
 use std::io;
 

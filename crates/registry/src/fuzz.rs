@@ -1,4 +1,4 @@
-//! What holds for every selector, and samples of commands. For unit tests and `scripts/fuzz`.
+//! What holds for every selector, and samples of commands. For unit tests and `scripts/long/fuzz`.
 
 use crate::query::escaping::{escaped, values};
 use crate::query::selector::{REQUIREMENTS_MAX, Requirement, Selector};

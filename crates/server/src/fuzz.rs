@@ -1,4 +1,4 @@
-//! The checks of this crate's parsers, and a node for them. For unit tests and `scripts/fuzz`.
+//! The checks of this crate's parsers, and a node for them. For unit tests and `scripts/long/fuzz`.
 
 use std::path::Path;
 use std::time::Duration;

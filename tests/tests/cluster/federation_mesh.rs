@@ -1,4 +1,4 @@
-//! Three federated clusters of three nodes. `scripts/federation-soak` runs longer tests, with 100,000 instances.
+//! Three federated clusters of three nodes. `scripts/long/federation-soak` runs longer tests, with 100,000 instances.
 
 use std::time::Duration;
 

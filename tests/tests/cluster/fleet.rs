@@ -1,4 +1,4 @@
-//! A varied fleet with readers of every protocol. `scripts/overload` runs the overload at full size.
+//! A varied fleet with readers of every protocol. `scripts/long/overload` runs the overload at full size.
 
 use std::process::Output;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The Helm chart takes the values of each released chart. `scripts/test-chart` upgrades running pods.
+//! The Helm chart takes the values of each released chart. `scripts/long/test-chart` upgrades running pods.
 
 use std::process::Command;
 

@@ -20,7 +20,7 @@ macro_rules! releases {
     };
 }
 
-// Oldest first. `scripts/build-release` reads these lines too.
+// Oldest first. `scripts/release/build-release` reads these lines too.
 releases! {
     v0_1: "0.1.0", commit "6e6da21", level 5;
     v0_2: "0.2.0", commit "bacd0dd4", level 6;

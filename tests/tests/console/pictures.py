@@ -1,4 +1,4 @@
-"""Makes the pictures of the web console for the documentation. `scripts/pictures` starts the nodes.
+"""Makes the pictures of the web console for the documentation. `scripts/tools/pictures` starts the nodes.
 
 Arguments: the URL of a node of a new cluster, and the directory for the pictures."""
 

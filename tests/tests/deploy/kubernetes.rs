@@ -1,4 +1,4 @@
-//! The Helm chart on a real control plane. `scripts/test-chart` runs the longer scenarios.
+//! The Helm chart on a real control plane. `scripts/long/test-chart` runs the longer scenarios.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Tests of real processes with broken disks, networks and clients. `scripts/soak` runs the random faults for hours.
+//! Tests of real processes with broken disks, networks and clients. `scripts/long/soak` runs them for hours.
 
 mod checks;
 mod connections;

@@ -1,4 +1,4 @@
-//! Replays what real Consul agents answered to random requests. `scripts/compare-consul` records it.
+//! Replays what real Consul agents answered to random requests. `scripts/long/compare-consul` records it.
 
 use rollcall_tests::{Missing, binary_path, python_command, python_tool, run_program, skip, workspace};
 

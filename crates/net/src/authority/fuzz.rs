@@ -1,4 +1,4 @@
-//! What holds for every stream of HTTP/2 frames. For unit tests and `scripts/fuzz`.
+//! What holds for every stream of HTTP/2 frames. For unit tests and `scripts/long/fuzz`.
 
 use futures_util::FutureExt;
 use tokio::io::AsyncReadExt;

@@ -1,4 +1,4 @@
-//! What holds for the repair of any WAL and MANIFEST. For unit tests and `scripts/fuzz`.
+//! What holds for the repair of any WAL and MANIFEST. For unit tests and `scripts/long/fuzz`.
 
 use std::error::Error;
 use std::fs;

@@ -39,7 +39,7 @@ fn run(args: &Args, out: &mut impl Write) -> Result<ExitCode, Box<dyn Error>> {
         return Ok(ExitCode::SUCCESS);
     }
     let seed = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
-    let mut replay = format!("./scripts/drill {} {seed}", args.minutes);
+    let mut replay = format!("./scripts/long/drill {} {seed}", args.minutes);
     for (variable, within) in [("ROLLCALL_TREE", "/sdk/python"), ("ROLLCALL_BIN", "")] {
         if let Ok(path) = std::env::var(variable) {
             std::fs::metadata(format!("{path}{within}"))
@@ -55,7 +55,7 @@ fn run(args: &Args, out: &mut impl Write) -> Result<ExitCode, Box<dyn Error>> {
     };
     writeln!(out, "{replay}")?;
     let record = drill::run(&plan, seed, out).map_err(|missing| match missing {
-        Missing::Tool(name) => format!("{name} is not installed; ./scripts/drill gets it"),
+        Missing::Tool(name) => format!("{name} is not installed; ./scripts/long/drill gets it"),
         Missing::Root(why) => why,
         other => format!("{other:?} is missing"),
     })?;

@@ -55,7 +55,7 @@ fn main() -> ExitCode {
         Err(_) => {
             let mut out = io::stdout();
             let _ = writeln!(out, "VIOLATED. To repeat it:");
-            let _ = writeln!(out, "  ./scripts/federation-soak {minutes} {seed} --instances {instances}");
+            let _ = writeln!(out, "  ./scripts/long/federation-soak {minutes} {seed} --instances {instances}");
             ExitCode::FAILURE
         }
     }

@@ -67,7 +67,7 @@ fn run(args: &Args, out: &mut impl Write) -> Result<bool, Box<dyn Error>> {
         let duration = ROUND.min(end.saturating_duration_since(Instant::now())).max(Duration::from_secs(20));
         let Some(round) = run_round(seed, number, nodes, duration, &kinds) else {
             writeln!(out, "VIOLATED in round {number}, with {nodes} nodes. To repeat it:")?;
-            writeln!(out, "  ./scripts/soak {} {seed} --round {number}", args.minutes.min(6))?;
+            writeln!(out, "  ./scripts/long/soak {} {seed} --round {number}", args.minutes.min(6))?;
             return Ok(false);
         };
         rounds += 1;

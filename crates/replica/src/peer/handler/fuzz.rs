@@ -1,4 +1,4 @@
-//! What holds for every message between nodes. For unit tests and `scripts/fuzz`.
+//! What holds for every message between nodes. For unit tests and `scripts/long/fuzz`.
 
 use std::fmt::Debug;
 

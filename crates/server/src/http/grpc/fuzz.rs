@@ -1,4 +1,4 @@
-//! What holds for every stream of gRPC messages. For unit tests and `scripts/fuzz`.
+//! What holds for every stream of gRPC messages. For unit tests and `scripts/long/fuzz`.
 
 use super::*;
 

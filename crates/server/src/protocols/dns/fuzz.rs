@@ -1,4 +1,4 @@
-//! What holds for the answer to every DNS message. For unit tests and `scripts/fuzz`.
+//! What holds for the answer to every DNS message. For unit tests and `scripts/long/fuzz`.
 
 use domain::base::iana::Rtype;
 use domain::base::{Message, MessageBuilder, Name, ParsedName, Question};

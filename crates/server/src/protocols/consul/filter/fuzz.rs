@@ -1,4 +1,4 @@
-//! What holds for every filter expression. For unit tests and `scripts/fuzz`.
+//! What holds for every filter expression. For unit tests and `scripts/long/fuzz`.
 
 use rollcall_registry::{
     Instance, InstanceId, LeaseId, Metadata, MetadataValue, Presence, RareFields, Registration, Revision,
