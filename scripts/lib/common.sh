@@ -182,7 +182,7 @@ own_the_target() {
       elif [[ "$file" -nt "$last/$file" || "$file" -ot "$last/$file" ]]; then
         touch "$file"
       fi
-    done < <(find crates tests/src tests/tests scripts/rocksdb -type f -print0)
+    done < <(find crates tests scripts/rocksdb -name target -prune -o -type f -print0)
   fi
   mkdir -p "$CARGO_TARGET_DIR"
   printf '%s\n' "$own" >"$mark"

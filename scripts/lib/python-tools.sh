@@ -41,13 +41,13 @@ check_python_sdk() (
     return
   fi
   cd sdk/python
-  "$home/bin/ruff" format --check . ../../examples/{python,search} ../../tests/{bench,consul,contract,drill,kubernetes}
-  "$home/bin/ruff" check . ../../examples/{python,search} ../../tests/{bench,consul,contract,drill,kubernetes}
+  "$home/bin/ruff" format --check . ../../examples/{python,search} ../../tests/{comparison,consul,contract,drill,kubernetes}
+  "$home/bin/ruff" check . ../../examples/{python,search} ../../tests/{comparison,consul,contract,drill,kubernetes}
   if [[ -r "$home/../search/installed" ]]; then
     "$home/bin/mypy" --cache-dir "$home/../search/mypy" --python-executable "$home/../search/bin/python" ../../examples/search
   fi
   # They run side by side, because each uses one processor. What mypy found out about the packages also holds for the next checkout.
-  "$home/bin/mypy" --cache-dir "$home/mypy" && "$home/bin/mypy" --cache-dir "$home/mypy" ../../tests/{bench,consul,contract,drill,kubernetes} &
+  "$home/bin/mypy" --cache-dir "$home/mypy" && "$home/bin/mypy" --cache-dir "$home/mypy" ../../tests/{comparison,consul,contract,drill,kubernetes} &
   "$home/bin/basedpyright" --pythonpath "$home/bin/python" || { wait "$!" || true; exit 1; }
   wait "$!"
 )

@@ -2,8 +2,7 @@
 //!
 //! Nodes are processes of the built program. Each has its own free ports and data directory. The harness uses only
 //! the program's flags, HTTP API and signals. It touches files of a node only to damage them, in [`faults`]. It links
-//! no crate of the workspace, except the search for an order of calls in `rollcall-sim`, and the engine of
-//! `rollcall-bench` for [`generator`].
+//! no crate of the workspace, except the search for an order of calls in `rollcall-sim`.
 //!
 //! - A node dies with the test that started it, however the test ends.
 //! - Tests never sleep for a guessed time: [`wait_until`] polls a condition until a deadline.
@@ -21,7 +20,7 @@
 //! | [`mesh`] | three federated clusters |
 //! | [`Docker`], [`Compose`] | nodes in containers |
 //! | [`ControlPlane`] | Kubernetes without a kubelet |
-//! | [`consul`], [`etcd`], [`zookeeper`], [`generator`] | clusters of Rollcall's peers and load for them, for comparison |
+//! | [`consul`] | a cluster of real Consul servers |
 //! | [`faults`] | a cluster under random faults, and the check of every promise |
 //! | [`drill`] | what callers are told under faults, against what really runs |
 
@@ -36,10 +35,9 @@ mod contract;
 mod dns;
 mod docker;
 pub mod drill;
-pub mod etcd;
 mod events;
 pub mod faults;
-pub mod generator;
+mod grpc;
 mod key_server;
 mod kubernetes;
 mod local_network;
@@ -55,7 +53,6 @@ mod tcp_link;
 mod typescript;
 mod wait;
 mod webhook_receiver;
-pub mod zookeeper;
 
 pub use agents::Agents;
 pub use api::{Answer, Api};
@@ -67,6 +64,7 @@ pub use contract::run_client_scenarios;
 pub use dns::dns_query;
 pub use docker::{Docker, base_image, workspace};
 pub use events::{Event, Events};
+pub use grpc::GrpcConnection;
 pub use key_server::{HeldAnswer, KeyServer, SigningKey};
 pub use kubernetes::ControlPlane;
 pub use local_network::{LAN_IPV4, LAN_IPV6, enter_local_network};

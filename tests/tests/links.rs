@@ -11,7 +11,8 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use rollcall_tests::workspace;
 
 /// These have recorded output or examples, whose links need not lead anywhere.
-const NOT_CHECKED: &[&str] = &["tests/compat/", "tests/src/bin/bench-suite/golden/", "tests/tests/links.rs"];
+const NOT_CHECKED: &[&str] =
+    &["tests/compat/", "tests/comparison/src/bin/bench-suite/golden/", "tests/tests/links.rs"];
 
 #[derive(Debug, Default)]
 struct Page {

@@ -73,7 +73,8 @@ const CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
             "rollcall-text-file",
         ],
     ),
-    ("rollcall-tests", &["rollcall-bench", "rollcall-sim"]),
+    ("rollcall-tests", &["rollcall-sim"]),
+    ("rollcall-comparison", &["rollcall-bench", "rollcall-tests"]),
 ];
 
 /// Libraries that the registry may use. None does I/O, reads a clock or starts a task.
@@ -88,7 +89,7 @@ const RESTRICTED_LIBRARIES: &[(&str, &[&str])] = &[
     ("mdns-sd", &["rollcall-mdns"]),
     ("rmcp", &["rollcall-agents", "rollcall-server"]),
     ("utoipa", &["rollcall-api", "rollcall-server"]),
-    ("tonic", &["rollcall-check", "rollcall-client", "rollcall-server", "rollcall-tests"]),
+    ("tonic", &["rollcall-check", "rollcall-client", "rollcall-comparison", "rollcall-server", "rollcall-tests"]),
     ("prometheus-client", &["rollcall-net", "rollcall-node", "rollcall-server"]),
     ("opentelemetry", &["rollcall-server", "rollcall-tests"]),
     ("opentelemetry_sdk", &["rollcall-server"]),

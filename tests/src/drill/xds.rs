@@ -17,8 +17,7 @@ use tonic_prost::ProstCodec;
 use super::observers::{LOOK_MS, Lookout};
 use super::record::{NODES, Offer, Port};
 use super::world::{SERVICE, TOKEN, World, millis};
-use crate::etcd::Connection;
-use crate::wait_for;
+use crate::{GrpcConnection, wait_for};
 
 const METHOD: &str = "/envoy.service.endpoint.v3.EndpointDiscoveryService/StreamEndpoints";
 const ENDPOINTS: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
@@ -91,7 +90,7 @@ async fn follow(world: &World, node: usize, latest: &watch::Sender<Option<Offer>
     builder.keep_alive_interval(Duration::from_secs(5)).keep_alive_timeout(Duration::from_secs(2));
     let (sender, connection) = builder.handshake(TokioIo::new(socket)).await.ok()?;
     let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-    let mut grpc = Grpc::with_origin(Connection(sender), format!("http://{address}").parse().expect("a URL"));
+    let mut grpc = Grpc::with_origin(GrpcConnection(sender), format!("http://{address}").parse().expect("a URL"));
 
     let (requests, mut queue) = mpsc::channel(1);
     let ask = |response_nonce| {

@@ -169,7 +169,9 @@ fn unpacked(Release { version, commit, .. }: Release) -> Result<PathBuf, String>
     }
     let archive = workspace().join(format!("../shared/compat/{commit}/rollcall-linux-x86_64.xz"));
     if !archive.is_file() {
-        return Err(format!("the program of {version} is missing; `scripts/release/build-release {version}` builds it"));
+        return Err(format!(
+            "the program of {version} is missing; `scripts/release/build-release {version}` builds it"
+        ));
     }
     fs::create_dir_all(directory).expect("a directory for temporary files");
     let part = tempfile::NamedTempFile::new_in(directory).expect("a temporary file");

@@ -3,9 +3,9 @@
 use std::fs;
 use std::process::{Command, Output};
 
+use rollcall_comparison::etcd::etcd_binary;
+use rollcall_comparison::zookeeper::zookeeper_class_path;
 use rollcall_tests::consul::consul_binary;
-use rollcall_tests::etcd::etcd_binary;
-use rollcall_tests::zookeeper::zookeeper_class_path;
 use rollcall_tests::{Missing, python_tool, skip};
 use serde_json::Value;
 use tempfile::TempDir;

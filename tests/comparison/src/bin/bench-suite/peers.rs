@@ -4,9 +4,9 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use rollcall_comparison::etcd::etcd_binary;
+use rollcall_comparison::zookeeper::zookeeper_class_path;
 use rollcall_tests::consul::consul_binary;
-use rollcall_tests::etcd::etcd_binary;
-use rollcall_tests::zookeeper::zookeeper_class_path;
 
 use crate::Args;
 use crate::store::Target;

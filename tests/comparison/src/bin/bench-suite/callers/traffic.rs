@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rollcall_bench::chain;
-use rollcall_tests::generator::ms;
+use rollcall_comparison::generator::ms;
 use rollcall_tests::{Api, Process, clean_command, wait_until, workspace};
 use rustix::process::Signal;
 use serde::Serialize;
@@ -107,7 +107,7 @@ impl DirectoryCaller {
         let mut command = clean_command(&service.python);
         command.env("ROLLCALL_ENDPOINTS", service.cluster.endpoints()).env("NO_PROXY", "*");
         command.env("PYTHONPATH", workspace().join("sdk/python/src"));
-        command.arg(workspace().join("tests/bench/paced_calls.py")).arg(service.name);
+        command.arg(workspace().join("tests/comparison/paced_calls.py")).arg(service.name);
         command.args([CALL_INTERVAL, CALL_TIMEOUT].map(|time| ms(time).to_string()));
         let mut caller = Self { process: Process::default(), log: service.log(&format!("{}-caller", service.name)) };
         caller.process.start(command, &caller.log);

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use rollcall_bench::args::{Common, Rate, Sessions, Window};
 use rollcall_bench::{Done, Report, Session};
-use rollcall_tests::generator::{Content, SERVICES, Target, lasting_documents, load};
-use rollcall_tests::zookeeper::{ZooKeeperClient, ZooKeeperError};
+use rollcall_comparison::generator::{Content, SERVICES, Target, lasting_documents, load};
+use rollcall_comparison::zookeeper::{ZooKeeperClient, ZooKeeperError};
 use serde_json::json;
 
 use crate::target::connect;

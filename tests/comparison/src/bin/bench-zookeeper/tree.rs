@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use rollcall_bench::documents::Documents;
-use rollcall_tests::generator::run_name;
-use rollcall_tests::zookeeper::{Lifetime, ZooKeeperClient, ZooKeeperError};
+use rollcall_comparison::generator::run_name;
+use rollcall_comparison::zookeeper::{Lifetime, ZooKeeperClient, ZooKeeperError};
 
 #[derive(Debug)]
 pub(crate) struct Tree {

@@ -4,9 +4,9 @@
 
 use std::time::{Duration, Instant};
 
-use rollcall_tests::etcd::messages::RangeRequest;
-use rollcall_tests::etcd::{EtcdCluster, EtcdError, range_of_prefix};
-use rollcall_tests::generator::{self, lasting_documents};
+use rollcall_comparison::etcd::messages::RangeRequest;
+use rollcall_comparison::etcd::{EtcdCluster, EtcdError, range_of_prefix};
+use rollcall_comparison::generator::{self, lasting_documents};
 use rollcall_tests::{Api, Cluster, pace};
 use serde_json::json;
 

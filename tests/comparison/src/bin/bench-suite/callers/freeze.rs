@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use reqwest::Method;
-use rollcall_tests::etcd::{EtcdClient, EtcdError};
-use rollcall_tests::generator::lasting_documents;
+use rollcall_comparison::etcd::{EtcdClient, EtcdError};
+use rollcall_comparison::generator::lasting_documents;
 use rollcall_tests::{Api, wait_for, wait_until};
 use serde_json::json;
 

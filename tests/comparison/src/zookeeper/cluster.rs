@@ -9,9 +9,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::client::status;
-use crate::ports::Port;
-use crate::process::Process;
-use crate::wait::wait_until;
+
+use rollcall_tests::{Port, Process, wait_until};
 
 /// A loaded machine with two cores starts three nodes in a few seconds.
 const START_DEADLINE: Duration = Duration::from_secs(60);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use rollcall_bench::args::Sessions;
-use rollcall_tests::etcd::{EtcdClient, EtcdError};
-use rollcall_tests::generator::Target;
+use rollcall_comparison::etcd::{EtcdClient, EtcdError};
+use rollcall_comparison::generator::Target;
 
 /// Asks every node for its version, and whether it is the leader.
 pub(crate) async fn find(endpoints: Vec<String>, timeout: Duration) -> Result<Target, EtcdError> {

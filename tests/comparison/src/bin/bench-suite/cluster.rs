@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rollcall_bench::{Processes, Watched};
+use rollcall_comparison::etcd::messages::RangeRequest;
+use rollcall_comparison::etcd::{EtcdCluster, range_of_prefix};
+use rollcall_comparison::zookeeper::{ZooKeeperCluster, ZooKeeperNode};
 use rollcall_tests::consul::{ConsulCluster, ConsulNode};
-use rollcall_tests::etcd::messages::RangeRequest;
-use rollcall_tests::etcd::{EtcdCluster, range_of_prefix};
-use rollcall_tests::zookeeper::{ZooKeeperCluster, ZooKeeperNode};
 use rollcall_tests::{Cluster, Node, binary_path, clean_command, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Command;
@@ -102,7 +102,7 @@ impl BenchCluster {
             }
             Self::Etcd(cluster) => {
                 let endpoints: Vec<_> = cluster.nodes.iter().map(|node| node.client_address()).collect();
-                let mut command = Command::new(binary_path("bench-etcd", "rollcall-tests", "BENCH_ETCD_BIN"));
+                let mut command = Command::new(binary_path("bench-etcd", "rollcall-comparison", "BENCH_ETCD_BIN"));
                 command.env("ETCD_ENDPOINTS", endpoints.join(",")).args(["-o", "json"]);
                 (command, "bench-etcd -o json")
             }
@@ -113,7 +113,7 @@ impl BenchCluster {
             Self::ZooKeeper(cluster) => {
                 let endpoints: Vec<_> = cluster.nodes.iter().map(ZooKeeperNode::client_address).collect();
                 let mut command =
-                    Command::new(binary_path("bench-zookeeper", "rollcall-tests", "BENCH_ZOOKEEPER_BIN"));
+                    Command::new(binary_path("bench-zookeeper", "rollcall-comparison", "BENCH_ZOOKEEPER_BIN"));
                 command.env("ZOOKEEPER_ENDPOINTS", endpoints.join(",")).args(["-o", "json"]);
                 (command, "bench-zookeeper -o json")
             }

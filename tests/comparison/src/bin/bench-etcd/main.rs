@@ -20,7 +20,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use rollcall_bench::{Report, raise_open_files};
-use rollcall_tests::generator::Options;
+use rollcall_comparison::generator::Options;
 
 use crate::work::Work;
 

@@ -1,26 +1,22 @@
 //! A connection to one etcd node. It uses hyper's HTTP/2 connection directly, without the pools and queues of a gRPC
 //! channel. So the load generator leaves more of the machine to the three servers.
 
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use http::Uri;
 use http::uri::PathAndQuery;
-use http::{Request, Response, Uri};
-use hyper::body::Incoming;
-use hyper::client::conn::http2::{self, SendRequest};
+use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
+use rollcall_tests::GrpcConnection;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
-use tonic::body::Body;
 use tonic::client::Grpc;
 use tonic::codec::Streaming;
 use tonic::{IntoRequest, Status};
 use tonic_prost::ProstCodec;
-use tower_service::Service;
 
 use super::messages::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest, PutResponse,
@@ -69,27 +65,9 @@ pub enum EtcdError {
     },
 }
 
-/// The transport of [`Grpc`].
-#[derive(Clone, Debug)]
-pub(crate) struct Connection(pub(crate) SendRequest<Body>);
-
-impl Service<Request<Body>> for Connection {
-    type Response = Response<Incoming>;
-    type Error = hyper::Error;
-    type Future = BoxFuture<'static, Result<Self::Response, hyper::Error>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
-        self.0.poll_ready(context)
-    }
-
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        self.0.send_request(request).boxed()
-    }
-}
-
 #[derive(Clone, Debug)]
 pub struct EtcdClient {
-    grpc: Grpc<Connection>,
+    grpc: Grpc<GrpcConnection>,
     address: String,
     timeout: Duration,
 }
@@ -110,7 +88,7 @@ impl EtcdClient {
                 .map_err(|source| EtcdError::Handshake { address: named(), source })?;
         // The task ends with the sender. Errors of the connection appear in the requests.
         tokio::spawn(connection.map(|_| ()));
-        Ok(Self { grpc: Grpc::with_origin(Connection(sender), origin), address: named(), timeout })
+        Ok(Self { grpc: Grpc::with_origin(GrpcConnection(sender), origin), address: named(), timeout })
     }
 
     pub fn address(&self) -> &str {

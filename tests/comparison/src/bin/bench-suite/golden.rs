@@ -140,7 +140,7 @@ fn row_is_published_if_a_peer_is_better() {
 
 #[test]
 fn page_has_its_marks_and_every_headline() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/BENCHMARKS.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/BENCHMARKS.md");
     let page = std::fs::read_to_string(path).expect("the page");
     for part in Part::ALL {
         document::replace(&page, part, "").expect("both marks");
@@ -152,7 +152,7 @@ fn page_has_its_marks_and_every_headline() {
 
 #[test]
 fn what_callers_feel_is_the_first_table_of_the_page() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/BENCHMARKS.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/BENCHMARKS.md");
     let page = std::fs::read_to_string(path).expect("the page");
     let page = document::replace(&page, Part::Callers, &document::render(Part::Callers, &run(None), &[], &[]));
     let page = page.expect("both marks");

@@ -10,9 +10,9 @@ use rand::{Rng, SeedableRng};
 use rollcall_bench::args::{Common, Rate, Sessions, Window, parse_positive_duration};
 use rollcall_bench::documents::Documents;
 use rollcall_bench::{Done, Load, Processes, Report, Session, Span};
-use rollcall_tests::etcd::messages::RangeRequest;
-use rollcall_tests::etcd::{EtcdClient, EtcdError, KeepAlive, range_of_prefix};
-use rollcall_tests::generator::{Content, LASTING_TTL, Target, lasting_documents, load, ms};
+use rollcall_comparison::etcd::messages::RangeRequest;
+use rollcall_comparison::etcd::{EtcdClient, EtcdError, KeepAlive, range_of_prefix};
+use rollcall_comparison::generator::{Content, LASTING_TTL, Target, lasting_documents, load, ms};
 use serde_json::json;
 
 use crate::target::connect;

@@ -4,6 +4,5 @@ mod client;
 mod cluster;
 pub mod messages;
 
-pub(crate) use client::Connection;
 pub use client::{EtcdClient, EtcdError, KeepAlive, Watch, range_of_prefix};
 pub use cluster::{EtcdCluster, EtcdNode, etcd_binary};
