@@ -399,12 +399,13 @@ fn no_target_has_the_name_of_a_library() {
     assert_none(targets.filter(|target| libraries.contains(target.as_str())).collect());
 }
 
-/// `scripts/run` compiles what the package `rollcall` and its tests use, and `scripts/test` should need no more.
+/// `scripts/run` compiles what the package `rollcall` and its tests use. `scripts/test` and `scripts/check` select that
+/// package with some others, and must get the same libraries with the same features as the whole workspace.
 #[test]
 fn quick_build_has_the_libraries_of_all_tests() {
     let libraries = |selection: &str| -> BTreeSet<String> {
         let mut cargo = std::process::Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        cargo.args(["tree", "--frozen", "--prefix=none", "--edges=no-build,no-proc-macro", selection]);
+        cargo.args(["tree", "--frozen", "--prefix=none", "--format={p} {f}", selection]);
         let tree = rollcall_tests::succeeds(cargo.current_dir(root()));
         let lines = tree.lines().filter(|line| !line.is_empty() && !line.starts_with("rollcall"));
         lines.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
