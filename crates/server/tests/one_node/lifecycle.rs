@@ -1,5 +1,6 @@
 //! An instance is registered, renewed, replaced and removed.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use reqwest::Method;
@@ -169,4 +170,20 @@ async fn tenants_are_separate() {
     }
     assert_eq!(node.get("/api/services").await.status, 403, "`default` is not an accepted tenant");
     assert_eq!(node.get("/api/cluster/digest").await.status, 200, "this endpoint belongs to no tenant");
+}
+
+/// Many proxies open a connection for each request, so the node has none between two requests.
+#[tokio::test]
+async fn stopping_node_answers_a_proxy_that_keeps_no_connection() {
+    let node = Node::start_with(Settings { drain_ms: Some(20_000), ..Node::founder() }).await;
+    let status = async |path| answer(node.request(Method::GET, path).header("connection", "close")).await.status;
+    assert_eq!(status("/readyz").await, 200);
+    node.begin_stop();
+    until("the node is not ready", async || status("/readyz").await == 503).await;
+    let answered = Cell::new(0);
+    let answers_ten_times = async || {
+        assert_eq!(status("/api/services").await, 200);
+        answered.replace(answered.get() + 1) == 9
+    };
+    until("ten more answers, with pauses between them", answers_ten_times).await;
 }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -15,7 +14,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::node::{Node, answer};
-use crate::skip::{Missing, skip};
 use crate::tls::secured_among_peers;
 
 /// The parsed metrics of a node.
@@ -80,7 +78,7 @@ fn name_of(series: &str) -> &str {
     series.split_once('{').map_or(series, |(name, _)| name)
 }
 
-fn observability() -> PathBuf {
+pub(crate) fn observability() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../cluster/observability")
 }
 
@@ -297,21 +295,6 @@ fn every_alert_has_a_runbook() {
         assert_eq!(runbook, format!("runbook: docs/OPERATIONS.md#{}", name.to_lowercase()));
     }
     assert!(count > 10);
-}
-
-/// Runs `promtool` if it is installed. The gate downloads it if possible.
-#[test]
-fn promtool_accepts_the_rules() {
-    let tests = ["alerts.test.yml", "upgrade.test.yml"].map(|file| ["test", "rules", file]);
-    for arguments in [["check", "config", "prometheus.yml"]].into_iter().chain(tests) {
-        match Command::new("promtool").args(arguments).current_dir(observability()).output() {
-            Ok(output) => {
-                let text = [output.stdout, output.stderr].concat();
-                assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&text));
-            }
-            Err(_) => return skip("the alert rules", Missing::Tool("promtool")),
-        }
-    }
 }
 
 #[tokio::test]

@@ -43,7 +43,7 @@ async fn task_combines_with_filters_and_ranks() {
         ("&capabilities=forecast", &[]),
         ("&status=error", &["office-3"]),
         ("&requester_region=eu&requester_zone=b", &["office-2", "office-1", "archive"]),
-        ("&name=archive&after_revision=1&include_federated=true", &["archive"]),
+        ("&name=archive&after_revision=1&wait_ms=50&include_federated=true", &["archive"]),
     ] {
         let found = node.get(&format!("{SEARCH}{more}")).await;
         assert_eq!((&ids(&found)[..], &found.body["total_count"]), (expected, &json!(expected.len())), "{more}");

@@ -1,12 +1,10 @@
 //! Nodes behind proxies. nginx and HAProxy have the configurations in `cluster/proxy`. Their tests are skipped if the
 //! program is not installed.
 
-use std::cell::Cell;
 use std::path::Path;
 
 use futures_util::stream;
 use reqwest::{Body, Client, Method, RequestBuilder};
-use rollcall_server::Settings;
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
@@ -122,20 +120,4 @@ async fn nodes_are_reached_through_nginx() {
 #[tokio::test]
 async fn nodes_are_reached_through_haproxy() {
     check_proxy("haproxy.cfg").await;
-}
-
-/// Many proxies open a connection for each request, so the node has none between two requests.
-#[tokio::test]
-async fn stopping_node_answers_a_proxy_that_keeps_no_connection() {
-    let node = Node::start_with(Settings { drain_ms: Some(20_000), ..Node::founder() }).await;
-    let status = async |path| answer(node.request(Method::GET, path).header("connection", "close")).await.status;
-    assert_eq!(status("/readyz").await, 200);
-    node.begin_stop();
-    until("the node is not ready", async || status("/readyz").await == 503).await;
-    let answered = Cell::new(0);
-    let answers_ten_times = async || {
-        assert_eq!(status("/api/services").await, 200);
-        answered.replace(answered.get() + 1) == 9
-    };
-    until("ten more answers, with pauses between them", answers_ten_times).await;
 }

@@ -1,0 +1,3 @@
+//! Tests that take long, need the whole machine, or need another program. `scripts/test` runs them only with `--all`.
+
+mod proxy_templates;

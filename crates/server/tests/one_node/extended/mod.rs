@@ -1,0 +1,5 @@
+//! Tests that take long, need the whole machine, or need another program. `scripts/test` runs them only with `--all`.
+
+mod alert_rules;
+mod proxies;
+mod stalled_watchers;
