@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
 use crate::answers::Rules;
-use crate::release::Release;
+use crate::release::{Release, SAID_ARCHIVE};
 use crate::releases::{LAST_RELEASE, SINCE_0_3, V0_3, V0_4};
 
 /// Commands whose JSON output programs may read.
@@ -205,13 +205,15 @@ for_each_release!(files_of_the_release_are_unchanged);
 /// If another test fails, the program must change, and never these files.
 async fn files_of_the_release_are_unchanged(release: Release) {
     let sums = release.text("SHA256SUMS");
-    let entries =
-        ["", "config", "said"].into_iter().flat_map(|name| release.path(name).read_dir().expect("a directory"));
-    let files = entries.flatten().filter(|entry| entry.path().is_file() && entry.file_name() != "SHA256SUMS");
-    assert_eq!(sums.lines().count(), files.count(), "a file has no sum");
+    let entries = ["", "config"].into_iter().flat_map(|name| release.path(name).read_dir().expect("a directory"));
+    let files = entries.flatten().filter(|entry| entry.path().is_file());
+    // The recorded output has a sum for each file in its archive, and none for the archive.
+    let plain_files = files.filter(|file| file.file_name() != "SHA256SUMS" && file.file_name() != SAID_ARCHIVE);
+    let packed_names = run(Command::new("tar").arg("-tzf").arg(release.path(SAID_ARCHIVE)));
+    let packed_files = packed_names.lines().filter(|name| !name.ends_with('/'));
+    assert_eq!(sums.lines().count(), plain_files.count() + packed_files.count(), "a file has no sum");
     for line in sums.lines() {
         let (sum, name) = line.split_once("  ").expect("a sum and a name");
-        let bytes = std::fs::read(release.path(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
-        assert_eq!(format!("{:x}", Sha256::digest(bytes)), sum, "{name} was changed");
+        assert_eq!(format!("{:x}", Sha256::digest(release.bytes(name))), sum, "{name} was changed");
     }
 }

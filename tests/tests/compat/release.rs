@@ -14,6 +14,9 @@ use tokio::net::TcpListener;
 /// Longer than all tests with the release's clusters take together.
 const OTHERS_DEADLINE: Duration = Duration::from_secs(400);
 
+/// The recorded output of a release's program. It is packed, so that a search of the repository does not find it.
+pub(crate) const SAID_ARCHIVE: &str = "said.tar.gz";
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Release {
     pub(crate) version: &'static str,
@@ -33,8 +36,19 @@ impl Release {
         workspace().join("tests/compat").join(self.commit).join(name)
     }
 
+    /// The content of a file of the release. A name that begins with `said/` is read from [`SAID_ARCHIVE`].
+    pub(crate) fn bytes(self, name: &str) -> Vec<u8> {
+        if !name.starts_with("said/") {
+            return fs::read(self.path(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
+        }
+        let output = Command::new("tar").arg("-xzOf").arg(self.path(SAID_ARCHIVE)).arg(name).output();
+        let output = output.expect("tar starts");
+        assert!(output.status.success(), "{name}: {}", String::from_utf8_lossy(&output.stderr));
+        output.stdout
+    }
+
     pub(crate) fn text(self, name: &str) -> String {
-        fs::read_to_string(self.path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+        String::from_utf8(self.bytes(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
     }
 
     pub(crate) fn json(self, name: &str) -> Value {
