@@ -174,18 +174,21 @@ impl ReleaseData {
     }
 }
 
-/// Unpacks the program, unless an earlier run or `scripts/release/build-release` has put it into its place.
+/// The program in the cache, where `scripts/release/build-release` puts it. If it is not there yet, it is unpacked from
+/// the directory that `ROLLCALL_RELEASES` names. A relative path there begins at the root of the checkout.
 fn unpacked(Release { version, commit, .. }: Release) -> Result<PathBuf, String> {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let program = directory.join(format!("rollcall-{commit}"));
     if program.is_file() {
         return Ok(program);
     }
-    let archive = workspace().join(format!("../shared/compat/{commit}/rollcall-linux-x86_64.xz"));
+    let remedy = format!("`scripts/release/build-release {version}` builds it");
+    let Some(releases) = std::env::var_os("ROLLCALL_RELEASES").filter(|path| !path.is_empty()) else {
+        return Err(format!("the program of {version} is missing; {remedy}"));
+    };
+    let archive = workspace().join(releases).join(commit).join("rollcall-linux-x86_64.xz");
     if !archive.is_file() {
-        return Err(format!(
-            "the program of {version} is missing; `scripts/release/build-release {version}` builds it"
-        ));
+        return Err(format!("the program of {version} is not at {}; {remedy}", archive.display()));
     }
     fs::create_dir_all(directory).expect("a directory for temporary files");
     let part = tempfile::NamedTempFile::new_in(directory).expect("a temporary file");
