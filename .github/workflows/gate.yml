@@ -16,7 +16,7 @@ jobs:
     timeout-minutes: 90
     strategy:
       # If a release of tests/tests/compat/releases.rs is missing here, its tests are skipped, and that fails the gate.
-      matrix: {version: ["0.1", "0.2", "0.3", "0.4"]}
+      matrix: {version: ["0.1", "0.2", "0.3", "0.4", "0.5"]}
     steps:
       - id: cache
         uses: actions/cache@v4

@@ -14,7 +14,7 @@ from control_plane import Namespace, run
 from pods import Pods
 from release import CHART, ROOT, Release, refused
 
-COMMITS = {"0.2": "bacd0dd4", "0.3": "c0a7fbf0", "0.4": "1da849ce"}
+COMMITS = {"0.2": "bacd0dd4", "0.3": "c0a7fbf0", "0.4": "1da849ce", "0.5": "7aa480f7"}
 
 
 def short(release: Release) -> None:
@@ -159,6 +159,11 @@ def upgrade_from_0_4(release: Release) -> None:
     upgrade(release, "0.4")
 
 
+def upgrade_from_0_5(release: Release) -> None:
+    """As `upgrade`, from the chart and image of 0.5."""
+    upgrade(release, "0.5")
+
+
 def dependency(release: Release) -> None:
     """As a dependency, the chart leaves the release's name to its parent, unless version 0.2 took it."""
     parent = release.pods.directory / "parent"
@@ -281,6 +286,7 @@ ALL: tuple[Callable[[Release], None], ...] = (
     upgrade,
     upgrade_from_0_3,
     upgrade_from_0_4,
+    upgrade_from_0_5,
     dependency,
     manifest,
     restore,
@@ -294,7 +300,7 @@ def main() -> None:
     scenarios = {scenario.__name__.replace("_", "-"): scenario for scenario in ALL}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--control-plane", required=True, help="its name")
-    parser.add_argument("--image", required=True, help="without a tag; the upgrades need IMAGE:0.2 to IMAGE:0.4")
+    parser.add_argument("--image", required=True, help="without a tag; the upgrades need IMAGE:0.2 to IMAGE:0.5")
     parser.add_argument("--label", default="rollcall.test=chart", help="for containers and networks")
     parser.add_argument("scenario", nargs="*", default=list(scenarios))
     options = parser.parse_args()

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::answers::Rules;
 use crate::release::{Release, SAID_ARCHIVE};
-use crate::releases::{LAST_RELEASE, SINCE_0_3, V0_3, V0_4};
+use crate::releases::{LAST_RELEASE, SINCE_0_3, V0_3, V0_4, V0_5};
 
 /// Commands whose JSON output programs may read.
 const READING_COMMANDS: &[&str] = &[
@@ -48,6 +48,14 @@ const READING_COMMANDS_SINCE_0_3: &[&str] = &[
 
 const READING_COMMANDS_SINCE_0_4: &[&str] = &["services", "sync status", "discover --tenant a-carried"];
 
+const READING_COMMANDS_SINCE_0_5: &[&str] = &[
+    "status",
+    "discover a-worker",
+    "history --tenant a-covered",
+    "maintenance list --tenant a-covered",
+    "services --tenant a-down",
+];
+
 fn output(command: &mut Command) -> Output {
     command.output().expect("the program starts")
 }
@@ -76,9 +84,14 @@ async fn commands_accept_the_arguments_of_the_release(release: Release) {
 /// Runs commands of both programs against one current node, and compares their output. So the release's client must
 /// also understand the answers.
 pub(crate) fn assert_same_output(node: &Node, token: &str, release: Release, old: &Path) {
-    let later = if release.level >= V0_3.level { READING_COMMANDS_SINCE_0_3 } else { &[] };
-    let latest = if release.level >= V0_4.level { READING_COMMANDS_SINCE_0_4 } else { &[] };
-    for command in READING_COMMANDS.iter().chain(later).chain(latest) {
+    let since = |first: Release, commands: &'static [&str]| if release.level >= first.level { commands } else { &[] };
+    let commands = [
+        READING_COMMANDS,
+        since(V0_3, READING_COMMANDS_SINCE_0_3),
+        since(V0_4, READING_COMMANDS_SINCE_0_4),
+        since(V0_5, READING_COMMANDS_SINCE_0_5),
+    ];
+    for command in commands.concat() {
         let [before, now] = [clean_command(old), rollcall()].map(|mut program| {
             let program = program.args(command.split(' ')).args(["-o", "json", "--endpoint", &node.client_address()]);
             shape(&serde_json::from_str(&run(program.env("ROLLCALL_TOKEN", token))).expect("output of JSON"))

@@ -4,7 +4,7 @@ use rollcall_tests::{Compose, Missing, skip};
 use serde_json::Value;
 
 use crate::release::Release;
-use crate::releases::{V0_2, V0_3, V0_4};
+use crate::releases::{V0_2, V0_3, V0_4, V0_5};
 
 /// The cluster and the id of each node, once all are ready.
 async fn identities(compose: &Compose) -> Vec<(Value, Value)> {
@@ -30,6 +30,11 @@ async fn compose_cluster_of_0_3_upgrades_with_its_volumes() {
 #[tokio::test]
 async fn compose_cluster_of_0_4_upgrades_with_its_volumes() {
     upgrade(V0_4).await;
+}
+
+#[tokio::test]
+async fn compose_cluster_of_0_5_upgrades_with_its_volumes() {
+    upgrade(V0_5).await;
 }
 
 async fn upgrade(release: Release) {

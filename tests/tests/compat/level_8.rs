@@ -1,5 +1,6 @@
 //! A cluster of 0.4 keeps all that feature level 8 brought while its upgrade is not finished. That includes stored data
 //! that no recorded answer shows: used graces, held failures, secrets, and the mark of a disk that lost data.
+//! The data of later releases contains these too.
 
 use std::time::{Duration, Instant};
 
@@ -9,15 +10,21 @@ use serde_json::{Value, json};
 
 use crate::command_line::run;
 use crate::level_7::Mock;
-use crate::release::ReleaseData;
-use crate::releases::V0_4;
+use crate::release::{Release, ReleaseData};
+use crate::releases::SINCE_0_4;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The claims share a node, because only one test can answer at the stored addresses.
 #[tokio::test]
 async fn graces_held_failures_secrets_and_writes_need_no_finished_upgrade() {
-    let (data, listener) = ReleaseData::unpack_without_agents(V0_4).await;
+    for &release in SINCE_0_4 {
+        assert_level_8_is_kept(release).await;
+    }
+}
+
+async fn assert_level_8_is_kept(release: Release) {
+    let (data, listener) = ReleaseData::unpack_without_agents(release).await;
     let (mock, _serving) = Mock::serve(listener, &data.expected);
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (node, started) = (data.node("solo", directory.path()), Instant::now());
@@ -29,7 +36,7 @@ async fn graces_held_failures_secrets_and_writes_need_no_finished_upgrade() {
         assert_failures_stay_held(api, half).await;
         assert_secrets_are_sent(&mock, &solo["notes"]["secrets"], half).await;
     }
-    assert_eq!(api.status().await.expect("a status")["feature_level"], V0_4.level);
+    assert_eq!(api.status().await.expect("a status")["feature_level"], release.level);
 }
 
 async fn p5_lease_gets_no_fourth_grace(api: &Api, spent: &Value, started: Instant) {
@@ -78,8 +85,14 @@ async fn assert_writes_are_accepted(api: &Api, mock: &Mock) {
 
 #[tokio::test]
 async fn p12_node_whose_disk_lost_data_starts_only_after_a_recovery() {
+    for &release in SINCE_0_4 {
+        recover_lost_node(release).await;
+    }
+}
+
+async fn recover_lost_node(release: Release) {
     let [unpacked, directory] = [(); 2].map(|()| tempfile::tempdir().expect("a temporary directory"));
-    V0_4.unpack("lost.tar.gz", unpacked.path());
+    release.unpack("lost.tar.gz", unpacked.path());
     let mut node = Node::new(directory.path(), "node", Vec::new());
     std::fs::rename(unpacked.path().join("lost"), node.data_dir()).expect("a directory in the same file system");
     node.start();

@@ -23,6 +23,7 @@ mod data;
 mod founding;
 mod level_7;
 mod level_8;
+mod level_9;
 mod members;
 mod metrics;
 mod new_clients;

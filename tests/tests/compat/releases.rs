@@ -26,16 +26,21 @@ releases! {
     v0_2: "0.2.0", commit "bacd0dd4", level 6;
     v0_3: "0.3.0", commit "c0a7fbf0", level 7;
     v0_4: "0.4.0", commit "1da849ce", level 8;
+    v0_5: "0.5.0", commit "7aa480f7", level 9;
 }
 
 pub(crate) const V0_2: Release = RELEASES[1];
 pub(crate) const V0_3: Release = RELEASES[2];
 pub(crate) const V0_4: Release = RELEASES[3];
+pub(crate) const V0_5: Release = RELEASES[4];
 
 /// The releases whose SDKs and chart values are kept.
 pub(crate) const SINCE_0_2: &[Release] = RELEASES.split_at(1).1;
 
 /// The releases that have founders and client configurations.
 pub(crate) const SINCE_0_3: &[Release] = RELEASES.split_at(2).1;
+
+/// The releases whose data has used graces, held failures, and a disk that lost data.
+pub(crate) const SINCE_0_4: &[Release] = RELEASES.split_at(3).1;
 
 pub(crate) const LAST_RELEASE: Release = RELEASES[RELEASES.len() - 1];

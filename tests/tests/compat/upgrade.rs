@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use reqwest::Method;
 use rollcall_tests::{
     Answer, Api, Cluster, Missing, Node, clean_command, rollcall, skip, wait_for, wait_until, workspace,
 };
@@ -19,7 +20,7 @@ use crate::clients::{Clients, TENANT};
 use crate::command_line;
 use crate::metrics;
 use crate::release::{Release, ReleaseData};
-use crate::releases::{V0_3, V0_4};
+use crate::releases::{V0_3, V0_4, V0_5};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -273,6 +274,11 @@ async fn assert_can_go_back(apis: &[Api], release: Release) {
             (status["unfinished_upgrade"]["waits_for"] == json!([])).then_some(())
         })
         .await;
+        // `level_9` has the other case.
+        if release.level < V0_5.level {
+            let order = api.request(Method::PUT, "/api/orders/maintenance").json(&json!({"name": "nobody"}));
+            assert_eq!(api.send(order).await.expect("an answer").refused(409), "feature_level_too_low");
+        }
         // `level_8` has the other case.
         if release.level < V0_4.level {
             let checked = json!({"name": "checked", "url": "urn:a", "checks": []});
