@@ -5,7 +5,7 @@
 //! - Of a server's answer, results show at most a number ([`finding`]).
 //!
 //! Read in this order: [`plan`], `probe`, `named`, [`attempt`], [`dial`], [`finding`], `http`, `tcp`, `grpc`, [`verdict`], `local`.
-//! Then [`cluster`], for what several nodes do together.
+//! Then [`cluster`], for what several nodes do together. [`go_duration`] reads the times of Consul's checks.
 
 pub mod addresses;
 pub mod attempt;
@@ -13,6 +13,7 @@ pub mod cluster;
 mod connector;
 pub mod dial;
 pub mod finding;
+pub mod go_duration;
 mod grpc;
 mod headers;
 mod http;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::Method;
 use jiff::SignedDuration;
-use rollcall_check::{LocalProbe, Probe, ProbeHeaders, check_server_name};
+use rollcall_check::{LocalProbe, Probe, ProbeHeaders, TIMEOUT_MS_MIN, check_server_name, go_duration};
 use rollcall_client::api::{Address, Host, Status};
 
 use super::check::{Check, Kind, Routine, Test};
@@ -21,6 +21,9 @@ const KINDS: [&str; 10] =
     ["http", "tcp", "udp", "grpc", "script", "ttl", "h2ping", "os_service", "alias_node", "alias_service"];
 
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// As in the API. Without it, a check with `timeout = 5`, which means nanoseconds, could never pass.
+const TIMEOUT_MIN: Duration = Duration::from_millis(TIMEOUT_MS_MIN as u64);
+/// Longer times are cut to this one, so that adding them to the clock cannot overflow.
 const DURATION_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,7 +34,12 @@ pub(super) fn parse(object: Object<'_>, place: String) -> Result<Option<Check>, 
     let args = [object.texts("args")?, object.texts("script_args")?].concat();
     let kinds = KINDS.into_iter().filter(|kind| object.has_any(&[kind])).chain((!args.is_empty()).then_some("args"));
     let text = |key| object.text(key).map(Option::unwrap_or_default);
-    let kind = match kinds.collect::<Vec<_>>()[..] {
+    let mut kinds: Vec<_> = kinds.collect();
+    // As in the API, a TTL of zero beside another kind means that the check has no TTL.
+    if kinds.len() > 1 && duration(object, "ttl") == Ok(Some(Duration::ZERO)) {
+        kinds.retain(|kind| *kind != "ttl");
+    }
+    let kind = match kinds[..] {
         [] if object.members.is_empty() => return Ok(None),
         [] => return Err(object.tree.fault("a check needs one of http, tcp, udp, grpc, args and alias_service")),
         [key @ ("http" | "tcp" | "grpc")] => routine(object, Test::Probe(probe(object, key)?), TIMEOUT)?,
@@ -56,20 +64,32 @@ pub(super) fn parse(object: Object<'_>, place: String) -> Result<Option<Check>, 
 
 fn routine(object: Object<'_>, test: Test, timeout: Duration) -> Result<Kind, Fault> {
     let count = |key| object.number::<u32>(key, "a whole number").map(|count| count.unwrap_or(1).max(1));
-    let interval = object.parse("interval", duration)?.ok_or_else(|| object.fault("interval", "is missing"))?;
+    let interval = duration(object, "interval")?.ok_or_else(|| object.fault("interval", "is missing"))?;
+    let given_timeout = duration(object, "timeout")?.filter(|timeout| !timeout.is_zero());
     Ok(Kind::Routine(Routine {
         test,
         interval: interval.max(INTERVAL_MIN),
-        timeout: object.parse("timeout", duration)?.filter(|timeout| !timeout.is_zero()).unwrap_or(timeout),
+        timeout: given_timeout.unwrap_or(timeout).max(TIMEOUT_MIN),
         passes: count("success_before_passing")?,
         failures: count("failures_before_critical")?,
     }))
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
-    let signed = if text == "0" { Some(SignedDuration::ZERO) } else { text.parse().ok() };
-    let duration = signed.and_then(|signed| signed.try_into().ok()).filter(|duration| *duration <= DURATION_MAX);
-    duration.ok_or_else(|| format!("is `{text}`, but must be a duration such as 10s or 1m30s"))
+/// Accepts every duration that Consul's API accepts, and also the forms of [`lenient_duration`].
+fn duration(object: Object<'_>, key: &str) -> Result<Option<Duration>, Fault> {
+    object.only(key, |tree| {
+        let text = tree.text(key)?;
+        let text = text.trim();
+        match go_duration::from_json(&tree.to_json()).ok().or_else(|| lenient_duration(text)) {
+            Some(duration) => Ok(duration.min(DURATION_MAX)),
+            None => Err(tree.fault(format!("`{key}` is `{text}`, but must be a duration such as 10s or 1m30s"))),
+        }
+    })
+}
+
+/// Go refuses forms such as `10 seconds` and `PT10S`, but files that work with earlier releases may have them.
+fn lenient_duration(text: &str) -> Option<Duration> {
+    go_duration::parse(text).ok().or_else(|| text.parse::<SignedDuration>().ok()?.try_into().ok())
 }
 
 fn probe(object: Object<'_>, key: &str) -> Result<LocalProbe, Fault> {

@@ -93,7 +93,7 @@ fn broken_file_is_named_with_line_and_cause() {
         ("a.hcl", "service {\nname = \"a\"\nchek {}\n}", 3, "did you mean `check`"),
         ("a.hcl", "service {\nname = \"a\"\nmeta { version = 1.10 }\n}", 3, "quotes"),
         ("a.hcl", "service {\nname = \"a\"\naddress = \"a:80\"}", 3, "without a port"),
-        ("a.hcl", "check {\ntcp = \"a:1\"\ninterval = 10\n}", 3, "such as 10s"),
+        ("a.hcl", "check {\ntcp = \"a:1\"\ninterval = \"10\"\n}", 3, "such as 10s"),
         ("a.hcl", "check {\ntcp = \"a:1\"\nhttp = \"http://a\"\n}", 2, "cannot be in one check"),
     ];
     for (name, text, line, cause) in cases {
@@ -110,6 +110,50 @@ fn whole_numbers_may_be_written_as_fractions() {
         assert_eq!(parse("a.json", text).services[0].template.registration.weight, Some(10));
         assert!(Definitions::parse("a.json", &text.replace("10.0", "10.5")).is_err());
     }
+}
+
+/// The interval and the timeout, in milliseconds, of a check by TCP with these further members.
+fn times_ms(members: &str) -> Result<(u128, u128), tree::Fault> {
+    let text = format!(r#"{{"service": {{"name": "a", "check": {{"tcp": "a:1", {members}}}}}}}"#);
+    let definitions = Definitions::parse("a.json", &text)?;
+    let check::Kind::Routine(routine) = &definitions.services[0].checks[0].kind else {
+        panic!("no routine in {text}")
+    };
+    Ok((routine.interval.as_millis(), routine.timeout.as_millis()))
+}
+
+#[test]
+fn durations_have_the_forms_of_consuls_api_and_of_earlier_releases() {
+    let year_ms = 366 * 24 * 3_600_000;
+    for (duration, interval_ms, timeout_ms) in [
+        (r#"".5s""#, 1_000, 500),
+        (r#""1.5m30s""#, 120_000, 120_000),
+        (r#""30s1m""#, 90_000, 90_000),
+        (r#""+2.s""#, 2_000, 2_000),
+        (r#""9000h""#, year_ms, year_ms),
+        ("2500000000", 2_500, 2_500),
+        ("5", 1_000, 100),
+        ("0", 1_000, 10_000),
+        (r#"" 0 ""#, 1_000, 10_000),
+        (r#""10 seconds""#, 10_000, 10_000),
+        (r#""1m 30s""#, 90_000, 90_000),
+        (r#""PT2S""#, 2_000, 2_000),
+    ] {
+        let times = times_ms(&format!(r#""interval": {duration}, "timeout": {duration}"#));
+        assert_eq!(times, Ok((interval_ms, timeout_ms)), "{duration}");
+    }
+    for duration in [r#""10""#, r#""-1s""#, r#""1d""#, r#"" ""#, "-1", "1.5", "true", "[]"] {
+        assert!(times_ms(&format!(r#""interval": {duration}"#)).is_err(), "{duration}");
+    }
+}
+
+#[test]
+fn ttl_of_zero_beside_another_kind_of_check_is_ignored() {
+    let with_ttl = |ttl: &str| times_ms(&format!(r#""interval": "2s", "ttl": {ttl}"#));
+    for ttl in ["0", r#""0s""#, r#""""#] {
+        assert_eq!(with_ttl(ttl), Ok((2_000, 10_000)), "{ttl}");
+    }
+    assert!(with_ttl(r#""1s""#).is_err());
 }
 
 #[test]

@@ -134,13 +134,18 @@ impl<'t> Object<'t> {
         self.only(key, |tree| tree.text(key))
     }
 
-    fn only(self, key: &str, text: impl Fn(&Tree) -> Result<String, Fault>) -> Result<Option<String>, Fault> {
-        let mut texts = self.all(key).map(text).collect::<Result<Vec<_>, _>>()?;
-        texts.dedup();
-        if texts.len() > 1 {
+    /// Reads a member that may be repeated only with the same value.
+    pub(super) fn only<T: PartialEq>(
+        self,
+        key: &str,
+        read: impl Fn(&Tree) -> Result<T, Fault>,
+    ) -> Result<Option<T>, Fault> {
+        let mut values = self.all(key).map(read).collect::<Result<Vec<_>, _>>()?;
+        values.dedup();
+        if values.len() > 1 {
             return Err(self.fault(key, "appears twice, with different values"));
         }
-        Ok(texts.pop())
+        Ok(values.pop())
     }
 
     pub(super) fn parse<T, E: Display>(

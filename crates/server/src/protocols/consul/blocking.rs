@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
+use rollcall_check::go_duration;
 use rollcall_node::{Node, ReadPoint};
 use rollcall_registry::{Filter, Revision};
 use rollcall_replica::{Consistency, Freshness};
@@ -15,7 +16,6 @@ use tokio::time::Instant;
 use utoipa::IntoParams;
 
 use super::caller::ConsulCaller;
-use super::duration;
 use super::params::Parameters;
 use crate::http::{ActiveRequest, Failure, set_read_headers, text_response};
 use crate::limits::POLL_MS_MAX;
@@ -85,7 +85,7 @@ impl Reading {
         });
         let wait = params
             .text("wait")
-            .and_then(|text| duration::parse(&text).map_err(|error| params.fault("wait", error.to_string())).ok());
+            .and_then(|text| go_duration::parse(&text).map_err(|error| params.fault("wait", error.to_string())).ok());
         let (is_stale, is_consistent) = (params.flag("stale"), params.flag("consistent"));
         if is_stale && is_consistent {
             params.fault("stale", "contradicts consistent");

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use axum::extract::Request;
+use rollcall_check::go_duration::{self, InvalidDuration};
 use rollcall_node::Caller;
 use serde_json::{Map, Value};
 
-use super::duration::{self, InvalidDuration};
 use crate::http::{Failure, Faults, Fields, LEVELS_MAX, body_missing, parse_json, read_text_body};
 
 /// Reads and parses a body of JSON, whatever its `Content-Type` says: Consul's manual shows `curl --data`, which
@@ -102,19 +102,14 @@ pub(super) fn text(fields: &mut Fields<'_>, member: &str) -> Option<String> {
 }
 
 /// Parses a duration: a text such as `10s`, or a number of nanoseconds. Zero and an empty text count as absent.
-pub(super) fn parse_duration(value: Value) -> Result<Option<Duration>, InvalidDuration> {
-    let duration = match value {
-        Value::String(text) if text.is_empty() => return Ok(None),
-        Value::String(text) => duration::parse(&text)?,
-        Value::Number(ns) => ns.as_u64().map(Duration::from_nanos).ok_or(InvalidDuration)?,
-        _ => return Err(InvalidDuration),
-    };
+pub(super) fn parse_duration(value: &Value) -> Result<Option<Duration>, InvalidDuration> {
+    let duration = go_duration::from_json(value)?;
     Ok(Some(duration).filter(|duration| !duration.is_zero()))
 }
 
 /// Takes a duration, as [`parse_duration`] reads it.
 pub(super) fn duration(fields: &mut Fields<'_>, member: &str) -> Option<Duration> {
-    let parsed = parse_duration(fields.take(member)?);
+    let parsed = parse_duration(&fields.take(member)?);
     parsed.map_err(|error| fields.fault(member, error.to_string())).ok().flatten()
 }
 

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use axum::http::StatusCode;
+use rollcall_check::go_duration::whole_ms;
 use rollcall_node::checks::{
     INTERVAL_MS_MAX, INTERVAL_MS_MIN, Probe, ProbeHeaders, ProbeMethod, THRESHOLD_MAX, TIMEOUT_MS_MAX,
     TIMEOUT_MS_MIN, check_server_name,
@@ -15,7 +16,6 @@ use serde_json::Value;
 use super::agent::SERVICE_CHECK;
 use super::body::{Members, duration, has_value, parse_duration, text};
 use super::document::{CheckKind, CheckStatus};
-use super::duration::whole_ms;
 use super::registration::{Rules, parse_host};
 use super::status::check_name;
 use super::view::host_text;
@@ -337,7 +337,7 @@ fn probe_at(fields: &mut Fields<'_>, member: &str, scheme: &str, address: &str) 
 /// Times and counts beyond the nodes' limits become the nearest possible ones.
 fn probe(fields: &mut Fields<'_>, member: &str, url: &str, headers: &mut ProbeHeaders) -> Option<Box<Probe>> {
     let probe = Probe::new(url, headers).map_err(|error| fields.fault(member, error.to_string())).ok();
-    let interval = fields.take("Interval").map_or(Ok(None), parse_duration);
+    let interval = fields.take("Interval").as_ref().map_or(Ok(None), parse_duration);
     match &interval {
         Ok(Some(_)) => {}
         Ok(None) => fields.missing("Interval"),

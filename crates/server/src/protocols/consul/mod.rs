@@ -5,7 +5,7 @@
 //! - A node that does not know the registry's state answers an error. After an empty list, proxies drop all routes.
 //! - What Consul's clients register comes back unchanged, although the registry has its own form of it.
 //!
-//! Read in this order: `caller`, `duration`, `body` and `params` for input; `document`, `status` and `view` for an
+//! Read in this order: `caller`, `body` and `params` for input; `document`, `status` and `view` for an
 //! instance as clients see it, and `keys` and `agent` for how they find it; `checks`, `registration`, `store`, `amend`
 //! and `unnamed_checks` for writes; `render`, `filter`, `blocking`, `lists` and `encoding` for reads. Then the handlers:
 //! `agent_service`, `agent_check`, `agent_health`, `external`, `catalog`, `health` and `cluster`.
@@ -22,7 +22,6 @@ mod catalog;
 mod checks;
 mod cluster;
 mod document;
-mod duration;
 mod encoding;
 mod external;
 mod filter;

@@ -1,6 +1,10 @@
 //! Durations as Go programs write them: `10s`, `1m30s`, `150ms`, `10.0s`.
+//!
+//! Consul's API and Consul's files both use this module, so that a check that one of them accepts fits the other too.
 
 use std::time::Duration;
+
+use serde_json::Value;
 
 const UNITS: [(&str, u64); 8] = [
     ("ns", 1),
@@ -14,11 +18,30 @@ const UNITS: [(&str, u64); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
+/// A value that Go would not take as a duration, or a negative one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("must be a duration such as `10s`, `1m30s` or `150ms`")]
-pub(super) struct InvalidDuration;
+pub struct InvalidDuration;
 
-pub(super) fn parse(text: &str) -> Result<Duration, InvalidDuration> {
+/// Reads a duration in JSON: a text such as `10s`, or a whole number of nanoseconds. An empty text is zero, because
+/// Go's clients also send the members that they do not use.
+///
+/// # Errors
+/// If the value has another form.
+pub fn from_json(value: &Value) -> Result<Duration, InvalidDuration> {
+    match value {
+        Value::String(text) if text.is_empty() => Ok(Duration::ZERO),
+        Value::String(text) => parse(text),
+        Value::Number(ns) => ns.as_u64().map(Duration::from_nanos).ok_or(InvalidDuration),
+        _ => Err(InvalidDuration),
+    }
+}
+
+/// Parses the text of a duration.
+///
+/// # Errors
+/// If the text has another form, or its nanoseconds do not fit into 64 bits.
+pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
     let mut rest = text.strip_prefix('+').unwrap_or(text);
     if rest == "0" {
         return Ok(Duration::ZERO);
@@ -54,7 +77,7 @@ fn part_ns(number: &str, unit: &str) -> Option<u64> {
 }
 
 /// Whole milliseconds, at most what a setting of the registry can hold.
-pub(super) fn whole_ms(duration: Duration) -> u32 {
+pub fn whole_ms(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
