@@ -89,9 +89,7 @@ fn complete(operation: &mut Operation, access: Access, protocol: &Protocol) {
         operation.parameters.get_or_insert_default().extend(HEADERS.map(|(name, ..)| common_parameter(name)));
     }
     if operation.request_body.is_some() {
-        // The body of the response depends on the protocol.
-        let too_large = ResponseBuilder::new().description("The body is larger than the node accepts");
-        operation.responses.responses.entry("413".to_owned()).or_insert_with(|| too_large.build().into());
+        add_body_errors(operation, protocol);
     }
     if protocol.error_form == ErrorForm::Json {
         return;
@@ -117,10 +115,7 @@ const NO_VALID_TOKEN: &str =
 fn require_token(operation: &mut Operation, protocol: &Protocol) {
     let bearer = SecurityRequirement::new::<_, [String; 0], String>("bearer", []);
     operation.security = Some(vec![bearer, SecurityRequirement::default()]);
-    let error = |description| match protocol.error_form {
-        ErrorForm::Problem => documented_answer("Problem", description),
-        ErrorForm::Json | ErrorForm::Other => Response::new(description),
-    };
+    let error = |description| documented_error(protocol, description);
     let without_token = match protocol.without_token {
         WithoutToken::Unauthorized => Some(error(NO_VALID_TOKEN)),
         WithoutToken::OwnBody(description) => Some(Response::new(description)),
@@ -145,6 +140,31 @@ fn require_token(operation: &mut Operation, protocol: &Protocol) {
                 }
             }
         }
+    }
+}
+
+/// Adds the errors that can occur while the node reads a body. An endpoint's own description of a status wins.
+fn add_body_errors(operation: &mut Operation, protocol: &Protocol) {
+    let responses = &mut operation.responses.responses;
+    let mut errors = vec![
+        ("408", "`body_timeout`: the body did not arrive in time"),
+        ("413", "The body is larger than the node accepts"),
+        ("503", "`overloaded`: the node has too much to do"),
+    ];
+    // An endpoint with status 422 uses it for every body that it cannot understand.
+    if !responses.contains_key("422") {
+        errors.push(("415", "`unsupported_media_type`: the node does not read this type or encoding of a body"));
+    }
+    for (status, description) in errors {
+        responses.entry(status.to_owned()).or_insert_with(|| documented_error(protocol, description).into());
+    }
+}
+
+/// An error that is common to all protocols. Its body is described only if it is a problem document.
+fn documented_error(protocol: &Protocol, description: &str) -> Response {
+    match protocol.error_form {
+        ErrorForm::Problem => documented_answer("Problem", description),
+        ErrorForm::Json | ErrorForm::Other => Response::new(description),
     }
 }
 

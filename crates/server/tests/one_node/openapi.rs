@@ -53,6 +53,20 @@ fn each_operation_has_a_listed_tag() {
     }
 }
 
+/// Any body can arrive too late, be too large, be compressed, or find the node's memory for bodies full.
+#[test]
+fn each_operation_with_a_body_names_the_errors_of_reading_it() {
+    let document = document();
+    for (path, item) in document["paths"].as_object().expect("paths") {
+        let operations = item.as_object().expect("operations").iter();
+        for (method, operation) in operations.filter(|(_, operation)| operation["requestBody"].is_object()) {
+            let names = |status: &str| operation["responses"][status].is_object();
+            assert!(names("408") && names("413") && names("503"), "{method} {path}");
+            assert!(names("415") || names("422"), "{method} {path}");
+        }
+    }
+}
+
 /// Generated clients name their functions after the operation ids.
 #[test]
 fn operation_ids_are_unique() {

@@ -55,7 +55,6 @@ fn or_default<'de, T: Deserialize<'de> + Default, D: Deserializer<'de>>(deserial
         (status = 200, description = "A `DiscoveryResponse` with a `ClusterLoadAssignment` for each name", body = Value),
         (status = 304, description = "The answer would have the `version_info` of the request"),
         (status = 400, description = "The request is faulty. The response names every fault", body = Problem),
-        (status = 408, description = "`body_timeout`", body = Problem),
         (status = 413, description = "`body_too_large`: more than 1 MiB; `answer_too_large`: more than 100000 instances behind a name, or 64 MiB", body = Problem),
         (status = 415, description = "`unsupported_media_type`: the body is compressed", body = Problem),
         (status = 503, description = "`not_ready`: this node has not caught up yet, or it has no leader and the client has other endpoints; `overloaded`", body = Problem),
