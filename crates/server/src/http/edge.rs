@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, HttpBody, to_bytes};
+use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -124,8 +125,8 @@ impl Edge {
             let value = request.headers().get(name).cloned();
             (name.clone(), value.unwrap_or_else(|| HeaderValue::from_static("")))
         });
-        let named = active.request();
-        let request_id = named.id();
+        let request_label = active.request();
+        let request_id = request_label.id();
         let traceparent = request.headers().get(&names::TRACEPARENT).cloned();
         // Some protocols read by POST.
         let write = is_write(request.method()) && endpoint.load != Load::Read;
@@ -148,7 +149,7 @@ impl Edge {
             url.path = request.uri().path(),
         );
         telemetry::begin_request(&span, route, method, traceparent.as_ref());
-        let within = span.clone();
+        let request_span = span.clone();
         // Pinned where it is made, because each move would copy some kilobytes.
         let mut response = pin!(async {
             // This check comes first, so everything after it may rely on the client's certificate.
@@ -166,22 +167,8 @@ impl Edge {
                 if let Some(exceeded) = failure.quota() {
                     metrics.quota_refusals.get_or_create(&QuotaLabel { quota: exceeded.quota.as_str() }).inc();
                 }
-                // Probes ask a starting node again and again, and `not_ready` is no error then.
-                if failure.is_server_fault()
-                    && failure.code() != "not_ready"
-                    && let Some(untold) = self.error_log.admit(Instant::now())
-                {
-                    tracing::warn!(
-                        id = %request_id,
-                        method,
-                        path = path.as_ref().map(|path| logged(path.path())),
-                        traceparent = traceparent.as_ref().and_then(|value| value.to_str().ok()).map(logged),
-                        code = failure.code(),
-                        detail = %failure.detail(),
-                        untold,
-                        "the request failed"
-                    );
-                }
+                let path = path.as_ref().map(PathAndQuery::path);
+                self.log_failure(&failure, request_id, method, path, traceparent.as_ref());
                 let retry = if from_event_source { retry_response(&failure) } else { None };
                 // A client whose lookups find nothing needs the members too.
                 let members = response.headers_mut().remove(&names::MEMBERS);
@@ -192,11 +179,11 @@ impl Edge {
                 response.headers_mut().extend(members.map(|members| (names::MEMBERS.clone(), members)));
             }
             let state = active.finish();
-            let course = named.timings();
-            let batch = course.map(|course| course.batch);
+            let timings = request_label.timings();
+            let batch = timings.map(|timings| timings.batch);
             tracing::debug!(status = response.status().as_u16(), batch, "answered");
-            telemetry::end_request(&within, response.status(), state.tenant.as_ref());
-            self.record(&endpoint, request_id, response.status(), (begun, course), &state);
+            telemetry::end_request(&request_span, response.status(), state.tenant.as_ref());
+            self.record(&endpoint, request_id, response.status(), (begun, timings), &state);
             response
         })
         .instrument(span)
@@ -206,8 +193,46 @@ impl Edge {
         if is_head {
             response = without_body(response);
         }
+        self.add_headers(response.headers_mut(), route, request_id, traceparent, echoed);
+        response
+    }
 
-        let headers = response.headers_mut();
+    /// Logs a failure that is the node's fault, unless the log has had too many of them lately.
+    fn log_failure(
+        &self,
+        failure: &Failure,
+        request_id: &str,
+        method: &str,
+        path: Option<&str>,
+        traceparent: Option<&HeaderValue>,
+    ) {
+        // Probes ask a starting node again and again, and `not_ready` is no error then.
+        if !failure.is_server_fault() || failure.code() == "not_ready" {
+            return;
+        }
+        let Some(untold) = self.error_log.admit(Instant::now()) else { return };
+        tracing::warn!(
+            id = %request_id,
+            method,
+            path = path.map(logged),
+            traceparent = traceparent.and_then(|value| value.to_str().ok()).map(logged),
+            code = failure.code(),
+            detail = %failure.detail(),
+            untold,
+            "the request failed"
+        );
+    }
+
+    /// Adds the headers that do not depend on the handler. `echoed` is a header of the request that its protocol
+    /// expects in the response too.
+    fn add_headers(
+        &self,
+        headers: &mut HeaderMap,
+        route: &str,
+        request_id: &str,
+        traceparent: Option<HeaderValue>,
+        echoed: Option<(HeaderName, HeaderValue)>,
+    ) {
         let request_id = HeaderValue::from_str(request_id).expect("a request id is visible ASCII");
         headers.insert(&names::REQUEST_ID, request_id);
         if let Some(traceparent) = traceparent {
@@ -231,7 +256,6 @@ impl Edge {
         }
         // Responses depend on the tenant and the caller, which a cache does not know.
         headers.entry(header::CACHE_CONTROL).or_insert(NO_STORE);
-        response
     }
 
     /// A node names a revision only once it has caught up, and from then on its epoch cannot change.
@@ -284,7 +308,7 @@ impl Edge {
         endpoint: &EndpointMatch<'_>,
         id: &str,
         status: StatusCode,
-        (begun, course): (Instant, Option<BatchTimings>),
+        (begun, timings): (Instant, Option<BatchTimings>),
         state: &RequestState,
     ) {
         let now = Instant::now();
@@ -296,7 +320,7 @@ impl Edge {
         };
         let whole_ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let ms = |from: Instant, to: Instant| whole_ms(to.saturating_duration_since(from));
-        let times = course.map(|course| (course.dequeued_at.into_std(), course.committed_at.into_std()));
+        let times = timings.map(|timings| (timings.dequeued_at.into_std(), timings.committed_at.into_std()));
         tracing::warn!(
             id,
             route = self.context.table.template(endpoint.route),
@@ -307,7 +331,7 @@ impl Edge {
             queue_ms = times.map(|(dequeued_at, _)| ms(begun, dequeued_at)),
             commit_ms = times.map(|(dequeued_at, committed_at)| ms(dequeued_at, committed_at)),
             apply_ms = times.map(|(_, committed_at)| ms(committed_at, now)),
-            batch = course.map(|course| course.batch),
+            batch = timings.map(|timings| timings.batch),
             untold,
             "a slow request"
         );
