@@ -189,6 +189,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+    use crate::skip::{Missing, skip};
 
     fn names(folder: &Path) -> Vec<String> {
         let entries = fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").file_name());
@@ -227,9 +228,8 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("web.conf");
         fs::write(&path, "a").expect("a file");
-        // Only root can give a file away.
-        if std::os::unix::fs::chown(&path, Some(65_534), Some(65_534)).is_err() {
-            return;
+        if let Err(error) = std::os::unix::fs::chown(&path, Some(65_534), Some(65_534)) {
+            return skip("the owner of a file", Missing::Root(format!("only root can change an owner: {error}")));
         }
         write(&Destination::new(&path), "b").expect("written");
         let new = fs::metadata(&path).expect("a file");

@@ -26,6 +26,10 @@ mod render;
 mod rounds;
 mod schedule;
 mod shell;
+#[cfg(test)]
+#[expect(dead_code, unreachable_pub, reason = "the tests of clusters share this file, and use all of it")]
+#[path = "../../../tests/src/skip.rs"]
+mod skip;
 
 use futures_util::Stream;
 use rollcall_client::Client;
