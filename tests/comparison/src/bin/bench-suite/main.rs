@@ -24,6 +24,8 @@ mod measure;
 mod peers;
 mod plan;
 mod plot;
+#[cfg(test)]
+mod readme;
 mod rows;
 mod store;
 mod suite;
