@@ -1,4 +1,7 @@
-//! A registration that another implementation signed: this crate must produce and accept the same bytes.
+//! A signed registration and its deregistration: this crate must produce and accept the same bytes.
+//!
+//! `vector.json` was made for Rollcall, and is no published vector. Its key is the public example of RFC 8032 (section
+//! 7.1, test 1), so it protects nothing. OpenSSL's Ed25519 gives the same two signatures.
 
 use rollcall_signature::{PublicKey, Signature, SigningKey, statement};
 use serde_json::{Map, Value};

@@ -24,6 +24,10 @@ const REGISTRY_META: &str = "io.modelcontextprotocol.registry/";
 const PUBLISHER_META: &str = "io.modelcontextprotocol.registry/publisher-provided";
 
 /// Clients check whole pages, so one wrong type in a document would hide all servers of its page.
+///
+/// `server.schema.json` is no copy of the official schema. It is a shorter one for the same members, and also allows an
+/// empty `repository`. The official one is `internal/validators/schemas/2025-12-11.json` in
+/// <https://github.com/modelcontextprotocol/registry>.
 static SCHEMA: LazyLock<Validator> = LazyLock::new(|| {
     let schema: Value = serde_json::from_str(include_str!("server.schema.json")).expect("the schema is JSON");
     jsonschema::options().offline().build(&schema).expect("the schema is valid")
