@@ -12,7 +12,7 @@ use crate::headers::{HeaderError, ProbeHeaders};
 use crate::probe::{Probe, ProbeMethod, URL_BYTES_MAX};
 use crate::verdict::Thresholds;
 
-/// The key of the health endpoint in a registration's metadata, as in the kAI registry.
+/// The key of the health endpoint in a registration's metadata. Clients can name it there instead of in a check.
 const ENDPOINT_KEY: &str = "health_check_endpoint";
 
 /// For faster detection, heartbeats are cheaper.

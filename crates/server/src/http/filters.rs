@@ -221,7 +221,7 @@ pub(crate) struct Filters;
 
 struct FilterName {
     name: &'static str,
-    /// The name in the kAI protocol.
+    /// A second name that clients may use for the same filter.
     other: Option<&'static str>,
     description: &'static str,
 }
@@ -260,7 +260,7 @@ const FILTERS: [FilterName; 15] = [
     filter("selector", None, "Conditions on the metadata, such as `env=prod,tier in (a,b),!canary`. All must hold"),
 ];
 
-/// Translates a name of the kAI protocol into our own.
+/// Translates a filter's second name into its usual one. Other names stay as they are.
 pub(crate) fn canonical_name(name: Cow<'_, str>) -> Cow<'_, str> {
     let known = FILTERS.iter().find(|filter| filter.other == Some(&name));
     known.map_or(name, |filter| filter.name.into())

@@ -83,7 +83,7 @@ pub(super) async fn register(
     Ok(registered_response(text, registered))
 }
 
-/// The message is that of the kAI contract.
+/// The wording of the message is part of the API's contract, so it must not change.
 pub(super) fn not_found(id: &InstanceId) -> Failure {
     Failure::new(StatusCode::NOT_FOUND, "not_found", format!("Service not found: {id}"))
 }
