@@ -14,7 +14,7 @@ const [BATCH_MAX, BATCH_CHARS_MAX] = [50, 4000];
 export async function readGroups(names, params, signal) {
   const batches = [];
   for (const name of new Set(names)) {
-    if (!batches.length || batches[0].length === BATCH_MAX || encodeURIComponent(batches[0]).length > BATCH_CHARS_MAX) batches.unshift([]);
+    if (!batches.length || batches[0].length === BATCH_MAX || encodeURIComponent(batches[0].join()).length > BATCH_CHARS_MAX) batches.unshift([]);
     batches[0].push(oneValue(name));
   }
   const answers = await Promise.all(batches.map((batch) => part("api/groups", [...params, ["name", batch], ["limit", BATCH_MAX]], signal)));
