@@ -63,6 +63,9 @@ rollcall-signature.path = "../crates/rollcall-signature"
 pem = "4"
 serde_json = "1"
 
+[lints.rust]
+warnings = "deny"
+
 # As in the workspace, so that cargo does not compile the C libraries again.
 [profile.dev]
 debug = false
@@ -100,6 +103,7 @@ check_rust_sdk() {
   for crate in "$home"/crates/*; do check_sdk_archive "$crate"; done
   write_sdk_program "$home"
   check_sdk_features "$home/program/Cargo.toml"
-  env -u RUSTC_WORKSPACE_WRAPPER ROLLCALL_ENDPOINTS=127.0.0.1:1 ROLLCALL_FIXED_ENDPOINTS=perhaps \
+  # No crate of the workspace can compile the program, so Clippy checks it here.
+  RUSTC_WORKSPACE_WRAPPER=clippy-driver ROLLCALL_ENDPOINTS=127.0.0.1:1 ROLLCALL_FIXED_ENDPOINTS=perhaps \
     cargo test --quiet --offline --manifest-path "$home/program/Cargo.toml" --lib
 }
