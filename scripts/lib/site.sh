@@ -12,17 +12,11 @@ want_mdbook() {
   command -v mdbook >/dev/null
 }
 
-# The gate's step: builds the site, and checks style and types of the program that does it.
+# The gate's step, which builds the site.
 check_site() {
-  local home="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/python-sdk"
   if command -v mdbook >/dev/null && command -v python3 >/dev/null; then
     scripts/site
   else
     skip_step "the site" "mdBook or Python is not installed"
   fi
-  # check_python_sdk reports that these tools are missing.
-  [[ -r "$home/installed" ]] || return 0
-  "$home/bin/ruff" format --no-cache --check scripts/lib/site
-  "$home/bin/ruff" check --no-cache scripts/lib/site
-  "$home/bin/mypy" --cache-dir "$home/mypy" --strict scripts/lib/site
 }

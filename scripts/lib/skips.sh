@@ -1,4 +1,4 @@
-# Sourced by scripts/test. Lists what did not run, and decides whether that fails the gate.
+# Sourced by the scripts that check and test. Lists what did not run, and decides whether that fails the gate.
 # shellcheck shell=bash
 #
 # Tests and steps append a line for each skip to the file $GATE_SKIPS, with tabs between: the kind of thing that is missing, the test,
@@ -13,12 +13,20 @@ remedy() {
   docker) say "Start a Docker engine with Compose that this user may use. cluster/base-image gets the image." ;;
   root) say "Run the gate as root, on a machine with /dev/net/tun." ;;
   release) say "./scripts/release/build-release VERSION builds an earlier release from the history of this repository." ;;
+  history) say "Run the gate in a clone with the whole history. git fetch --unshallow completes a shallow one." ;;
   package) say "./scripts/package && ./scripts/package --check" ;;
   esac
 }
 
-# skip_step WHAT WHY: records that the gate leaves out one of its steps, because a tool is missing.
-skip_step() { printf 'tool\tscripts/test\t%s\t%s\n' "$1" "$2" >>"$GATE_SKIPS"; }
+# skip_step WHAT WHY [KIND]: records that a step is left out, because a tool or something of another kind is missing. If nobody keeps a
+# list, prints it.
+skip_step() {
+  if [[ -n "${GATE_SKIPS:-}" ]]; then
+    printf '%s\tscripts/test\t%s\t%s\n' "${3:-tool}" "$1" "$2" >>"$GATE_SKIPS"
+  else
+    say "Skipped $1: $2."
+  fi
+}
 
 # report_skips REACHED_TESTS: prints the list. Fails if a skip is not allowed.
 report_skips() {

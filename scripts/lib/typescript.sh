@@ -20,18 +20,7 @@ with_typescript_tools() {
 
 in_typescript_sdk() (cd sdk/typescript && with_typescript_tools "$@")
 
-# Checks style and types, and builds sdk/typescript/dist for the tests.
-check_typescript_sdk() {
-  if ! has_typescript_tools; then
-    skip_step "style and types of the TypeScript SDK" "node, tsc, biome and deno are not installed"
-    return
-  fi
-  in_typescript_sdk biome check --error-on-warnings --config-path biome.json . ../../tests/contract/drivers/driver.mjs \
-    ../../tests/drill/agent.mjs ../../tests/drill/directory.mjs
-  in_typescript_sdk deno check --quiet --config tsconfig.json --sloppy-imports --no-lock --no-remote --no-npm src/index.ts
-  build_typescript_sdk
-}
-
+# Builds sdk/typescript/dist. scripts/tools/lint checks the types.
 build_typescript_sdk() {
   rm -rf sdk/typescript/dist
   in_typescript_sdk tsc --noCheck

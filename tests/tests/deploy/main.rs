@@ -5,6 +5,7 @@ mod checkouts;
 mod compose;
 mod debian;
 mod kubernetes;
+mod lints;
 mod local;
 mod machines;
 mod manifests;

@@ -32,16 +32,6 @@ fn yamllint_accepts_the_manifests() {
 }
 
 #[test]
-fn shellcheck_accepts_the_scripts_of_the_package() {
-    let Some(mut shellcheck) = python_tool("shellcheck", "shellcheck").map(Command::new) else {
-        return skip("the lints of the scripts", Missing::Tool("shellcheck"));
-    };
-    shellcheck.current_dir(workspace());
-    shellcheck.args(["build", "postinst", "prerm", "postrm"].map(|name| format!("cluster/debian/{name}")));
-    assert_accepted(shellcheck);
-}
-
-#[test]
 fn kubernetes_schemas_accept_the_manifest() {
     for version in KUBERNETES_VERSIONS {
         let Some(mut validate) = lint("kubernetes-validate") else {
