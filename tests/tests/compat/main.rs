@@ -33,4 +33,5 @@ mod release;
 mod requests;
 mod rust_sdk;
 mod side_by_side;
+mod typescript_sdk;
 mod upgrade;

@@ -43,4 +43,7 @@ pub(crate) const SINCE_0_3: &[Release] = RELEASES.split_at(2).1;
 /// The releases whose data has used graces, held failures, and a disk that lost data.
 pub(crate) const SINCE_0_4: &[Release] = RELEASES.split_at(3).1;
 
+/// The releases that have an SDK for TypeScript.
+pub(crate) const SINCE_0_5: &[Release] = RELEASES.split_at(4).1;
+
 pub(crate) const LAST_RELEASE: Release = RELEASES[RELEASES.len() - 1];
