@@ -1,4 +1,4 @@
-# scripts/test checks the manifests and docker-compose.yml with these rules.
+# The gate checks the manifests and docker-compose.yml with these rules.
 extends: default
 # Helm's templates are no YAML. The tests check what it makes of them.
 ignore: [cluster/kubernetes/rollcall/templates/]

@@ -76,12 +76,6 @@ apt_install() {
   rm -f "$log"
 }
 
-check_format() {
-  cargo fmt --all --check
-  # A macro declares these modules, so `cargo fmt` does not find them.
-  rustfmt --edition 2024 --check crates/server/src/protocols/*/mod.rs
-}
-
 need_nextest() {
   local home="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/cargo-nextest"
   export PATH="$PATH:$home/bin"
@@ -196,11 +190,15 @@ prepare_build() {
   scripts/rocksdb "$@"
 }
 
+has_clippy() { clippy-driver --version >/dev/null 2>&1; }
+
 # scripts/run and scripts/test share these settings, so that each reuses all that the other has compiled.
 prepare_quick_build() {
   prepare_build --quick
-  # Cargo compiles the crates of this project again for each path of a wrapper, so all checkouts use one link.
+  # Cargo compiles the crates of this project again for each path of a wrapper. So all checkouts use one link, and a machine without
+  # Clippy uses another: what it has compiled must not count as linted once Clippy is installed.
   export RUSTC_WORKSPACE_WRAPPER="$CARGO_TARGET_DIR/lint-rustc"
+  has_clippy || RUSTC_WORKSPACE_WRAPPER="$CARGO_TARGET_DIR/plain-rustc"
   ln -sf "$PWD/scripts/lib/lint-rustc" "$RUSTC_WORKSPACE_WRAPPER"
   # It would only help later builds.
   export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"

@@ -9,7 +9,7 @@ always_allowed="package"
 
 remedy() {
   case "$1" in
-  tool) say "Run this script again on Debian or Ubuntu with access to PyPI. Its step 'tools' says why an installation failed." ;;
+  tool) say "Run ./scripts/test --all on Debian or Ubuntu with access to PyPI. Its step 'tools' says why an installation failed." ;;
   docker) say "Start a Docker engine with Compose that this user may use. cluster/base-image gets the image." ;;
   root) say "Run the gate as root, on a machine with /dev/net/tun." ;;
   release) say "./scripts/release/build-release VERSION builds an earlier release from the history of this repository." ;;
@@ -28,12 +28,12 @@ skip_step() {
   fi
 }
 
-# report_skips REACHED_TESTS: prints the list. Fails if a skip is not allowed.
+# report_skips ALL_STEPS_PASSED: prints the list. Fails if a skip is not allowed.
 report_skips() {
   local kind forbidden=()
   printf '\n== what did not run\n'
   if [[ $1 != true ]]; then
-    say "All steps after the one that failed."
+    say "Any step after the one that failed."
   elif [[ ! -s "$GATE_SKIPS" ]]; then
     say "Nothing was skipped."
   fi
