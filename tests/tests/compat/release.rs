@@ -175,7 +175,7 @@ impl ReleaseData {
 }
 
 /// The program in the cache, where `scripts/release/build-release` puts it. If it is not there yet, it is unpacked from
-/// the directory that `ROLLCALL_RELEASES` names. A relative path there begins at the root of the checkout.
+/// the directory that `GATE_RELEASES` names. A relative path there begins at the root of the checkout.
 fn unpacked(Release { version, commit, .. }: Release) -> Result<PathBuf, String> {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let program = directory.join(format!("rollcall-{commit}"));
@@ -183,7 +183,7 @@ fn unpacked(Release { version, commit, .. }: Release) -> Result<PathBuf, String>
         return Ok(program);
     }
     let remedy = format!("`scripts/release/build-release {version}` builds it");
-    let Some(releases) = std::env::var_os("ROLLCALL_RELEASES").filter(|path| !path.is_empty()) else {
+    let Some(releases) = std::env::var_os("GATE_RELEASES").filter(|path| !path.is_empty()) else {
         return Err(format!("the program of {version} is missing; {remedy}"));
     };
     let archive = workspace().join(releases).join(commit).join("rollcall-linux-x86_64.xz");
