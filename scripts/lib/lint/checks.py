@@ -13,8 +13,6 @@ import exceptions
 from repository import ROOT, File, Language
 from tools import CACHE, Finding, Tool, findings_of, in_shell
 
-RUSTFMT = Tool("rustfmt", "need_cargo; rustfmt --version >/dev/null")
-CLIPPY = Tool("Clippy", "need_cargo; clippy-driver --version >/dev/null")
 PYTHON_TOOLS = Tool("ruff, mypy and basedpyright", "want_python_sdk_tools; has_python_tools python-sdk")
 SEARCH_PACKAGES = Tool("the packages of examples/search", "want_search_packages; has_python_tools search")
 TYPESCRIPT_TOOLS = Tool("Biome, Deno and tsc", "want_typescript_tools; has_typescript_tools")
@@ -43,6 +41,7 @@ class Check(NamedTuple):
 
     # As in the list of exceptions.
     name: str
+    # If one cannot be installed, the check is skipped. The checks of Rust name none, so they fail instead.
     tools: list[Tool]
     covers: Callable[[File], bool]
     run: Callable[[list[str]], list[Finding]]
@@ -74,6 +73,13 @@ def ruff(*arguments: str) -> Callable[[list[str]], list[Finding]]:
     """Runs ruff with the rules of `ruff.toml`."""
     command = [str(PYTHON_BIN / "ruff"), *arguments, "--quiet", "--no-cache", "--output-format", "concise"]
     return lambda paths: findings_of([*command, *paths])
+
+
+def is_formatted_by_ruff(file: File) -> bool:
+    """Whether a file is Python, or a page with examples in Python."""
+    path = Path(file.path)
+    has_examples = path.suffix == ".md" and path.is_file() and "```py" in path.read_text()
+    return file.language is Language.PYTHON or has_examples
 
 
 def is_typed_python(file: File) -> bool:
@@ -128,7 +134,7 @@ def is_for_biome(file: File) -> bool:
 
 def biome(paths: list[str]) -> list[Finding]:
     """Checks lints and format. The console keeps its dense format, because nodes send it as it is written."""
-    options = ["--config-path", "biome.json", "--error-on-warnings", "--diagnostic-level=warn"]
+    options = ["--config-path", "biome.json", "--error-on-warnings"]
     options += ["--max-diagnostics=none", "--reporter=github"]
     in_console = [path for path in paths if path.startswith(CONSOLE)]
     elsewhere = [path for path in paths if not path.startswith(CONSOLE)]
@@ -138,7 +144,8 @@ def biome(paths: list[str]) -> list[Finding]:
             # From a folder above it, Biome takes the configuration for a nested one, and refuses it.
             command = in_shell('NO_COLOR=1 in_typescript_sdk biome "$@"', action, *options)
             command += [str(ROOT / path) for path in files]
-            said = findings_of(command, re.compile(r"::\w+ title=.*?,file=(?P<path>.+?),line="))
+            # Biome reports some of its recommended rules only as notices, and then succeeds.
+            said = findings_of(command, re.compile(r"::\w+ title=.*?,file=(?P<path>.+?),line="), notice="::notice ")
             # No option turns off the summary that follows the findings.
             findings += [finding for finding in said if "emitted while running checks" not in finding.text] or said
     return findings
@@ -206,12 +213,12 @@ CHECKS = [
     Check("shellcheck", [SHELLCHECK], covers=written_in(Language.SHELL), run=shellcheck),
     Check(
         "clippy",
-        [CLIPPY],
+        [],
         covers=lambda file: file.language is Language.RUST and file.path != RUST_SDK_PROGRAM,
         run=clippy.run,
         needs_build=True,
     ),
-    Check("rustfmt", [RUSTFMT], covers=written_in(Language.RUST), run=rustfmt, depends_on=("rustfmt.toml",)),
+    Check("rustfmt", [], covers=written_in(Language.RUST), run=rustfmt, depends_on=("rustfmt.toml",)),
     Check(
         "mypy-search",
         [PYTHON_TOOLS, SEARCH_PACKAGES],
@@ -232,14 +239,14 @@ CHECKS = [
     Check(
         "ruff-check",
         [PYTHON_TOOLS],
-        covers=written_in(Language.PYTHON),
+        covers=lambda file: file.language is Language.PYTHON or Path(file.path).name == "pyproject.toml",
         run=ruff("check"),
         depends_on=(PYPROJECT, "ruff.toml"),
     ),
     Check(
         "ruff-format",
         [PYTHON_TOOLS],
-        covers=written_in(Language.PYTHON),
+        covers=is_formatted_by_ruff,
         run=ruff("format", "--check"),
         depends_on=(PYPROJECT, "ruff.toml"),
     ),

@@ -32,12 +32,9 @@ SUFFIXES = {
 
 # How a script without such a suffix begins. One that is only sourced has a directive among its first comments.
 BEGINNINGS = {
-    Language.PYTHON: re.compile(rb"#!.*\bpython"),
+    Language.PYTHON: re.compile(rb"#!.*\b(python|uv run)"),
     Language.SHELL: re.compile(rb"#!.*\b(ba|da|k)?sh\b|(#.*\n|\n)*# *shellcheck .*\bshell="),
 }
-
-# What a release wrote is data, in whatever language.
-RECORDING = re.compile(r"tests/compat/[0-9a-f]{7,}/")
 
 
 class File(NamedTuple):
@@ -54,8 +51,6 @@ class File(NamedTuple):
 
 def classify(path: str) -> File:
     """Finds the language of a file, which may have been deleted."""
-    if RECORDING.match(path):
-        return File(path, None)
     for language, suffixes in SUFFIXES.items():
         if path.endswith(suffixes):
             return File(path, language)

@@ -46,13 +46,16 @@ def skip(what: str, why: str, kind: str = "tool") -> None:
     subprocess.run(in_shell('skip_step "$@"', what, why, kind), check=True)
 
 
-def findings_of(command: list[str], pattern: re.Pattern[str] = PATH_FIRST, continued: str = " ") -> list[Finding]:
+def findings_of(
+    command: list[str], pattern: re.Pattern[str] = PATH_FIRST, continued: str = " ", notice: str | None = None
+) -> list[Finding]:
     """Runs a tool that prints nothing but findings.
 
     The pattern finds the path in the first line of each. Further lines begin with a character of `continued`.
+    Output that contains `notice` has findings even if the tool succeeds.
     """
     result = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
-    if result.returncode == 0:
+    if result.returncode == 0 and not (notice and notice in result.stdout):
         return []
     findings = []
     output = result.stdout.strip() or f"it ended with status {result.returncode}"

@@ -135,10 +135,12 @@ fn new_python_fails_with_a_lint_or_a_type_error() {
 
     repository.write("tests/new/unused.py", "import os\n");
     repository.write("docs/wide.py", "width  = 1\n");
+    repository.write("docs/page.md", "```python\nwidth  = 1\n```\n");
     repository.write("examples/new/tool", "#!/usr/bin/env python3\ncount: int = \"one\"\n");
     repository.assert_fails(&[
         ("tests/new/unused.py", "F401"),
         ("docs/wide.py", "unformatted"),
+        ("docs/page.md", "unformatted"),
         ("examples/new/tool", "[assignment]"),
     ]);
 }
@@ -161,13 +163,17 @@ fn new_typescript_and_javascript_fail_with_a_lint_or_a_type_error() {
         (page, "lenght"),
     ]);
     assert_eq!(said.matches("noDebugger").count(), 1 + sources.len(), "{said}");
+
+    // For this rule Biome itself does not fail.
+    repository.shell("git ls-files -z '*.ts' '*js' | xargs -0 rm");
+    repository.write("tests/notice.js", "export const greet = (name) => \"Hello, \" + name + \"!\";\n");
+    repository.assert_fails(&[("tests/notice.js", "useTemplate")]);
 }
 
 #[test]
-fn new_shell_script_fails_with_a_lint_unless_it_is_ignored_or_recorded() {
+fn new_shell_script_fails_with_a_lint_unless_it_is_ignored() {
     let Some(repository) = Repository::with_shellcheck() else { return };
     repository.write("cache/ignored.sh", FAULTY_SHELL);
-    repository.write("tests/compat/1da849ce/recorded.sh", FAULTY_SHELL);
     repository.write("clean", CLEAN_SHELL);
     repository.commit();
     repository.assert_passes();
