@@ -3,16 +3,18 @@
 
 # changed_since COMMIT: prints the files. A file that was moved counts at both places.
 changed_since() {
-  git -c core.quotePath=false diff --name-only --no-renames "$1" --
-  git -c core.quotePath=false ls-files --others --exclude-standard
+  git -c core.quotePath=false diff --name-only --no-renames "$1" -- &&
+    git -c core.quotePath=false ls-files --others --exclude-standard
 }
 
 # changes_all_crates FILE…
 changes_all_crates() { printf '%s\n' "$@" | grep -xE 'Cargo\.(toml|lock)|clippy\.toml' >/dev/null; }
 
-# changed_sdks FILE…: prints `python`, `rust` and `typescript` for those whose code or tests have changed.
+# changed_sdks FILE…: prints `python`, `rust` and `typescript` for those whose code, tests or scenarios have changed.
 changed_sdks() {
-  printf '%s\n' "$@" | sed -nE '/\.md$/d; s#^sdk/([^/]+)/.*#\1#p; s#^crates/client/src/.*#rust#p' | sort -u
+  printf '%s\n' "$@" |
+    sed -nE '/\.md$/d; s#^sdk/(python|typescript)/.*#\1#p; s#^crates/client/src/.*#rust#p; s#^tests/contract/.*#python\nrust\ntypescript#p' |
+    sort -u
 }
 
 # packages_to_test FILE…: prints the directories of the packages that contain the files. A crate without test programs, such as `node`, is
@@ -57,6 +59,14 @@ targets_without_tests() {
     targets_in bench "$directory/benches"
     targets_in example "$directory/examples"
     [[ $directory != tests ]] || say --example=contract-driver
+  done
+}
+
+# with_examples DIRECTORY…: prints cargo's flag for each of these packages that has examples in its documentation.
+with_examples() {
+  local directory
+  for directory; do
+    [[ ! -r "$directory/src/lib.rs" ]] || grep -qx 'doctest = false' "$directory/Cargo.toml" || say "--package=$(package_in "$directory")"
   done
 }
 

@@ -14,11 +14,9 @@ want_tools_of_the_gate() {
   want_python_sdk_tools
   want_typescript_tools
   want_cargo_deny
-  want_program prometheus usr/bin/promtool "the tests will not check the alerts"
-  want_program nginx usr/sbin/nginx "its tests will be skipped"
+  want_proxies_and_promtool
   want_program unbound usr/sbin/unbound "its tests will be skipped"
   want_program dnsmasq-base usr/sbin/dnsmasq "its tests will be skipped"
-  want_program haproxy usr/sbin/haproxy "its tests will be skipped"
   want_program prometheus usr/bin/prometheus "its tests will be skipped"
   want_program victoria-metrics usr/bin/victoria-metrics "its tests will be skipped"
   want_kubernetes

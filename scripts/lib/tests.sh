@@ -60,6 +60,13 @@ keep_files_in_memory() {
   if "$memory/program" 2>/dev/null; then export TMPDIR=$memory; fi
 }
 
+# The programs that tests in the folders `extended` need.
+want_proxies_and_promtool() {
+  want_program prometheus usr/bin/promtool "the tests will not check the alerts"
+  want_program nginx usr/sbin/nginx "its tests will be skipped"
+  want_program haproxy usr/sbin/haproxy "its tests will be skipped"
+}
+
 # cargo_without_warnings ARGUMENT…: a quick build that fails for a warning of the compiler or of Clippy. Other scripts compile the same
 # crates and tolerate warnings, but cargo repeats these when it finds nothing to compile.
 cargo_without_warnings() {
