@@ -414,6 +414,19 @@ fn quick_build_has_the_libraries_of_all_tests() {
     assert_none(libraries("--workspace").difference(&libraries("--package=rollcall")).map(fault).collect());
 }
 
+/// The image is compiled from the files that `.dockerignore` admits, and cargo reads every package of the workspace.
+#[test]
+fn build_context_has_all_packages() {
+    let rules = fs::read_to_string(root().join(".dockerignore")).expect("a readable .dockerignore");
+    let context = tempfile::tempdir().expect("a temporary directory");
+    let mut copy = std::process::Command::new("cp");
+    copy.args(["-R", "--parents"]).args(rules.lines().filter_map(|line| line.strip_prefix('!')));
+    rollcall_tests::succeeds(copy.arg(context.path()).current_dir(root()));
+    let mut cargo = std::process::Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.args(["metadata", "--no-deps", "--offline", "--format-version", "1"]);
+    rollcall_tests::succeeds(cargo.current_dir(context.path()));
+}
+
 #[test]
 fn source_files_are_short() {
     let long = |(path, source): (String, String)| {
