@@ -1,4 +1,4 @@
-# Sourced by scripts/test. Checks the crates of the Rust SDK as their users get them: from archives, and outside the workspace, where
+# Sourced by the gate. Checks the crates of the Rust SDK as their users get them: from archives, and outside the workspace, where
 # no other crate turns on a feature for them.
 # shellcheck shell=bash
 

@@ -1,4 +1,4 @@
-# Sourced by scripts/site and scripts/test.
+# Sourced by scripts/site and the gate.
 # shellcheck shell=bash
 
 # site/site.js and site/site.css depend on mdBook's own scripts and markup. With a new version, try the search and the themes in a browser.

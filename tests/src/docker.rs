@@ -16,7 +16,7 @@ use crate::wait::{wait_for, wait_until};
 /// The base image of `cluster/Dockerfile`, unless `$ROLLCALL_BASE` names another.
 const BASE: &str = "debian:bookworm-slim";
 
-/// The repository of the images that tests share. `scripts/test` knows it too.
+/// The repository of the images that tests share. `scripts/lib/gate.sh` knows it too.
 const SHARED: &str = "rollcall-tests";
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -63,7 +63,7 @@ impl Docker {
     }
 
     /// A build takes longer than most tests do, so the first test builds the image for all. It stays until the program
-    /// changes, or `scripts/test` ends.
+    /// changes, or the gate ends.
     fn shared_image(&self, program: &Path) -> String {
         let [recipe, script] = ["cluster/Dockerfile", "scripts/image"].map(|file| workspace().join(file));
         let lock = File::open(&recipe).expect("the Dockerfile");

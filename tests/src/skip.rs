@@ -9,7 +9,7 @@ use std::io::Write;
 /// What the machine lacks.
 #[derive(Clone, Debug)]
 pub enum Missing<'a> {
-    /// A program or library that `scripts/test` installs, by its name.
+    /// A program or library that the gate installs, by its name.
     Tool(&'a str),
     /// A Docker engine, Compose or the base image, with the reason.
     Docker(String),

@@ -1,4 +1,4 @@
-//! Checks the manifests with the tools that `scripts/test` installs.
+//! Checks the manifests with the tools that the gate installs.
 
 use std::process::Command;
 
