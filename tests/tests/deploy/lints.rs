@@ -135,12 +135,12 @@ fn new_python_fails_with_a_lint_or_a_type_error() {
 
     repository.write("tests/new/unused.py", "import os\n");
     repository.write("docs/wide.py", "width  = 1\n");
-    repository.write("docs/page.md", "```python\nwidth  = 1\n```\n");
+    repository.write("examples/page.md", "```python\nwidth  = 1\n```\n");
     repository.write("examples/new/tool", "#!/usr/bin/env python3\ncount: int = \"one\"\n");
     repository.assert_fails(&[
         ("tests/new/unused.py", "F401"),
         ("docs/wide.py", "unformatted"),
-        ("docs/page.md", "unformatted"),
+        ("examples/page.md", "unformatted"),
         ("examples/new/tool", "[assignment]"),
     ]);
 }
