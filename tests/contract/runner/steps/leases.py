@@ -72,9 +72,14 @@ async def _stop(world: World, how: str) -> None:
 @step(r"agents are (active|degraded|maintenance|error)(, marked as stopping)?")
 async def _status(world: World, status: str, marked: str) -> None:
     await _registered(world, "", status)
-    instances = await world.home.instances()
-    marks = {id: instances[id]["metadata"].get("rollcall-stopping") for id in world.leases}
-    assert set(map(bool, marks.values())) == {bool(marked)}, f"the marks are {marks}"
+
+    # A successor is active as soon as it registers, and removes an inherited mark by its first heartbeat.
+    async def check() -> None:
+        instances = await world.home.instances()
+        marks = {id: instances[id]["metadata"].get("rollcall-stopping") for id in world.leases}
+        expect(set(map(bool, marks.values())) == {bool(marked)}, f"the marks are {marks}")
+
+    await (check() if marked else until(check))
 
 
 @step(r"agents are killed")
