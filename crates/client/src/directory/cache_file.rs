@@ -128,11 +128,15 @@ impl CacheFile {
 
     /// Saves each state until the directory has ended.
     pub(super) async fn keep(self: Arc<Self>, mut states: watch::Receiver<State>) {
-        let mut saved = (None, false);
+        let mut saved = State::default();
         while !matches!(timeout(REFRESH_INTERVAL, states.changed()).await, Ok(Err(_))) {
             let state = states.borrow_and_update().clone();
-            let version = (state.current_at, state.is_denied);
-            if std::mem::replace(&mut saved, version) != version {
+            // A stale node can send a change without making the state any younger, so the time alone does not show it.
+            let is_saved = Arc::ptr_eq(&state.view, &saved.view)
+                && state.current_at == saved.current_at
+                && state.is_denied == saved.is_denied;
+            if !is_saved {
+                saved = state.clone();
                 Arc::clone(&self).save(state).await;
                 sleep(PAUSE).await;
             }
@@ -190,4 +194,32 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     let mut file = options.write(true).create_new(true).open(&new)?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
     written.and_then(|()| fs::rename(&new, path)).inspect_err(|_| drop(fs::remove_file(&new)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::view::tests::service;
+    use super::super::view::{Entry, View};
+    use super::*;
+
+    /// All that a stale node sends was current at the same time.
+    #[tokio::test]
+    async fn change_is_saved_although_the_state_is_no_younger() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let client = Client::builder().endpoint("127.0.0.1:1").build().expect("a client");
+        let file = Arc::new(CacheFile::new(folder.path().join("web.json"), client, &Value::Null));
+        let (sender, states) = watch::channel(State::default());
+        tokio::spawn(Arc::clone(&file).keep(states));
+        let current_at = Some(SystemTime::now());
+        for id in ["first", "second"] {
+            let view = Arc::new(View::new([Entry::new(service(id, 1, 1), None)], false));
+            sender.send_replace(State { view, current_at, ..State::default() });
+            let until_saved = async {
+                while !file.read().is_ok_and(|(_, services)| services[0].id == id) {
+                    tokio::task::yield_now().await;
+                }
+            };
+            timeout(3 * REFRESH_INTERVAL, until_saved).await.expect("the state is saved");
+        }
+    }
 }
