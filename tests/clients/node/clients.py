@@ -1,0 +1,99 @@
+"""The npm packages `consul` and `eureka-js-client`, and gRPC."""
+
+import json
+from pathlib import Path
+
+from harness.client import Client, Site
+from harness.manual import Manual
+from harness.processes import Launch, build_once, run_tool
+from harness.scenarios import last_instance
+
+HERE = Path(__file__).resolve().parent
+
+
+class NodeClient(Client):
+    """Each program gets a copy of the client's block, with its own addresses."""
+
+    program = "registry.mjs"
+    block: str
+    packages: tuple[str, ...]
+
+    def versions(self) -> dict[str, str]:
+        """Reads `package.json`. `npm ci` refuses a lock file that differs."""
+        pinned = json.loads((HERE / "package.json").read_text())["dependencies"]
+        return {package: pinned[package] for package in self.packages}
+
+    def build(self, manual: Manual) -> None:
+        """All clients share one installation."""
+        files = {source.name: source.read_text() for source in [*HERE.glob("*.json"), *HERE.glob("*.mjs")]}
+        install = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"]
+        self._home = build_once("node", files, lambda directory: run_tool(install, directory))
+
+    def caller(self, site: Site) -> Launch:
+        """Starts the program in this role."""
+        return self._launch("caller", site, {})
+
+    def replica(self, site: Site) -> Launch:
+        """Starts the program in this role."""
+        return self._launch("replica", site, {})
+
+    def _launch(self, role: str, site: Site, variables: dict[str, str]) -> Launch:
+        module = site.directory / "block.mjs"
+        module.write_text(site.block(self.block))
+        (site.directory / "node_modules").symlink_to(self._home / "node_modules")
+        command = ["node", str(self._home / self.program), role, site.name, str(site.port), module.as_uri()]
+        return Launch(command, {**variables, "ROLLCALL_TOKEN": site.token})
+
+
+class Consul(NodeClient):
+    """Registers with a TTL check, and follows the service by blocking queries."""
+
+    name = "node-consul"
+    block = "node-consul"
+    packages = ("consul",)
+    proxy_file = "consul.cfg"
+
+
+class Eureka(NodeClient):
+    """Lists the nodes itself, and fetches the whole registry."""
+
+    name = "node-eureka"
+    block = "node-eureka"
+    packages = ("eureka-js-client",)
+
+
+class EurekaDelta(Eureka):
+    """Fetches only changes, and never checks the result."""
+
+    name = "node-eureka-delta"
+
+    def caller(self, site: Site) -> Launch:
+        """Chooses the other kind of lookups."""
+        return self._launch("caller", site, {"LOOKUPS": "delta"})
+
+
+class Grpc(NodeClient):
+    """Gets its endpoints by xDS."""
+
+    name = "node-grpc"
+    program = "grpc.mjs"
+    block = "node-grpc"
+    packages = ("@grpc/grpc-js", "@grpc/grpc-js-xds")
+    proxy_file = "xds.cfg"
+    has_replica = False
+
+    def __init__(self) -> None:
+        self.extra_scenarios = {"last-instance": last_instance}
+
+    def caller(self, site: Site) -> Launch:
+        """Writes the bootstrap file."""
+        bootstrap = site.directory / "bootstrap.json"
+        bootstrap.write_text(site.block("grpc-bootstrap"))
+        return self._launch("caller", site, {"GRPC_XDS_BOOTSTRAP": str(bootstrap)})
+
+    def server(self, site: Site) -> Launch:
+        """Speaks gRPC."""
+        return self._launch("server", site, {})
+
+
+CLIENTS = [Consul(), Eureka(), EurekaDelta(), Grpc()]
