@@ -3,18 +3,14 @@
 Maven only resolves the libraries. javac compiles, and the program starts from a plain class path.
 """
 
-from __future__ import annotations
-
-import fcntl
-import hashlib
-import os
 import shutil
-import subprocess
 from dataclasses import dataclass, field
 from pathlib import Path
+from xml.etree import ElementTree
+
+from harness.processes import build_once, run_tool
 
 SOURCES = Path(__file__).resolve().parent
-BUILDS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "rollcall/clients/java"
 
 LIST_LIBRARIES = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath"
 # Many JVMs start at once on few cores, and none of them runs long enough to gain from the optimising compiler.
@@ -24,6 +20,7 @@ JAVAC = ["javac", "--release", "17", "-parameters", "-proc:none", "-Xlint:all,-p
 
 # With these arguments, a Spring program ends before it opens a port, and has no registry that it could ask.
 SPRING_REHEARSAL = (
+    "--spring.application.name=rehearsal",
     "--called-service=none",
     "--eureka.client.fetch-registry=false",
     "--eureka.client.register-with-eureka=false",
@@ -43,63 +40,45 @@ class Program:
     profiles: tuple[str, ...] = ()
     # Classes from the manual, by their names.
     manual_classes: dict[str, str] = field(default_factory=dict)
-    # The arguments of a run that only loads the classes. The JVM archives them, which halves each later start.
+    # The arguments of a run that only loads the classes. The JVM archives them, which shortens each later start.
     rehearsal: tuple[str, ...] | None = None
 
     def command(self) -> list[str]:
         """Builds the program unless that is done, and returns the command that starts it."""
-        home = BUILDS / f"{self.name}-{self._fingerprint()}"
-        BUILDS.mkdir(parents=True, exist_ok=True)
-        # One lock for all programs, because two runs of Maven must not write to its repository at once.
-        with (BUILDS / "lock").open("w") as lock:
-            if not (home / "done").exists():
-                fcntl.flock(lock, fcntl.LOCK_EX)
-            if not (home / "done").exists():
-                self._build(home)
+        files = {"pom.xml": self.pom.read_text(), self.main_source.name: self.main_source.read_text()}
+        for class_name, text in self.manual_classes.items():
+            files[f"{class_name}.java"] = f"package rollcall.clients;\n\n{text}"
+        # Another JVM cannot use the archive, and other options would give other results.
+        java = Path(shutil.which("java") or "java").resolve()
+        files["options.txt"] = repr([str(java), self.profiles, self.rehearsal, JAVAC, CHEAP_JVM])
+        home = build_once(f"java-{self.name}", files, self._build)
         archive_options = [f"-XX:SharedArchiveFile={home}/classes.jsa"] if self.rehearsal else []
         return self._java(home, archive_options)
-
-    def _fingerprint(self) -> str:
-        java = Path(shutil.which("java") or "java").resolve()
-        texts = [path.read_text() for path in (Path(__file__), self.pom, self.main_source)]
-        return hashlib.sha256(repr([str(java), self.manual_classes, texts]).encode()).hexdigest()[:12]
 
     def _java(self, home: Path, options: list[str]) -> list[str]:
         return ["java", *CHEAP_JVM, *options, f"@{home}/class-path", f"rollcall.clients.{self.main_source.stem}"]
 
     def _build(self, home: Path) -> None:
-        shutil.rmtree(home, ignore_errors=True)
-        home.mkdir()
-
         profile_options = [f"-P{profile}" for profile in self.profiles]
-        output_option = f"-Dmdep.outputFile={home}/libraries"
-        run_tool(["mvn", "-B", "-q", "-f", str(self.pom), *profile_options, LIST_LIBRARIES, output_option], home)
+        run_tool(["mvn", "-B", "-q", *profile_options, LIST_LIBRARIES, "-Dmdep.outputFile=libraries"], home)
         libraries = (home / "libraries").read_text().strip()
 
-        sources = [str(self.main_source)]
-        for class_name, text in self.manual_classes.items():
-            source = home / f"{class_name}.java"
-            source.write_text(f"package rollcall.clients;\n\n{text}")
-            sources.append(str(source))
-        run_tool([*JAVAC, "-cp", libraries, "-d", "classes", *sources], home)
+        run_tool([*JAVAC, "-cp", libraries, "-d", "classes", *home.glob("*.java")], home)
         # The JVM archives only classes from jar files.
         run_tool(["jar", "--create", "--file", "program.jar", "-C", "classes", "."], home)
         (home / "class-path").write_text(f'-cp "{home}/program.jar:{libraries}"\n')
 
         if self.rehearsal:
-            options = [f"-XX:ArchiveClassesAtExit={home}/classes.jsa", "-Dspring.context.exit=onRefresh"]
+            options = ["-XX:ArchiveClassesAtExit=classes.jsa", "-Xlog:cds=off", "-Dspring.context.exit=onRefresh"]
             run_tool([*self._java(home, options), *self.rehearsal], home)
-        (home / "done").touch()
 
-
-def run_tool(command: list[str], directory: Path) -> None:
-    """Runs a step of a build, and shows its output only if it fails."""
-    environment = {**os.environ, "MAVEN_OPTS": f"-XX:TieredStopAtLevel=1 {os.environ.get('MAVEN_OPTS', '')}"}
-    result = subprocess.run(
-        ["nice", "-n", "15", *command], cwd=directory, env=environment, capture_output=True, text=True, check=False
-    )
-    if result.returncode != 0:
-        raise RuntimeError(f"{command[0]} failed in {directory}:\n{result.stdout[-4000:]}{result.stderr[-4000:]}")
+    def pinned_version(self, library: str) -> str:
+        """Returns the property `LIBRARY.version`, which the pom or one of the program's profiles sets."""
+        project = ElementTree.parse(self.pom).getroot()
+        profiles = project.findall("{*}profiles/{*}profile")
+        sections = [project, *(profile for profile in profiles if profile.findtext("{*}id") in self.profiles)]
+        versions = [section.findtext(f"{{*}}properties/{{*}}{library}.version") for section in sections]
+        return next(filter(None, versions))
 
 
 def spring_application(registry: str, generation: str, pause_at_stop: str | None = None) -> Program:
@@ -128,6 +107,11 @@ def spring_gateway(registry: str, generation: str) -> Program:
     )
 
 
-def grpc_caller() -> Program:
-    """The caller that uses gRPC for Java."""
-    return Program(name="grpc", pom=SOURCES / "grpc/pom.xml", main_source=SOURCES / "grpc/GrpcCaller.java")
+def grpc_caller(web_channel: str | None = None) -> Program:
+    """The caller that uses gRPC for Java. To be built, it needs the manual's source of the class WebChannel."""
+    return Program(
+        name="grpc",
+        pom=SOURCES / "grpc/pom.xml",
+        main_source=SOURCES / "grpc/GrpcCaller.java",
+        manual_classes={"WebChannel": web_channel} if web_channel else {},
+    )

@@ -1,0 +1,1 @@
+"""The clients for Java: Spring Cloud Netflix, Consul and Gateway in two generations, and gRPC."""
