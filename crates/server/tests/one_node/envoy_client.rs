@@ -33,9 +33,19 @@ pub(crate) struct ErrorDetail {
 }
 
 #[derive(Clone, PartialEq, Message)]
+pub(crate) struct ClientNode {
+    #[prost(string, tag = "1")]
+    pub(crate) id: String,
+    #[prost(string, tag = "6")]
+    pub(crate) user_agent_name: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
 pub(crate) struct DiscoveryRequest {
     #[prost(string, tag = "1")]
     pub(crate) version_info: String,
+    #[prost(message, optional, tag = "2")]
+    pub(crate) node: Option<ClientNode>,
     #[prost(string, repeated, tag = "3")]
     pub(crate) resource_names: Vec<String>,
     #[prost(string, tag = "4")]

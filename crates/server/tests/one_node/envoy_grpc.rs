@@ -10,8 +10,9 @@ use serde_json::json;
 
 use crate::auth::{ask, make_token, start_with_auth};
 use crate::envoy_client::{
-    AGGREGATED, AGGREGATED_DELTA, CLUSTER, DELTA_ENDPOINTS, DeltaDiscoveryRequest, DeltaDiscoveryResponse,
-    DiscoveryRequest, DiscoveryResponse, ENDPOINTS, Ended, ErrorDetail, LISTENER, STREAM_ENDPOINTS, Stream,
+    AGGREGATED, AGGREGATED_DELTA, CLUSTER, ClientNode, DELTA_ENDPOINTS, DeltaDiscoveryRequest,
+    DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse, ENDPOINTS, Ended, ErrorDetail, LISTENER,
+    STREAM_ENDPOINTS, Stream,
 };
 use crate::node::{Node, answer};
 
@@ -142,6 +143,29 @@ async fn grpc_client_gets_listener_cluster_and_endpoints() {
     all.request(CLUSTER, &[], "");
     let response: DiscoveryResponse = all.next().await.expect("a response");
     assert_eq!((response.type_url.as_str(), response.resources.len()), (CLUSTER, 0));
+}
+
+/// gRPC for Java would go on calling the instance after an empty list.
+#[tokio::test]
+async fn p16_only_grpc_for_java_gets_a_closed_port_instead_of_an_empty_list() {
+    let node = Node::start().await;
+    for (library, without_instances) in [("gRPC Java", &["127.0.0.1:0"][..]), ("gRPC Go", &[]), ("envoy", &[])] {
+        let mut stream = Stream::open(&node, AGGREGATED).await.expect("a stream");
+        // Clients need to describe themselves only in their first request.
+        stream.send(&DiscoveryRequest {
+            node: Some(ClientNode { id: "billing-1".to_owned(), user_agent_name: library.to_owned() }),
+            resource_names: vec!["web".to_owned()],
+            type_url: LISTENER.to_owned(),
+            ..DiscoveryRequest::default()
+        });
+        stream.next::<DiscoveryResponse>().await.expect("a listener");
+        stream.request(ENDPOINTS, &["web"], "");
+        assert_eq!(stream.endpoints().await.1, [named("web", without_instances)], "{library}");
+        register(&node, "a", "web", "10.0.0.1:80").await;
+        assert_eq!(stream.endpoints().await.1, [named("web", &["10.0.0.1:80"])], "{library}");
+        assert_eq!(node.delete("/api/services/a").await.status, 200);
+        assert_eq!(stream.endpoints().await.1, [named("web", without_instances)], "{library}");
+    }
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@
 //! leaves out what Envoy would refuse.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
@@ -59,6 +59,18 @@ struct LbEndpoint {
     load_balancing_weight: Option<Weight>,
 }
 
+impl LbEndpoint {
+    fn healthy(ip: IpAddr, port: u16, weight: u32) -> Self {
+        let socket_address = SocketAddress { address: ip.to_string(), port_value: port.into() };
+        let address = EndpointAddress { socket_address: Some(socket_address) };
+        Self {
+            endpoint: Some(Endpoint { address: Some(address) }),
+            health_status: HEALTHY,
+            load_balancing_weight: Some(Weight(weight)),
+        }
+    }
+}
+
 #[derive(Clone, PartialEq, Message, Serialize)]
 struct Endpoint {
     #[prost(message, optional, tag = "1")]
@@ -109,6 +121,20 @@ impl Format {
     }
 }
 
+/// A list in Protobuf whose only endpoint is port 0 of the client's own machine, at which no program can listen. So
+/// calls fail at once, unless they wait for an instance, as they do with an empty list.
+///
+/// gRPC for Java ignores a list without a healthy endpoint, together with any policy in it that drops calls. A route
+/// without a cluster would also fail the calls that want to wait.
+pub(super) fn closed_endpoint() -> Bytes {
+    let locality = LocalityEndpoints {
+        locality: Some(Locality::default()),
+        load_balancing_weight: Some(Weight(1)),
+        lb_endpoints: vec![LbEndpoint::healthy(Ipv4Addr::LOCALHOST.into(), 0, 1)],
+    };
+    NamelessAssignment { endpoints: vec![locality] }.encode_to_vec().into()
+}
+
 /// The endpoints of the instances from which `pick` chooses. Their order is the same at every node. All are healthy,
 /// because Envoy would otherwise choose by rules of its own.
 async fn endpoints(found: &[InstanceView], unaddressed: &Counter) -> Vec<LocalityEndpoints> {
@@ -140,13 +166,7 @@ async fn endpoints(found: &[InstanceView], unaddressed: &Counter) -> Vec<Localit
         let weight = scale.apply(weight);
         let (sum, endpoints) = by_locality.entry(locality).or_default();
         *sum += weight;
-        let socket_address = SocketAddress { address: ip.to_string(), port_value: port.into() };
-        let address = EndpointAddress { socket_address: Some(socket_address) };
-        endpoints.push(LbEndpoint {
-            endpoint: Some(Endpoint { address: Some(address) }),
-            health_status: HEALTHY,
-            load_balancing_weight: Some(Weight(weight)),
-        });
+        endpoints.push(LbEndpoint::healthy(ip, port, weight));
     }
     let localities = by_locality.into_iter().map(|(locality, (sum, lb_endpoints))| LocalityEndpoints {
         locality: Some(locality),

@@ -11,10 +11,13 @@ use crate::http::grpc_prefix;
 /// Shorter ends of messages are copied, because a frame costs more.
 const SHARED_BYTES_MIN: usize = 4 << 10;
 
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct ClientNode {
     #[prost(string, tag = "1")]
     pub(super) id: String,
+    /// The client's library.
+    #[prost(string, tag = "6")]
+    pub(super) user_agent_name: String,
 }
 
 #[derive(Clone, PartialEq, Message)]

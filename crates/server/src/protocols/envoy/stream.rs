@@ -18,14 +18,14 @@ use rollcall_registry::Revision;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
-use super::endpoints::Format;
+use super::endpoints::{Format, closed_endpoint};
 use super::message::{
     AssignmentHead, DeltaDiscoveryRequest, DiscoveryRequest, Encoded, Resource, ResponseHead, encode_response,
 };
 use super::name::{NamedQuery, shortened};
 use super::resource::{self, ResourceType};
 use super::subscription::{Request, Subscription};
-use super::{EndpointQuery, Envoy, FoundEndpoints, NAMES_MAX, REQUEST_BYTES_MAX, version_of_all};
+use super::{EndpointQuery, Envoy, FoundEndpoints, NAMES_MAX, REQUEST_BYTES_MAX, version_of, version_of_all};
 use crate::http::{ActiveRequest, Failure, grpc_messages, grpc_response, grpc_status};
 use crate::limits::ANSWER_SMALL_BYTES_MAX;
 
@@ -37,6 +37,9 @@ const WAIT_MAX: Duration = Duration::from_secs(3_600);
 
 /// How often a stream that holds its endpoints back looks whether the node has a leader again.
 const LEADER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// This library takes an empty list for a failed lookup, and goes on calling the instances of its last list.
+const LIBRARY_THAT_IGNORES_EMPTY_LISTS: &str = "gRPC Java";
 
 static SESSIONS: WorkKind = WorkKind::new();
 
@@ -79,6 +82,7 @@ pub(super) async fn serve<M: ClientMessage>(
         envoy,
         by,
         client: String::new(),
+        ignores_empty_lists: false,
         types,
         is_delta: M::IS_DELTA,
         requests: Some(Box::pin(requests.map(|request| request.map(Into::into)))),
@@ -110,6 +114,8 @@ struct Session {
     by: Caller,
     /// The id that the client gives itself, for the log.
     client: String,
+    /// Such a client gets [`closed_endpoint`] instead of an empty list.
+    ignores_empty_lists: bool,
     types: Types,
     is_delta: bool,
     /// None after the client has ended its side of the stream. It still gets updates.
@@ -169,8 +175,11 @@ impl Session {
 
     /// Handles a request. Returns its type if the client may need a response.
     fn accept(&mut self, request: Request) -> Result<Option<ResourceType>, Status> {
-        if let Some(client) = request.client.filter(|client| !client.is_empty()) {
-            self.client = shortened(&client);
+        if let Some(client) = request.client {
+            self.ignores_empty_lists |= client.user_agent_name == LIBRARY_THAT_IGNORES_EMPTY_LISTS;
+            if !client.id.is_empty() {
+                self.client = shortened(&client.id);
+            }
         }
         let requested = match self.types {
             Types::Endpoints if request.type_url.is_empty() => Some(ResourceType::Endpoints),
@@ -279,7 +288,7 @@ impl Session {
                 let after = found.as_ref().map_or(before, |found| found.revision);
                 watched.wait = Some(wait_for_change(&self.envoy.node, &self.connections[0], &watched.query, after));
             }
-            let Some(FoundEndpoints { version, text, is_shared, .. }) = found else {
+            let Some(FoundEndpoints { mut version, mut text, is_shared, .. }) = found else {
                 if let Some(untold) = self.envoy.log_limiter.admit(std::time::Instant::now()) {
                     let (client, name) = (&self.client, shortened(name));
                     tracing::warn!(client, name, untold, "an xDS client asks for more endpoints than it can get");
@@ -288,6 +297,10 @@ impl Session {
             };
             if !is_shared && text.len() as u64 > ANSWER_SMALL_BYTES_MAX {
                 return Err(grpc_status(Failure::overloaded("large responses that clients read slowly")));
+            }
+            if text.is_empty() && self.ignores_empty_lists {
+                text = closed_endpoint();
+                version = version_of(&text);
             }
             let head = AssignmentHead { cluster_name: name.clone() }.encode_to_vec();
             let content = Encoded { head, tail: text };

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::message::{DeltaDiscoveryRequest, DiscoveryRequest, Resource};
+use super::message::{ClientNode, DeltaDiscoveryRequest, DiscoveryRequest, Resource};
 use super::version_of_all;
 
 /// The name for all resources of a type. Clients that use it ask for no resource by name.
@@ -15,7 +15,7 @@ const ALL: &str = "*";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Request {
     /// Absent in most requests after the first one.
-    pub(super) client: Option<String>,
+    pub(super) client: Option<ClientNode>,
     pub(super) type_url: String,
     /// That of the response which this request confirms. Empty if there is none.
     pub(super) nonce: String,
@@ -41,7 +41,7 @@ impl From<DiscoveryRequest> for Request {
     fn from(request: DiscoveryRequest) -> Self {
         let DiscoveryRequest { version_info, node, resource_names, type_url, response_nonce, error_detail } = request;
         Self {
-            client: node.map(|node| node.id),
+            client: node,
             type_url,
             nonce: response_nonce,
             rejection: error_detail.map(|error| error.message),
@@ -58,7 +58,7 @@ impl From<DeltaDiscoveryRequest> for Request {
         let versions: Option<BTreeMap<_, _>> = names.map(|name| Some((&**name, &**known.get(name)?))).collect();
         Self {
             version: versions.map(|versions| version_of_all(versions.into_iter())),
-            client: request.node.map(|node| node.id),
+            client: request.node,
             type_url: request.type_url,
             nonce: request.response_nonce,
             rejection: request.error_detail.map(|error| error.message),
