@@ -18,7 +18,9 @@ need_client_tools() {
   want_program haproxy usr/sbin/haproxy "the clients cannot run"
   command -v haproxy >/dev/null || die "HAProxy is missing; install it and try again"
   is_at_least 1.26 "$(go version 2>/dev/null)" || use_conda_tools clients-go "go gofmt" go-nocgo=1.26
-  is_at_least 20 "$(node --version 2>/dev/null)" && command -v npm >/dev/null || use_conda_tools clients-node "node npm" nodejs=20
+  if ! is_at_least 20 "$(node --version 2>/dev/null)" || ! command -v npm >/dev/null; then
+    use_conda_tools clients-node "node npm" nodejs=20
+  fi
   if ! is_at_least 17 "$(javac -version 2>/dev/null)" || ! command -v mvn >/dev/null; then
     use_conda_tools clients-java "java javac keytool mvn" openjdk=17 maven
     export JAVA_HOME="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/conda/envs/clients-java/lib/jvm"

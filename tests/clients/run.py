@@ -53,11 +53,12 @@ def parse_options() -> tuple[argparse.Namespace, list[str]]:
 
 def scenarios_of(client: Client, *, is_secure: bool) -> dict[str, Scenario]:
     """Returns all scenarios that apply, in their order."""
-    chosen = {**SCENARIOS, **client.extra_scenarios, "plain": scenarios.ordinary_life}
+    chosen = {**SCENARIOS, **client.extra_scenarios, "plain": scenarios.ordinary_life, **client.plain_scenarios}
     if not client.has_replica:
         del chosen["deploy"]
     if not is_secure:
         del chosen["secure"]
+        chosen.pop("without-proxy", None)
     return chosen
 
 
@@ -101,7 +102,7 @@ def check_page(client: Client, manual: Manual) -> Verdict:
 
 
 class ClientRun:
-    """Runs one client's scenarios. After a failure, the next one gets a new world, so that it fails only by itself."""
+    """Runs one client's scenarios. After a failure, the next gets a new world, so that it fails only by itself."""
 
     def __init__(self, client: Client, manual: Manual, options: argparse.Namespace, logs: Path) -> None:
         self._client = client
@@ -116,19 +117,22 @@ class ClientRun:
         for name, scenario in scenarios_of(self._client, is_secure=not self._options.plain).items():
             if self._options.scenario and name not in self._options.scenario:
                 continue
-            if name == "plain":
+            if self._world and self._world.cluster.is_secure != self._is_secure(name):
                 self._close_world()
             if self._run_scenario(name, scenario).faults:
                 self._close_world()
         self._close_world()
         return self._verdicts
 
+    def _is_secure(self, scenario: str) -> bool:
+        return not self._options.plain and scenario not in ["plain", *self._client.plain_scenarios]
+
     def _run_scenario(self, name: str, scenario: Scenario) -> Verdict:
         verdict = Verdict(self._client.name, name, self._client.limits)
         start = time.monotonic()
         try:
             if self._world is None:
-                is_secure = not self._options.plain and name != "plain"
+                is_secure = self._is_secure(name)
                 program = self._options.program.resolve()
                 self._world = World(self._client, self._manual, program, self._logs / name, is_secure=is_secure)
                 self._world.start()
@@ -213,4 +217,7 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    try:
+        sys.exit(main())
+    except KeyboardInterrupt:
+        sys.exit("error: the run was interrupted")

@@ -2,12 +2,17 @@
 
 import json
 import re
+from functools import partial
 from pathlib import Path
 
 from harness.client import Client, Site
+from harness.grpc_scenarios import SERVER_LIST_LIMIT, filtered_name, server_list, without_proxy
 from harness.manual import Manual
 from harness.processes import FailedError, Launch, build_once, run_tool
+from harness.proxy_scenarios import long_remark, native_proxy
 from harness.scenarios import last_instance
+
+from .dns_scenario import DNS_LIMIT, dns_name
 
 HERE = Path(__file__).resolve().parent
 
@@ -18,7 +23,7 @@ _ADDRESS_LITERAL = re.compile(r'"([^"\n]*\d+\.\d+\.\d+\.\d+:\d+[^"\n]*)"')
 
 
 class GoClient(Client):
-    """Each block becomes a file of the package `main`. The texts with addresses are filled when the program starts."""
+    """Each block becomes a file of the package `main`. Its addresses are filled when the program starts."""
 
     folder: str
     blocks: tuple[str, ...]
@@ -55,7 +60,9 @@ class GoClient(Client):
         for name in self.blocks:
             code = _ADDRESS_LITERAL.sub(r"filled(\g<0>)", manual.block(name, is_secure=is_secure))
             files[f"{self.folder}/{name}.go"] = f"package main\n\n{code}"
-        files[f"{self.folder}/filled.go"] = 'package main\n\nimport "clients/program"\n\nvar filled = program.Filled\n'
+        files[f"{self.folder}/filled.go"] = (
+            'package main\n\nimport "clients/program"\n\nvar filled = program.Filled\n'
+        )
 
         def compile_program(directory: Path) -> None:
             # Where lines were left out, those around them may be aligned differently.
@@ -78,9 +85,12 @@ class HashicorpWatch(GoClient):
 
 
 class HashicorpCached(HashicorpWatch):
-    """Makes a cached lookup for each call."""
+    """Makes a cached lookup for each call. It has no watcher that would disturb the scenarios of the proxy files."""
 
     name = "go-consul-cached"
+
+    def __init__(self) -> None:
+        self.extra_scenarios = {"long-remark": long_remark, "native-proxy": native_proxy}
 
     def caller(self, site: Site) -> Launch:
         """Chooses the other kind of lookups."""
@@ -100,7 +110,7 @@ class KitConsul(GoClient):
 
 
 class KitEureka(GoClient):
-    """go-kit calls every listed instance, whatever its status."""
+    """Polls through the proxy, because fargo chooses a node by chance and tries no other."""
 
     name = "go-kit-eureka"
     folder = "kit-eureka"
@@ -120,7 +130,13 @@ class Grpc(GoClient):
     has_replica = False
 
     def __init__(self) -> None:
-        self.extra_scenarios = {"last-instance": last_instance}
+        self.extra_scenarios = {
+            "filter": filtered_name,
+            "without-proxy": partial(without_proxy, "this cluster requires a token"),
+            "last-instance": last_instance,
+        }
+        self.plain_scenarios = {"server-list": server_list, "dns": dns_name}
+        self.limits = {"server-list.learns_s": SERVER_LIST_LIMIT, "dns.learns_s": DNS_LIMIT}
 
     def caller(self, site: Site) -> Launch:
         """Writes the bootstrap file."""

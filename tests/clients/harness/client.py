@@ -102,7 +102,10 @@ class Client:
     """By `SCENARIO.FIGURE` as a run prints them, such as `frozen-node.learns_s`."""
 
     extra_scenarios: Mapping[str, Callable[["World", "Verdict"], None]] = {}
-    """They run after the common ones. `scenarios.last_instance` is there for gRPC."""
+    """They run after the common ones, in the secure cluster. `scenarios.last_instance` is there for gRPC."""
+
+    plain_scenarios: Mapping[str, Callable[["World", "Verdict"], None]] = {}
+    """They run after `plain`, in its cluster without TLS and tokens."""
 
     def versions(self) -> dict[str, str]:
         """Returns the libraries that the page must name, in its order, with the versions that the build pins."""

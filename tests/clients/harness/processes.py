@@ -61,14 +61,19 @@ def until(expectation: str, check: Callable[[], T | None], deadline_s: float = D
         wait_for(0.25)
 
 
-def reserve_port() -> int:
-    """Reserves a TCP port of loopback by the UDP port of the same number, as the other tests of clusters do."""
+def reserve_port(*, for_udp: bool = False) -> int:
+    """Reserves a TCP port of loopback by the UDP port of the same number, as the other tests of clusters do.
+
+    A server for UDP needs that port itself, and so must start at once.
+    """
     for _ in range(15_000):
         port = 15_000 + next(_port_numbers) % 15_000
         reservation = socket.socket(type=socket.SOCK_DGRAM)
         with contextlib.suppress(OSError):
             reservation.bind(("127.0.0.1", port))
             socket.create_server(("127.0.0.1", port)).close()
+            if for_udp:
+                reservation.close()
             _reservations.append(reservation)
             return port
         reservation.close()

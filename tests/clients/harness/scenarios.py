@@ -237,6 +237,21 @@ def killed_replica(world: World, verdict: Verdict) -> None:
     verdict.judge("calls_for_s", max(failures_s, default=0), bound_s)
 
 
+def maintenance(world: World, verdict: Verdict) -> None:
+    """An operator takes an instance out of service, and puts it back."""
+    world.use_replicas()
+    world.register_awkward_agent()
+    instance_id = world.instance_of(world.replicas[0])["id"]
+    start = time.monotonic()
+    world.cluster.command("maintenance", "on", instance_id)
+    world.wait_until_calls_reach(world.replicas[1:])
+    calls_s = [sent.sent_at - start for sent in world.load.since(start) if sent.replica == world.replicas[0].name]
+    verdict.judge("calls_for_s", max(calls_s, default=0), LEARNS_S_MAX)
+    world.cluster.command("maintenance", "off", instance_id)
+    world.wait_until_calls_reach(world.replicas)
+    verdict.judge_calls(world.load.since(start))
+
+
 def last_instance(world: World, verdict: Verdict) -> None:
     """The caller stops calling the last instance of a service when that has left, and resumes when it is back."""
     server = world.start_server()
@@ -267,6 +282,7 @@ SCENARIOS: dict[str, Scenario] = {
     "killed-node": killed_node,
     "frozen-node": frozen_node,
     "lost-quorum": lost_quorum,
+    "maintenance": maintenance,
     "deploy": deploy,
     "killed-replica": killed_replica,
     "deploy-run": deploy_run,

@@ -1,4 +1,4 @@
-"""`web_server.py NAME PORT` answers each GET with its name, and knows no registry. It finishes its calls at SIGTERM."""
+"""`web_server.py NAME PORT` answers each GET with its name, and finishes its calls at SIGTERM."""
 
 import signal
 import sys

@@ -84,13 +84,13 @@ class World:
 
     def close(self) -> None:
         """Kills all processes, and removes the nodes' data. The logs stay."""
+        if hasattr(self, "load"):
+            self.load.close()
         for program in self._programs:
             program.process.kill()
         for proxy in self._proxies.values():
             proxy.process.kill()
         self.cluster.close()
-        if hasattr(self, "load"):
-            self.load.close()
         for data in self.cluster.directory.glob("prod/*/data"):
             shutil.rmtree(data)
 
@@ -99,14 +99,19 @@ class World:
         with (self.directory / "events.log").open("a") as log:
             log.write(f"{time.strftime('%H:%M:%S', time.gmtime())} {event}\n")
 
-    def register(self, service: str, port: int) -> str:
+    def register(self, service: str, port: int, **members: object) -> str:
         """Registers an instance by the native API, which needs no heartbeat for an hour. Returns its id."""
-        instance_id = f"native-{next(self._numbers)}"
-        registration = {"id": instance_id, "name": service, "url": f"http://127.0.0.1:{port}", "ttl_ms": _HOUR_MS}
-        if service != SERVICE:
-            registration["type"] = "agent"
-        self.cluster.ask("POST", "/api/services/register", registration | {"visibility": "internal"})
-        return instance_id
+        registration = {
+            "id": f"native-{next(self._numbers)}",
+            "name": service,
+            "type": "service" if service == SERVICE else "agent",
+            "url": f"http://127.0.0.1:{port}",
+            "ttl_ms": _HOUR_MS,
+            "visibility": "internal",
+            **members,
+        }
+        self.cluster.ask("POST", "/api/services/register", registration)
+        return str(registration["id"])
 
     def deregister(self, instance_id: str) -> None:
         """Removes an instance as an operator."""

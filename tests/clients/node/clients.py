@@ -1,12 +1,16 @@
 """The npm packages `consul` and `eureka-js-client`, and gRPC."""
 
 import json
+from functools import partial
 from pathlib import Path
 
 from harness.client import Client, Site
+from harness.grpc_scenarios import SERVER_LIST_LIMIT, filtered_name, server_list, without_proxy
 from harness.manual import Manual
 from harness.processes import Launch, build_once, run_tool
 from harness.scenarios import last_instance
+
+from .delta_scenario import restart_in_place
 
 HERE = Path(__file__).resolve().parent
 
@@ -67,6 +71,9 @@ class EurekaDelta(Eureka):
 
     name = "node-eureka-delta"
 
+    def __init__(self) -> None:
+        self.extra_scenarios = {"restart-in-place": restart_in_place}
+
     def caller(self, site: Site) -> Launch:
         """Chooses the other kind of lookups."""
         return self._launch("caller", site, {"LOOKUPS": "delta"})
@@ -83,7 +90,13 @@ class Grpc(NodeClient):
     has_replica = False
 
     def __init__(self) -> None:
-        self.extra_scenarios = {"last-instance": last_instance}
+        self.extra_scenarios = {
+            "filter": filtered_name,
+            "without-proxy": partial(without_proxy, "Cannot read properties of null"),
+            "last-instance": last_instance,
+        }
+        self.plain_scenarios = {"server-list": server_list}
+        self.limits = {"server-list.learns_s": SERVER_LIST_LIMIT}
 
     def caller(self, site: Site) -> Launch:
         """Writes the bootstrap file."""

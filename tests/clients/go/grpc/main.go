@@ -1,11 +1,13 @@
-// gRPC with xDS. The manual gives dialWeb, and the file that GRPC_XDS_BOOTSTRAP names.
+// gRPC with xDS. The manual gives dialWeb, dialWebInEurope, and the file that GRPC_XDS_BOOTSTRAP names.
 package main
 
 import (
 	"context"
+	"os"
 
 	"clients/program"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
@@ -28,8 +30,19 @@ func answerWithName(_ any, stream grpc.ServerStream) error {
 	return stream.SendMsg(wrapperspb.String(program.Name()))
 }
 
+func dial() (*grpc.ClientConn, error) {
+	if target := os.Getenv("DNS_TARGET"); target != "" {
+		inTurn := grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`)
+		return grpc.NewClient(target, inTurn, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	}
+	if os.Getenv("LOOKUPS") == "filtered" {
+		return dialWebInEurope()
+	}
+	return dialWeb()
+}
+
 func serveCaller() {
-	connection := program.Must(dialWeb())
+	connection := program.Must(dial())
 	program.ServeCaller(func(ctx context.Context) (string, error) {
 		var name wrapperspb.StringValue
 		err := connection.Invoke(ctx, "/test.Web/Name", &emptypb.Empty{}, &name)

@@ -2,6 +2,7 @@
 package program
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -16,7 +17,7 @@ import (
 	"time"
 )
 
-// Host is where all programs listen.
+// Host is where programs listen, unless LISTEN_HOST names another address of loopback.
 const Host = "127.0.0.1"
 
 // Role is "caller", "replica" or "server".
@@ -50,7 +51,7 @@ func Filled(literal string) string {
 
 // Listen opens the program's port.
 func Listen() net.Listener {
-	return Must(net.Listen("tcp", net.JoinHostPort(Host, strconv.Itoa(Port()))))
+	return Must(net.Listen("tcp", net.JoinHostPort(cmp.Or(os.Getenv("LISTEN_HOST"), Host), strconv.Itoa(Port()))))
 }
 
 // Stopping returns a context that ends at SIGTERM.
