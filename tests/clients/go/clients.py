@@ -10,7 +10,7 @@ from harness.grpc_scenarios import SERVER_LIST_LIMIT, filtered_name, server_list
 from harness.manual import Manual
 from harness.processes import FailedError, Launch, build_once, run_tool
 from harness.proxy_scenarios import long_remark, native_proxy
-from harness.scenarios import last_instance
+from harness.scenarios import cold_start, last_instance
 
 from .dns_scenario import DNS_LIMIT, dns_name
 
@@ -28,6 +28,9 @@ class GoClient(Client):
     folder: str
     blocks: tuple[str, ...]
     modules: tuple[str, ...]
+
+    def __init__(self) -> None:
+        self.extra_scenarios = {"cold-start": cold_start}
 
     def versions(self) -> dict[str, str]:
         """Reads `go.mod`."""
@@ -90,7 +93,7 @@ class HashicorpCached(HashicorpWatch):
     name = "go-consul-cached"
 
     def __init__(self) -> None:
-        self.extra_scenarios = {"long-remark": long_remark, "native-proxy": native_proxy}
+        self.extra_scenarios = {"cold-start": cold_start, "long-remark": long_remark, "native-proxy": native_proxy}
 
     def caller(self, site: Site) -> Launch:
         """Chooses the other kind of lookups."""
@@ -131,6 +134,7 @@ class Grpc(GoClient):
 
     def __init__(self) -> None:
         self.extra_scenarios = {
+            "cold-start": cold_start,
             "filter": filtered_name,
             "without-proxy": partial(without_proxy, "this cluster requires a token"),
             "last-instance": last_instance,

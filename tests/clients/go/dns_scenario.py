@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from harness.client import SERVICE, Limit, Site
-from harness.grpc_scenarios import NEVER_LEARNS_S, judge_that_it_never_learns, second_caller
+from harness.grpc_scenarios import NEVER_LEARNS_S, judge_that_it_never_learns
 from harness.processes import Launch, reserve_port, until
 from harness.verdict import Verdict
 from harness.world import World
@@ -37,10 +37,10 @@ def dns_name(world: World, verdict: Verdict) -> None:
         return replace(launch, variables={**launch.variables, "DNS_TARGET": target})
 
     start_server("127.0.0.1")
-    with second_caller(world, launch_caller) as load:
+    with world.second_caller(launch_caller) as load:
         until("the calls succeed", lambda: load.streak(0))
         new_server = start_server("127.0.0.2")
         judge_that_it_never_learns(load, new_server, verdict)
     # This shows that the new server was there to be found.
-    with second_caller(world, launch_caller) as load:
+    with world.second_caller(launch_caller) as load:
         until("a new caller uses both servers", lambda: new_server in {sent.replica for sent in load.streak(0)})

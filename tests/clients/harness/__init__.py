@@ -8,7 +8,7 @@ To add a client, read `client` and then `manual`. The other modules, from the lo
     load        ten calls a second to a caller, and what became of each
     world       one client's cluster, proxy, caller and replicas
     verdict     compares figures with promises and with a client's limits
-    scenarios   what happens to each client
+    scenarios   what happens to each client; `grpc_scenarios` and `proxy_scenarios` have more for some
 
 A run keeps no state outside its folder of logs and the project's cache.
 """

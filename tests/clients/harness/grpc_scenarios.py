@@ -1,9 +1,8 @@
 """Further scenarios for gRPC: filters in a name, and why the page asks for a proxy. Each starts a second caller."""
 
-import contextlib
 import json
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,16 +17,6 @@ NEVER_LEARNS_S = LEARNS_S_MAX + 1
 """A scenario waits this long for a call that the page says will not come."""
 
 SERVER_LIST_LIMIT = Limit(NEVER_LEARNS_S, NEVER_LEARNS_S, "had not used a new replica after 45 s")
-
-
-@contextlib.contextmanager
-def second_caller(world: World, launch_at: Callable[[Site], Launch]) -> Iterator[Load]:
-    """Keeps another caller under load."""
-    caller = world.start_program("caller", launch_at, world.caller_token)
-    caller.process.wait_until_listening(caller.port)
-    with contextlib.closing(Load(caller.port, world.directory / f"calls-of-{caller.name}.log")) as load:
-        yield load
-    caller.process.kill()
 
 
 def judge_that_it_never_learns(load: Load, server_name: str, verdict: Verdict) -> None:
@@ -62,7 +51,7 @@ def filtered_name(world: World, verdict: Verdict) -> None:
         launch = world.client.caller(site)
         return replace(launch, variables={**launch.variables, "LOOKUPS": "filtered"})
 
-    with second_caller(world, launch_at) as load:
+    with world.second_caller(launch_at) as load:
         reached = {sent.replica for sent in until("the calls succeed", lambda: load.streak(0))}
     verdict.require(reached == {server.name}, f"the calls reached {reached}")
     world.deregister(instance_id)
@@ -87,7 +76,7 @@ def server_list(world: World, verdict: Verdict) -> None:
     world.use_replicas()
     server = world.start_server()
     launch_at = _with_xds_servers(world, [{"server_uri": node.address} for node in world.cluster.nodes])
-    with second_caller(world, launch_at) as load:
+    with world.second_caller(launch_at) as load:
         until("the calls succeed", lambda: load.streak(0))
         world.cluster.nodes[0].kill()
         instance_id = world.register(SERVICE, server.port)

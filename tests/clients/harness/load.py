@@ -30,7 +30,7 @@ def call(port: int, path: str = "/call") -> Call:
     try:
         connection.request("GET", path)
         response = connection.getresponse()
-        body = " ".join(response.read().decode(errors="replace").split())[:300]
+        body = " ".join(response.read().decode(errors="replace").split())[:600]
     except (OSError, http.client.HTTPException) as error:
         return Call(sent_at, error=f"the caller gave no answer: {error!r}")
     finally:

@@ -61,6 +61,16 @@ def until(expectation: str, check: Callable[[], T | None], deadline_s: float = D
         wait_for(0.25)
 
 
+def comes_true(check: Callable[[], object], deadline_s: float) -> bool:
+    """As `until`, for a scenario that goes on either way."""
+    end = time.monotonic() + deadline_s
+    while not check():
+        if time.monotonic() > end:
+            return False
+        wait_for(0.25)
+    return True
+
+
 def reserve_port(*, for_udp: bool = False) -> int:
     """Reserves a TCP port of loopback by the UDP port of the same number, as the other tests of clusters do.
 

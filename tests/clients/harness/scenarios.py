@@ -5,7 +5,7 @@ The figures, by which a client names its limits:
     failed_calls    calls that failed during the scenario
     expired         healthy instances that the cluster's history shows as expired, removed or not active
     learns_s        the longest time until the caller used a new instance, or stopped using a removed one
-    calls_for_s     the time from the end of an instance to the last call that was sent to it
+    calls_for_s     the time from the end of an instance, or its maintenance, to the last call that was sent to it
     logs_with_token logs that contain a token, in the row `secure-logs`
 """
 
@@ -15,7 +15,7 @@ from collections.abc import Callable
 from .client import SERVICE
 from .cluster import Node
 from .load import PAUSE_S, STREAK, call
-from .processes import is_listening, until, wait_for
+from .processes import comes_true, is_listening, until, wait_for
 from .verdict import Verdict
 from .world import WRONG_TOKEN, Program, World
 
@@ -71,7 +71,10 @@ def ordinary_life(world: World, verdict: Verdict) -> None:
 
 
 def _time_to_learn(world: World, verdict: Verdict, server: Program) -> float:
-    """Registers and removes a server that goes on serving. Returns the longer time that the caller needed."""
+    """Registers and removes a server that goes on serving. Returns the longer time that the caller needed.
+
+    If the caller does not follow, the result is the time that was waited in vain, which is above the allowed one.
+    """
     patience_s = verdict.allowed("learns_s", LEARNS_S_MAX) + _STREAK_S
     world.register_awkward_agent()
 
@@ -80,15 +83,19 @@ def _time_to_learn(world: World, verdict: Verdict, server: Program) -> float:
 
     instance_id = world.register(SERVICE, server.port)
     registered_at = time.monotonic()
-    first_call_s = until("the caller uses a new instance", lambda: times_of_calls(registered_at), patience_s)[0]
+    is_used = comes_true(lambda: times_of_calls(registered_at), patience_s)
     world.deregister(instance_id)
+    if not is_used:
+        return patience_s
+    first_call_s = times_of_calls(registered_at)[0]
     removed_at = time.monotonic()
 
     def has_moved() -> bool:
         last_calls = world.load.since(removed_at)[-STREAK:]
         return len(last_calls) == STREAK and all(sent.replica != server.name for sent in last_calls)
 
-    until("the caller leaves a removed instance", has_moved, patience_s)
+    if not comes_true(has_moved, patience_s):
+        return patience_s
     return max([first_call_s, *times_of_calls(removed_at)])
 
 
@@ -191,6 +198,21 @@ def lost_quorum(world: World, verdict: Verdict) -> None:
     wait_for(grace_ends_at - time.monotonic())
     _wait_for_renewals(world, world.replicas)
     disturbance.judge()
+
+
+def cold_start(world: World, verdict: Verdict) -> None:
+    """A caller that starts during an outage of the quorum finds the replicas."""
+    world.use_replicas()
+    for node in world.cluster.nodes[:2]:
+        node.kill()
+    survivor = world.cluster.nodes[2]
+    until("the last node has no leader", lambda: survivor.metric("rollcall_raft_leader_known") == 0)
+    start = time.monotonic()
+    with world.second_caller(world.client.caller) as load:
+        until("the new caller reaches a replica", lambda: load.streak(start), LEARNS_S_MAX + _STREAK_S)
+        first_call = next(sent for sent in load.since(start) if sent.replica)
+    verdict.judge("learns_s", first_call.sent_at - start, LEARNS_S_MAX)
+    world.cluster.recover()
 
 
 def _replace_replicas(world: World, verdict: Verdict, *, is_supervised: bool) -> None:

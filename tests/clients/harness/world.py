@@ -1,9 +1,10 @@
 """One client's cluster, proxy, caller and replicas. Scenarios share a world until one of them fails."""
 
+import contextlib
 import itertools
 import shutil
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -125,6 +126,15 @@ class World:
         """Starts a program under a new name and port, and does not wait for it."""
         site = self._new_site(role, token)
         return self._start(site, launch_at(site), is_supervised=False)
+
+    @contextlib.contextmanager
+    def second_caller(self, launch_at: Callable[[Site], Launch]) -> Iterator[Load]:
+        """Keeps another caller under load."""
+        caller = self.start_program("caller", launch_at, self.caller_token)
+        caller.process.wait_until_listening(caller.port)
+        with contextlib.closing(Load(caller.port, self.directory / f"calls-of-{caller.name}.log")) as load:
+            yield load
+        caller.process.kill()
 
     def start_server(self) -> Program:
         """Starts a server that nobody registers, and waits until it listens."""
