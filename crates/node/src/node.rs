@@ -145,6 +145,8 @@ pub(crate) struct Running {
     pub(crate) checker: Checker,
     pub(crate) deliveries: Deliveries,
     pub(crate) started_at: WallTime,
+    /// The same time, by a clock that never steps.
+    pub(crate) started: Instant,
     /// None if requests need no token.
     pub(crate) gate: Option<Gate>,
     first_token: Option<Arc<FirstToken>>,
@@ -216,6 +218,7 @@ impl Node {
             checker: Checker::new(replica.clone(), config.checks.clone(), config.files, counters.checks.clone()),
             deliveries: Deliveries::default(),
             started_at: wall(),
+            started: Instant::now(),
             gate: gate.clone(),
             first_token: first.clone(),
             replica: replica.clone(),

@@ -22,7 +22,7 @@ use crate::checks::InstanceDetails;
 use crate::error::Error;
 use crate::limits::BACKUPS_MAX;
 use crate::members;
-use crate::node::{Node, shutting_down};
+use crate::node::{Node, Running, shutting_down};
 use crate::readers::{assert_measured, pause};
 use crate::time::wall;
 use crate::view::{Search, View};
@@ -81,6 +81,14 @@ impl Node {
     /// How old this node's state may be, if the node is stale: it may have missed changes that other nodes have.
     pub fn stale_for(&self) -> Option<Duration> {
         self.try_running().ok()?.replica.leaderless_for().filter(|time| *time > STALE_AFTER)
+    }
+
+    /// Whether this node has had no leader for longer than an election takes: it is stale, or has not caught up since
+    /// its start that long ago.
+    pub fn has_lost_leader(&self) -> bool {
+        let has_never_had_one =
+            |running: &Running| !running.replica.has_caught_up() && running.started.elapsed() > STALE_AFTER;
+        self.stale_for().is_some() || self.try_running().is_ok_and(has_never_had_one)
     }
 
     /// How old this node's state may be. None until it has caught up.

@@ -21,6 +21,11 @@ use crate::limits::REQUEST_TIMEOUT;
 const TIMEOUT_MS_MAX: u64 = 60_000;
 const REQUEST_ID_BYTES_MAX: usize = 128;
 
+/// How long a node without a leader tries to renew a lease, unless the client names a time. Some clients renew less
+/// and less often while renewals take long, and then miss the grace period after the outage (P21). The node still
+/// tries, because a leader may hear it although it has fallen behind.
+const LEADERLESS_RENEWAL_TIMEOUT: Duration = Duration::from_millis(250);
+
 /// The caller of a request, with its tenant and deadline. Handlers take it as an argument.
 pub(crate) struct RequestCaller(pub(crate) Caller);
 
@@ -54,11 +59,17 @@ impl RequestCaller {
             return Err(Failure::from_faults(faults));
         };
         let active = parts.extensions.get::<ActiveRequest>().expect("the edge adds it to every request");
+        let is_unwilling_to_wait =
+            active.load() == Load::Heartbeat && !parts.headers.contains_key(&names::REQUEST_TIMEOUT_MS);
         let envelope = RequestContext {
             tenant,
             reach: active.reach(),
             load: active.load(),
-            timeout: patience,
+            timeout: if is_unwilling_to_wait && node.has_lost_leader() {
+                LEADERLESS_RENEWAL_TIMEOUT
+            } else {
+                patience
+            },
             request: active.request(),
         };
         let caller = node.accept(identity, envelope)?;
