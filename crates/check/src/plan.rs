@@ -282,6 +282,14 @@ pub fn interval_ms(registration_ms: Option<u32>, tenant_ms: Option<u32>, ttl_ms:
     })
 }
 
+/// The URL of the first check by HTTP that an instance has asked for, as [`Plan::shown_target`] shows it.
+pub fn shown_http_target(instance: &Instance) -> Option<String> {
+    let probes = instance.rare.checks().iter().filter_map(|check| Probe::of(&check.definition, Some(instance)));
+    let named = probes.filter_map(|probe| probe.plan(ProbeHeaders::default()).ok());
+    let mut plans = named.chain(Plan::for_instance(instance, None));
+    plans.find(|plan| plan.check_type == CheckType::Http).map(|plan| plan.shown_target())
+}
+
 impl Plan {
     /// None if nothing asks for checks of this instance, or if it cannot be checked.
     pub fn for_instance(instance: &Instance, tenant: Option<TenantChecks>) -> Option<Self> {

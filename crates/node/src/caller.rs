@@ -102,6 +102,11 @@ impl Caller {
         self.principal().is_some_and(|principal| principal.role >= AccessRole::Operator)
     }
 
+    /// Whether the caller's scopes allow a service with this name.
+    pub fn may_change_service(&self, name: &str) -> bool {
+        self.principal().is_none_or(|principal| principal.scopes.allow_service(name))
+    }
+
     /// A search for instances of the caller's tenant. It finds only instances that the caller may see.
     pub fn search(&self, filter: Filter) -> Search {
         Search::new(self.tenant.clone(), Filter { viewer: self.viewer.clone(), ..filter })

@@ -284,6 +284,19 @@ impl Instance {
         matches!(self.presence, Presence::Present | Presence::Held)
     }
 
+    /// Whether the lease has run out, or a check that does a lease's work: one with a TTL, or one that the nodes make of
+    /// an instance without heartbeats. An instance that reports its own failure is alive.
+    pub fn shows_no_sign_of_life(&self) -> bool {
+        let has_run_out = |check: &Check| match check.state {
+            CheckState::Expired => true,
+            CheckState::Critical => {
+                check.definition.spec().is_some() && !self.rare.health().needs_heartbeats(self.registration.ttl_ms())
+            }
+            CheckState::Unchecked | CheckState::Passing | CheckState::Warning => false,
+        };
+        self.is_lapsed() || self.rare.checks().iter().any(has_run_out)
+    }
+
     /// The `health_check`, if it renews the lease. In compact JSON, the text can only be a member.
     pub(crate) fn renewing_check(&self) -> Option<&str> {
         self.registration().extras.health_check.filter(|check| check.contains(r#""renews":true"#))

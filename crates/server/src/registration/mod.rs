@@ -11,6 +11,7 @@ pub(crate) mod described;
 mod json_writer;
 mod local_card;
 mod locality;
+pub(crate) mod naming;
 mod render;
 mod server_name;
 pub(crate) mod source;

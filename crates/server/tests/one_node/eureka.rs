@@ -4,7 +4,7 @@ use reqwest::{Method, RequestBuilder};
 use rollcall_server::Settings;
 use serde_json::{Value, json};
 
-use crate::auth::{make_token, start_with_auth};
+use crate::auth::{get, make_token, post, start_with_auth};
 use crate::node::{Answer, Node, answer};
 
 /// The registration of a Spring application.
@@ -443,4 +443,41 @@ async fn eureka_client_needs_only_the_role_agent() {
     assert_eq!(send(Method::DELETE, path, &agent).await.status, 200);
     let bearer = node.request(Method::GET, "/ns/acme/eureka/apps").bearer_auth(&agent);
     assert_eq!(answer(bearer).await.status, 200);
+}
+
+#[tokio::test]
+async fn instance_at_amazon_without_an_id_has_that_of_its_machine() {
+    let node = Node::start().await;
+    let metadata = json!({"instance-id": "i-0abc"});
+    for (given_id, data_center, id) in [
+        ("", json!({"name": "Amazon", "metadata": metadata}), "i-0abc"),
+        ("", json!({"@class": "com.netflix.appinfo.AmazonInfo", "metadata": metadata}), "i-0abc"),
+        ("own", json!({"name": "Amazon", "metadata": metadata}), "own"),
+        ("", json!({"name": "Amazon", "metadata": {"instance-id": ""}}), "10.0.0.9"),
+        ("", json!({"name": "MyOwn", "metadata": metadata}), "10.0.0.9"),
+    ] {
+        node.eureka_register(&instance("WEB", given_id, json!({"dataCenterInfo": data_center}))).await;
+        for method in [Method::PUT, Method::DELETE] {
+            assert_eq!(node.eureka(method, &format!("/apps/WEB/{id}")).await.status, 200, "{data_center}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn application_in_capitals_is_neither_the_host_nor_the_spelling_of_the_service() {
+    let (node, admin) = start_with_auth().await;
+    let as_kratos = |name: &str| instance("ORDERS", "orders-1", json!({"hostName": name, "vipAddress": name}));
+    let scoped = json!({"role": "agent", "tenant": "default", "exact_services": ["ORDERS"]});
+    let scoped = make_token(&node, &admin, scoped).await;
+    for (token, sent, name, url) in [
+        (&scoped, "ORDERS", "ORDERS", "http://10.0.0.9:7001"),
+        (&admin, "ORDERS", "orders", "http://10.0.0.9:7001"),
+        (&admin, "Orders", "Orders", "http://Orders:7001"),
+    ] {
+        assert_eq!(post(&node, token, "/eureka/apps/ORDERS", &as_kratos(sent)).await.status, 204);
+        let native = get(&node, token, "/api/services/orders-1").await.body;
+        assert_eq!((&native["name"], &native["url"]), (&json!(name), &json!(url)));
+        let shown = get(&node, token, "/eureka/vips/ORDERS").await.body.to_string();
+        assert!(shown.contains(&format!("<hostName>{sent}<")) && shown.contains(&format!("<vipAddress>{sent}<")));
+    }
 }

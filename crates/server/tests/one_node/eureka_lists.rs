@@ -17,7 +17,7 @@ impl Node {
         found.body.as_str().expect("XML is no JSON").to_owned()
     }
 
-    async fn eureka_applications(&self, path: &str) -> Value {
+    pub(crate) async fn eureka_applications(&self, path: &str) -> Value {
         let mut found = self.eureka(Method::GET, path).await;
         assert_eq!((found.status, found.header("content-type")), (200, "application/json"), "{found:?}");
         found.body["applications"].take()
@@ -25,7 +25,7 @@ impl Node {
 }
 
 /// `APP/ID ACTION STATUS` of each instance.
-fn summaries(applications: &Value) -> Vec<String> {
+pub(crate) fn summaries(applications: &Value) -> Vec<String> {
     let mut summaries = Vec::new();
     for application in applications["application"].as_array().expect("a list of applications") {
         for instance in application["instance"].as_array().expect("a list of instances") {
@@ -49,12 +49,13 @@ async fn native_instance_has_the_form_of_the_original() {
     let registered_at = found["application"]["instance"][0]["lastDirtyTimestamp"].as_str().expect("a time");
     assert!(registered_at.parse::<u64>().is_ok_and(|ms| ms > 1_700_000_000_000), "{registered_at}");
     let wanted = json!({"application": {"name": "OCR", "instance": [{"instanceId": "ocr-1", "hostName": "10.0.0.7",
-        "app": "OCR", "ipAddr": "10.0.0.7", "status": "UP", "overriddenstatus": "UNKNOWN",
+        "app": "OCR", "ipAddr": "10.0.0.7", "status": "UP", "overriddenstatus": "UNKNOWN", "overriddenStatus": "UNKNOWN",
         "port": {"$": 80, "@enabled": "false"}, "securePort": {"$": 9000, "@enabled": "true"}, "countryId": 1,
         "dataCenterInfo": {"@class": "com.netflix.appinfo.InstanceInfo$DefaultDataCenterInfo", "name": "MyOwn"},
         "leaseInfo": {"renewalIntervalInSecs": 5, "durationInSecs": 15},
         "metadata": {"env": "prod", "version": "1.4.2", "zone": "b", "capabilities": "read-text"},
-        "homePageUrl": "https://10.0.0.7:9000/v1", "statusPageUrl": "https://10.0.0.7:9000/v1", "healthCheckUrl": "",
+        "homePageUrl": "https://10.0.0.7:9000/v1", "statusPageUrl": "https://10.0.0.7:9000/v1",
+        "healthCheckUrl": "https://10.0.0.7:9000/v1",
         "vipAddress": "ocr", "secureVipAddress": "ocr", "isCoordinatingDiscoveryServer": "false",
         "lastUpdatedTimestamp": registered_at, "lastDirtyTimestamp": registered_at, "actionType": "ADDED"}]}});
     assert_eq!(found, wanted);
@@ -67,7 +68,8 @@ async fn native_instance_has_the_form_of_the_original() {
          <leaseInfo><renewalIntervalInSecs>5</renewalIntervalInSecs><durationInSecs>15</durationInSecs></leaseInfo>\
          <metadata><env>prod</env><version>1.4.2</version><zone>b</zone><capabilities>read-text</capabilities></metadata>\
          <homePageUrl>https://10.0.0.7:9000/v1</homePageUrl><statusPageUrl>https://10.0.0.7:9000/v1</statusPageUrl>\
-         <healthCheckUrl></healthCheckUrl><vipAddress>ocr</vipAddress><secureVipAddress>ocr</secureVipAddress>\
+         <healthCheckUrl>https://10.0.0.7:9000/v1</healthCheckUrl>\
+         <vipAddress>ocr</vipAddress><secureVipAddress>ocr</secureVipAddress>\
          <isCoordinatingDiscoveryServer>false</isCoordinatingDiscoveryServer>\
          <lastUpdatedTimestamp>{registered_at}</lastUpdatedTimestamp>\
          <lastDirtyTimestamp>{registered_at}</lastDirtyTimestamp><actionType>ADDED</actionType></instance>"
@@ -208,9 +210,9 @@ async fn vip_address_finds_instances_of_several_applications() {
 
 /// A client as the original describes it: it applies each delta to what it has, and counts.
 #[derive(Default)]
-struct Table {
+pub(crate) struct Table {
     statuses: BTreeMap<String, String>,
-    fetches: usize,
+    pub(crate) fetches: usize,
 }
 
 impl Table {
@@ -233,7 +235,7 @@ impl Table {
         counts.iter().map(|(status, count)| format!("{status}_{count}_")).collect::<Vec<_>>().concat()
     }
 
-    async fn update(&mut self, node: &Node) -> String {
+    pub(crate) async fn update(&mut self, node: &Node) -> String {
         let delta = node.eureka_applications("/apps/delta").await;
         self.apply(&delta);
         if delta["apps__hashcode"] != self.hash() {
@@ -282,7 +284,7 @@ async fn delta_has_each_changed_instance_once() {
     node.register(lapses).await;
     let is_offline = async || node.get("/api/services/short").await.body["status"] == "offline";
     node.until("the lease expires", is_offline).await;
-    assert_eq!(delta().await.0, "PAY/pay-1 ADDED UP, WEB/short DELETED UP, WEB/web-1 DELETED UP");
+    assert_eq!(delta().await.0, "PAY/pay-1 ADDED UP, WEB/web-1 DELETED UP, WEB/short DELETED UP");
 }
 
 #[tokio::test]

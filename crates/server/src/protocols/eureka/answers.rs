@@ -10,17 +10,18 @@ use super::applications::Applications;
 use super::tree::Format;
 use super::writer::ANSWER_BYTES_MAX;
 use crate::http::{Failure, with_read_headers};
+use crate::registration::naming::Naming;
 
 /// How many instances one response may have. A client would take missing ones for dead, so the node never sends a
 /// part.
 const INSTANCES_MAX: usize = 250_000;
 
 /// The outermost member of a response.
-#[derive(Clone, Copy, Hash)]
+#[derive(Hash)]
 pub(super) enum Root {
     Applications,
     /// Not found without instances.
-    Application,
+    Application(Naming),
 }
 
 /// The list of all matches that fit. Equal filters must come with the same `fits`.
@@ -29,15 +30,17 @@ pub(super) async fn shared_list(
     by: &Caller,
     filter: Filter,
     fits: impl Fn(&Instance) -> bool,
-    root: Root,
+    root: &Root,
     format: Format,
 ) -> Result<Response, Failure> {
     let freshness = node.wait_for_latest_or_local(by).await?;
     let encode = |found: Vec<InstanceView>, revision| async move {
-        let applications = Applications::registered(&found).await;
         match root {
-            Root::Applications => applications.write(format, revision, applications.hash().await).await,
-            Root::Application => applications.write_first(format).await,
+            Root::Applications => {
+                let applications = Applications::registered(&found, &Naming::Listed).await;
+                applications.write(format, revision, applications.hash().await).await
+            }
+            Root::Application(naming) => Applications::registered(&found, naming).await.write_first(format).await,
         }
     };
     let key = AnswerKey::new(&("eureka/list", root, format));

@@ -5,46 +5,46 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rollcall_node::pause;
-use rollcall_registry::{Instance, InstanceView, Revision};
+use rollcall_registry::{InstanceView, Revision, Status};
 
 use super::document::listed_id;
-use super::render::{ActionType, application_name, instance_tree};
+use super::render::{ActionType, Entry, instance_tree, shown_application};
 use super::status::EurekaStatus;
+use super::stopping::is_serving_its_pause;
 use super::tree::Format;
 use super::writer::Writer;
+use crate::registration::naming::Naming;
 
 /// The instances of one application, by the ID that clients know. Clients keep one instance for each, so a response
 /// has one too: otherwise their count would never be that of the node.
-type Instances<'a> = BTreeMap<Cow<'a, str>, (&'a Instance, ActionType)>;
+type Instances<'a> = BTreeMap<Cow<'a, str>, Entry<'a>>;
 
-/// Instances by the name of their application. It lacks those without a usable address.
+/// The entries of each application, by its name, and in the order of the response.
 #[derive(Default)]
-pub(super) struct Applications<'a>(BTreeMap<String, Instances<'a>>);
+pub(super) struct Applications<'a>(pub(super) BTreeMap<String, Vec<Entry<'a>>>);
 
 impl<'a> Applications<'a> {
-    pub(super) async fn registered(found: &'a [InstanceView]) -> Self {
-        let mut applications = Self::default();
-        for view in found {
-            applications.add(&view.instance, ActionType::Added);
+    /// It lacks the instances that have no [`listed_id`].
+    pub(super) async fn registered(found: &'a [InstanceView], naming: &Naming) -> Self {
+        let mut by_name = BTreeMap::<String, Instances<'a>>::new();
+        for InstanceView { instance, .. } in found {
+            if let Some((name, id)) = shown_application(&instance.registration(), naming).zip(listed_id(instance)) {
+                by_name.entry(name).or_default().insert(id, Entry::new(instance, ActionType::Added));
+            }
             pause().await;
+        }
+        let mut applications = Self::default();
+        for (name, instances) in by_name {
+            applications.0.insert(name, with_stopping_ones_out_of_service(instances).await);
         }
         applications
     }
 
-    pub(super) fn add(&mut self, instance: &'a Instance, action: ActionType) {
-        let registration = instance.registration();
-        if let Some(id) = listed_id(&registration) {
-            self.0.entry(application_name(&registration)).or_default().insert(id, (instance, action));
-        }
-    }
-
     pub(super) async fn hash(&self) -> String {
         let mut counts = BTreeMap::new();
-        for instances in self.0.values() {
-            for (instance, _) in instances.values() {
-                *counts.entry(EurekaStatus::from_instance(instance).as_str()).or_default() += 1;
-                pause().await;
-            }
+        for entry in self.0.values().flatten() {
+            *counts.entry(entry.status.as_str()).or_default() += 1;
+            pause().await;
         }
         hash(&counts)
     }
@@ -53,8 +53,8 @@ impl<'a> Applications<'a> {
     pub(super) async fn write(&self, format: Format, revision: Revision, hash: String) -> Option<Bytes> {
         let (mut writer, revision) = (Writer::new(format), revision.to_string());
         writer.begin("applications", &[("versions__delta", &revision), ("apps__hashcode", &hash)], "application");
-        for (name, instances) in &self.0 {
-            write_application(name, instances, &mut writer).await?;
+        for (name, entries) in &self.0 {
+            write_application(name, entries, &mut writer).await?;
         }
         writer.end();
         writer.finish()
@@ -62,11 +62,25 @@ impl<'a> Applications<'a> {
 
     /// The response with the first application. Empty if there is none, and None if it is too large.
     pub(super) async fn write_first(&self, format: Format) -> Option<Bytes> {
-        let Some((name, instances)) = self.0.first_key_value() else { return Some(Bytes::new()) };
+        let Some((name, entries)) = self.0.first_key_value() else { return Some(Bytes::new()) };
         let mut writer = Writer::new(format);
-        write_application(name, instances, &mut writer).await?;
+        write_application(name, entries, &mut writer).await?;
         writer.finish()
     }
+}
+
+/// Applies the rule of [`stopping`](super::stopping) to all instances of an application.
+async fn with_stopping_ones_out_of_service(instances: Instances<'_>) -> Vec<Entry<'_>> {
+    let has_active = instances.values().any(|entry| entry.instance.status() == Status::Active);
+    let mut entries = Vec::with_capacity(instances.len());
+    for mut entry in instances.into_values() {
+        if has_active && is_serving_its_pause(entry.instance) {
+            entry.status = EurekaStatus::OutOfService;
+        }
+        entries.push(entry);
+        pause().await;
+    }
+    entries
 }
 
 /// The numbers of instances by status, as in `DOWN_1_UP_7_`. Clients compare this with their own count.
@@ -74,10 +88,10 @@ pub(super) fn hash(counts: &BTreeMap<&str, u64>) -> String {
     counts.iter().map(|(status, count)| format!("{status}_{count}_")).collect::<Vec<_>>().concat()
 }
 
-async fn write_application(name: &str, instances: &Instances<'_>, writer: &mut Writer) -> Option<()> {
+async fn write_application(name: &str, entries: &[Entry<'_>], writer: &mut Writer) -> Option<()> {
     writer.begin("application", &[("name", name)], "instance");
-    for &(instance, action) in instances.values() {
-        if let Some(tree) = instance_tree(instance, action) {
+    for entry in entries {
+        if let Some(tree) = instance_tree(*entry, name, writer.is_json()) {
             writer.element("instance", tree).await?;
         }
     }
@@ -89,7 +103,7 @@ async fn write_application(name: &str, instances: &Instances<'_>, writer: &mut W
 mod tests {
     use flate2::read::GzDecoder;
     use rollcall_registry::{
-        InstanceId, LeaseId, Presence, RareFields, Registration, ServiceName, Status, TenantId, WallTime,
+        Instance, InstanceId, LeaseId, Presence, RareFields, Registration, ServiceName, TenantId, WallTime,
     };
 
     use super::super::writer::ANSWER_BYTES_MAX;
@@ -109,8 +123,8 @@ mod tests {
             created_revision: Revision(1),
             registered_at: WallTime(0),
         };
-        let instances = (0..110_000).map(|n| (n.to_string().into(), (&instance, ActionType::Added))).collect();
-        let applications = Applications([("WEB".to_owned(), instances)].into());
+        let entries = vec![Entry::new(&instance, ActionType::Added); 110_000];
+        let applications = Applications([("WEB".to_owned(), entries)].into());
         for (is_json, end) in [(true, "}]}]}}"), (false, "</instance></application></applications>")] {
             let body = applications.write(Format { is_json, accepts_gzip: true }, Revision(1), String::new()).await;
             let text = std::io::read_to_string(GzDecoder::new(&body.unwrap()[..])).unwrap();

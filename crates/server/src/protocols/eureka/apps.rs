@@ -9,11 +9,12 @@ use super::PathNames;
 use super::answers::{Root, shared_list};
 use super::tree::Format;
 use crate::http::{Failure, RequestCaller};
+use crate::registration::naming::Naming;
 
 /// Fetch all instances
 ///
-/// The response is JSON if `Accept` contains `json`, and XML otherwise. It omits `offline` instances, and those
-/// without a usable address.
+/// The response is JSON if `Accept` contains `json`, and XML otherwise. It omits instances whose lease has
+/// run out, and those without a usable address.
 #[utoipa::path(
     get, path = "/eureka/apps", tag = "eureka", operation_id = "eurekaApplications",
     responses(
@@ -27,7 +28,7 @@ pub(super) async fn applications(
     by: RequestCaller,
     format: Format,
 ) -> Result<Response, Failure> {
-    shared_list(&node, &by, Filter::default(), |_| true, Root::Applications, format).await
+    shared_list(&node, &by, Filter::default(), |_| true, &Root::Applications, format).await
 }
 
 /// Fetch the instances of an application
@@ -47,6 +48,7 @@ pub(super) async fn application(
     PathNames(app): PathNames<String>,
     format: Format,
 ) -> Result<Response, Failure> {
-    let filter = Filter { folded: vec![FoldedText::name_in_any_case(&app)], ..Filter::default() };
-    shared_list(&node, &by, filter, |_| true, Root::Application, format).await
+    let (naming, service) = Naming::of_lookup(&app);
+    let filter = Filter { folded: vec![FoldedText::name_in_any_case(&service)], ..Filter::default() };
+    shared_list(&node, &by, filter, |_| true, &Root::Application(naming), format).await
 }

@@ -1,20 +1,20 @@
 //! The latest changes. Clients apply them to the list that they have, count their instances by status, and fetch
 //! everything if their count is not that of the node.
 
-use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
 use bytes::Bytes;
-use rollcall_node::{AnswerKey, Caller, Counted, Node, ReadPoint, RecentChange, pause};
+use rollcall_node::{AnswerKey, Caller, Counted, Node, ReadPoint};
 use rollcall_registry::{Filter, Instance, Revision, WallTime};
 
 use super::answers::answer_too_large;
 use super::applications::{Applications, hash};
-use super::document::listed_id;
-use super::render::{ActionType, application_name};
+use super::changes::{identity, last_changes};
 use super::status::EurekaStatus;
+use super::stopping;
 use super::tree::Format;
 use crate::http::{Failure, RequestCaller, with_read_headers};
 
@@ -56,39 +56,26 @@ async fn encode(node: &Node, by: Caller, since: WallTime, format: Format) -> Opt
     // The hash must count the instances as they are after the last change that the client gets.
     let (counts, revision) = node.tally(&by, filter.clone(), AnswerKey::new(&"eureka/statuses"), counted).await;
     if let Some(changes) = node.changes_since(&by, since, revision, &filter, CHANGES_MAX).await
-        && let Some(body) = last_changes(&changes, &filter).await.write(format, revision, hash(&counts)).await
+        && let Some(stopping) = stopping::all_at(node, &by, revision, CHANGES_MAX).await
     {
-        return Some((body, revision));
+        let out_of_service = stopping.iter().filter(|(_, status)| *status == EurekaStatus::OutOfService).count();
+        let hash = hash(&with_more_out_of_service(counts, out_of_service as u64));
+        if let Some(body) = last_changes(&changes, &filter, &stopping).await.write(format, revision, hash).await {
+            return Some((body, revision));
+        }
     }
     Some((Applications::default().write(format, revision, RESYNC.to_owned()).await?, revision))
-}
-
-/// Clients keep one instance for each application and ID.
-fn identity(instance: &Instance) -> Option<(String, Cow<'_, str>)> {
-    let registration = instance.registration();
-    Some((application_name(&registration), listed_id(&registration)?))
 }
 
 fn counted(instance: &Instance) -> Option<Counted> {
     Some(Counted::new(EurekaStatus::from_instance(instance).as_str(), &identity(instance)?))
 }
 
-/// The last change of each instance, as clients see it.
-async fn last_changes<'a>(changes: &'a [RecentChange], filter: &Filter) -> Applications<'a> {
-    let is_shown = |instance: &&Instance| filter.matches(instance) && listed_id(&instance.registration()).is_some();
-    let mut applications = Applications::default();
-    for change in changes {
-        pause().await;
-        let before = change.before.as_deref().filter(is_shown);
-        let after = change.after.as_deref().filter(is_shown);
-        // Clients know an instance by its application and ID. If these stay, the next entry replaces this one.
-        if let Some(before) = before {
-            applications.add(before, ActionType::Deleted);
-        }
-        if let Some(after) = after {
-            let is_known = before.is_some_and(|before| identity(before) == identity(after));
-            applications.add(after, if is_known { ActionType::Modified } else { ActionType::Added });
-        }
-    }
-    applications
+/// The node counts each instance by itself, so its counts have the stopping ones as `UP`.
+fn with_more_out_of_service(mut counts: BTreeMap<&'static str, u64>, stopping: u64) -> BTreeMap<&'static str, u64> {
+    let up = counts.entry(EurekaStatus::Up.as_str()).or_default();
+    *up = up.saturating_sub(stopping);
+    *counts.entry(EurekaStatus::OutOfService.as_str()).or_default() += stopping;
+    counts.retain(|_, count| *count > 0);
+    counts
 }

@@ -5,10 +5,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use rollcall_node::{Address, Host};
-use rollcall_registry::RegistrationView;
+use rollcall_registry::{Instance, RegistrationView};
 use serde::{Deserialize, Serialize};
 
 use super::status::EurekaStatus;
+use crate::registration::naming::{harms_gateways, listed_name};
 
 /// Marks a stored document as one of this protocol, because other protocols store theirs in the same field.
 const PREFIX: &str = "eureka:";
@@ -16,6 +17,7 @@ const PREFIX: &str = "eureka:";
 /// A document begins like this if the registry has the instance by another ID.
 const ID_MEMBER: &str = r#"{"instanceId":"#;
 
+pub(super) const HEALTH_CHECK_URL: &str = "healthCheckUrl";
 pub(super) const VIP_ADDRESS: &str = "vipAddress";
 pub(super) const SECURE_VIP_ADDRESS: &str = "secureVipAddress";
 
@@ -26,7 +28,7 @@ pub(super) const TEXTS: [&str; 9] = [
     "asgName",
     "homePageUrl",
     "statusPageUrl",
-    "healthCheckUrl",
+    HEALTH_CHECK_URL,
     "secureHealthCheckUrl",
     VIP_ADDRESS,
     SECURE_VIP_ADDRESS,
@@ -97,9 +99,19 @@ pub(super) fn instance_id<'a>(registration: &RegistrationView<'a>) -> Option<Cow
 }
 
 /// The ID by which lists have an instance. They lack those with an unusable address, whose clients still renew them.
-pub(super) fn listed_id<'a>(registration: &RegistrationView<'a>) -> Option<Cow<'a, str>> {
-    Address::usable(registration.url)?;
-    if is_registered_here(registration) { instance_id(registration) } else { Some(Cow::Borrowed(registration.id)) }
+/// They also lack those that show no sign of life. These can stay registered for days, and some clients call all that
+/// they find, because the original removes an instance with its lease.
+pub(super) fn listed_id(instance: &Instance) -> Option<Cow<'_, str>> {
+    let registration = instance.registration();
+    Address::usable(registration.url).filter(|_| !instance.shows_no_sign_of_life())?;
+    if is_registered_here(&registration) { instance_id(&registration) } else { Some(Cow::Borrowed(registration.id)) }
+}
+
+/// The VIP addresses of another protocol's instance. Spring looks services up by these, in its copy of the list. So
+/// beside a substitute they have the service's own name, unless clients would take that for another service's.
+fn vip_addresses(service: &str) -> Cow<'_, str> {
+    let listed = listed_name(service, false);
+    if harms_gateways(service) && !service.contains(',') { format!("{listed},{service}").into() } else { listed }
 }
 
 impl Document {
@@ -129,12 +141,13 @@ impl Document {
             Some(number) if is_enabled => Port { number, is_enabled },
             _ => Port { number: default, is_enabled: false },
         };
+        let vips = vip_addresses(name);
         let texts = [
             ("homePageUrl", url),
             ("statusPageUrl", url),
-            ("healthCheckUrl", ""),
-            (VIP_ADDRESS, name),
-            (SECURE_VIP_ADDRESS, name),
+            (HEALTH_CHECK_URL, url),
+            (VIP_ADDRESS, &vips),
+            (SECURE_VIP_ADDRESS, &vips),
         ];
         Some(Self {
             instance_id: None,

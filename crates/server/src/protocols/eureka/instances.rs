@@ -8,16 +8,17 @@ use axum::response::{IntoResponse, Response};
 use rollcall_node::{Caller, Error, Node, ReadPoint, Report, View};
 use rollcall_registry::visibility::ALLOWED_REQUESTERS;
 use rollcall_registry::{
-    Condition, Filter, Instance, InstanceId, InstanceView, Lookup, Metadata, MetadataValue, Refusal, Revision,
+    Condition, Filter, Instance, InstanceId, Lookup, Metadata, MetadataValue, Refusal, Revision,
 };
 
 use super::answers::answer_too_large;
 use super::document::{Document, instance_id};
-use super::lookup::{CLIENT_ID, confirmed, find, free_id};
+use super::lookup::{CLIENT_ID, confirmed, find, free_id, is_same_name};
 use super::overrides::order_for;
 use super::registration::NewInstance;
-use super::render::{ActionType, CLASS, instance_tree};
+use super::render::{ActionType, CLASS, Entry, instance_tree, shown_application};
 use super::status::EurekaStatus;
+use super::stopping::status_of;
 use super::tree::Format;
 use super::writer::Writer;
 use super::{Eureka, PathNames, query};
@@ -26,6 +27,7 @@ use crate::http::{
 };
 use crate::limits::BODY_BYTES_MAX;
 use crate::registration::name_rule;
+use crate::registration::naming::Naming;
 
 /// How often a registration looks for a free ID, before it goes without a condition. One that has a time to compare
 /// keeps its condition.
@@ -63,7 +65,7 @@ pub(super) async fn register(
 ) -> Result<Response, Failure> {
     let new = {
         let body = read_text_body(request, BODY_BYTES_MAX, by.deadline()).await?.ok_or_else(body_missing)?;
-        NewInstance::parse(&body.text, &app, eureka.limits)?
+        NewInstance::parse(&body.text, &app, &by, eureka.limits)?
     };
     Ok(done(StatusCode::NO_CONTENT, register_new(&eureka.node, &by, &new).await?))
 }
@@ -280,7 +282,10 @@ pub(super) async fn get_in_application(
 ) -> Result<Response, Failure> {
     let freshness = node.wait_for_latest_or_local(&by).await?;
     let found = confirmed(&node, &by, |view| Some((find(view, &app, &id)?, view.revision()))).await?;
-    instance_response(&found.0, ReadPoint { revision: found.1, freshness }, format).await
+    let (found, revision) = found;
+    let is_own_name = is_same_name(found.instance.registration().name, &app);
+    let naming = if is_own_name { Naming::Registered } else { Naming::Listed };
+    instance_response(&node, &by, &found.instance, &naming, ReadPoint { revision, freshness }, format).await
 }
 
 /// Fetch an instance
@@ -309,11 +314,22 @@ pub(super) async fn get(
     let service = candidates.iter().map(|view| view.instance.registration().name).min();
     let found = node.read(&by, |view| Some((find(view, service?, &id)?, view.revision())));
     let (found, revision) = found.ok_or_else(Failure::not_found)?;
-    instance_response(&found, ReadPoint { revision, freshness }, format).await
+    instance_response(&node, &by, &found.instance, &Naming::Listed, ReadPoint { revision, freshness }, format).await
 }
 
-async fn instance_response(found: &InstanceView, shown: ReadPoint, format: Format) -> Result<Response, Failure> {
-    let instance = instance_tree(&found.instance, ActionType::Added).ok_or_else(Failure::not_found)?;
+async fn instance_response(
+    node: &Node,
+    by: &Caller,
+    instance: &Instance,
+    naming: &Naming,
+    shown: ReadPoint,
+    format: Format,
+) -> Result<Response, Failure> {
+    let application = shown_application(&instance.registration(), naming);
+    let application = application.filter(|_| !instance.shows_no_sign_of_life()).ok_or_else(Failure::not_found)?;
+    let status = status_of(node, by, instance, None).await.expect("only an earlier revision can be forgotten");
+    let entry = Entry { instance, status, action: ActionType::Added };
+    let instance = instance_tree(entry, &application, format.is_json).ok_or_else(Failure::not_found)?;
     let mut writer = Writer::new(format);
     writer.element("instance", instance).await.ok_or_else(answer_too_large)?;
     let body = writer.finish().ok_or_else(answer_too_large)?;

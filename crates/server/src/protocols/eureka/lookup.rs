@@ -5,6 +5,7 @@ use rollcall_node::{Caller, Node, View};
 use rollcall_registry::{Condition, Instance, InstanceId, InstanceView, KeySource, Status};
 
 use super::document::{instance_id, is_registered_here};
+use super::render::application_name;
 use crate::http::Failure;
 
 /// The `ID` in a registry ID of the form `ID:app`.
@@ -47,7 +48,9 @@ fn is_known_as(instance: &Instance, id: &str) -> bool {
 /// Finds an instance by its application and the client's ID. An offline one counts as gone, as in all responses.
 pub(super) fn find(view: &View<'_>, app: &str, id: &str) -> Option<InstanceView> {
     let found = registry_ids(app, id).filter_map(|id| view.get(&id));
-    let present = found.filter(|found| is_of(&found.instance, app) && found.instance.status() != Status::Offline);
+    let is_meant =
+        |instance: &Instance| is_of(instance, app) || is_same_name(&application_name(&instance.registration()), app);
+    let present = found.filter(|found| is_meant(&found.instance) && found.instance.status() != Status::Offline);
     present.min_by_key(|found| !is_known_as(&found.instance, id))
 }
 

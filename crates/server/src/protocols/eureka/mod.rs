@@ -5,12 +5,13 @@
 //! state says 503, and never sends 404 or a part of a list.
 //!
 //! Read in this order: `status`, `document`, `registration` with `xml_body`, `lookup`, `instances` and `overrides` for
-//! clients that register. Then `render`, `tree` with `json` and `xml`, `writer`, `applications`, `answers`, `apps`,
-//! `vips` and `delta` for clients that fetch.
+//! clients that register. Then `render`, `tree` with `json` and `xml`, `writer`, `stopping`, `applications`, `answers`,
+//! `apps`, `vips`, and `delta` with `changes` for clients that fetch.
 
 mod answers;
 mod applications;
 mod apps;
+mod changes;
 mod credential;
 mod delta;
 mod document;
@@ -21,6 +22,7 @@ mod overrides;
 mod registration;
 mod render;
 mod status;
+mod stopping;
 mod tree;
 mod vips;
 mod writer;

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 
-use rollcall_node::{Address, NewRegistration};
+use rollcall_node::{Address, Caller, NewRegistration};
 use rollcall_registry::ids::check_name;
 use rollcall_registry::registration::Capability;
 use rollcall_registry::{Condition, Instance, InstanceId, RegisteredStatus, Registration, ServiceName, Visibility};
@@ -26,6 +26,8 @@ const TTL_MS: u32 = 90_000;
 const PORT: u16 = 7_001;
 const SECURE_PORT: u16 = 7_002;
 
+const AMAZON_CLASS: &str = "com.netflix.appinfo.AmazonInfo";
+
 /// The largest number that clients written in Java can read.
 const LONG_MAX: u64 = i64::MAX as u64;
 const INT_MAX: u64 = i32::MAX as u64;
@@ -44,7 +46,7 @@ pub(super) struct NewInstance {
 
 impl NewInstance {
     /// Parses a body. `app` is the application in the path.
-    pub(super) fn parse(text: &[u8], app: &str, limits: RegistrationLimits) -> Result<Self, Failure> {
+    pub(super) fn parse(text: &[u8], app: &str, by: &Caller, limits: RegistrationLimits) -> Result<Self, Failure> {
         let is_xml = strip_bom(text).trim_ascii_start().starts_with(b"<");
         let body = if is_xml { parse_xml(strip_bom(text))? } else { parse_json(text, LEVELS_MAX)? };
         let mut faults = Faults::default();
@@ -53,7 +55,7 @@ impl NewInstance {
                 body.missing("instance");
                 return None;
             };
-            instance_in(Fields::open("instance", instance, body.faults)?, app, limits)
+            instance_in(Fields::open("instance", instance, body.faults)?, app, by, limits)
         });
         parsed.filter(|_| faults.is_empty()).ok_or_else(|| Failure::from_faults(faults))
     }
@@ -84,7 +86,12 @@ impl NewInstance {
     }
 }
 
-fn instance_in(mut fields: Fields<'_>, path_app: &str, limits: RegistrationLimits) -> Option<NewInstance> {
+fn instance_in(
+    mut fields: Fields<'_>,
+    path_app: &str,
+    by: &Caller,
+    limits: RegistrationLimits,
+) -> Option<NewInstance> {
     let fields = &mut fields;
     let is_short = |text: &str| check_name(text, limits.name_bytes_max);
     let app = fields.required("app", is_short);
@@ -93,10 +100,11 @@ fn instance_in(mut fields: Fields<'_>, path_app: &str, limits: RegistrationLimit
     }
     let host_name = fields.required("hostName", name_rule);
     let ip_addr = fields.required("ipAddr", name_rule);
-    if fields.take("dataCenterInfo").is_none() {
+    let data_center = fields.take("dataCenterInfo");
+    if data_center.is_none() {
         fields.missing("dataCenterInfo");
     }
-    let id = text(fields, "instanceId").or_else(|| host_name.clone());
+    let id = text(fields, "instanceId").or_else(|| id_at_amazon(data_center.as_ref()?)).or_else(|| host_name.clone());
     if let Some(Err(error)) = id.as_deref().map(is_short) {
         fields.fault("instanceId", error.to_string());
     }
@@ -132,8 +140,7 @@ fn instance_in(mut fields: Fields<'_>, path_app: &str, limits: RegistrationLimit
         last_dirty_timestamp,
         texts,
     };
-    let vip = document.texts.get(VIP_ADDRESS).filter(|vip| is_same_name(vip, &app));
-    let name = vip.cloned().unwrap_or_else(|| app.to_lowercase());
+    let name = service_name(&app, document.texts.get(VIP_ADDRESS).map(String::as_str), by);
     let name = ServiceName::parse(&name).map_err(|error| fields.fault("app", error.to_string())).ok()?;
     let tags = distinct(vip_tags(&document, name.as_str()));
     if let Some(error) = tags.iter().find_map(|tag| name_rule(tag).err()) {
@@ -143,7 +150,7 @@ fn instance_in(mut fields: Fields<'_>, path_app: &str, limits: RegistrationLimit
         let (count, count_max) = (tags.len(), limits.tags_max);
         fields.fault(VIP_ADDRESS, format!("has {count} addresses, at most {count_max} are allowed"));
     }
-    let Some(url) = document.url() else {
+    let Some(url) = document.url(&app) else {
         fields.fault("hostName", "cannot be the host of a URL, and neither can ipAddr");
         return None;
     };
@@ -159,6 +166,22 @@ fn instance_in(mut fields: Fields<'_>, path_app: &str, limits: RegistrationLimit
     registration.capabilities = capabilities;
     registration.metadata = metadata_in(metadata);
     Some(NewInstance { app, id, status, overridden, registration, document })
+}
+
+/// The ID of the machine, by which clients at Amazon name an instance without `instanceId`.
+fn id_at_amazon(data_center: &Value) -> Option<String> {
+    let is_amazon = data_center["name"] == "Amazon" || data_center[CLASS] == AMAZON_CLASS;
+    let id = data_center["metadata"]["instance-id"].as_str()?;
+    (is_amazon && !id.is_empty()).then(|| id.to_owned())
+}
+
+/// Applications are in capitals, so only the VIP address can tell how the user spells the service. Some clients send
+/// that in capitals too. It then counts only if the caller's token allows no other spelling.
+fn service_name(app: &str, vip: Option<&str>, by: &Caller) -> String {
+    let lower_case = app.to_lowercase();
+    let tells_spelling = |vip: &&str| *vip != app.to_uppercase() || !by.may_change_service(&lower_case);
+    let spelled = vip.filter(|vip| is_same_name(vip, app)).filter(tells_spelling);
+    spelled.map_or(lower_case, str::to_owned)
 }
 
 /// Clients spell the member in two ways. As in the original, any other value than a status means `UNKNOWN`: none.
@@ -181,11 +204,16 @@ fn lease(fields: &mut Fields<'_>, limits: RegistrationLimits) -> (Option<u64>, u
 
 impl Document {
     /// The URL of the instance. Like Spring's clients, it prefers the secure port. Some host names are not usable,
-    /// such as the purely numeric names of containers. Then the URL has the IP address.
-    fn url(&self) -> Option<String> {
+    /// such as the purely numeric names of containers. Then the URL has the IP address. So it has if the host name is
+    /// just the application in capitals, as Kratos sends it. In lower case, that can be the name of a container.
+    fn url(&self, app: &str) -> Option<String> {
         let is_secure = self.secure_port.is_enabled;
         let (scheme, port) = if is_secure { ("https", self.secure_port) } else { ("http", self.port) };
-        let hosts = [&self.host_name, &self.ip_addr].into_iter().filter_map(|host| url_host(host));
+        let mut hosts = [&self.host_name, &self.ip_addr];
+        if self.host_name == app.to_uppercase() {
+            hosts.reverse();
+        }
+        let hosts = hosts.into_iter().filter_map(|host| url_host(host));
         let urls = hosts.map(|host| format!("{scheme}://{host}:{}", port.number));
         urls.filter(|url| Address::parse(url).is_some()).min_by_key(|url| Address::usable(url).is_none())
     }

@@ -2,11 +2,13 @@
 
 use std::borrow::Cow;
 
+use rollcall_check::plan::shown_http_target;
 use rollcall_registry::{Instance, MetadataValue, RegistrationView};
 
-use super::document::{Document, Port, TEXTS};
+use super::document::{Document, HEALTH_CHECK_URL, Port, TEXTS, is_registered_here};
 use super::status::EurekaStatus;
 use super::tree::{Tree, flag, text};
+use crate::registration::naming::{Naming, listed_name};
 
 /// The only data center that responses name. The class that a client registers could be any on the class path of the
 /// clients that read it.
@@ -34,15 +36,39 @@ impl ActionType {
     }
 }
 
-/// The name of an instance's application. Clients find it in any case.
+/// An instance in a response.
+#[derive(Clone, Copy)]
+pub(super) struct Entry<'a> {
+    pub(super) instance: &'a Instance,
+    /// That of a [`stopping`](super::stopping) instance depends on the other instances.
+    pub(super) status: EurekaStatus,
+    pub(super) action: ActionType,
+}
+
+impl<'a> Entry<'a> {
+    pub(super) fn new(instance: &'a Instance, action: ActionType) -> Self {
+        Self { instance, status: EurekaStatus::from_instance(instance), action }
+    }
+}
+
+/// The name of an instance's application in lists. Clients find it in any case.
 pub(super) fn application_name(registration: &RegistrationView<'_>) -> String {
-    registration.name.to_uppercase()
+    listed_name(registration.name, is_registered_here(registration)).to_uppercase()
+}
+
+/// The name of an instance's application in the answer to a request. None if the request does not mean the instance.
+pub(super) fn shown_application(registration: &RegistrationView<'_>, naming: &Naming) -> Option<String> {
+    Some(naming.shown(registration.name, is_registered_here(registration))?.to_uppercase())
 }
 
 /// Returns `None` if the instance's URL has no host.
-pub(super) fn instance_tree(instance: &Instance, action: ActionType) -> Option<Tree<'_>> {
+pub(super) fn instance_tree<'a>(entry: Entry<'a>, application: &'a str, is_json: bool) -> Option<Tree<'a>> {
+    let Entry { instance, status, action } = entry;
     let registration = instance.registration();
     let mut document = Document::from_registration(&registration)?;
+    if !is_registered_here(&registration) {
+        document.texts.extend(shown_http_target(instance).map(|url| (HEALTH_CHECK_URL.to_owned(), url)));
+    }
     let id = document.instance_id.map_or(Cow::Borrowed(registration.id), Cow::Owned);
     let overridden = EurekaStatus::shown_override(instance);
     let ttl_ms = u64::from(registration.ttl_ms);
@@ -52,17 +78,23 @@ pub(super) fn instance_tree(instance: &Instance, action: ActionType) -> Option<T
     let mut members = vec![
         ("instanceId", text(id)),
         ("hostName", text(document.host_name)),
-        ("app", text(application_name(&registration))),
+        ("app", text(application)),
         ("ipAddr", text(document.ip_addr)),
-        ("status", text(EurekaStatus::from_instance(instance).as_str())),
+        ("status", text(status.as_str())),
         ("overriddenstatus", text(overridden.as_str())),
+    ];
+    if is_json {
+        // The original has the small letter only in XML. Programs written for Rollcall read it in JSON too.
+        members.push(("overriddenStatus", text(overridden.as_str())));
+    }
+    members.extend([
         ("port", port_tree(document.port)),
         ("securePort", port_tree(document.secure_port)),
         ("countryId", Tree::Number(document.country_id)),
         ("dataCenterInfo", Tree::Object(DATA_CENTER.map(|(name, word)| (name, text(word))).into())),
         ("leaseInfo", Tree::Object(lease.map(|(name, seconds)| (name, Tree::Number(seconds))).into())),
         ("metadata", Tree::Labels(labels(instance, &registration))),
-    ];
+    ]);
     members.extend(TEXTS.iter().filter_map(|name| Some((*name, text(document.texts.remove(*name)?)))));
     members.extend([
         ("isCoordinatingDiscoveryServer", flag(document.is_coordinating_discovery_server)),

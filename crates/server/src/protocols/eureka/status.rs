@@ -65,7 +65,8 @@ impl EurekaStatus {
         }
     }
 
-    /// The status that clients see. The registry decides whether it is `UP`.
+    /// The status that clients see, unless the instance is [`stopping`](super::stopping). The registry decides whether
+    /// it is `UP`.
     pub(super) fn from_instance(instance: &Instance) -> Self {
         match instance.status() {
             Status::Active | Status::Degraded => Self::Up,

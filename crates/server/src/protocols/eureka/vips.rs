@@ -14,6 +14,7 @@ use super::document::{Document, SECURE_VIP_ADDRESS, VIP_ADDRESS};
 use super::lookup::is_same_name;
 use super::tree::Format;
 use crate::http::{Failure, RequestCaller};
+use crate::registration::naming::name_behind;
 
 /// Which of an instance's two addresses counts.
 #[derive(Clone, Copy)]
@@ -100,7 +101,9 @@ async fn find(
     address: &str,
     format: Format,
 ) -> Result<Response, Failure> {
-    let lookups = vec![Lookup::NameInAnyCase(address.to_lowercase().into()), Lookup::Tag(kind.tag(address).into())];
+    let services = [address.to_owned()].into_iter().chain(name_behind(address));
+    let by_name = services.map(|service| Lookup::NameInAnyCase(service.to_lowercase().into()));
+    let lookups = by_name.chain([Lookup::Tag(kind.tag(address).into())]).collect();
     let filter = Filter { lookup: Some(Lookup::Any(lookups)), ..Filter::default() };
-    shared_list(node, by, filter, |instance| kind.has(instance, address), Root::Applications, format).await
+    shared_list(node, by, filter, |instance| kind.has(instance, address), &Root::Applications, format).await
 }

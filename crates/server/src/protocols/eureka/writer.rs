@@ -23,6 +23,10 @@ impl Writer {
         Self { out: ListWriter::new(accepts_gzip, ANSWER_BYTES_MAX), is_json, open: Vec::new() }
     }
 
+    pub(super) fn is_json(&self) -> bool {
+        self.is_json
+    }
+
     /// Begins an element that has these texts, and then a list with the name `list`.
     pub(super) fn begin(&mut self, name: &'static str, texts: &[(&str, &str)], list: &str) {
         if self.is_json {
