@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use rollcall_tests::{Cluster, Events, Node, dns_query, wait_until};
+use reqwest::Method;
+use rollcall_tests::{Answer, Api, Cluster, Events, Node, dns_query, wait_until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
@@ -66,7 +67,7 @@ async fn p14_node_without_a_leader_answers_what_it_knows_and_sends_watchers_away
     assert_eq!(dns_codes(node).await, [NOERROR, REFUSED, NXDOMAIN]);
     assert_eq!([api.get("/readyz").await.status, api.get("/readyz?lookups").await.status], [503, 200]);
     for path in ["/eureka/apps", "/agents"] {
-        let request = || api.request(reqwest::Method::GET, path).timeout(Duration::from_secs(2)).send();
+        let request = || api.request(Method::GET, path).timeout(Duration::from_secs(2)).send();
         let answer = wait_until("a lookup does not wait for a leader", DEADLINE, || async { request().await.ok() });
         assert_eq!(answer.await.status(), 200);
     }
@@ -80,4 +81,48 @@ async fn p14_node_without_a_leader_answers_what_it_knows_and_sends_watchers_away
     cluster.nodes[1..].iter_mut().for_each(Node::start);
     cluster.ready().await;
     assert_eq!(dns_codes(&cluster.nodes[0]).await, [NOERROR, NXDOMAIN, NXDOMAIN]);
+}
+
+/// Far less than the 8 s for which other writes wait.
+const AT_ONCE: Duration = Duration::from_secs(4);
+
+/// Waits until the node gives an answer with this status at once.
+async fn answer_at_once(api: &Api, method: Method, path: &str, status: u16) -> Answer {
+    wait_until(&format!("{path} gets {status} at once"), DEADLINE, || async {
+        let answer = api.send(api.request(method.clone(), path).timeout(AT_ONCE)).await.ok()?;
+        (answer.status == status).then_some(answer)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn p21_node_without_a_leader_answers_renewals_and_cached_lookups_at_once() {
+    let mut cluster = Cluster::start(3).await;
+    let api = cluster.nodes[0].api.clone();
+    api.register("web-1", 600_000).await;
+    let cached = "/v1/health/service/web?cached&passing=1";
+    assert_eq!(api.get(cached).await.headers["x-cache"], "MISS");
+    let expect_refused_renewals = async || {
+        // This comes first, because a node that has not opened its data answers 503 to everything.
+        answer_at_once(&api, Method::PUT, "/v1/agent/check/pass/service:web-1", 500).await;
+        answer_at_once(&api, Method::PUT, "/eureka/apps/WEB/web-1", 503).await;
+        answer_at_once(&api, Method::POST, "/api/services/web-1/heartbeat", 503).await;
+    };
+    cluster.nodes[1..].iter_mut().for_each(Node::kill9);
+    expect_refused_renewals().await;
+    for path in [cached, "/v1/catalog/service/web?cached"] {
+        let answer = answer_at_once(&api, Method::GET, path, 200).await;
+        assert!(answer.body.to_string().contains("web-1"), "{answer:?}");
+        assert!(answer.headers["x-cache"] == "HIT" && answer.header_number("age") >= 3, "{answer:?}");
+    }
+
+    cluster.nodes[0].kill9();
+    cluster.nodes[0].start();
+    expect_refused_renewals().await;
+    // A client that names a time gets that time.
+    let patient = api.request(Method::PUT, "/eureka/apps/WEB/web-1").header("x-request-timeout-ms", "60000");
+    let (renewed, ()) = tokio::join!(api.send(patient.timeout(DEADLINE)), async {
+        cluster.nodes[1..].iter_mut().for_each(Node::start);
+    });
+    assert_eq!(renewed.expect("an answer").status, 200);
 }

@@ -75,7 +75,7 @@ protocols! {
 
 /// The keys by which protocols find instances, besides ids and filters. The registry indexes them from its start.
 pub(crate) static KEY_SOURCES: &[&KeySource] = {
-    use consul::keys::{CALLER, CHECK_ID, CHECK_STATUS, HOST, MACHINE, NODE, SERVICE_ID, TAG};
+    use consul::keys::{CALLER, CHECK_ID, CHECK_STATUS, HARMFUL_NAME, HOST, MACHINE, NODE, SERVICE_ID, TAG};
     &[
         &HOST,
         &NODE,
@@ -85,6 +85,7 @@ pub(crate) static KEY_SOURCES: &[&KeySource] = {
         &CHECK_ID,
         &CHECK_STATUS,
         &TAG,
+        &HARMFUL_NAME,
         &eureka::CLIENT_ID,
         &ard::HASHED_NAME,
         &A2A_CARD,

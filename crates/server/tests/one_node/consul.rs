@@ -281,3 +281,44 @@ async fn odd_registrations_come_back_and_harm_no_list() {
     }
     assert_eq!(machine.get("/catalog/services").await.body, json!({"api": []}));
 }
+
+#[tokio::test]
+async fn named_ports_come_back_and_the_default_one_is_the_port() {
+    let node = Node::start().await;
+    let machine = Machine::new(&node, 2);
+    let ports =
+        json!([{"Name": "admin", "Port": 81, "Default": false}, {"Name": "http", "Port": 80, "Default": true}]);
+    machine.register(json!({"Name": "web", "Ports": ports})).await;
+    let service = &machine.instances("web", "/Service").await[0];
+    assert_eq!((&service["Port"], &service["Ports"]), (&json!(80), &ports));
+    assert_eq!(machine.get("/catalog/service/web").await.body[0]["ServicePorts"], ports);
+    assert_eq!(node.get("/api/services/web").await.body["url"], "http://127.0.0.2:80");
+
+    let refused = machine.try_register(&json!({"Name": "web", "Ports": [80]})).await;
+    assert!(refused.status == 400 && refused.body.to_string().contains("named ports"), "{refused:?}");
+    machine.register(json!({"Name": "web", "Port": 82, "Ports": [80]})).await;
+    assert_eq!(machine.instances("web", "/Service/Port").await, [82]);
+}
+
+#[tokio::test]
+async fn questions_about_what_rollcall_lacks_get_no_wrong_answer() {
+    let node = Node::start().await;
+    let machine = Machine::new(&node, 2);
+    machine.register(json!({"Name": "web", "Port": 80})).await;
+    for (path, status) in [
+        ("/health/service/web?peer=other", 400),
+        ("/catalog/services?partition=eu", 400),
+        ("/health/service/web?partition=default", 200),
+        ("/agent/metrics", 501),
+        ("/agent/version", 501),
+    ] {
+        assert_eq!(machine.get(path).await.status, status, "{path}");
+    }
+    for (filter, count) in [
+        ("Service.Connect.Native==false", 1),
+        ("Service.Connect.Native==true", 0),
+        ("Service.Proxy.DestinationServiceName==web", 0),
+    ] {
+        assert_eq!(machine.instances(&format!("web?filter={filter}"), "").await.len(), count, "{filter}");
+    }
+}

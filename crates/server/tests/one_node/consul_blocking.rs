@@ -136,3 +136,33 @@ async fn waiting_clients_are_limited() {
     let (first, ()) = tokio::join!(machine.get(path), second);
     assert_eq!(index(&first), 3);
 }
+
+#[tokio::test]
+async fn query_for_one_service_waits_until_its_definition_changes() {
+    let node = Node::start().await;
+    let machine = Machine::new(&node, 2);
+    let web = |tag: &str| json!({"Name": "web", "Port": 80, "Tags": [tag], "Check": {"TTL": "10m"}});
+    machine.register(web("blue")).await;
+    let first = machine.get("/agent/service/web").await;
+    let hash = first.header("x-consul-contenthash");
+    assert_eq!(first.body["ContentHash"], hash);
+    assert_eq!(machine.get(&format!("/agent/service/web?hash={hash}&wait=50ms")).await.body, first.body);
+
+    let changes = async {
+        node.until("the query waits", async || watchers(&node).await == 1).await;
+        assert_eq!(machine.put("/agent/check/pass/service:web").await.status, 200);
+        machine.register(web("blue")).await;
+        machine.register(web("green")).await;
+    };
+    let path = format!("/agent/service/web?hash={hash}");
+    let (second, ()) = tokio::join!(machine.get(&path), changes);
+    assert_eq!(second.body["Tags"], json!(["green"]), "neither its health nor the same registration ends the wait");
+    assert_ne!(second.header("x-consul-contenthash"), hash);
+
+    let removal = async {
+        node.until("the query waits", async || watchers(&node).await == 1).await;
+        machine.put("/agent/service/deregister/web").await
+    };
+    let path = format!("/agent/service/web?hash={}", second.header("x-consul-contenthash"));
+    assert_eq!(tokio::join!(machine.get(&path), removal).0.status, 404);
+}

@@ -13,10 +13,9 @@ use super::agent::{self, ATTEMPTS_MAX};
 use super::agent_service::{done, set_maintenance};
 use super::caller::ConsulCaller;
 use super::document::{CheckKind, CheckStatus};
-use super::params::Parameters;
 use super::status::{MACHINE_MAINTENANCE_CHECK, MAINTENANCE_CHECK};
 use super::view::ServiceView;
-use super::{Consul, body, checks};
+use super::{Consul, body, checks, remarks};
 use crate::http::{Failure, Faults, Fields, Path};
 use crate::limits::BODY_BYTES_MAX;
 
@@ -186,7 +185,7 @@ pub(super) async fn update(
 }
 
 fn note(uri: &Uri) -> String {
-    Parameters::parse(uri).text("note").unwrap_or_default()
+    remarks::in_query(uri, "note")
 }
 
 fn parse_update(update: Value) -> Result<(CheckStatus, String), Faults> {

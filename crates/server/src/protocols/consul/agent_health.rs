@@ -16,6 +16,7 @@ use super::view::ServiceView;
 use super::{Consul, render};
 use crate::http::{Failure, Path, json_text};
 use crate::registration::JsonWriter;
+use crate::registration::naming::Naming;
 
 /// The best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -100,10 +101,12 @@ pub(super) async fn by_name(
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
     consul.node.wait_for_latest_or_local(&by).await?;
+    let (naming, service_name) = Naming::of_lookup(&name);
     let (mut text, mut worst) = (Vec::new(), None);
     for instance in consul.node.read(&by, |view| agent::of_machine(view, by.address, MACHINE_SERVICES_MAX)) {
-        if instance.registration().name == name
-            && let Some(service) = ServiceView::new(&instance).filter(|service| service.external().is_none())
+        if instance.registration().name == service_name
+            && let Some(service) = ServiceView::new(&instance).and_then(|service| service.named(&naming))
+            && service.external().is_none()
         {
             text.push(if worst.is_none() { b'[' } else { b',' });
             worst = worst.max(Some(write(&mut text, &service)));

@@ -2,11 +2,9 @@
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{StatusCode, Uri};
+use axum::http::Uri;
 use axum::response::Response;
 use rollcall_node::{Error, ReadPoint};
-use rollcall_registry::health::REASON_BYTES_MAX;
-use rollcall_registry::ids::check_name;
 use rollcall_registry::{ClientOrder, Condition, HealthChange, Order, Refusal, Revision, Subject};
 
 use super::agent::{self, ATTEMPTS_MAX};
@@ -14,12 +12,10 @@ use super::caller::ConsulCaller;
 use super::checks::{for_registry, refuse};
 use super::filter::fields_of;
 use super::lists::{Form, Selection, everything};
-use super::params::Parameters;
+use super::params::{Parameters, parse_bool};
 use super::registration::{NewService, Rules};
-use super::view::ServiceView;
-use super::{AgentView, Consul, body, render, unnamed_checks};
-use crate::http::{Failure, Path, json_text, set_revision_header, text_response, with_read_headers};
-use crate::registration::JsonWriter;
+use super::{AgentView, Consul, body, remarks, unnamed_checks};
+use crate::http::{Failure, Path, set_revision_header, text_response, with_read_headers};
 
 /// The response to a write: Consul's clients read no more than the status.
 pub(super) fn done(revision: Revision) -> Response {
@@ -109,7 +105,7 @@ pub(super) async fn deregister(
     params(
         ("id" = String, Path, description = "The service's ID"),
         ("enable" = bool, Query, description = "Whether maintenance begins or ends"),
-        ("reason" = Option<String>, Query, description = "For people to read"),
+        ("reason" = Option<String>, Query, description = "For people to read. The node keeps 256 bytes, in one line"),
     ),
     responses(
         (status = 200, description = "Done"),
@@ -135,14 +131,11 @@ fn with_first_reason(maintenance: Maintenance, standing: Option<&Order>) -> Main
     maintenance.map(|reason| standing.map_or(reason, |order| order.reason.clone()))
 }
 
+/// No other parameter can be at fault, whatever bytes it has.
 fn parse_maintenance(uri: &Uri) -> Result<Maintenance, Failure> {
-    let mut params = Parameters::parse(uri);
-    let (is_enabled, reason) = (params.boolean("enable"), params.text("reason"));
-    if let Some(Err(error)) = reason.as_deref().map(|reason| check_name(reason, REASON_BYTES_MAX)) {
-        params.fault("reason", error.to_string());
-    }
-    params.check()?;
-    Ok(is_enabled.then(|| reason.map(Into::into)))
+    let is_enabled = Parameters::parse(uri).text("enable").as_deref().and_then(parse_bool);
+    let is_enabled = is_enabled.ok_or_else(|| Failure::fault("enable", "must be true or false"))?;
+    Ok(is_enabled.then(|| remarks::reason(uri)))
 }
 
 pub(super) async fn set_maintenance(
@@ -168,7 +161,7 @@ pub(super) async fn set_maintenance(
     put, path = "/v1/agent/maintenance", tag = "consul", operation_id = "consulMachineMaintenance",
     params(
         ("enable" = bool, Query, description = "Whether maintenance begins or ends"),
-        ("reason" = Option<String>, Query, description = "For people to read"),
+        ("reason" = Option<String>, Query, description = "For people to read. The node keeps 256 bytes, in one line"),
     ),
     responses(
         (status = 200, description = "Done"),
@@ -220,29 +213,6 @@ pub(super) async fn services(State(consul): State<Consul>, by: ConsulCaller, uri
 )]
 pub(super) async fn checks(State(consul): State<Consul>, by: ConsulCaller, uri: Uri) -> Result<Response, Failure> {
     by_ids(&consul, &by, &uri, Form::ChecksById).await
-}
-
-/// Get a service by its ID
-#[utoipa::path(
-    get, path = "/v1/agent/service/{*id}", tag = "consul", operation_id = "consulAgentService",
-    params(("id" = String, Path, description = "The service's ID")),
-    responses(
-        (status = 200, description = "`{ID, Service, Tags, Address, Port, Meta, …}`", body = serde_json::Value),
-        (status = 400, description = "Several machines have registered this ID, and none of them sent the request", content_type = "text/plain", body = String),
-        (status = 404, description = "`Unknown service ID`", content_type = "text/plain", body = String),
-        (status = 503, description = "This node has not caught up yet", content_type = "text/plain", body = String),
-    ),
-)]
-pub(super) async fn service(
-    State(consul): State<Consul>,
-    by: ConsulCaller,
-    Path(id): Path<String>,
-) -> Result<Response, Failure> {
-    let found = consul.read_service(&by, &id).await?;
-    let service = ServiceView::new(&found).ok_or_else(|| agent::unknown("service", &id))?;
-    let mut text = Vec::new();
-    render::write_service(&mut JsonWriter(&mut text), &service);
-    Ok(json_text(StatusCode::OK, text))
 }
 
 /// Answers with the services or checks of the configured view. The caller's own IDs are keys.

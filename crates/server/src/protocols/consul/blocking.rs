@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
 use rollcall_check::go_duration;
-use rollcall_node::{Node, ReadPoint};
+use rollcall_node::{Error, Node, ReadPoint};
 use rollcall_registry::{Filter, Revision};
 use rollcall_replica::{Consistency, Freshness};
 use tokio::time::Instant;
@@ -17,6 +17,7 @@ use utoipa::IntoParams;
 
 use super::caller::ConsulCaller;
 use super::params::Parameters;
+use super::{NO_PARTITIONS, NO_PEERS};
 use crate::http::{ActiveRequest, Failure, set_read_headers, text_response};
 use crate::limits::POLL_MS_MAX;
 
@@ -24,6 +25,7 @@ pub(super) const INDEX_NAME: &str = "x-consul-index";
 const INDEX: HeaderName = HeaderName::from_static(INDEX_NAME);
 const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
 const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
+const CACHE: HeaderName = HeaderName::from_static("x-cache");
 const CONSISTENCY: HeaderName = HeaderName::from_static("x-consul-effective-consistency");
 
 /// Consul's default, and the longest wait here.
@@ -34,6 +36,8 @@ pub(super) struct Reading {
     /// The index of the client's last answer. None if it wants an answer at once.
     index: Option<u64>,
     wait: Duration,
+    /// Whether the client takes what a Consul agent has in its cache, which needs no leader.
+    is_cached: bool,
     consistency: Consistency,
     /// What the response calls it.
     consistency_name: &'static str,
@@ -53,6 +57,8 @@ pub(super) struct ReadingTerms {
     stale: Option<bool>,
     /// Show the latest write, as the node does anyway without `stale`
     consistent: Option<bool>,
+    /// Like `stale`, but only once this node has had no leader for 3 s
+    cached: Option<bool>,
     /// The name of this cluster's datacenter. Others get 500
     dc: Option<String>,
 }
@@ -70,8 +76,18 @@ pub(super) struct Shown {
     freshness: Freshness,
     consistency_name: &'static str,
     knows_leader: bool,
+    /// For a client that takes a cached answer: whether the node is stale.
+    is_cache_hit: Option<bool>,
     /// The client's own index, if nothing has changed since.
     unchanged: Option<u64>,
+}
+
+/// The longest time for which a client waits for a change.
+pub(super) fn take_wait(params: &mut Parameters) -> Duration {
+    let wait = params
+        .text("wait")
+        .and_then(|text| go_duration::parse(&text).map_err(|error| params.fault("wait", error.to_string())).ok());
+    wait.filter(|wait| !wait.is_zero()).unwrap_or(WAIT_MAX).min(WAIT_MAX)
 }
 
 impl Reading {
@@ -83,9 +99,7 @@ impl Reading {
             }
             index
         });
-        let wait = params
-            .text("wait")
-            .and_then(|text| go_duration::parse(&text).map_err(|error| params.fault("wait", error.to_string())).ok());
+        let wait = take_wait(params);
         let (is_stale, is_consistent) = (params.flag("stale"), params.flag("consistent"));
         if is_stale && is_consistent {
             params.fault("stale", "contradicts consistent");
@@ -94,9 +108,17 @@ impl Reading {
         if params.text("node-meta").is_some() {
             params.fault("node-meta", "is not supported: nodes have no metadata here");
         }
+        // Without these faults, a client would take the local instances for those of another place.
+        if params.text("peer").is_some() {
+            params.fault("peer", format!("is not supported: {NO_PEERS}"));
+        }
+        if params.text("partition").is_some_and(|partition| partition != "default") {
+            params.fault("partition", format!("must be `default`: {NO_PARTITIONS}"));
+        }
         Self {
             index: index.filter(|index| *index > 0),
-            wait: wait.filter(|wait| !wait.is_zero()).unwrap_or(WAIT_MAX).min(WAIT_MAX),
+            wait,
+            is_cached: !is_consistent && params.is_given("cached"),
             consistency: Consistency { linearizable: !is_stale, ..Consistency::default() },
             consistency_name: match (is_stale, is_consistent) {
                 (true, _) => "stale",
@@ -118,7 +140,7 @@ impl Reading {
         if self.is_other_datacenter {
             return Err(no_such_datacenter());
         }
-        let mut freshness = node.wait_for(by, self.consistency).await?;
+        let mut freshness = self.wait_for_state(node, by).await?;
         let mut unchanged = None;
         if let Some(index) = self.index {
             let (after, until) = (Revision(index - 1), Instant::now() + self.wait);
@@ -133,13 +155,24 @@ impl Reading {
                 work.reclaim_slot()?;
                 by.reset_deadline();
                 // Meanwhile, this node may have lost its cluster.
-                freshness = node.wait_for(by, self.consistency).await?;
+                freshness = self.wait_for_state(node, by).await?;
                 unchanged = (!has_changed).then_some(index);
             }
         }
-        // A leader has confirmed every other read.
-        let knows_leader = self.consistency.linearizable || node.client_addresses()?.0.is_some();
-        Ok(Shown { freshness, consistency_name: self.consistency_name, knows_leader, unchanged })
+        let is_from_cache = self.is_cached && node.stale_for().is_some();
+        let is_confirmed = self.consistency.linearizable && !is_from_cache;
+        let knows_leader = is_confirmed || node.client_addresses()?.0.is_some();
+        let consistency_name = if is_from_cache { "stale" } else { self.consistency_name };
+        let is_cache_hit = self.is_cached.then_some(is_from_cache);
+        Ok(Shown { freshness, consistency_name, knows_leader, is_cache_hit, unchanged })
+    }
+
+    async fn wait_for_state(&self, node: &Node, by: &ConsulCaller) -> Result<Freshness, Error> {
+        if self.is_cached && self.consistency.linearizable {
+            node.wait_for_latest_or_local(by).await
+        } else {
+            node.wait_for(by, self.consistency).await
+        }
     }
 }
 
@@ -156,6 +189,10 @@ impl Shown {
         headers.insert(KNOWN_LEADER, HeaderValue::from_static(if self.knows_leader { "true" } else { "false" }));
         headers.insert(LAST_CONTACT, HeaderValue::from(self.freshness.staleness_ms));
         headers.insert(CONSISTENCY, HeaderValue::from_static(self.consistency_name));
+        if let Some(is_hit) = self.is_cache_hit {
+            headers.insert(CACHE, HeaderValue::from_static(if is_hit { "HIT" } else { "MISS" }));
+            headers.extend(is_hit.then(|| (header::AGE, HeaderValue::from(self.freshness.staleness_ms / 1_000))));
+        }
         set_read_headers(&mut response, ReadPoint { revision, freshness: self.freshness });
         response
     }
@@ -181,7 +218,7 @@ mod tests {
         assert_eq!(wait("index=7&wait=10m"), (Some(7), 300));
         let how =
             |query: &str| take(query).map(|reading| (reading.consistency_name, reading.is_other_datacenter)).unwrap();
-        assert_eq!(how("dc=DC1"), ("leader", false));
+        assert_eq!(how("dc=DC1&partition=default&peer="), ("leader", false));
         assert_eq!(how("stale&dc=dc2"), ("stale", true));
         assert_eq!(how("consistent="), ("consistent", false));
         for (query, parameter) in [
@@ -190,6 +227,8 @@ mod tests {
             ("wait=5", "wait"),
             ("stale&consistent", "stale"),
             ("node-meta=a:b", "node-meta"),
+            ("peer=other", "peer"),
+            ("partition=eu", "partition"),
         ] {
             let detail = take(query).err().expect("the query is faulty");
             assert!(detail.starts_with(parameter), "{query}: {detail}");

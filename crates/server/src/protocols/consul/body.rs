@@ -7,6 +7,7 @@ use rollcall_check::go_duration::{self, InvalidDuration};
 use rollcall_node::Caller;
 use serde_json::{Map, Value};
 
+use super::remarks;
 use crate::http::{Failure, Faults, Fields, LEVELS_MAX, body_missing, parse_json, read_text_body};
 
 /// Reads and parses a body of JSON, whatever its `Content-Type` says: Consul's manual shows `curl --data`, which
@@ -17,6 +18,7 @@ pub(super) async fn read<T>(
     bytes_max: usize,
     parse: impl FnOnce(Value) -> Result<T, Faults>,
 ) -> Result<T, Failure> {
+    let request = remarks::cut_in_body(request, bytes_max / 2);
     let body = read_text_body(request, bytes_max, by.deadline()).await?.ok_or_else(body_missing)?;
     parse(parse_json(&body.text, LEVELS_MAX)?).map_err(Failure::from_faults)
 }

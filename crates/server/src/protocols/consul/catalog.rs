@@ -1,18 +1,22 @@
 //! `/v1/catalog/…`: services and their instances.
 
+use std::sync::Arc;
+
 use axum::extract::{Extension, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use rollcall_node::AnswerKey;
+use rollcall_node::{AnswerKey, ServiceNames};
 
 use super::blocking::{Reading, ReadingTerms, Subject};
 use super::caller::ConsulCaller;
 use super::encoding::write_names;
 use super::filter::fields_of;
+use super::keys::HARMFUL_NAME;
 use super::lists::{Form, Selection, everything, too_large};
 use super::params::Parameters;
 use super::{Consul, health};
 use crate::http::{ActiveRequest, Failure, Path, json};
+use crate::registration::naming::listed_name;
 
 /// List all services with their tags
 ///
@@ -42,17 +46,22 @@ pub(super) async fn services(
     let reading = Reading::take(&mut params, &consul.datacenter);
     let filter = params.filter(fields_of(Form::Names));
     params.check()?;
-    let Some(filter) = filter else {
-        let shown = reading.wait(node, &work, &mut by, Subject::Names).await?;
+    // With a filter, each change can make a service match.
+    let instances = everything();
+    let subject = if filter.is_some() { Subject::Instances(&instances) } else { Subject::Names };
+    let shown = reading.wait(node, &work, &mut by, subject).await?;
+    // The node's list of names does not tell which protocol registered them.
+    let has_own_harmful_name = node.read(&by, |view| !view.with_keys(&[&HARMFUL_NAME.key("")], 1).is_empty());
+    let answer = if filter.is_some() || has_own_harmful_name {
+        consul.answer(&by, instances, &Selection::new(Form::Names), filter.as_ref()).await?
+    } else {
         let gzip = by.accepts_gzip;
         let key = AnswerKey::new(&("consul/names", gzip));
-        let answer = node.names_answer(&by, key, |names| async move { write_names(&names.services, gzip).await });
-        let answer = answer.await.ok_or_else(too_large)?;
-        return Ok(shown.response(answer.body, answer.revision));
+        let encode = |names: Arc<ServiceNames>| async move {
+            write_names(&names.services, |name| listed_name(name, false), gzip).await
+        };
+        node.names_answer(&by, key, encode).await.ok_or_else(too_large)?
     };
-    // Each change can make a service match.
-    let shown = reading.wait(node, &work, &mut by, Subject::Instances(&everything())).await?;
-    let answer = consul.answer(&by, everything(), &Selection::new(Form::Names), Some(&filter)).await?;
     Ok(shown.response(answer.body, answer.revision))
 }
 
@@ -82,8 +91,9 @@ pub(super) async fn service(
     Path(name): Path<String>,
     uri: Uri,
 ) -> Result<Response, Failure> {
-    let select = |params: &mut Parameters| Selection { tags: health::tags(params), ..Selection::new(Form::Catalog) };
-    let instances = consul.service_named(&by, &name).await?;
+    let (instances, naming) = consul.service_named(&by, &name).await?;
+    let select =
+        |params: &mut Parameters| Selection { tags: health::tags(params), naming, ..Selection::new(Form::Catalog) };
     consul.list(&work, by, &uri, instances, select).await
 }
 

@@ -121,6 +121,14 @@ pub(super) struct TaggedAddress {
     pub(super) port: u16,
 }
 
+/// One of several ports of a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct NamedPort {
+    pub(super) name: String,
+    pub(super) number: u16,
+    pub(super) is_default: bool,
+}
+
 /// The node that `catalog/register` names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ExternalNode {
@@ -163,6 +171,8 @@ pub(super) struct Document {
     pub(super) checks: Vec<CheckDocument>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) tagged_addresses: BTreeMap<String, TaggedAddress>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) ports: Vec<NamedPort>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) node: Option<ExternalNode>,
 }

@@ -1,5 +1,6 @@
 //! Writes the instances that the node has found as one of Consul's lists.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -47,11 +48,12 @@ fn end(mut list: ListWriter, bracket: &str) -> Option<Bytes> {
 /// The names of services, with their tags. None if the list would be too large.
 pub(super) async fn write_names(
     services: &BTreeMap<Box<str>, BTreeSet<Box<str>>>,
+    shown_name: fn(&str) -> Cow<'_, str>,
     accepts_gzip: bool,
 ) -> Option<Bytes> {
     let mut list = begin("{", accepts_gzip);
     for (name, tags) in services {
-        JsonWriter(list.text()).text(name).raw(":[").items(tags, |json, tag| json.text(tag)).raw("],");
+        JsonWriter(list.text()).text(&shown_name(name)).raw(":[").items(tags, |json, tag| json.text(tag)).raw("],");
         list.end_entry().await?;
     }
     end(list, "}")
@@ -80,7 +82,8 @@ impl ListEncoding<'_> {
 
     /// None if the list shows nothing of the instance.
     pub(super) fn shown<'i>(&self, instance: &'i Instance) -> Option<ServiceView<'i>> {
-        let tagged = ServiceView::new(instance).filter(|service| self.selection.has(service));
+        let named = ServiceView::new(instance)?.named(&self.selection.naming);
+        let tagged = named.filter(|service| self.selection.has(service));
         tagged.filter(|service| match self.selection.form {
             Form::Checks | Form::ChecksById => self.checks(service).next().is_some(),
             _ => self.selection.status.is_none_or(|status| service.status() == status) && self.fits(service, None),
@@ -203,12 +206,12 @@ impl ListEncoding<'_> {
     async fn names(&self, found: Vec<InstanceView>) -> Option<Bytes> {
         let mut services = BTreeMap::<Box<str>, BTreeSet<Box<str>>>::new();
         for view in found {
-            if let Some(ServiceView { registration, .. }) = self.shown(&view.instance) {
-                services.entry(registration.name.into()).or_default().extend(registration.tags.map(Box::from));
+            if let Some(ServiceView { name, registration, .. }) = self.shown(&view.instance) {
+                services.entry(name.into()).or_default().extend(registration.tags.map(Box::from));
             }
             pause().await;
         }
-        write_names(&services, self.accepts_gzip).await
+        write_names(&services, |name| Cow::Borrowed(name), self.accepts_gzip).await
     }
 }
 

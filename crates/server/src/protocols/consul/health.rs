@@ -49,12 +49,13 @@ pub(super) async fn service(
     Path(name): Path<String>,
     uri: Uri,
 ) -> Result<Response, Failure> {
+    let (instances, naming) = consul.service_named(&by, &name).await?;
     let select = |params: &mut Parameters| Selection {
         status: params.flag("passing").then_some(CheckStatus::Passing),
         tags: tags(params),
+        naming,
         ..Selection::new(Form::Health)
     };
-    let instances = consul.service_named(&by, &name).await?;
     consul.list(&work, by, &uri, instances, select).await
 }
 
@@ -79,10 +80,9 @@ pub(super) async fn checks(
     Path(name): Path<String>,
     uri: Uri,
 ) -> Result<Response, Failure> {
-    let instances = consul.service_named(&by, &name).await?;
-    consul
-        .list(&work, by, &uri, instances, |_| Selection { with_machines: false, ..Selection::new(Form::Checks) })
-        .await
+    let (instances, naming) = consul.service_named(&by, &name).await?;
+    let select = |_: &mut Parameters| Selection { with_machines: false, naming, ..Selection::new(Form::Checks) };
+    consul.list(&work, by, &uri, instances, select).await
 }
 
 /// List the checks of a machine

@@ -10,6 +10,7 @@ use rollcall_registry::{KeySource, Lookup, RegistrationView};
 use super::agent::SERVICE_CHECK;
 use super::document::{CheckStatus, Names};
 use super::status::{self, MACHINE_MAINTENANCE_CHECK, MAINTENANCE_CHECK, for_each_check_status};
+use crate::registration::naming::harms_gateways;
 
 /// The `Node` of `catalog/register`, in lower case.
 pub(crate) static NODE: KeySource = KeySource {
@@ -85,6 +86,17 @@ pub(crate) static TAG: KeySource = KeySource {
     texts: |_, registration, each| {
         let tags = registration.tags.filter(|tag| tag.bytes().any(|byte| byte.is_ascii_uppercase()));
         tags.for_each(|tag| each(&tag.to_ascii_lowercase()));
+    },
+};
+
+/// An empty text, if a client of this protocol registered a name for which other protocols' instances get a substitute.
+pub(crate) static HARMFUL_NAME: KeySource = KeySource {
+    name: "consul/harmful-name",
+    reads_only_registration: true,
+    texts: |_, registration, each| {
+        if harms_gateways(registration.name) && Names::from_registration(registration).is_some() {
+            each("");
+        }
     },
 };
 

@@ -18,6 +18,7 @@ use super::params::{Parameters, without_last_slashes};
 use super::view::ServiceView;
 use super::{Consul, keys};
 use crate::http::{ActiveRequest, Failure};
+use crate::registration::naming::Naming;
 
 /// Instances in one list. A fleet of 100,000 has more during a rollout, and keeps the critical ones for days.
 const INSTANCES_MAX: usize = 250_000;
@@ -58,6 +59,7 @@ pub(super) struct Selection {
     pub(super) status: Option<CheckStatus>,
     /// In lower case. A service must have all of them, in any case.
     pub(super) tags: Vec<Box<str>>,
+    pub(super) naming: Naming,
     /// Only services on this node.
     pub(super) node: Option<Box<str>>,
     /// Only the services and checks of this caller's machine.
@@ -74,6 +76,7 @@ impl Selection {
             form,
             status: None,
             tags: Vec::new(),
+            naming: Naming::Listed,
             node: None,
             agent: None,
             first: None,
@@ -143,7 +146,7 @@ pub(super) fn too_large() -> Failure {
 impl Consul {
     /// All instances of a service. The case of its name does not matter, as in Consul. Slashes at its end count only if
     /// a service has them, because some clients end each path with one.
-    pub(super) async fn service_named(&self, by: &ConsulCaller, mut name: &str) -> Result<Filter, Failure> {
+    pub(super) async fn service_named(&self, by: &ConsulCaller, mut name: &str) -> Result<(Filter, Naming), Failure> {
         let named = |name: &str| Filter { folded: vec![FoldedText::name_in_any_case(name)], ..everything() };
         if let Some(shorter) = without_last_slashes(name) {
             self.node.wait_for_latest_or_local(by).await?;
@@ -152,7 +155,8 @@ impl Consul {
                 name = shorter;
             }
         }
-        Ok(named(name))
+        let (naming, service) = Naming::of_lookup(name);
+        Ok((named(&service), naming))
     }
 
     /// Answers a request for a list, after a change if the client waits for one.

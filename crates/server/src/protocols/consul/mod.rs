@@ -5,10 +5,10 @@
 //! - A node that does not know the registry's state answers an error. After an empty list, proxies drop all routes.
 //! - What Consul's clients register comes back unchanged, although the registry has its own form of it.
 //!
-//! Read in this order: `caller`, `body` and `params` for input; `document`, `status` and `view` for an
+//! Read in this order: `caller`, `body`, `params` and `remarks` for input; `document`, `status` and `view` for an
 //! instance as clients see it, and `keys` and `agent` for how they find it; `checks`, `registration`, `store`, `amend`
 //! and `unnamed_checks` for writes; `render`, `filter`, `blocking`, `lists` and `encoding` for reads. Then the handlers:
-//! `agent_service`, `agent_check`, `agent_health`, `external`, `catalog`, `health` and `cluster`.
+//! `agent_service`, `one_service`, `agent_check`, `agent_health`, `external`, `catalog`, `health` and `cluster`.
 
 mod agent;
 mod agent_check;
@@ -28,8 +28,10 @@ mod filter;
 mod health;
 pub(super) mod keys;
 mod lists;
+mod one_service;
 mod params;
 mod registration;
+mod remarks;
 mod render;
 mod status;
 mod store;
@@ -114,6 +116,9 @@ impl FromRef<Consul> for Node {
 
 const NO_KEYS: &str = "Rollcall has no key-value store: keep the data in Consul, or in another store";
 const NO_LOCKS: &str = "Rollcall has no sessions and no locks";
+const NO_AGENTS: &str = "Rollcall runs no Consul agents, and has its own API for nodes: /api/cluster";
+const NO_PARTITIONS: &str = "Rollcall has no partitions, but tenants";
+const NO_PEERS: &str = "Rollcall has no peerings, but federation";
 const NO_MESH: &str = "Rollcall has no service mesh";
 
 /// Clients would take a 404 for an answer: the key does not exist. Applications would then start without their
@@ -132,6 +137,17 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("/v1/health/connect", NO_MESH),
     ("/v1/health/ingress", NO_MESH),
     ("/v1/agent/reload", "nodes read no consul.d: `rollcall sync files` does, and notices changes by itself"),
+    ("/v1/agent/metrics", "Rollcall has its own metrics: GET /metrics"),
+    ("/v1/agent/version", NO_AGENTS),
+    ("/v1/agent/monitor", NO_AGENTS),
+    ("/v1/agent/join", NO_AGENTS),
+    ("/v1/agent/leave", NO_AGENTS),
+    ("/v1/agent/force-leave", NO_AGENTS),
+    ("/v1/agent/token", NO_AGENTS),
+    ("/v1/partition", NO_PARTITIONS),
+    ("/v1/partitions", NO_PARTITIONS),
+    ("/v1/peering", NO_PEERS),
+    ("/v1/peerings", NO_PEERS),
     ("/v1/event", "Rollcall has no user events"),
     ("/v1/coordinate", "Rollcall has no network coordinates of machines"),
     ("/v1/snapshot", "Rollcall has its own backups: GET /api/cluster/backup"),
@@ -164,7 +180,7 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
             Endpoint(Access::DEREGISTER, Write, with(&consul, routes!(agent_service::maintenance))),
             Endpoint(Access::READ, Read, with(&consul, routes!(agent_service::services))),
             Endpoint(Access::READ, Read, with(&consul, routes!(agent_service::checks))),
-            Endpoint(Access::READ, Read, with(&consul, routes!(agent_service::service))),
+            Endpoint(Access::READ, Read, with(&consul, routes!(one_service::service))),
             Endpoint(Access::DEREGISTER, Write, with(&consul, routes!(agent_service::machine_maintenance))),
             Endpoint(Access::READ, Read, with(&consul, routes!(agent_health::by_id))),
             Endpoint(Access::READ, Read, with(&consul, routes!(agent_health::by_name))),
@@ -197,7 +213,7 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         credential: caller::credential,
         secret_params: &[caller::TOKEN],
         refuse: |failure| Some(refuse(failure)),
-        exposed_headers: &[blocking::INDEX_NAME],
+        exposed_headers: &[blocking::INDEX_NAME, one_service::CONTENT_HASH_NAME],
         tags: &[("consul", "A part of Consul's HTTP API: PROTOCOLS.md. Each path also exists below `/ns/{tenant}`")],
         error_form: ErrorForm::Other,
         without_token: WithoutToken::Forbidden,

@@ -11,7 +11,7 @@ use crate::http::{Failure, Params};
 pub(super) struct Parameters<'a>(Params<'a>);
 
 /// The texts that Go programs accept as a boolean.
-fn parse_bool(text: &str) -> Option<bool> {
+pub(super) fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(true),
         "0" | "f" | "F" | "false" | "False" | "FALSE" => Some(false),
@@ -39,7 +39,7 @@ impl<'a> Parameters<'a> {
     }
 
     /// True, false, or a fault.
-    pub(super) fn boolean(&mut self, name: &str) -> bool {
+    fn boolean(&mut self, name: &str) -> bool {
         let text = self.text(name);
         let parsed = text.as_deref().and_then(parse_bool);
         if parsed.is_none() {
@@ -52,6 +52,11 @@ impl<'a> Parameters<'a> {
     pub(super) fn flag(&mut self, name: &str) -> bool {
         let has_no_value = self.0.given.values(name).all(str::is_empty);
         self.0.given.has(name) && (has_no_value || self.boolean(name))
+    }
+
+    /// Whether a parameter is there, with any value.
+    pub(super) fn is_given(&self, name: &str) -> bool {
+        self.0.given.has(name)
     }
 
     /// The filter expression, if there is one.

@@ -9,9 +9,9 @@ use rollcall_registry::registration::{Capability, Extras};
 use rollcall_registry::{InstanceId, Metadata, MetadataValue, Registration, ServiceName, TenantId, Visibility};
 use serde_json::{Map, Value, json};
 
-use super::body::{Members, text};
+use super::body::{Members, has_value, text, with_known_names};
 use super::checks::{self, GivenCheck};
-use super::document::{Document, ExternalNode, TaggedAddress};
+use super::document::{Document, ExternalNode, NamedPort, TaggedAddress};
 use super::view::ServiceView;
 use crate::http::{Faults, Fields};
 use crate::registration::{
@@ -29,6 +29,7 @@ const MEMBERS: Members = Members {
         "Address",
         "TaggedAddresses",
         "Port",
+        "Ports",
         "Tags",
         "Meta",
         "Weights",
@@ -48,6 +49,7 @@ const EXTERNAL_MEMBERS: Members = Members {
         "Address",
         "TaggedAddresses",
         "Port",
+        "Ports",
         "Tags",
         "Meta",
         "Weights",
@@ -233,6 +235,9 @@ fn service(
         given => given.unwrap_or(Some(machine)),
     };
     let port = fields.number("Port", 0, u16::MAX.into()).filter(|port| *port > 0);
+    let ports = named_ports(&mut fields, port.is_some());
+    let default_port = ports.iter().find(|port| port.is_default).or(ports.first());
+    let port = port.or(default_port.map(|port| port.number.into()));
     let url = host.as_ref().map(|host| url(&metadata, host, port));
     let Some(url) = url.filter(|url| is_address(url)) else {
         fields.fault("Address", ADDRESS_RULE);
@@ -248,6 +253,7 @@ fn service(
         warning_weight,
         enable_tag_override,
         tagged_addresses: tagged_addresses(&mut fields, rules),
+        ports,
         ..Document::default()
     };
     let name = ServiceName::parse(&name).ok()?;
@@ -263,6 +269,21 @@ fn refuse_sidecar(fields: &mut Fields<'_>) {
     {
         connect.fault("SidecarService", "is not supported: Rollcall has no service mesh, and runs no sidecar");
     }
+}
+
+/// Beside a `Port`, a list of another form is no fault, because version 0.5 accepted any there.
+fn named_ports(fields: &mut Fields<'_>, has_port: bool) -> Vec<NamedPort> {
+    let Some(given) = fields.take("Ports").filter(has_value) else { return Vec::new() };
+    let parse = |entry: &Value| {
+        let entry = with_known_names(entry.clone(), &["Name", "Port", "Default"]);
+        let number = u16::try_from(entry["Port"].as_u64()?).ok().filter(|number| *number > 0)?;
+        Some(NamedPort { name: entry["Name"].as_str()?.to_owned(), number, is_default: entry["Default"] == true })
+    };
+    let ports = given.as_array().and_then(|entries| entries.iter().map(parse).collect::<Option<Vec<_>>>());
+    if ports.is_none() && !has_port {
+        fields.fault("Ports", "must be a list of named ports, each with a Name and a Port from 1 to 65535");
+    }
+    ports.unwrap_or_default()
 }
 
 /// Leaves out entries of another form, because version 0.2 accepted any.

@@ -30,10 +30,11 @@ pub(super) fn write_catalog(json: &mut JsonWriter<'_>, service: &ServiceView<'_>
     json.raw(r#","Address":"#).text(service.node_address());
     json.raw(r#","Datacenter":"#).text(datacenter);
     json.raw(r#","TaggedAddresses":{},"NodeMeta":{},"ServiceID":"#).text(service.id());
-    json.raw(r#","ServiceName":"#).text(service.registration.name);
+    json.raw(r#","ServiceName":"#).text(&service.name);
     json.raw(r#","ServiceTags":"#).texts(service.registration.tags);
     json.raw(r#","ServiceAddress":"#).text(&service.address);
     json.raw(r#","ServicePort":"#).number(service.port.into());
+    write_named_ports(json, "ServicePorts", service);
     json.raw(r#","ServiceTaggedAddresses":"#);
     write_tagged_addresses(json, service);
     json.raw(r#","ServiceMeta":"#);
@@ -54,11 +55,18 @@ pub(super) fn write_node(json: &mut JsonWriter<'_>, [id, name, address]: [&str; 
 
 /// An entry of `agent/services`, which is also a part of other forms.
 pub(super) fn write_service(json: &mut JsonWriter<'_>, service: &ServiceView<'_>) {
+    write_definition(json, service);
+    write_indexes(json, service);
+}
+
+/// Begins an object with what the service has registered.
+pub(super) fn write_definition(json: &mut JsonWriter<'_>, service: &ServiceView<'_>) {
     json.raw(r#"{"ID":"#).text(service.id());
-    json.raw(r#","Service":"#).text(service.registration.name);
+    json.raw(r#","Service":"#).text(&service.name);
     json.raw(r#","Tags":"#).texts(service.registration.tags);
     json.raw(r#","Address":"#).text(&service.address);
     json.raw(r#","Port":"#).number(service.port.into());
+    write_named_ports(json, "Ports", service);
     json.raw(r#","TaggedAddresses":"#);
     write_tagged_addresses(json, service);
     json.raw(r#","EnableTagOverride":"#).raw(boolean(service.enable_tag_override()));
@@ -66,7 +74,6 @@ pub(super) fn write_service(json: &mut JsonWriter<'_>, service: &ServiceView<'_>
     write_meta(json, service);
     json.raw(r#","Weights":"#);
     write_weights(json, service);
-    write_indexes(json, service);
 }
 
 pub(super) fn write_check(json: &mut JsonWriter<'_>, node: &str, service: Option<&ServiceView<'_>>, check: &Check) {
@@ -82,10 +89,23 @@ pub(super) fn write_check(json: &mut JsonWriter<'_>, node: &str, service: Option
         return;
     };
     json.raw(r#","ServiceID":"#).text(service.id());
-    json.raw(r#","ServiceName":"#).text(service.registration.name);
+    json.raw(r#","ServiceName":"#).text(&service.name);
     json.raw(r#","ServiceTags":"#).texts(service.registration.tags);
     json.raw(r#","Type":"#).text(check.kind.as_str());
     write_indexes(json, service);
+}
+
+/// As in Consul, a service without named ports lacks the member.
+fn write_named_ports(json: &mut JsonWriter<'_>, member: &str, service: &ServiceView<'_>) {
+    if service.named_ports().is_empty() {
+        return;
+    }
+    json.raw(",").text(member).raw(":[").items(service.named_ports(), |json, port| {
+        json.raw(r#"{"Name":"#).text(&port.name);
+        json.raw(r#","Port":"#).number(port.number.into());
+        json.raw(r#","Default":"#).raw(boolean(port.is_default)).raw("}")
+    });
+    json.raw("]");
 }
 
 fn write_tagged_addresses(json: &mut JsonWriter<'_>, service: &ServiceView<'_>) {
@@ -106,7 +126,7 @@ fn write_weights(json: &mut JsonWriter<'_>, service: &ServiceView<'_>) {
 }
 
 /// Ends an object.
-fn write_indexes(json: &mut JsonWriter<'_>, service: &ServiceView<'_>) {
+pub(super) fn write_indexes(json: &mut JsonWriter<'_>, service: &ServiceView<'_>) {
     json.raw(r#","CreateIndex":"#).number(service.create_index());
     json.raw(r#","ModifyIndex":"#).number(service.modify_index()).raw("}");
 }

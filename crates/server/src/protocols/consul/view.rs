@@ -9,12 +9,15 @@ use rollcall_registry::{Instance, InstanceId, MetadataValue, RegistrationView};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::checks::is_loopback;
-use super::document::{CheckStatus, Document, ExternalNode};
+use super::document::{CheckStatus, Document, ExternalNode, NamedPort};
 use super::status::{Check, checks};
+use crate::registration::naming::{Naming, listed_name};
 
 pub(super) struct ServiceView<'a> {
     instance: &'a Instance,
     pub(super) registration: RegistrationView<'a>,
+    /// The name of the service, as the answer shows it.
+    pub(super) name: Cow<'a, str>,
     /// None if another protocol registered the instance.
     document: Option<Document>,
     pub(super) host: Host,
@@ -58,6 +61,7 @@ impl<'a> ServiceView<'a> {
         let checks = checks(instance, &registration, document.as_ref());
         Some(Self {
             instance,
+            name: listed_name(registration.name, document.is_some()),
             registration,
             document,
             address: host_text(&host),
@@ -67,6 +71,20 @@ impl<'a> ServiceView<'a> {
             is_usable,
             checks,
         })
+    }
+
+    /// The view for the answer to a request. None if the request does not mean this instance.
+    pub(super) fn named(self, naming: &Naming) -> Option<Self> {
+        Some(Self { name: naming.shown(self.registration.name, self.document.is_some())?, ..self })
+    }
+
+    /// The names by which clients may know the service.
+    pub(super) fn names(&self) -> [&str; 2] {
+        [&self.name, self.registration.name]
+    }
+
+    pub(super) fn named_ports(&self) -> &[NamedPort] {
+        self.document.as_ref().map_or(&[], |document| &document.ports)
     }
 
     /// The ID within its Consul agent.

@@ -140,9 +140,13 @@ impl Comparison {
         let Row { service, check, datacenter } = row;
         let test = |value: FieldValue<'_>| self.operator.holds(value) != self.is_negated;
         let text = |text: &str| test(FieldValue::Text(text));
+        let name =
+            || service.names().iter().any(|name| self.operator.holds(FieldValue::Text(name))) != self.is_negated;
         let mut checks = check.map_or(&service.checks[..], std::slice::from_ref).iter();
         match self.field {
             Field::EmptyText => text(""),
+            Field::False => text("false"),
+            Field::Zero => text("0"),
             Field::EmptyMap if self.key.is_some() => test(FieldValue::Missing),
             Field::EmptyMap => test(FieldValue::Items(&[])),
             Field::Node => text(service.node()),
@@ -162,7 +166,7 @@ impl Comparison {
             Field::Address => text(&service.address),
             Field::Datacenter => text(datacenter),
             Field::Id => text(service.id()),
-            Field::Name => text(service.registration.name),
+            Field::Name => name(),
             Field::Tags => test(FieldValue::Items(&service.registration.tags.collect::<Vec<_>>())),
             Field::Port => text(&service.port.to_string()),
             Field::Weight => text(&service.registration.weight.to_string()),
@@ -183,9 +187,7 @@ impl Comparison {
                 test(FieldValue::Items(&ids))
             }
             Field::CheckServiceId => checks.any(|check| text(if check.is_of_machine { "" } else { service.id() })),
-            Field::CheckServiceName => {
-                checks.any(|check| text(if check.is_of_machine { "" } else { service.registration.name }))
-            }
+            Field::CheckServiceName => checks.any(|check| if check.is_of_machine { text("") } else { name() }),
             Field::CheckId
             | Field::CheckName
             | Field::CheckStatus

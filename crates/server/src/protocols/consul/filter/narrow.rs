@@ -6,6 +6,7 @@ use rollcall_registry::Lookup;
 use super::super::document::CheckStatus;
 use super::super::keys;
 use super::{Comparison, Field, FieldValue, Operator, Term};
+use crate::registration::naming::name_behind;
 
 /// Writes wait for a lookup, and not for a scan. So further comparisons narrow nothing.
 const COMPARISONS_MAX: usize = 64;
@@ -52,7 +53,8 @@ fn compared(Comparison { field, key, operator, .. }: &Comparison, holds: bool) -
         (Field::CheckServiceId | Field::CheckServiceName, _, Operator::Equals(text)) if text.is_empty() => None,
         (Field::Id | Field::CheckServiceId, _, Operator::Equals(id)) => Some(keys::with_service_id(id)),
         (Field::Name | Field::CheckServiceName, _, Operator::Equals(name)) => {
-            Some(Lookup::Name(name.as_str().into()))
+            let names = [name.clone()].into_iter().chain(name_behind(name));
+            Some(Lookup::Any(names.map(|name| Lookup::Name(name.into())).collect()))
         }
         (Field::Tags, _, Operator::Contains(tag)) => Some(Lookup::Tag(tag.as_str().into())),
         (Field::CheckId, _, Operator::Equals(id)) | (Field::Checks, _, Operator::Contains(id)) => {
