@@ -29,7 +29,7 @@ SITE = "scripts/lib/site/"
 # Tests need no annotations. These have them, and so they must be right.
 TYPED_TESTS = (
     PYTHON_SDK,
-    *(f"tests/{name}/" for name in ["comparison", "consul", "contract", "drill", "kubernetes"]),
+    *(f"tests/{name}/" for name in ["clients", "comparison", "consul", "contract", "drill", "kubernetes"]),
 )
 
 # Linted in the gate's step for the archives of the Rust SDK, which alone can compile it.
