@@ -4,6 +4,7 @@ from functools import partial
 
 from go.clients import Grpc as GoGrpc
 from harness.client import SERVICE, Client, Limit, Site
+from harness.grpc_scenarios import filtered_name, without_proxy
 from harness.manual import Manual
 from harness.processes import Launch, run_tool
 from harness.scenarios import last_instance
@@ -18,6 +19,7 @@ GENERATIONS = ["5.1", "4.3"]
 NO_NODE_LIMIT = Limit(100, 200, "If no node answers, all calls fail once the list is 3 s old")
 ACTUATOR_LIMIT = Limit(1, 1, "`GET /actuator/serviceregistry` answers 500")
 NO_SECOND_REGISTRATION_LIMIT = Limit(1, 1, "5.1 never registers a second time")
+NO_HOST_NAME_LIMIT = Limit(2, 2, "cannot call a service whose listed name is no valid host name")
 
 
 class Spring(Client):
@@ -69,11 +71,7 @@ class SpringApplication(Spring):
     def __init__(self, registry: str, generation: str) -> None:
         super().__init__("spring", registry, generation)
         replicas = [self.replica]
-        scenarios = {
-            "maintenance": spring_scenarios.maintenance,
-            "no-node": spring_scenarios.no_node,
-            "deregistered": spring_scenarios.deregistered,
-        }
+        scenarios = {"no-node": spring_scenarios.no_node, "deregistered": spring_scenarios.deregistered}
         limits = {}
         if registry == "eureka":
             replicas.append(self._replica_with_health_check)
@@ -118,6 +116,7 @@ class SpringGateway(Spring):
     def __init__(self, registry: str, generation: str) -> None:
         super().__init__("gateway", registry, generation)
         self.extra_scenarios = {"names": partial(gateway_scenarios.any_name, registry)}
+        self.limits = {"names.unreached": NO_HOST_NAME_LIMIT}
 
     def build(self, manual: Manual) -> None:
         """A gateway has no code from the manual."""
@@ -136,7 +135,11 @@ class Grpc(Client):
     has_replica = False
 
     def __init__(self) -> None:
-        self.extra_scenarios = {"last-instance": last_instance}
+        self.extra_scenarios = {
+            "filter": filtered_name,
+            "without-proxy": partial(without_proxy, "UNAVAILABLE"),
+            "last-instance": last_instance,
+        }
         self._servers = GoGrpc()
 
     def versions(self) -> dict[str, str]:

@@ -23,6 +23,9 @@ HARDEST_NAMES = [
 
 REACHED_NAMES = ["Reach me {now}", "到达 2.0", "[beta] 100%"]
 
+NO_HOST_NAMES = ["snake_case", "ocr-1.0"]
+"""A URI can have these, so the lists keep them. But Java takes none of them for a host."""
+
 
 def any_name(registry: str, world: World, verdict: Verdict) -> None:
     """A gateway starts beside all these names, and routes to what registers later, under its listed name."""
@@ -36,6 +39,8 @@ def any_name(registry: str, world: World, verdict: Verdict) -> None:
     until("the new gateway has its routes", lambda: call(gateway.port).replica, LEARNS_S_MAX)
 
     server = world.start_server()
+    for name in NO_HOST_NAMES:
+        world.register(name, server.port)
     times_s = []
     for name in ["later", *REACHED_NAMES]:
         earlier_names = _listed_names(registry, world)
@@ -46,6 +51,8 @@ def any_name(registry: str, world: World, verdict: Verdict) -> None:
             _wait_for_route(port, listed_name, server.name)
         times_s.append(time.monotonic() - registered_at)
     verdict.judge("learns_s", max(times_s), LEARNS_S_MAX)
+    answers = [call(gateway.port, f"/{quote(name)}/") for name in NO_HOST_NAMES]
+    verdict.judge("unreached", sum(answer.replica is None for answer in answers), 0, str(answers))
     verdict.judge_calls(world.load.since(start))
     gateway.process.kill()
 

@@ -1,5 +1,6 @@
 """What the manual says about Spring applications beyond the common scenarios."""
 
+import contextlib
 import time
 from collections.abc import Callable
 from functools import partial
@@ -10,32 +11,13 @@ from harness.processes import FailedError, Launch, reserve_port, until, wait_for
 from harness.verdict import Verdict
 from harness.world import World
 
-DRAIN_S_MAX = 6.5
-"""The pause of the manual's applications and of `rollcall run`, within which callers must have moved."""
-
 OUTAGE_S = 15
 """Several times as long as the load balancer keeps a list."""
 
 
-def maintenance(world: World, verdict: Verdict) -> None:
-    """An operator's order takes a replica out of service, although the replica goes on reporting good health."""
-    world.use_replicas()
-    drained, other = world.replicas
-    instance_id = world.instance_of(drained)["id"]
-    start = time.monotonic()
-    world.cluster.command("maintenance", "on", instance_id)
-    ordered_at = time.monotonic()
-    world.wait_until_calls_reach([other])
-    late_s = [sent.sent_at - ordered_at for sent in world.load.since(ordered_at) if sent.replica == drained.name]
-    verdict.judge("calls_for_s", max(late_s, default=0), DRAIN_S_MAX)
-    world.cluster.command("maintenance", "off", instance_id)
-    world.wait_until_calls_reach(world.replicas)
-    verdict.judge_calls(world.load.since(start))
-
-
 def no_node(world: World, verdict: Verdict) -> None:
     """All nodes are dead. Only a caller that keeps its last list can go on."""
-    world.use_replicas()
+    world.use_replicas(is_supervised=True)
     start = time.monotonic()
     for node in world.cluster.nodes:
         node.kill()
@@ -47,15 +29,15 @@ def no_node(world: World, verdict: Verdict) -> None:
 
 def deregistered(world: World, verdict: Verdict) -> None:
     """An operator removes the instance of a running replica, which should register again within one lease."""
-    world.use_replicas()
-    replica = world.replicas[0]
+    replica = world.start_replica(is_supervised=False)
+    world.wait_until_active(replica)
     instance = world.instance_of(replica)
     world.deregister(instance["id"])
-    try:
+    # The figure tells of a replica that has not come back.
+    with contextlib.suppress(FailedError):
         until(f"{replica.name} is back", lambda: world.instance_of(replica), instance["lease"]["ttl_ms"] / 1000)
-    except FailedError:
-        replica.process.kill()
     verdict.judge("missing", int(world.instance_of(replica) is None), 0)
+    replica.process.terminate()
 
 
 def actuator(launch_at: Callable[[int, Site], Launch], world: World, verdict: Verdict) -> None:

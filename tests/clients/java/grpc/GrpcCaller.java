@@ -29,7 +29,8 @@ public final class GrpcCaller {
     private GrpcCaller() {}
 
     public static void main(String[] arguments) throws IOException {
-        Channel channel = WebChannel.open();
+        boolean isFiltered = "filtered".equals(System.getenv("LOOKUPS"));
+        Channel channel = isFiltered ? WebChannel.openInEurope() : WebChannel.open();
         HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", Integer.parseInt(arguments[0])), 0);
         server.createContext("/call", exchange -> call(channel, exchange));
         server.setExecutor(Executors.newCachedThreadPool());
@@ -42,7 +43,9 @@ public final class GrpcCaller {
             StringValue name = ClientCalls.blockingUnaryCall(channel, NAME_METHOD, options, Empty.getDefaultInstance());
             answer(exchange, 200, name.getValue());
         } catch (StatusRuntimeException error) {
-            answer(exchange, 502, error.getMessage());
+            // The cause may be all that says why a connection failed, and the harness keeps only the start of a text.
+            String cause = error.getCause() == null ? "" : error.getCause() + ": ";
+            answer(exchange, 502, cause + error.getMessage());
         }
     }
 
