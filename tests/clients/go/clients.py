@@ -5,12 +5,12 @@ import re
 from functools import partial
 from pathlib import Path
 
-from harness.client import Client, Site
+from harness.client import Client, Limit, Site
 from harness.grpc_scenarios import SERVER_LIST_LIMIT, filtered_name, server_list, without_proxy
 from harness.manual import Manual
 from harness.processes import FailedError, Launch, build_once, run_tool
 from harness.proxy_scenarios import long_remark, native_proxy
-from harness.scenarios import cold_start, last_instance
+from harness.scenarios import OUTAGE_SCENARIOS, last_instance
 
 from .dns_scenario import DNS_LIMIT, dns_name
 
@@ -28,9 +28,7 @@ class GoClient(Client):
     folder: str
     blocks: tuple[str, ...]
     modules: tuple[str, ...]
-
-    def __init__(self) -> None:
-        self.extra_scenarios = {"cold-start": cold_start}
+    extra_scenarios = OUTAGE_SCENARIOS
 
     def versions(self) -> dict[str, str]:
         """Reads `go.mod`."""
@@ -93,7 +91,9 @@ class HashicorpCached(HashicorpWatch):
     name = "go-consul-cached"
 
     def __init__(self) -> None:
-        self.extra_scenarios = {"cold-start": cold_start, "long-remark": long_remark, "native-proxy": native_proxy}
+        self.extra_scenarios = {**OUTAGE_SCENARIOS, "long-remark": long_remark, "native-proxy": native_proxy}
+        # At ten calls a second, these are the calls of the outage and of the nodes' start.
+        self.limits = {"no-nodes.failed_calls": Limit(50, 300, "If no node runs at all, these lookups fail")}
 
     def caller(self, site: Site) -> Launch:
         """Chooses the other kind of lookups."""
@@ -134,7 +134,7 @@ class Grpc(GoClient):
 
     def __init__(self) -> None:
         self.extra_scenarios = {
-            "cold-start": cold_start,
+            **OUTAGE_SCENARIOS,
             "filter": filtered_name,
             "without-proxy": partial(without_proxy, "this cluster requires a token"),
             "last-instance": last_instance,

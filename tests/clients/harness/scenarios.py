@@ -10,7 +10,7 @@ The figures, by which a client names its limits:
 """
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from .client import SERVICE
 from .cluster import Node
@@ -27,6 +27,9 @@ OUTAGE_LEASES = 3.5
 
 OUTAGE_S_MIN = 60
 """Outlasts the first three streams that a node without a leader accepts, and lets a watcher's back-off grow."""
+
+NO_NODES_S = 10
+"""Covers several polls of each client."""
 
 CHECKED_LEASE_S = 10
 """Stands for the lease of a replica that the nodes check. It covers several checks."""
@@ -200,6 +203,16 @@ def lost_quorum(world: World, verdict: Verdict) -> None:
     disturbance.judge()
 
 
+def no_nodes(world: World, verdict: Verdict) -> None:
+    """All nodes are dead for a short time, so a proxy answers by itself."""
+    disturbance = Disturbance(world, verdict)
+    world.cluster.close()
+    wait_for(NO_NODES_S)
+    world.cluster.recover()
+    disturbance.change_the_service()
+    disturbance.judge()
+
+
 def cold_start(world: World, verdict: Verdict) -> None:
     """A caller that starts during an outage of the quorum finds the replicas."""
     world.use_replicas()
@@ -310,3 +323,6 @@ SCENARIOS: dict[str, Scenario] = {
     "deploy-run": deploy_run,
 }
 """In the order that starts the fewest programs. `plain` is `ordinary_life` in a world of its own."""
+
+OUTAGE_SCENARIOS: Mapping[str, Scenario] = {"cold-start": cold_start, "no-nodes": no_nodes}
+"""For the `extra_scenarios` of clients about which the page promises that."""

@@ -8,7 +8,7 @@ from harness.client import Client, Site
 from harness.grpc_scenarios import SERVER_LIST_LIMIT, filtered_name, server_list, without_proxy
 from harness.manual import Manual
 from harness.processes import Launch, build_once, run_tool
-from harness.scenarios import cold_start, last_instance
+from harness.scenarios import OUTAGE_SCENARIOS, last_instance
 
 from .delta_scenario import restart_in_place
 
@@ -21,9 +21,7 @@ class NodeClient(Client):
     program = "registry.mjs"
     block: str
     packages: tuple[str, ...]
-
-    def __init__(self) -> None:
-        self.extra_scenarios = {"cold-start": cold_start}
+    extra_scenarios = OUTAGE_SCENARIOS
 
     def versions(self) -> dict[str, str]:
         """Reads `package.json`. `npm ci` refuses a lock file that differs."""
@@ -75,7 +73,7 @@ class EurekaDelta(Eureka):
     name = "node-eureka-delta"
 
     def __init__(self) -> None:
-        self.extra_scenarios = {"cold-start": cold_start, "restart-in-place": restart_in_place}
+        self.extra_scenarios = {**OUTAGE_SCENARIOS, "restart-in-place": restart_in_place}
 
     def caller(self, site: Site) -> Launch:
         """Chooses the other kind of lookups."""
@@ -94,7 +92,7 @@ class Grpc(NodeClient):
 
     def __init__(self) -> None:
         self.extra_scenarios = {
-            "cold-start": cold_start,
+            **OUTAGE_SCENARIOS,
             "filter": filtered_name,
             "without-proxy": partial(without_proxy, "Cannot read properties of null"),
             "last-instance": last_instance,
