@@ -17,18 +17,20 @@ from harness.manual import Manual
 from harness.processes import ROOT, Launch, Process, reserve_port, until, wait_for
 
 from .original import Original
-from .shop import NEW, shop_command
+from .shop import NEW, Jvm
 from .side import STEADY, Side
 
 T = TypeVar("T")
 
-# The results depend on where an event falls in the periods of callers, caches, renewals and the eviction task. These
-# distances spread the starts evenly over 30 s, the kills over 60 s, and the replicas' ages at the kill over 30 s.
+# The results depend on where an event falls in the periods of callers, caches, renewals and the eviction task. The
+# callers and the replicas' starts, and so their renewals, spread over periods of 10 and 30 s. The two kills fall into
+# opposite halves of the original's 60 s between evictions.
 CALLERS = 3
 CALLER_DISTANCE_S = 10
-SERVICES = [f"shop-{number}" for number in range(5)]
-START_DISTANCE_S = 18
-KILL_DISTANCE_S = 12
+SERVICES_BY_JVM = [["shop-0", "shop-1", "shop-2"], ["shop-3", "shop-4", "shop-5"]]
+SERVICES = [service for services in SERVICES_BY_JVM for service in services]
+START_DISTANCE_S = 35 / 3
+KILL_DISTANCE_S = 30
 
 # With all defaults, the original's callers can need 180 s for the lease, 60 s for the eviction and 95 s for caches.
 FOLLOW_S_MAX = 420
@@ -44,28 +46,32 @@ def benchmark(cluster: Cluster, logs: Path, *, has_spring_defaults: bool) -> Non
     """Prints a table for docs/BENCHMARKS.md."""
     settings = logs / "settings.yaml"
     settings.write_text("" if has_spring_defaults else _settings_of_manual())
-    command = shop_command(settings)
     original = Original(logs / "original.log")
     tuned = Original(logs / "tuned.log", *TUNING)
     sides = [
-        Side("Rollcall", [node.port for node in cluster.nodes], SERVICES),
-        Side("Eureka", [original.port], SERVICES),
-        Side("Eureka, tuned", [tuned.port], SERVICES),
+        Side("Rollcall", [node.port for node in cluster.nodes], CALLERS, SERVICES, logs),
+        Side("Eureka", [original.port], CALLERS, SERVICES, logs),
+        Side("Eureka, tuned", [tuned.port], CALLERS, SERVICES, logs),
     ]
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda side: side.load_programs(command, CALLERS, logs / f"programs of {side.name}"), sides))
     steady_port = reserve_port()
     steady = Launch([sys.executable, "-B", web_server.__file__, STEADY, str(steady_port)])
     Process(steady, logs / "steady.log").wait_until_listening(steady_port)
     for side in sides:
         side.start_stand_ins(steady_port)
+    Jvm([caller for side in sides for caller in side.callers], settings, logs / "callers.log")
+    replica_jvms = [
+        Jvm([side.replicas[name] for side in sides for name in services], settings, logs / f"replicas-{number}.log")
+        for number, services in enumerate(SERVICES_BY_JVM)
+    ]
 
     _in_turn(sides, range(CALLERS), CALLER_DISTANCE_S, Side.start_caller)
     _wait(sides, "all callers call", lambda side, service: side.all_have_reached(STEADY, service))
-    _in_turn(sides, SERVICES, START_DISTANCE_S, Side.start_replica)
+    _in_turn(sides, SERVICES, START_DISTANCE_S, lambda side, service: side.replicas[service].start())
     _wait(sides, "all callers call the new replicas", lambda side, service: side.all_have_reached(NEW, service))
     evictions_before = len(original.evictions())
-    _in_turn(sides, SERVICES, KILL_DISTANCE_S, Side.kill_replica)
+    for jvm in replica_jvms:
+        jvm.kill()
+        wait_for(KILL_DISTANCE_S)
     _wait(sides, "no caller calls a killed replica", Side.all_have_left)
 
     _print_table(sides)

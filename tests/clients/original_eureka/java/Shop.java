@@ -3,6 +3,7 @@ package rollcall.clients;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.locks.LockSupport;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.annotation.Value;
@@ -15,10 +16,12 @@ import org.springframework.web.bind.annotation.PathVariable;
 import org.springframework.web.bind.annotation.RestController;
 import org.springframework.web.client.RestClient;
 
-/** The benchmark's replica and caller. It calls any service, so that one JVM can measure several at once. */
+/** The benchmark's replica and caller. It calls any service, so that one caller can measure several at once. */
 @SpringBootApplication(proxyBeanMethods = false)
 @RestController
 public class Shop implements SmartInitializingSingleton {
+    private static final Semaphore LOADED = new Semaphore(0);
+
     private final RestClient client;
     private final Path turnFile;
 
@@ -31,8 +34,18 @@ public class Shop implements SmartInitializingSingleton {
         this.turnFile = Path.of(turnFile);
     }
 
+    /** Starts one application for each argument. They load in turn, because Spring sets up one log for the JVM. */
     public static void main(String[] arguments) {
-        SpringApplication.run(Shop.class, arguments);
+        for (String argument : arguments) {
+            Thread application = new Thread(() -> SpringApplication.run(Shop.class, argument));
+            application.setUncaughtExceptionHandler((thread, error) -> {
+                error.printStackTrace();
+                Runtime.getRuntime().halt(1);
+            });
+            application.start();
+            LOADED.acquireUninterruptibly();
+        }
+        System.out.println("All are loaded");
     }
 
     /**
@@ -41,7 +54,7 @@ public class Shop implements SmartInitializingSingleton {
      */
     @Override
     public void afterSingletonsInstantiated() {
-        System.out.println("Waiting for my turn");
+        LOADED.release();
         while (!Files.exists(turnFile)) {
             LockSupport.parkNanos(Duration.ofMillis(100).toNanos());
         }
