@@ -136,6 +136,8 @@ class ClientRun:
                 program = self._options.program.resolve()
                 self._world = World(self._client, self._manual, program, self._logs / name, is_secure=is_secure)
                 self._world.start()
+            elif self._client.needs_fresh_caller:
+                self._world.restart_caller()
             self._world.note(f"scenario {name}")
             scenario(self._world, verdict)
         except Exception as error:

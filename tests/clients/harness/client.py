@@ -92,6 +92,9 @@ class Client:
     has_heartbeats = True
     """Otherwise the nodes check its replicas, whose leases last for days."""
 
+    needs_fresh_caller = False
+    """If a limit of the client grows with the failures that a caller has seen, each scenario starts a new one."""
+
     caller_service: str | None = None
     """The name under which the caller registers, if it does. It then has an agent's token for that name."""
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from .client import SERVICE, Limit, Site
-from .load import Load, call
+from .load import PAUSE_S, STREAK, Load
 from .processes import Launch, until, wait_for
 from .scenarios import LEARNS_S_MAX
 from .verdict import Verdict
@@ -64,11 +64,10 @@ def without_proxy(reason: str, world: World, verdict: Verdict) -> None:
     launch_at = _with_xds_servers(
         world, [{"server_uri": world.cluster.nodes[0].address, "channel_creds": credentials}]
     )
-    caller = world.start_program("caller", launch_at, world.caller_token)
-    caller.process.wait_until_listening(caller.port)
-    answer = call(caller.port)
-    verdict.require(reason in (answer.error or ""), f"expected an error with `{reason}`, but got {answer}")
-    caller.process.kill()
+    with world.second_caller(launch_at) as load:
+        until(f"a call fails with `{reason}`", lambda: any(reason in (sent.error or "") for sent in load.since(0)))
+        wait_for(STREAK * PAUSE_S)
+        verdict.require(all(sent.error for sent in load.since(0)), "a call succeeded")
 
 
 def server_list(world: World, verdict: Verdict) -> None:

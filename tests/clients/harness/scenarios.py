@@ -132,14 +132,14 @@ class Disturbance:
         self._world = world
         self._verdict = verdict
         self._server = world.start_server()
-        self._times_to_learn: list[float] = []
+        self.times_to_learn: list[float] = []
         self._revision = world.cluster.revision()
         self._start = time.monotonic()
         self.lease_s = _lease_s(world)
 
     def change_the_service(self) -> None:
         """Returns when the caller has followed."""
-        self._times_to_learn.append(_time_to_learn(self._world, self._verdict, self._server))
+        self.times_to_learn.append(_time_to_learn(self._world, self._verdict, self._server))
 
     def judge(self) -> None:
         """Reads the cluster's history, so that no short absence escapes."""
@@ -150,12 +150,12 @@ class Disturbance:
             if is_lost and any(replica.owns(instance) for replica in self._world.replicas):
                 lost.setdefault(instance["id"], f"{change['update_type']} at {change['timestamp']}")
         self._verdict.judge("expired", len(lost), 0, str(lost))
-        self._verdict.judge("learns_s", max(self._times_to_learn), LEARNS_S_MAX)
+        self._verdict.judge("learns_s", max(self.times_to_learn), LEARNS_S_MAX)
         self._verdict.judge_calls(self._world.load.since(self._start))
         self._server.process.kill()
 
 
-def _each_node_in_turn(world: World) -> list[Node]:
+def each_node_in_turn(world: World) -> list[Node]:
     """Begins with the node that has the watchers, because a proxy may move them at any change."""
     return sorted(world.cluster.nodes, key=lambda node: node.metric("rollcall_watchers"), reverse=True)
 
@@ -163,7 +163,7 @@ def _each_node_in_turn(world: World) -> list[Node]:
 def killed_node(world: World, verdict: Verdict) -> None:
     """Each node in turn is killed, so the leader and the client's own are among them."""
     disturbance = Disturbance(world, verdict)
-    for node in _each_node_in_turn(world):
+    for node in each_node_in_turn(world):
         world.note(f"kill {node.name}")
         node.kill()
         disturbance.change_the_service()
@@ -175,7 +175,7 @@ def killed_node(world: World, verdict: Verdict) -> None:
 def frozen_node(world: World, verdict: Verdict) -> None:
     """Each node in turn is frozen for longer than a lease."""
     disturbance = Disturbance(world, verdict)
-    for node in _each_node_in_turn(world):
+    for node in each_node_in_turn(world):
         world.note(f"freeze {node.name}")
         node.freeze()
         thaw_at = time.monotonic() + disturbance.lease_s + 2
@@ -190,7 +190,7 @@ def frozen_node(world: World, verdict: Verdict) -> None:
 def lost_quorum(world: World, verdict: Verdict) -> None:
     """Two nodes are dead for several leases. Afterwards each lease has a grace, which the scenario outwaits."""
     disturbance = Disturbance(world, verdict)
-    for node in _each_node_in_turn(world)[:2]:
+    for node in each_node_in_turn(world)[:2]:
         world.note(f"kill {node.name}")
         node.kill()
     wait_for(max(OUTAGE_S_MIN, OUTAGE_LEASES * disturbance.lease_s))

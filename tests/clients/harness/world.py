@@ -79,6 +79,15 @@ class World:
         self.caller_token = self.cluster.create_token(*caller_rights)
         for name in AWKWARD_NAMES:
             self.register(name, self._closed_port)
+        self._start_caller()
+
+    def restart_caller(self) -> None:
+        """Replaces the caller by one that has seen no failure."""
+        self.load.close()
+        self.caller.process.kill()
+        self._start_caller()
+
+    def _start_caller(self) -> None:
         self.caller = self.start_program("caller", self.client.caller, self.caller_token)
         self.caller.process.wait_until_listening(self.caller.port)
         self.load = Load(self.caller.port, self.directory / "calls.log")

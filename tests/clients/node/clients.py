@@ -10,6 +10,7 @@ from harness.manual import Manual
 from harness.processes import Launch, build_once, run_tool
 from harness.scenarios import OUTAGE_SCENARIOS, last_instance
 
+from .backoff_scenario import BACKOFF_LIMIT, many_streams
 from .delta_scenario import restart_in_place
 
 HERE = Path(__file__).resolve().parent
@@ -89,16 +90,18 @@ class Grpc(NodeClient):
     packages = ("@grpc/grpc-js", "@grpc/grpc-js-xds")
     proxy_file = "xds.cfg"
     has_replica = False
+    needs_fresh_caller = True
 
     def __init__(self) -> None:
         self.extra_scenarios = {
             **OUTAGE_SCENARIOS,
+            "many-streams": many_streams,
             "filter": filtered_name,
             "without-proxy": partial(without_proxy, "Cannot read properties of null"),
             "last-instance": last_instance,
         }
         self.plain_scenarios = {"server-list": server_list}
-        self.limits = {"server-list.learns_s": SERVER_LIST_LIMIT}
+        self.limits = {"many-streams.learns_s": BACKOFF_LIMIT, "server-list.learns_s": SERVER_LIST_LIMIT}
 
     def caller(self, site: Site) -> Launch:
         """Writes the bootstrap file."""
