@@ -2,6 +2,7 @@
 
 import json
 import threading
+import time
 from collections.abc import Callable, Sequence
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
@@ -15,6 +16,9 @@ CONTROL = "silent-control"
 
 CONTROL_TTL_MS = 45_000
 """Longer than the nodes hold back an alert about a reported failure."""
+
+MOVE_S_MAX = 6
+"""A replica that reported good health again during its pause of 6.5 s would get calls for longer."""
 
 
 class Webhook(HTTPServer):
@@ -47,15 +51,22 @@ def orderly_start_and_stop(launches: Sequence[Callable[[Site], Launch]], world: 
         try:
             world.cluster.command("alerts", "set", "test", "--url", f"http://127.0.0.1:{webhook.server_port}/")
             for launch_at in launches:
-                replica = world.start_program("replica", launch_at, world.replica_token)
-                world.wait_until_active(replica)
-                world.wait_until_calls_reach([replica])
-                replica.process.terminate()
+                _start_and_stop(launch_at, world, verdict)
             _wait_for_a_true_alert(world, webhook)
         finally:
             webhook.shutdown()
     summaries = [alert["summary"] for alert in webhook.alerts if alert.get("service_name") != CONTROL]
     verdict.judge("alerts", len(summaries), 0, "; ".join(summaries))
+
+
+def _start_and_stop(launch_at: Callable[[Site], Launch], world: World, verdict: Verdict) -> None:
+    replica = world.start_program("replica", launch_at, world.replica_token)
+    world.wait_until_active(replica)
+    world.wait_until_calls_reach([replica])
+    stopped_at = time.monotonic()
+    replica.process.terminate()
+    calls_s = [sent.sent_at - stopped_at for sent in world.load.since(stopped_at) if sent.replica]
+    verdict.judge("calls_for_s", max(calls_s, default=0), MOVE_S_MAX)
 
 
 def _wait_for_a_true_alert(world: World, webhook: Webhook) -> None:

@@ -96,13 +96,17 @@ def spring_application(registry: str, generation: str, pause_at_stop: str | None
     )
 
 
-def spring_gateway(registry: str, generation: str) -> Program:
-    """Spring Cloud Gateway for "eureka" or "consul", of the generation "5.1" or "4.3"."""
+def spring_gateway(registry: str, generation: str, stale_lookups: str | None = None) -> Program:
+    """Spring Cloud Gateway for "eureka" or "consul", of the generation "5.1" or "4.3".
+
+    `stale_lookups` is the manual's source of the class StaleLookups.
+    """
     return Program(
         name=f"gateway-{registry}-{generation}",
         pom=SOURCES / "spring/pom.xml",
         main_source=SOURCES / "spring/gateway/Gateway.java",
         profiles=(generation, registry, "gateway"),
+        manual_classes={"StaleLookups": stale_lookups} if stale_lookups else {},
         rehearsal=SPRING_REHEARSAL,
     )
 

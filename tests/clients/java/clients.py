@@ -119,8 +119,11 @@ class SpringGateway(Spring):
         self.limits = {"names.unreached": NO_HOST_NAME_LIMIT}
 
     def build(self, manual: Manual) -> None:
-        """A gateway has no code from the manual."""
-        self._command = spring_gateway(self.registry, self.generation).command()
+        """One of the four gateways needs a class from the manual."""
+        stale_lookups = None
+        if (self.registry, self.generation) == ("consul", "4.3"):
+            stale_lookups = manual.block("spring-gateway-consul-4.3", is_secure=True)
+        self._command = spring_gateway(self.registry, self.generation, stale_lookups).command()
 
     def caller(self, site: Site) -> Launch:
         """Adds the gateway's block to the settings."""

@@ -48,6 +48,7 @@ def actuator(launch_at: Callable[[int, Site], Launch], world: World, verdict: Ve
     token = world.cluster.create_token("--role", "agent", *scopes)
     replica = world.start_program("managed", partial(launch_at, management_port), token)
     world.wait_until_active(replica)
+    replica.process.wait_until_listening(management_port)
     until(f"{management_service} is registered", lambda: world.cluster.instances(management_service))
     if world.cluster.is_secure:
         error = call(management_port, "/actuator/serviceregistry").error

@@ -31,17 +31,30 @@ public final class GrpcCaller {
     public static void main(String[] arguments) throws IOException {
         boolean isFiltered = "filtered".equals(System.getenv("LOOKUPS"));
         Channel channel = isFiltered ? WebChannel.openInEurope() : WebChannel.open();
+        loadClasses(channel);
         HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", Integer.parseInt(arguments[0])), 0);
         server.createContext("/call", exchange -> call(channel, exchange));
         server.setExecutor(Executors.newCachedThreadPool());
         server.start();
     }
 
-    private static void call(Channel channel, HttpExchange exchange) throws IOException {
-        CallOptions options = CallOptions.DEFAULT.withDeadlineAfter(5, TimeUnit.SECONDS);
+    /** On a busy machine, the first call needs longer for this than the harness waits for an answer. */
+    private static void loadClasses(Channel channel) {
         try {
-            StringValue name = ClientCalls.blockingUnaryCall(channel, NAME_METHOD, options, Empty.getDefaultInstance());
-            answer(exchange, 200, name.getValue());
+            askForName(channel, 60);
+        } catch (StatusRuntimeException error) {
+            System.err.println("The first call failed, as it does before a replica runs: " + error.getMessage());
+        }
+    }
+
+    private static String askForName(Channel channel, int deadlineSeconds) {
+        CallOptions options = CallOptions.DEFAULT.withDeadlineAfter(deadlineSeconds, TimeUnit.SECONDS);
+        return ClientCalls.blockingUnaryCall(channel, NAME_METHOD, options, Empty.getDefaultInstance()).getValue();
+    }
+
+    private static void call(Channel channel, HttpExchange exchange) throws IOException {
+        try {
+            answer(exchange, 200, askForName(channel, 5));
         } catch (StatusRuntimeException error) {
             // The cause may be all that says why a connection failed, and the harness keeps only the start of a text.
             String cause = error.getCause() == null ? "" : error.getCause() + ": ";
