@@ -286,6 +286,14 @@ async fn model_gets_the_agent_with_the_lowest_load() {
 }
 
 #[tokio::test]
+async fn null_is_the_same_as_no_arguments() {
+    let node = Node::start().await;
+    register(&node, "a", "billing", json!(["refund"]), json!({})).await;
+    assert_eq!(ids(&call(&node, "find_agents", Value::Null).await), ["a"]);
+    assert_eq!(mistake(&node, "get_agent", Value::Null).await, mistake(&node, "get_agent", json!({})).await);
+}
+
+#[tokio::test]
 async fn wrong_argument_is_a_result_that_the_model_reads() {
     let node = Node::start().await;
     for (tool, arguments, sentence) in [

@@ -17,9 +17,11 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{FromRef, Request, State};
 use axum::response::Response;
+use bytes::Bytes;
 use rmcp::transport::streamable_http_server::session::never::NeverSessionManager;
 use rmcp::transport::{StreamableHttpServerConfig, StreamableHttpService};
 use rollcall_node::{Load, Node};
+use serde_json::{Map, Value};
 use tokio_util::sync::CancellationToken;
 
 use super::{NoSettings, ProtocolContext};
@@ -95,6 +97,16 @@ async fn message(
     let has_left = CancellationToken::new();
     let _present = has_left.clone().drop_guard();
     parts.extensions.insert(ToolCaller { by, node_url, has_left });
-    let response = mcp.service.handle(Request::from_parts(parts, Body::from(text.freeze()))).await;
+    let text = with_empty_arguments(&text).unwrap_or_else(|| text.freeze());
+    let response = mcp.service.handle(Request::from_parts(parts, Body::from(text))).await;
     Ok(response.map(Body::new))
+}
+
+/// Go's clients send `"arguments": null` for a call without arguments, which `rmcp` refuses. Returns such a message
+/// with `{}` instead, and None for all others.
+fn with_empty_arguments(text: &[u8]) -> Option<Bytes> {
+    let mut message: Value = serde_json::from_slice(text).ok()?;
+    let arguments = message.pointer_mut("/params/arguments").filter(|arguments| arguments.is_null())?;
+    *arguments = Value::Object(Map::new());
+    Some(message.to_string().into())
 }
