@@ -18,6 +18,10 @@ pub mod marks {
 /// For so long after its registration, an instance may fail checks that it has never passed.
 pub(crate) const START_MS_MAX: u64 = 60_000;
 
+/// A client without words for its start and its stop registers again with an error at both, as Eureka's do. It reports
+/// its health every 30 s, and lets its last requests run as long before it deregisters.
+const REGISTERED_ERROR_MS: u64 = 45_000;
+
 /// How many versions of an instance to read in search of its start: two reports for each second of it.
 const VERSIONS_MAX: usize = 128;
 
@@ -55,8 +59,30 @@ impl Instance {
 }
 
 impl State {
+    /// If what is wrong with an instance may be a part of its start or its stop: until when that is no trouble.
+    pub fn grace_ends_at(&self, instance: &Instance) -> Option<WallTime> {
+        self.start_ends_at(instance).or_else(|| self.registered_error_counts_at(instance))
+    }
+
+    /// If an instance's error came with a registration: from when that is a failure. An error in a heartbeat is one at
+    /// once, because clients that send those have marks for their start and their stop.
+    pub(crate) fn registered_error_counts_at(&self, instance: &Instance) -> Option<WallTime> {
+        if instance.is_lapsed() || instance.reported_status != Status::Error || instance.crash().is_some() {
+            return None;
+        }
+        let mut version = instance;
+        for _ in 0..VERSIONS_MAX {
+            match self.history().origin_of(version)? {
+                (_, Some(before)) if before.reported_status == Status::Error => version = before,
+                (_, Some(before)) if before.lease == version.lease => return None,
+                (registered_at, _) => return Some(WallTime(registered_at.0.saturating_add(REGISTERED_ERROR_MS))),
+            }
+        }
+        None
+    }
+
     /// If checks that have never passed are all that is wrong with an instance: until when that is no trouble.
-    pub fn start_ends_at(&self, instance: &Instance) -> Option<WallTime> {
+    fn start_ends_at(&self, instance: &Instance) -> Option<WallTime> {
         if instance.is_lapsed()
             || instance.reported_status != Status::Active
             || instance.rare.worst_result().is_none()

@@ -66,7 +66,7 @@ pub(super) struct ConditionChange {
     pub(super) now: InstanceCondition,
     /// The instance after the change, or before its removal.
     pub(super) instance: Arc<Instance>,
-    /// The instance starts, so its condition is trouble only if it lasts until then. Otherwise 0.
+    /// The instance may be starting or stopping, so its condition is trouble only if it lasts until then. Otherwise 0.
     pub(super) quiet_until: u64,
     pub(super) begins_to_serve: bool,
     /// Set if the conditions are those of an earlier instance, whose place `instance` has taken.
@@ -95,9 +95,9 @@ impl ConditionChange {
         if before == now && change.kind != ChangeKind::Registered && !begins_to_serve && !stops_with_problem {
             return None;
         }
-        let start_ends_at = change.after.filter(|_| !now.is_harmless()).and_then(|after| state.start_ends_at(after));
+        let grace_ends_at = change.after.filter(|_| !now.is_harmless()).and_then(|after| state.grace_ends_at(after));
         let (revision, wall, instance) = (change.revision, change.wall, change.instance().clone());
-        let quiet_until = start_ends_at.map_or(0, |end| end.0);
+        let quiet_until = grace_ends_at.map_or(0, |end| end.0);
         Some(Self { revision, wall, before, now, instance, quiet_until, begins_to_serve, predecessor: None })
     }
 

@@ -311,7 +311,7 @@ impl Dispatcher {
                 .read(|state| state.instances_after(after.as_ref()).take(READ_CHANGES_MAX).cloned().collect());
             let Some(last) = batch.last() else { break };
             after = Some(last.key());
-            replica.registry().read(|state| batch.retain(|it| state.start_ends_at(it).is_none_or(|end| end <= wall)));
+            replica.registry().read(|state| batch.retain(|it| state.grace_ends_at(it).is_none_or(|end| end <= wall)));
             for instance in &batch {
                 for queue in self.queues.values_mut().filter(|queue| queue.is_incomplete(&instance.tenant)) {
                     queue.add_existing(instance, wall);

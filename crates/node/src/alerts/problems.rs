@@ -45,7 +45,7 @@ impl Problems {
         let mut page = found.unwrap_or_default().page;
         let harmless = page.found.extract_if(.., |InstanceView { instance, .. }| {
             InstanceCondition::for_instance(instance).is_harmless()
-                || view.state.start_ends_at(instance).is_some_and(|end| view.wall_now() < end)
+                || view.state.grace_ends_at(instance).is_some_and(|end| view.wall_now() < end)
                 || tracker.has_successor(instance)
         });
         self.total += page.total - harmless.count() as u64;

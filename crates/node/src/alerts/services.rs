@@ -74,6 +74,10 @@ impl ServiceAlerts {
     /// that of a reported error for a deregistration.
     fn resume(&mut self, downs: &[Down], sent: Revision, now: WallTime) {
         for down in downs.iter().filter(|down| down.end.map_or(down.lasts(now), |end| end.revision > sent)) {
+            // No leader has sent this one, so the receiver must not hear of its end.
+            if !down.is_repeated && down.may_be_orderly(down.end.map_or(now, |end| end.at)) {
+                continue;
+            }
             let may_have_waited = down.is_repeated || down.cause == Cause::Report;
             let is_in_doubt = down.revision > sent || may_have_waited || self.repeats_all;
             self.told.insert(down.service().into(), Told { down: Some(down.clone()), is_in_doubt, next_at: 0 });
@@ -104,7 +108,7 @@ impl ServiceAlerts {
             told.down.is_some() || now.0 < told.next_at
         });
         for down in
-            downs.iter().filter(|down| down.lasts(now) && !down.may_be_stop(now) && down.revision <= processed)
+            downs.iter().filter(|down| down.lasts(now) && !down.may_be_orderly(now) && down.revision <= processed)
         {
             if alerts.len() < count_max && self.told.get(down.service()).is_none_or(|told| told.is_in_doubt) {
                 let next_at = now.0.saturating_add(self.interval_ms);

@@ -192,6 +192,7 @@ mod tests {
         ServiceName, SettingChange, State, Status, TenantId, Term,
     };
 
+    use super::super::services::ServiceAlerts;
     use super::*;
 
     const INTERVAL_MS: u64 = 60_000;
@@ -300,6 +301,59 @@ mod tests {
         assert_eq!([healthy.at(102_000, report(CheckState::Passing)), healthy.at(200_000, None)], [[], []]);
         brief.at(102_000, report(CheckState::Passing));
         assert_eq!(brief.at(103_000, report(CheckState::Critical)), failure);
+    }
+
+    /// A client of Eureka reports a status by a registration that differs from its last one.
+    fn register_as(status: Status, changed_at: u64) -> Command {
+        let mut registration = Registration::new(id(), ServiceName::parse("web").unwrap(), "http://a", 600_000);
+        registration.metadata =
+            rollcall_registry::Metadata::new([("at", MetadataValue::Text(&changed_at.to_string()))]);
+        let mut command = Command::register(tenant(), registration.pack(), Condition::None);
+        if let Command::Register { status: registered, .. } = &mut command {
+            *registered = Some(rollcall_registry::RegisteredStatus::Now(status));
+        }
+        command
+    }
+
+    /// The alerts about the instance and about its service at each step. A step without a status deregisters.
+    fn alerts_of_life(steps: &[(u64, Option<Status>)]) -> Vec<(u64, String)> {
+        let (mut world, mut alerts) = (World::new(), Vec::new());
+        let mut services = None;
+        for now in (100_000..300_000).step_by(100) {
+            let command = steps.iter().find(|(at, _)| 100_000 + at == now).map(|(_, status)| match status {
+                Some(status) => register_as(*status, now),
+                None => Command::deregister(tenant(), id(), None, Condition::None),
+            });
+            let mut due: Vec<_> = world.at(now, command).iter().map(|(_, now)| format!("{now:?}")).collect();
+            let downs: Vec<_> = world.state.downs_of(&tenant()).collect();
+            // The log follows the services of a tenant only from their first failure on.
+            if !downs.is_empty() {
+                let services = services.get_or_insert_with(|| ServiceAlerts::new(INTERVAL_MS, Revision(0), false));
+                let about_services = services.take_due(&downs, world.state.revision(), WallTime(now), usize::MAX);
+                due.extend(about_services.iter().map(|alert| format!("service {:?}", alert.kind())));
+            }
+            alerts.extend(due.into_iter().map(|alert| (now - 100_000, alert)));
+        }
+        alerts
+    }
+
+    #[test]
+    fn error_that_comes_with_a_registration_causes_no_alert_at_a_start_or_a_stop() {
+        let (up, down) = (Some(Status::Active), Some(Status::Error));
+        for stop_ms in [3_000, 34_000] {
+            let life = [(0, up), (100, down), (40_100, up), (90_000, down), (91_000, down), (90_000 + stop_ms, None)];
+            assert_eq!(alerts_of_life(&life), []);
+        }
+    }
+
+    #[test]
+    fn error_that_comes_with_a_registration_causes_alerts_if_it_lasts() {
+        let (up, down) = (Some(Status::Active), Some(Status::Error));
+        // Further registrations do not prolong the wait.
+        let alerts = alerts_of_life(&[(0, up), (10_000, down), (40_000, down), (150_000, up)]);
+        let expected =
+            [(55_000, "Error"), (55_100, "service Offline"), (150_000, "Fine"), (150_000, "service Recovered")];
+        assert_eq!(alerts, expected.map(|(at, alert)| (at, alert.to_owned())));
     }
 
     fn other(name: &str, url: &str) -> Command {

@@ -32,7 +32,7 @@ const BYTES_BESIDE_INSTANCE: usize = 4 << 10;
 /// How many services that have lost an instance are remembered at least. A restart follows its stop closely.
 const SERVED_MAX: usize = 10_000;
 
-/// Clients of Eureka report `DOWN` when they stop, and deregister within this time.
+/// An instance that deregisters within this time after it has reported an error was stopping.
 const LAST_REPORT_MS: u64 = 10_000;
 
 /// The last time that a service went down.
@@ -46,6 +46,8 @@ pub struct Down {
     /// Whether it had been down before.
     pub is_repeated: bool,
     pub end: Option<DownEnd>,
+    /// Until when a reported error may turn out to be a part of a start or a stop. None for the other causes.
+    grace_ends_at: Option<WallTime>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,9 +79,9 @@ impl Down {
         BYTES_BESIDE_INSTANCE + self.instance.bytes()
     }
 
-    /// Whether it may still turn out to be a part of an orderly stop.
-    pub fn may_be_stop(&self, now: WallTime) -> bool {
-        self.cause == Cause::Report && now.0 <= self.since.0.saturating_add(LAST_REPORT_MS)
+    /// Whether it may still turn out to be a part of an orderly start or stop.
+    pub fn may_be_orderly(&self, now: WallTime) -> bool {
+        self.grace_ends_at.is_some_and(|end| now <= end)
     }
 
     /// The lowest is forgotten first.
@@ -212,9 +214,9 @@ impl State {
                 if change.after.is_some_and(|after| after.serves()) {
                     down.end = end(EndedBy::Serving);
                 } else if change.kind == ChangeKind::Deregistered
-                    && change.instance().lease == down.instance.lease
+                    && change.instance().created_revision == down.instance.created_revision
                     && change.instance().crash().is_none()
-                    && down.may_be_stop(change.wall)
+                    && down.may_be_orderly(change.wall)
                 {
                     down.end = end(EndedBy::Stop);
                 }
@@ -253,7 +255,19 @@ impl State {
                 && let Some(cause) = change.failure()
             {
                 let (instance, revision, since) = (change.instance().clone(), change.revision, change.wall);
-                failures.push(Down { instance, cause, revision, since, is_repeated: false, end: None });
+                let grace_ends_at = (cause == Cause::Report).then(|| {
+                    let after_last_report = WallTime(since.0.saturating_add(LAST_REPORT_MS));
+                    self.registered_error_counts_at(&instance).unwrap_or(after_last_report)
+                });
+                failures.push(Down {
+                    instance,
+                    cause,
+                    revision,
+                    since,
+                    is_repeated: false,
+                    end: None,
+                    grace_ends_at,
+                });
             }
             for (side, step) in [(change.before, 1), (change.after, -1)] {
                 if let Some(count) = side.filter(|it| it.serves()).and_then(|it| serving.get_mut(&service_of(it))) {

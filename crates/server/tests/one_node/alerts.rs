@@ -74,6 +74,35 @@ async fn expired_instance_is_a_problem_until_it_is_back() {
     assert_eq!(problems().await, json!([]));
 }
 
+/// The tests of the tracker show what happens later.
+#[tokio::test]
+async fn start_and_stop_by_eureka_and_consul_are_no_problem_but_a_failure_is() {
+    let allowed = Some(vec!["127.0.0.0/8".parse().expect("a network")]);
+    let node = Node::start_with(Settings { alert_allow: allowed, ..Node::founder() }).await;
+    let manager = Alertmanager::start(Duration::ZERO).await;
+    let target = json!({"url": manager.url(), "format": "alertmanager", "interval_ms": 0});
+    assert_eq!(node.put("/api/alerts/am", target).await.status, 200);
+    for (changed_at, status) in (1..).zip(["UP", "DOWN", "UP", "DOWN"]) {
+        let instance = json!({
+            "app": "PAY", "hostName": "h", "ipAddr": "10.0.0.1", "status": status, "lastDirtyTimestamp": changed_at,
+            "dataCenterInfo": {"name": "MyOwn"},
+        });
+        assert_eq!(node.post("/eureka/apps/PAY", &json!({ "instance": instance })).await.status, 204);
+    }
+    for (name, reports) in [("starting", &["fail"][..]), ("failing", &["pass", "fail"])] {
+        let service = json!({"Name": name, "Port": 80, "Check": {"TTL": "10m"}});
+        assert_eq!(node.put("/v1/agent/service/register", service).await.status, 200);
+        for report in reports {
+            assert_eq!(node.put(&format!("/v1/agent/check/{report}/service:{name}"), json!(null)).await.status, 200);
+        }
+    }
+    // Alerts come in the order of their changes, so none about the others can follow.
+    node.until("the failure raises an alert", async || manager.active().iter().any(|it| it.contains("failing")))
+        .await;
+    assert_eq!(manager.active(), ["RollcallError failing failing"]);
+    assert_eq!(node.get("/api/alerts").await.body["problems_total"], 1);
+}
+
 #[tokio::test]
 async fn alertmanager_alert_lasts_as_long_as_the_problem() {
     let dir = tempfile::tempdir().expect("a directory");
