@@ -6,6 +6,7 @@
 
 mod backends;
 mod dev;
+mod frozen_node;
 mod programs;
 mod recorded_consul;
 mod registry_clients;
