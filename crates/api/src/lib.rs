@@ -42,6 +42,7 @@ pub mod problem;
 pub mod protection;
 pub mod quota;
 pub mod ranking;
+mod refused_registration;
 mod registration;
 mod released;
 pub mod search;
@@ -101,6 +102,7 @@ pub use ranking::{
     PickStrategy, PickedInstance, RankInfo, RankWeights, RankingRequest, RankingResponse, Strategy, TrustInfo,
     TrustRequest, TrustsResponse,
 };
+pub use refused_registration::{RefusedRegistration, RefusedRegistrations};
 pub use registration::{Registered, Registration};
 pub use released::cluster::{ClusterReport, ClusterStatusResponse, MemberDetails, MemberInfo};
 pub use released::instances::{

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::future::join_all;
 use reqwest::{Method, StatusCode};
-use rollcall_api::{Cluster, ConnectionsResponse, ReadinessCheck};
+use rollcall_api::{Cluster, ConnectionsResponse, ReadinessCheck, RefusedRegistrations};
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -84,6 +84,16 @@ impl Client {
     pub async fn metrics(&self) -> Result<String, Error> {
         let (_, body) = self.ask_one(&Request::new(Method::GET, &["metrics"], Repeat::Safe)).await?;
         Ok(String::from_utf8_lossy(&body).into_owned())
+    }
+
+    /// Returns the registrations that one node has refused in the last day. Asks the same node as [`Self::health`].
+    ///
+    /// # Errors
+    /// 401 and 403 unless the token is that of an operator of all tenants, and 404 from a node before version 0.6.
+    pub async fn refused_registrations(&self) -> Result<RefusedRegistrations, Error> {
+        let request = Request::new(Method::GET, &["api", "cluster", "refused-registrations"], Repeat::Safe);
+        let (endpoint, body) = self.ask_one(&request).await?;
+        serde_json::from_slice(&body).map_err(|source| Error::Answer { endpoint, status: 200, source })
     }
 
     /// Asks every given endpoint once, all at the same time, whether it is ready. The results are in the order of the

@@ -143,3 +143,14 @@ async fn status_has_one_leader_for_a_term_and_the_cause_of_each_silence() {
     let (code, _, err) = run(&cluster, asked, &["upgrade", "--check", "--wait"]);
     assert_eq!(code, Some(0), "{err}");
 }
+
+#[tokio::test]
+async fn doctor_notes_the_registrations_that_other_nodes_have_refused() {
+    let cluster = Cluster::start(3).await;
+    for node in &cluster.nodes[1..] {
+        node.api.post("/api/services/register", &json!({"name": "orders"})).await.refused(400);
+    }
+    let (_, report, errors) = run(&cluster, 0, &["doctor"]);
+    let note = report.lines().find(|line| line.contains("refused to register `orders` from 127.0.0.1 (2 times"));
+    assert!(note.is_some_and(|note| note.starts_with("note: nodes ") && note.contains("url")), "{report}{errors}");
+}

@@ -13,6 +13,7 @@ use super::endpoint::Access;
 use super::endpoint_table::{EndpointMatch, EndpointTable, Route};
 use super::metrics::EdgeMetrics;
 use super::path_params::ParamSpans;
+use super::refused_registrations::RecentRefusals;
 use super::reply::Failure;
 use crate::limits::{BODIES_KIB_MAX, READS_MAX, REQUESTS_MAX, STATUS_REQUESTS_MAX, TENANT_BODIES_KIB_MAX};
 
@@ -24,6 +25,7 @@ pub(crate) struct EdgeContext {
     pub(crate) is_secure: bool,
     pub(super) table: Arc<EndpointTable>,
     pub(crate) metrics: EdgeMetrics,
+    pub(crate) refused_registrations: RecentRefusals,
     pub(super) requests: Arc<Semaphore>,
     /// For [`Load::Diagnostics`] when `requests` has no permit left.
     pub(super) status_requests: Arc<Semaphore>,
@@ -36,6 +38,7 @@ impl EdgeContext {
             url,
             is_secure,
             metrics: EdgeMetrics::new(table.clone()),
+            refused_registrations: RecentRefusals::default(),
             table,
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             status_requests: Arc::new(Semaphore::new(STATUS_REQUESTS_MAX)),

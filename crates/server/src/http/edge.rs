@@ -33,6 +33,7 @@ use super::grpc;
 use super::header_names as names;
 use super::member_news::MemberNews;
 use super::metrics::{QuotaLabel, RefusalLabel};
+use super::refused_registrations::{Attempt, is_refusal};
 use super::reply::{self, Failure};
 use super::request;
 use super::routes::Handler;
@@ -134,6 +135,7 @@ impl Edge {
         let from_event_source = is_event_source(request.headers());
         let (from_grpc, mut grpc_error) = (grpc::is_grpc(&request), None);
         let path = request.uri().path_and_query().cloned();
+        let mut registration = Attempt::begin(&mut request, &endpoint);
         // At debug level, because formatting a span costs more than many requests. Log lines about errors name the
         // request themselves.
         let span = tracing::debug_span!(
@@ -160,7 +162,10 @@ impl Edge {
                 self.cross_origin.handle(request, dispatch).await
             };
             let mut response = self.reserve_memory(response, write, &active).await;
+            let mut refused_registration = None;
             if let Some(failure) = reply::failure_of(&mut response) {
+                let attempt = registration.take_if(|_| is_refusal(&failure));
+                refused_registration = attempt.map(|attempt| (attempt, failure.clone()));
                 grpc_error = from_grpc.then(|| grpc::error_response(failure.clone()));
                 let metrics = &self.context.metrics;
                 metrics.refusals.get_or_create(&RefusalLabel { code: failure.code() }).inc();
@@ -184,6 +189,10 @@ impl Edge {
             tracing::debug!(status = response.status().as_u16(), batch, "answered");
             telemetry::end_request(&request_span, response.status(), state.tenant.as_ref());
             self.record(&endpoint, request_id, response.status(), (begun, timings), &state);
+            // This may wait for the body, so it comes after the request has given up its slot.
+            if let Some((attempt, failure)) = refused_registration {
+                Box::pin(attempt.note_refusal(&failure, &endpoint, state.tenant.as_ref(), &self.context)).await;
+            }
             response
         })
         .instrument(span)

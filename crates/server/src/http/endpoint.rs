@@ -48,6 +48,9 @@ pub(crate) struct Protocol {
     pub(crate) credential: fn(&HeaderMap, &Uri) -> Option<Zeroizing<String>>,
     /// Query parameters that contain secrets. The edge removes them before a handler, a log or a trace gets the URI.
     pub(crate) secret_params: &'static [&'static str],
+    /// The members of a registration's body that can name its service, for the log of refusals. The first that is
+    /// present counts, in any case. A parameter in the endpoint's path comes before them.
+    pub(crate) service_members: &'static [&'static str],
     /// Formats every error response of this protocol, also those of the edge. If it returns `None`, the client gets a
     /// problem document.
     pub(crate) refuse: fn(&Failure) -> Option<ErrorBody>,
@@ -105,6 +108,7 @@ impl Default for Protocol {
             exposed_headers: &[],
             credential: |headers, _| bearer(headers),
             secret_params: &[],
+            service_members: &["name"],
             refuse: |_| None,
             echo: None,
             tags: &[],
@@ -180,6 +184,8 @@ impl Access {
     pub(crate) const OPERATE_ANY: Self = token(AccessRole::Operator, Verb::Operate, RequiredReach::AnyTenant);
     /// For counts and digests over all tenants.
     pub(crate) const READ_CLUSTER: Self = token(AccessRole::Reader, Verb::Read, RequiredReach::Cluster);
+    /// For names from all tenants, including those that readers may not see.
+    pub(crate) const AUDIT_CLUSTER: Self = token(AccessRole::Operator, Verb::Read, RequiredReach::Cluster);
     pub(crate) const OPERATE_CLUSTER: Self = token(AccessRole::Operator, Verb::Operate, RequiredReach::Cluster);
     pub(crate) const BACKUP: Self = token(AccessRole::Operator, Verb::Backup, RequiredReach::Cluster);
     /// For what gives others access to the data of all tenants.

@@ -51,6 +51,7 @@ pub(crate) struct ProtocolRules {
     in_namespaces: bool,
     pub(crate) credential: fn(&HeaderMap, &Uri) -> Option<Zeroizing<String>>,
     pub(crate) secret_params: &'static [&'static str],
+    pub(super) service_members: &'static [&'static str],
     pub(crate) refuse: fn(&Failure) -> Option<ErrorBody>,
     pub(crate) echo: Option<HeaderName>,
 }
@@ -137,6 +138,7 @@ impl EndpointTable {
                 in_namespaces: protocol.in_namespaces,
                 credential: protocol.credential,
                 secret_params: protocol.secret_params,
+                service_members: protocol.service_members,
                 refuse: protocol.refuse,
                 echo: protocol.echo,
             });

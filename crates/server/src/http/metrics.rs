@@ -25,6 +25,7 @@ pub(crate) struct EdgeMetrics {
     pub(crate) http: Arc<RequestMetrics>,
     pub(crate) refusals: Family<RefusalLabel, Total>,
     pub(crate) quota_refusals: Family<QuotaLabel, Total>,
+    pub(super) refused_registrations: Total,
     pub(crate) active_requests: Gauge,
 }
 
@@ -34,17 +35,23 @@ impl EdgeMetrics {
             http: Arc::new(RequestMetrics::new(table)),
             refusals: Family::default(),
             quota_refusals: Family::default(),
+            refused_registrations: Total::default(),
             active_requests: Gauge::default(),
         }
     }
 
     pub(crate) fn register(&self, registry: &mut Registry) {
-        let Self { http, refusals, quota_refusals, active_requests } = self.clone();
+        let Self { http, refusals, quota_refusals, refused_registrations, active_requests } = self.clone();
         registry.register("refusals", "Error responses, by error code", refusals);
         registry.register(
             "quota_refusals",
             "Responses with status 429 because a tenant had used up a quota",
             quota_refusals,
+        );
+        registry.register(
+            "refused_registrations",
+            "Registrations that were refused because of their content, their token or a quota",
+            refused_registrations,
         );
         registry.register("http_requests_in_work", "Active requests, without waiting long polls", active_requests);
         registry.register_collector(Box::new(RequestCollector(http)));

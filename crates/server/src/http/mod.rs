@@ -8,7 +8,7 @@
 //! Read in this order: `endpoint`, `routes`, `endpoint_table`, `active_request` with `byte_budget`, `edge` with `uri`
 //! and `cross_origin`, `event_source`, `slow_log` and `metrics`. Then `path_params`, `filters` with `query_pairs`,
 //! `request`, `body`, `json` and `fault` for requests, `reply`, `compression`, `refusals` and `node_url` for responses,
-//! `header_names`, `basic_auth`, and `document`.
+//! `header_names`, `basic_auth`, `refused_registrations`, and `document`.
 
 mod active_request;
 mod basic_auth;
@@ -32,6 +32,7 @@ mod node_url;
 mod path_params;
 mod query_pairs;
 mod refusals;
+mod refused_registrations;
 mod reply;
 mod request;
 mod routes;

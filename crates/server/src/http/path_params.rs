@@ -32,6 +32,11 @@ impl ParamSpans {
         }
         spans
     }
+
+    /// The first parameter of the path, still percent-encoded.
+    pub(super) fn first(self, path: &str) -> Option<&str> {
+        self.0[0].and_then(|(begin, end)| path.get(begin..end))
+    }
 }
 
 /// Returns the n-th parameter of the request's path, decoded. `None` if the path has fewer.

@@ -67,6 +67,7 @@ mod protolink;
 mod quotas;
 mod ranking;
 mod refusals;
+mod refused_registrations;
 mod registered_checks;
 mod relevance;
 mod replicas;

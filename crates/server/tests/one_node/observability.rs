@@ -339,7 +339,7 @@ impl Lines {
         self.with_message("a slow request")
     }
 
-    fn with_message(&self, message: &str) -> Vec<Value> {
+    pub(crate) fn with_message(&self, message: &str) -> Vec<Value> {
         let fields = self.all().into_iter().map(|line| line["fields"].clone());
         fields.filter(|fields| fields["message"] == message).collect()
     }

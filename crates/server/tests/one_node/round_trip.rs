@@ -54,7 +54,8 @@ impl Api {
             FinishUpgradeResponse, GroupsResponse, HeartbeatResponse, HeartbeatsResponse, History, Instance,
             InstancePage, InstanceSnapshot, InstanceUpdate, IssuedToken, IssuerList, JoinTokensResponse, OrderList,
             OrderOutcome, OwnerKeyInfo, OwnerKeysResponse, PeerInfo, PickedInstance, Problem, ProtectionResponse,
-            QuotaResponse, RankingResponse, Reached, Registered, RemoveAlertTargetResponse, RemoveOwnerKeyResponse,
+            QuotaResponse, RankingResponse, Reached, RefusedRegistrations, Registered,
+            RemoveAlertTargetResponse, RemoveOwnerKeyResponse,
             RemovePeerResponse, RevokeJoinTokenResponse, RevokeTokenResponse, ServiceSignatureResponse,
             SetAlertTargetResponse, SignaturesResponse, SocketMessage, TenantAccess, TenantsResponse,
             TestAlertResponse, TrustInfo, TrustsResponse, node_name::NamedChange, watch::Bookmark
@@ -285,6 +286,7 @@ async fn change_members(api: &mut Api) {
     change(api, &format!("{member}/demote"), json!({})).await;
     api.ask("GET /api/cluster/connections").await;
     api.ask("GET /api/cluster/digest").await;
+    api.ask("GET /api/cluster/refused-registrations").await;
     second.stop().await.expect("a clean stop");
     let has_error = async || api.node.get("/api/cluster/status").await.body["members"][1]["last_error"].is_object();
     until("the leader misses the learner", has_error).await;

@@ -161,10 +161,18 @@ async fn examine(view: &View, timeout: Duration) -> (Node, Vec<String>) {
     let health = health.inspect_err(|error| note("health", error)).unwrap_or_default();
     let text = metrics.inspect_err(|error| note("metrics", error)).unwrap_or_default();
     let metrics = Metrics::parse(&text);
+    // Nodes before version 0.6 have neither this metric nor the list.
+    let mut refused_registrations = Vec::new();
+    if metrics.value("rollcall_refused_registrations_total").is_some_and(|count| count > 0.0) {
+        match client.refused_registrations().await {
+            Ok(list) => refused_registrations = list.refusals,
+            Err(error) => note("refused registrations", &error),
+        }
+    }
     let start = Start::read(&metrics, status.node_id, &status.members).await;
     if start.is_none() && !text.is_empty() {
         let node = status.node_id;
         missing.push(format!("whether node {node} would found a cluster on a new disk: its version does not say"));
     }
-    (Node { health, metrics, start }, missing)
+    (Node { health, metrics, start, refused_registrations }, missing)
 }

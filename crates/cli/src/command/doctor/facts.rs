@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use rollcall_client::Health;
-use rollcall_client::api::{AccessToken, Cluster, ConnectionsResponse, Member, Role};
+use rollcall_client::api::{AccessToken, Cluster, ConnectionsResponse, Member, RefusedRegistration, Role};
 use serde::Serialize;
 
 use super::founders::Start;
@@ -40,6 +40,7 @@ pub(super) struct Node {
     pub(super) health: Health,
     pub(super) metrics: Metrics,
     pub(super) start: Option<Start>,
+    pub(super) refused_registrations: Vec<RefusedRegistration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -89,7 +89,7 @@ fn describe(report: &Report, members: &[NamedNode]) -> String {
     for Finding { severity, what, help, .. } in &report.findings {
         text += &output::fields(&[(severity.as_str(), what.clone()), ("        ", help.clone())]);
     }
-    text.extend(report.notes.iter().map(|note| format!("note: {note}\n")));
+    text.extend(report.notes.iter().map(|note| format!("note: {}\n", output::printable(note))));
     let missing = report.not_checked.iter().map(|what| format!("not checked: {}\n", output::printable(what)));
     text + &missing.collect::<String>()
 }

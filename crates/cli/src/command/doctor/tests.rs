@@ -112,6 +112,28 @@ fn refused_keys_and_sessions_are_a_note_and_no_finding() {
 }
 
 #[test]
+fn refused_registrations_of_all_nodes_are_one_note_for_each_service() {
+    let refusal = |service: &str, client: &str, minute: u8| {
+        let refusal = json!({
+            "tenant": "shop", "service": service, "client": client, "route": "/eureka/apps/{app}", "code": "forbidden",
+            "reason": format!("reason {minute}"), "count": 2, "last_at": format!("2026-11-26T11:{minute:02}:00.000Z"),
+        });
+        serde_json::from_value(refusal).expect("a refusal")
+    };
+    let mut facts = healthy();
+    let mut refuse = |node: u64, refusal| facts.nodes.get_mut(&node).unwrap().refused_registrations.push(refusal);
+    refuse(1, refusal("PAY", "10.0.1.1", 30));
+    refuse(3, refusal("PAY", "10.0.1.2", 40));
+    (0..12).for_each(|minute| refuse(2, refusal(&format!("JOB-{minute}"), "10.0.1.3", minute)));
+    expect(&facts, &[]);
+    let notes = notes(&facts);
+    let expected = "nodes 1 and 3 refused to register `PAY` in the tenant shop from 10.0.1.2 and 1 more (4 times, last at \
+                    2026-11-26T11:40:00.000Z): reason 40";
+    assert_eq!(notes[0], expected);
+    assert!(notes.len() == 11 && notes[1].contains("JOB-11") && notes[10].contains("3 more"), "{notes:?}");
+}
+
+#[test]
 fn missing_leader_and_silent_nodes_are_urgent() {
     let mut facts = healthy();
     facts.cluster.members[2].reachable = false;

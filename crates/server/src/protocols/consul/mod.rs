@@ -173,6 +173,7 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
     Protocol {
         path_prefixes: &["/v1/agent", "/v1/catalog", "/v1/health", "/v1/status"],
         unsupported: UNSUPPORTED,
+        service_members: &["ServiceID", "Name", "Service.Service"],
         in_namespaces: true,
         endpoints: vec![
             Endpoint(Access::REGISTER, Write, with(&consul, routes!(agent_service::register))),

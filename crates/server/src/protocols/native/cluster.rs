@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use rollcall_api::{Cluster, ConnectionsResponse, DigestResponse, Problem};
+use rollcall_api::{Cluster, ConnectionsResponse, DigestResponse, Problem, RefusedRegistrations, build};
 use rollcall_node::{Node, rfc3339};
 use tokio::time::Instant;
 
 use super::{params, translate};
-use crate::http::{Failure, RequestCaller, json, with_read_headers};
+use crate::http::{ActiveRequest, Failure, RequestCaller, json, with_read_headers};
 
 /// How long a request waits for the digest of a later index.
 const DIGEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -60,6 +60,26 @@ pub(super) async fn connections(State(node): State<Node>, uri: Uri) -> Result<Re
     let found = node.check_connections().await?;
     let failures = found.failures.into_iter().map(translate::peer_error).collect();
     Ok(json(StatusCode::OK, &ConnectionsResponse::new(found.checked, failures)))
+}
+
+/// List the registrations that this node has refused
+///
+/// The list covers all tenants and the last day, unless the node has restarted since. Each node has its own.
+#[utoipa::path(
+    get, path = "/api/cluster/refused-registrations", tag = "cluster", operation_id = "listRefusedRegistrations",
+    responses(
+        (status = 200, description = "The latest first", body = RefusedRegistrations),
+        (status = 400, description = "The request is faulty. The response names every fault", body = Problem),
+    ),
+)]
+pub(super) async fn refused_registrations(
+    Extension(request): Extension<ActiveRequest>,
+    _: RequestCaller,
+    uri: Uri,
+) -> Result<Response, Failure> {
+    params::none(&uri)?;
+    let refusals = request.context().refused_registrations.list(Instant::now().into_std());
+    Ok(json(StatusCode::OK, &build!(RefusedRegistrations { refusals })))
 }
 
 /// Get a digest of the whole state

@@ -168,6 +168,7 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         Endpoint(Access::OPERATE, Write, routes!(protection::release)),
         Endpoint(Access::READ, Diagnostics, routes!(cluster::status)),
         Endpoint(Access::READ, Diagnostics, routes!(cluster::connections)),
+        Endpoint(Access::AUDIT_CLUSTER, Diagnostics, routes!(cluster::refused_registrations)),
         Endpoint(Access::READ_CLUSTER, Read, routes!(cluster::digest)),
         Endpoint(Access::OPERATE_CLUSTER, Write, routes!(members::add)),
         Endpoint(Access::OPERATE_CLUSTER, Write, routes!(members::promote)),
@@ -194,6 +195,7 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
     ];
     Protocol {
         path_prefixes: &["/"],
+        service_members: &["name", "registration.name"],
         // ARD refers to instances by the first path. Agents that know only a URL register and renew by the others.
         paths_in_namespaces: &[
             "/api/services/{id}",

@@ -106,6 +106,7 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
     };
     Protocol {
         path_prefixes: &["/v1", "/health"],
+        service_members: &["agent.name"],
         endpoints: vec![
             Endpoint(Access::REGISTER, Write, with(&soorma, routes!(agents::register))),
             Endpoint(Access::READ, Read, routes!(agents::list)),
