@@ -66,6 +66,7 @@ mod protection;
 mod protolink;
 mod quotas;
 mod ranking;
+mod recorded_clients;
 mod refusals;
 mod refused_registrations;
 mod registered_checks;
