@@ -14,6 +14,7 @@ use utoipa::{IntoResponses, OpenApi};
 
 use super::endpoint::{Access, Endpoint, ErrorForm, Protocol, WithoutToken};
 use super::endpoint_table::in_namespace;
+use super::go_names;
 use super::routes::Routes;
 
 #[derive(OpenApi)]
@@ -61,6 +62,7 @@ pub(crate) fn document(protocols: Vec<Protocol>) -> String {
         }
     }
     share_errors(&mut document.paths, components);
+    go_names::name_responses(components);
     document.to_pretty_json().expect("an OpenAPI document has no failing serializer") + "\n"
 }
 
@@ -84,6 +86,7 @@ fn namespaced(mut item: PathItem) -> PathItem {
 }
 
 fn complete(operation: &mut Operation, access: Access, protocol: &Protocol) {
+    go_names::name_parameters(operation);
     if let Access::Token(_) = access {
         require_token(operation, protocol);
         operation.parameters.get_or_insert_default().extend(HEADERS.map(|(name, ..)| common_parameter(name)));

@@ -8,7 +8,7 @@
 //! Read in this order: `endpoint`, `routes`, `endpoint_table`, `active_request` with `byte_budget`, `edge` with `uri`
 //! and `cross_origin`, `event_source`, `slow_log` and `metrics`. Then `path_params`, `filters` with `query_pairs`,
 //! `request`, `body`, `json` and `fault` for requests, `reply`, `compression`, `refusals` and `node_url` for responses,
-//! `header_names`, `basic_auth`, `refused_registrations`, and `document`.
+//! `header_names`, `basic_auth`, `refused_registrations`, and `document` with `go_names`.
 
 mod active_request;
 mod basic_auth;
@@ -23,6 +23,7 @@ mod endpoint_table;
 mod event_source;
 mod fault;
 mod filters;
+mod go_names;
 mod grpc;
 mod header_names;
 mod json;

@@ -41,6 +41,17 @@ fn health_and_readiness_checks_have_separate_schemas() {
     assert!(schemas["ReadinessCheck"]["properties"]["ok"].is_object());
 }
 
+/// `scripts/tools/generated-clients` shows that these names are enough for oapi-codegen.
+#[test]
+fn names_that_collide_in_go_have_another_one_there() {
+    let document = document();
+    assert_eq!(document["components"]["responses"]["quota_exceeded"]["x-go-name"], "QuotaExceededResponse");
+    let parameters = document["paths"]["/v1/agents"]["get"]["parameters"].as_array().expect("parameters");
+    let go_name =
+        |name: &str| &parameters.iter().find(|parameter| parameter["name"] == name).expect(name)["x-go-name"];
+    assert_eq!((go_name("agent_id").as_str(), go_name("agentId").as_str()), (None, Some("AgentIdAlias")));
+}
+
 /// `/docs` shows the operations of the tags that the document lists, and no others.
 #[test]
 fn each_operation_has_a_listed_tag() {
