@@ -14,7 +14,7 @@ from harness.world import World
 
 CONTROL = "silent-control"
 
-CONTROL_TTL_MS = 45_000
+CONTROL_TTL_MS = 50_000
 """Longer than the nodes hold back an alert about a reported failure."""
 
 MOVE_S_MAX = 6

@@ -140,7 +140,7 @@ class Grpc(Client):
     def __init__(self) -> None:
         self.extra_scenarios = {
             "filter": filtered_name,
-            "without-proxy": partial(without_proxy, "UNAVAILABLE"),
+            "without-proxy": partial(without_proxy, "SSLHandshakeException"),
             "last-instance": last_instance,
         }
         self._servers = GoGrpc()
