@@ -14,7 +14,7 @@ public class Gateway {
         SpringApplication.run(Gateway.class, arguments);
     }
 
-    /** All callers answer at /call. The filter runs before the gateway chooses a route, so the locator's route is used. */
+    /** All callers answer at /call. The filter runs before the gateway chooses one of the locator's routes. */
     @Bean
     WebFilter callAsPathOfService(@Value("${called-service}") String calledService) {
         return (exchange, chain) -> {
