@@ -92,8 +92,8 @@ class HashicorpCached(HashicorpWatch):
 
     def __init__(self) -> None:
         self.extra_scenarios = {**OUTAGE_SCENARIOS, "long-remark": long_remark, "native-proxy": native_proxy}
-        # At ten calls a second, these are the calls of the outage and of the nodes' start.
-        self.limits = {"no-nodes.failed_calls": Limit(50, 300, "If no node runs at all, these lookups fail")}
+        # Not all calls of the outage fail, because retries carry some of them over its end.
+        self.limits = {"no-nodes.failed_calls": Limit(10, 300, "If no node runs at all, these lookups fail")}
 
     def caller(self, site: Site) -> Launch:
         """Chooses the other kind of lookups."""
