@@ -12,7 +12,7 @@ name: clients
       - crates/server/src/protocols/consul/**
       - crates/server/src/protocols/envoy/**
       - crates/server/src/protocols/eureka/**
-      - docs/guides/clients*.md
+      - docs/guides/clients.md
       - scripts/clients
       - scripts/lib/client-tools.sh
       - tests/clients/**
