@@ -7,9 +7,12 @@ const PATH_STARTS: [char; 3] = ['/', '?', '#'];
 /// Returns one line of at most `chars_max` characters and an ellipsis. It has no tokens, and of each URL only the
 /// scheme, the host and the port.
 pub(super) fn redacted(text: &str, chars_max: usize) -> String {
+    let mut follows_url = false;
     let words = text.split(' ').enumerate().flat_map(|(position, word)| {
         let separator = if position == 0 { "" } else { " " };
-        [separator.to_owned(), without_secret(word)]
+        let shown = without_secret(word, follows_url);
+        follows_url |= word.contains("://");
+        [separator.to_owned(), shown]
     });
     let mut shown = String::new();
     let mut room = chars_max;
@@ -29,16 +32,16 @@ pub(super) fn redacted(text: &str, chars_max: usize) -> String {
     shown
 }
 
-fn without_secret(word: &str) -> String {
+fn without_secret(word: &str, follows_url: bool) -> String {
     let word = match word.split_once(&format!("{TOKEN_PREFIX}-")) {
         Some((before, _)) => &format!("{before}{TOKEN_PREFIX}-…"),
         None => word,
     };
     let Some((scheme, rest)) = word.split_once("://") else {
-        // This may be the end of a password that has a space.
-        return word
-            .rsplit_once('@')
-            .map_or_else(|| word.to_owned(), |(_, host)| format!("…@{}", without_path(host)));
+        // This may be the end of a password that has a space. Elsewhere, `@` is a part of names such as `@team/ocr`.
+        let may_have_password = follows_url || word.split_once('@').is_some_and(|(user, _)| user.contains(':'));
+        let host = word.rsplit_once('@').filter(|_| may_have_password).map(|(_, host)| host);
+        return host.map_or_else(|| word.to_owned(), |host| format!("…@{}", without_path(host)));
     };
     let (authority, path) = rest.split_at(rest.find(PATH_STARTS).unwrap_or(rest.len()));
     let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
@@ -68,6 +71,8 @@ mod tests {
             ("https://[fd00::a]:8443?key=k", "https://[fd00::a]:8443/…"),
             ("http://ann:two words@db/?key=k", "http://… …@db/…"),
             ("http://db/?user=ann@example.org&key=k", "http://…"),
+            ("is ann:secret@db/?key=k", "is …@db/…"),
+            ("allows @team/ocr and ocr@eu", "allows @team/ocr and ocr@eu"),
             ("is \"rctoken-0001-abcd\" here", "is \"rctoken-… here"),
         ] {
             assert_eq!(redacted(text, 100), expected);
