@@ -52,3 +52,12 @@ async fn failure_counts_with_any_output() {
     assert_eq!(machine.send("/catalog/register", &external).await.status, 200);
     assert_eq!(machine.instances("db", "/Checks/0/Status").await, ["critical"]);
 }
+
+#[tokio::test]
+async fn body_within_the_limit_keeps_all_its_notes() {
+    let node = Node::start().await;
+    let machine = Machine::new(&node, 2);
+    let notes = "n".repeat(8_000);
+    machine.register(json!({"Name": "web", "Checks": vec![json!({"TTL": "10m", "Notes": notes}); 6]})).await;
+    assert_eq!(machine.instances("web", "/Checks/5/Notes").await, [json!(notes)]);
+}

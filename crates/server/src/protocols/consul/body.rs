@@ -18,7 +18,7 @@ pub(super) async fn read<T>(
     bytes_max: usize,
     parse: impl FnOnce(Value) -> Result<T, Faults>,
 ) -> Result<T, Failure> {
-    let request = remarks::cut_in_body(request, bytes_max / 2);
+    let request = remarks::cut_in_body(request, bytes_max);
     let body = read_text_body(request, bytes_max, by.deadline()).await?.ok_or_else(body_missing)?;
     parse(parse_json(&body.text, LEVELS_MAX)?).map_err(Failure::from_faults)
 }

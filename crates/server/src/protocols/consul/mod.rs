@@ -116,7 +116,7 @@ impl FromRef<Consul> for Node {
 
 const NO_KEYS: &str = "Rollcall has no key-value store: keep the data in Consul, or in another store";
 const NO_LOCKS: &str = "Rollcall has no sessions and no locks";
-const NO_AGENTS: &str = "Rollcall runs no Consul agents, and has its own API for nodes: /api/cluster";
+const NO_AGENTS: &str = "Rollcall runs no Consul agents, and has its own API for nodes: GET /api/cluster/status";
 const NO_PARTITIONS: &str = "Rollcall has no partitions, but tenants";
 const NO_PEERS: &str = "Rollcall has no peerings, but federation";
 const NO_MESH: &str = "Rollcall has no service mesh";

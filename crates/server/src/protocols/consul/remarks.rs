@@ -39,11 +39,13 @@ pub(super) fn reason(uri: &Uri) -> Option<Box<str>> {
     (!line.is_empty()).then(|| line[..line.floor_char_boundary(REASON_BYTES_MAX)].into())
 }
 
-/// Cuts the remarks of a JSON body while it arrives, so that they take at most `bytes_max` together. Only the request's
-/// deadline then limits their length.
+/// Cuts the remarks of a JSON body while it arrives, so that only the request's deadline limits their length. Unless the
+/// whole body fits into `bytes_max`, they share half of that, and leave the rest to the other members.
 pub(super) fn cut_in_body(mut request: Request, bytes_max: usize) -> Request {
-    request.headers_mut().remove(header::CONTENT_LENGTH);
-    let mut cutter = Cutter { bytes_left: bytes_max, ..Cutter::default() };
+    let declared = request.headers_mut().remove(header::CONTENT_LENGTH);
+    let declared_bytes = declared.and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
+    let bytes_left = if declared_bytes.is_some_and(|bytes| bytes <= bytes_max) { bytes_max } else { bytes_max / 2 };
+    let mut cutter = Cutter { bytes_left, ..Cutter::default() };
     request.map(|body| Body::from_stream(body.into_data_stream().map_ok(move |chunk| cutter.pass(&chunk))))
 }
 
