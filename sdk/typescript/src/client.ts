@@ -3,14 +3,13 @@ import { Directory } from "./directory.js";
 import { hasCode, nobodyFits, RollcallError, UnavailableError } from "./errors.js";
 import { type Filters, toQuery } from "./filters.js";
 import { Nodes, STALE_MS } from "./nodes.js";
-import { ownHost } from "./own-host.js";
 import { isReplica, servesTask } from "./provider.js";
 import { type RegisterOptions, Registration } from "./registration.js";
 import { Requests } from "./requests.js";
 import { type ClientOptions, readSettings, type Settings, type Tls } from "./settings.js";
 import { handleExit, type StopOptions, type Stoppable } from "./shutdown.js";
 import { orAbort, Scope } from "./time.js";
-import type { Description, Instance, Match } from "./types.js";
+import type { AgentDescription, Instance, Match } from "./types.js";
 import { Watch } from "./watch.js";
 
 /** The most instances that a node lists at once. */
@@ -67,8 +66,9 @@ export class Client {
   /**
    * Registers an instance, and keeps it registered. Fails if a node refuses it. If no node answers, this returns all
    * the same, and the instance is registered as soon as one does: your program does not depend on the registry.
+   * With `tools` it is an MCP server, and with `card` an A2A agent.
    */
-  async register(description: Description, { onState, signal }: RegisterOptions = {}): Promise<Registration> {
+  async register(description: AgentDescription, { onState, signal }: RegisterOptions = {}): Promise<Registration> {
     if (this.#closing) throw closed();
     signal?.throwIfAborted();
     const registration: Registration = new Registration(this.#requests, description, (state, error) => {
@@ -86,7 +86,7 @@ export class Client {
   }
 
   /** Registers an instance that something else keeps alive, and returns it. The SDK sends no heartbeats for it. */
-  async registerOnce(description: Description, { signal }: CallOptions = {}): Promise<Instance> {
+  async registerOnce(description: AgentDescription, { signal }: CallOptions = {}): Promise<Instance> {
     const answer = await this.#requests.register({ ...description, id: description.id ?? randomUUID() }, { signal });
     return (answer.body as { service: Instance }).service;
   }
@@ -99,8 +99,7 @@ export class Client {
   /** Returns `http://ADDRESS:PORT`, with the address from which this machine reaches the cluster. */
   async ownUrl(port: number): Promise<string> {
     if (!/^\d+$/.test(String(port)) || port < 1 || port > 65_535) throw new TypeError(`${port} is not a port`);
-    const endpoints = await this.#requests.nodes.endpoints.inOrder(this.#scope.signal);
-    return `http://${await ownHost(endpoints.filter(({ isGiven }) => isGiven).map(({ address }) => address))}:${port}`;
+    return `http://${await this.#requests.ownHost()}:${port}`;
   }
 
   /**

@@ -25,7 +25,7 @@ export interface Problem {
   status: number;
   code: string;
   detail: string;
-  request_id?: string;
+  request_id?: string | undefined;
   outcome?: "not_applied" | "unknown";
   retry_after_ms?: number;
   quota?: { quota: string };

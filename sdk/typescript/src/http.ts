@@ -111,3 +111,8 @@ export function isSubscription(method: string | undefined, headers: IncomingHttp
 export function hostOf(url: URL): string {
   return url.hostname.replace(/^\[|\]$/g, "");
 }
+
+/** `URL` leaves out the usual port of a scheme. */
+export function portOf(url: URL): number {
+  return Number(url.port || (["https:", "wss:"].includes(url.protocol) ? 443 : 80));
+}

@@ -1,10 +1,11 @@
 // Rules 10, 11, 19 and 20: one instance, from its registration to its stop or crash.
 
 import { randomUUID } from "node:crypto";
+import { registrationRequest } from "./described.js";
 import { asError, hasCode, RefusedError } from "./errors.js";
 import type { Requests } from "./requests.js";
 import { backoff, now, Scope, sleep, within } from "./time.js";
-import type { Description, Instance, Metadata, Status } from "./types.js";
+import type { AgentDescription, Instance, Metadata, Status } from "./types.js";
 
 export const STOPPING = "rollcall-stopping";
 const CRASHED = "rollcall-crashed";
@@ -14,6 +15,9 @@ const STATUSES = ["active", "degraded", "maintenance", "error", "offline"];
 const TTL_MS = 10_000;
 const STOP_PAUSE_MS = 6_500;
 const END_MS = 3_000;
+
+/** An error that stays is logged again after this time, so that nobody overlooks it. */
+export const REMINDER_MS = 60_000;
 
 /**
  * - `waiting`: no node has accepted the registration yet.
@@ -48,12 +52,13 @@ interface Lease {
 export class Registration {
   readonly id: string;
   readonly #requests: Requests;
-  readonly #description: Description;
+  readonly #description: AgentDescription;
   readonly #onState: RegisterOptions["onState"];
   #state: LeaseState = "waiting";
   #error: Error | undefined;
   #lease: Lease | undefined;
   #answeredAt = -Infinity;
+  #remindAt = 0;
 
   #status: Status;
   #metadata: Metadata = {};
@@ -75,7 +80,9 @@ export class Registration {
   #end: Promise<void> | undefined;
 
   /** @internal */
-  constructor(requests: Requests, description: Description, onState: RegisterOptions["onState"]) {
+  constructor(requests: Requests, description: AgentDescription, onState: RegisterOptions["onState"]) {
+    // Wrong tools or a wrong card then fail in the program's call, not in the background.
+    registrationRequest(description);
     this.id = description.id ?? randomUUID();
     this.#requests = requests;
     this.#description = { ...toJson(description), id: this.id, ttl_ms: description.ttl_ms ?? TTL_MS };
@@ -90,6 +97,11 @@ export class Registration {
   /** Why the state is not `held`. */
   get error(): Error | undefined {
     return this.#error;
+  }
+
+  /** @internal How the log names the instance. */
+  get label(): string {
+    return `instance ${this.id} of ${this.#description.name}`;
   }
 
   /** @internal Returns after the first attempt, and fails only if a node refuses the instance for good. */
@@ -255,15 +267,27 @@ export class Registration {
     const codeOf = (cause?: Error): unknown => (cause instanceof RefusedError ? cause.code : !!cause);
     this.#state = state;
     this.#error = error;
-    if (error && (state !== before || codeOf(error) !== codeOf(lastError)))
-      this.#log(`its state is ${state}: ${error.message}`);
+    const isNews = state !== before || codeOf(error) !== codeOf(lastError);
+    // The SDK mends a lost lease by itself.
+    const needsOperator = isLasting(error) && !hasCode(error, "lease_not_found", "other_cluster");
+    if (needsOperator && (isNews || now() >= this.#remindAt)) this.#logRefusal(state, error);
+    else if (error && isNews) this.#log(`its state is ${state}: ${error.message}`);
     if (state === "held" && lastError) this.#log("it is registered");
     // So an exception of the program's function is an uncaught one, and does not pass for a failed heartbeat.
     if (state !== before) queueMicrotask(() => this.#onState?.(state, error));
   }
 
+  #logRefusal(state: LeaseState, refusal: Error): void {
+    this.#remindAt = now() + REMINDER_MS;
+    const consequence =
+      state === "at_risk"
+        ? "Once its lease has expired, it is not registered, and no caller finds it"
+        : "It is not registered, so no caller finds it";
+    this.#requests.nodes.settings.logError(`${this.label}: its state is ${state}: ${refusal.message}. ${consequence}`);
+  }
+
   #log(message: string): void {
-    this.#requests.nodes.settings.log(`instance ${this.id} of ${this.#description.name}: ${message}`);
+    this.#requests.nodes.settings.log(`${this.label}: ${message}`);
   }
 }
 

@@ -1,11 +1,13 @@
 // Rules 5 and 9: reads that are neither stale nor older than the client's own writes.
 
+import { explainOldNodes, registrationRequest } from "./described.js";
 import { hasCode, UnavailableError } from "./errors.js";
 import { type Answer, type Head, isStale, type NodeRequest, type Nodes, type RequestOptions } from "./nodes.js";
+import { hasUnspecifiedHost, ownHost, withHost } from "./own-host.js";
 import { Race } from "./race.js";
 import { now, Scope } from "./time.js";
 import { Turns } from "./turns.js";
-import type { Description } from "./types.js";
+import type { AgentDescription } from "./types.js";
 
 /** Each request needs a connection. The handshakes of a larger burst would take so long that they pass for dead nodes. */
 const AT_ONCE_MAX = 20;
@@ -21,6 +23,8 @@ export class Requests {
   readonly nodes: Nodes;
   readonly #reads = new Turns(AT_ONCE_MAX);
   readonly #writes = new Turns(AT_ONCE_MAX);
+  /** The URLs with an unspecified host that the log has named already. */
+  readonly #replacedUrls = new Set<string>();
   #lastWrite: Head | undefined;
   #comparison: Promise<boolean> | undefined;
   #compareAgainAt = 0;
@@ -29,8 +33,19 @@ export class Requests {
     this.nodes = nodes;
   }
 
-  register(body: Description, options: RequestOptions): Promise<Answer> {
-    return this.#write({ ...options, method: "POST", path: "/api/services/register", body, expects: "lease" });
+  async register(description: AgentDescription, options: RequestOptions): Promise<Answer> {
+    const url = hasUnspecifiedHost(description.url) ? await this.#withOwnHost(description.url) : description.url;
+    const { path, body } = registrationRequest({ ...description, url });
+    try {
+      return await this.#write({ ...options, method: "POST", path, body, expects: "lease" });
+    } catch (error) {
+      throw explainOldNodes(error, path);
+    }
+  }
+
+  /** Returns the address from which this machine reaches the cluster, as the host of a URL. */
+  async ownHost(): Promise<string> {
+    return await ownHost(await this.nodes.endpoints.inOrder(this.nodes.closing));
   }
 
   heartbeat(id: string, body: unknown, options: RequestOptions): Promise<Answer> {
@@ -70,6 +85,15 @@ export class Requests {
       this.#comparison = undefined;
     });
     return await this.#comparison;
+  }
+
+  async #withOwnHost(url: string): Promise<string> {
+    const host = await this.ownHost();
+    if (!this.#replacedUrls.has(url)) {
+      this.nodes.settings.log(`nobody can call the host 0.0.0.0 or [::], so ${host} is registered instead: use ownUrl`);
+    }
+    this.#replacedUrls.add(url);
+    return withHost(url, host);
   }
 
   async #send(request: NodeRequest): Promise<Answer> {

@@ -23,7 +23,10 @@ export interface ClientOptions {
   clientKey?: string | undefined;
   /** The time for one request to the registry, with all its retries. By default 10,000. */
   timeoutMs?: number | undefined;
-  /** Hears of trouble in the background, such as heartbeats that fail. By default, it writes to standard error. */
+  /**
+   * Hears of trouble in the background, such as heartbeats that fail. By default, it writes to standard error.
+   * A message begins with `ERROR:` if an instance gets no calls until you mend the cause.
+   */
   log?: ((message: string) => void) | undefined;
 }
 
@@ -42,6 +45,8 @@ export interface Settings {
   tls: Tls;
   timeoutMs: number;
   log: (message: string) => void;
+  /** For trouble that keeps callers away until somebody mends it. */
+  logError: (message: string) => void;
 }
 
 export function readSettings(options: ClientOptions): Settings {
@@ -62,6 +67,8 @@ export function readSettings(options: ClientOptions): Settings {
     tls,
     timeoutMs,
     log: options.log ?? ((message) => console.warn(`rollcall: ${message}`)),
+    logError: (message) =>
+      options.log ? options.log(`ERROR: ${message}`) : console.error(`rollcall: ERROR: ${message}`),
   };
 }
 

@@ -20,6 +20,14 @@ export interface McpTool {
   inputSchema: object;
 }
 
+/** How an MCP server introduces itself. */
+export interface McpServerInfo {
+  name: string;
+  title?: string | undefined;
+  version?: string | undefined;
+  description?: string | undefined;
+}
+
 /** What a program registers. */
 export interface Description {
   name: string;
@@ -47,6 +55,18 @@ export interface Description {
   checks?: Record<string, unknown>[];
   endpoints?: Record<string, unknown>[];
   auth?: Record<string, unknown>;
+}
+
+/** A description with what an MCP server or an A2A agent says about itself. The other fields come before that. */
+export interface AgentDescription extends Description {
+  /** The tools of an MCP server: the result of a client's `listTools()`, or its list. */
+  tools?: readonly McpTool[] | { tools: readonly McpTool[] } | undefined;
+  /** With `tools`: the first argument of `new McpServer`, or the result of a client's `getServerVersion()`. */
+  serverInfo?: McpServerInfo | undefined;
+  /** With `tools`: the server's instructions. They describe a server whose `serverInfo` has no description. */
+  instructions?: string | undefined;
+  /** The card of an A2A agent, as an object or as the JSON text that the agent serves. */
+  card?: object | string | undefined;
 }
 
 type Always = "id" | "type" | "tags" | "protocol" | "visibility" | "metadata" | "weight" | "status" | "ttl_ms";

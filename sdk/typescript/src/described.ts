@@ -1,0 +1,54 @@
+// The request that registers an instance with its tools or its card. The node makes capabilities of them, so this file
+// only serialises.
+
+import { RefusedError } from "./errors.js";
+import type { AgentDescription } from "./types.js";
+
+const SOURCES = "/api/sources";
+
+/** Returns the path and the body for a description. Fails with a `TypeError` if its tools or its card are not valid. */
+export function registrationRequest(description: AgentDescription): { path: string; body: object } {
+  const { tools, serverInfo, instructions, card, ...registration } = description;
+  if (tools !== undefined && card !== undefined) throw new TypeError("an instance has tools or a card, but not both");
+  if (tools !== undefined) {
+    const mcp = {
+      // The node prefers the metadata `mcp.transport` of the registration.
+      transport: "streamable-http",
+      name: serverInfo?.name ?? registration.name,
+      title: serverInfo?.title ?? "",
+      version: serverInfo?.version ?? "",
+      description: serverInfo?.description || instructions || "",
+      tools: toolTexts(tools),
+    };
+    return { path: SOURCES, body: { registration: { ...registration, type: registration.type ?? "tool" }, mcp } };
+  }
+  if (serverInfo !== undefined || instructions !== undefined) {
+    throw new TypeError("serverInfo and instructions describe an MCP server, so they need tools");
+  }
+  if (card === undefined) return { path: "/api/services/register", body: registration };
+  const a2a = cardText(card);
+  return { path: SOURCES, body: { registration: { ...registration, type: registration.type ?? "agent" }, a2a } };
+}
+
+/** Says so if a refusal means that the nodes do not know this request. */
+export function explainOldNodes(error: unknown, path: string): unknown {
+  if (path !== SOURCES || !(error instanceof RefusedError) || error.status !== 404) return error;
+  const { status, code, requestId } = error;
+  const detail = "the nodes are too old to register tools or a card: upgrade them, or give `capabilities` instead";
+  return new RefusedError({ status, code, detail, request_id: requestId });
+}
+
+function toolTexts(tools: NonNullable<AgentDescription["tools"]>): string[] {
+  const list: unknown = Array.isArray(tools) ? tools : Object(tools).tools;
+  if (!Array.isArray(list) || !list.every((tool) => typeof tool?.name === "string")) {
+    throw new TypeError("tools must be the result of an MCP client's `await listTools()`, or its list of tools");
+  }
+  return list.map((tool) => JSON.stringify(tool));
+}
+
+/** Both generations of `@a2a-js/sdk` serve their card as `JSON.stringify` writes it. */
+function cardText(card: object | string): string {
+  if (typeof card === "string" && card.trimStart().startsWith("{")) return card;
+  if (typeof Object(card).name === "string" && typeof card === "object") return JSON.stringify(card);
+  throw new TypeError("card must be an agent card with a name, as an object or as its JSON text");
+}
