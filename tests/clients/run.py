@@ -1,4 +1,4 @@
-"""Runs the scenarios for each client, and prints the results. `./scripts/clients` installs the tools first."""
+"""Runs the clients and the suites, and prints the results. `./scripts/clients` installs the tools first."""
 
 import argparse
 import importlib
@@ -8,16 +8,16 @@ import subprocess
 import sys
 import tempfile
 import time
-import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from agents.suite import Suite, run_suite
 from harness import scenarios
 from harness.client import Client
 from harness.manual import Manual
 from harness.processes import CACHE, ROOT, FailedError, kill_all
 from harness.scenarios import SCENARIOS, Scenario
-from harness.verdict import Verdict
+from harness.verdict import Verdict, describe, format_verdict
 from harness.world import World
 
 HERE = Path(__file__).resolve().parent
@@ -30,6 +30,13 @@ def find_clients() -> dict[str, Client]:
     """Imports the clients of all languages."""
     modules = [importlib.import_module(f"{path.parent.name}.clients") for path in sorted(HERE.glob("*/clients.py"))]
     return {client.name: client for module in modules for client in module.CLIENTS}
+
+
+def find_suites() -> dict[str, Suite]:
+    """Imports the suites for MCP servers and A2A agents."""
+    folders = [path.parent.name for path in sorted(HERE.glob("agents/*/suites.py"))]
+    modules = [importlib.import_module(f"agents.{folder}.suites") for folder in folders]
+    return {suite.name: suite for module in modules for suite in module.SUITES}
 
 
 def parse_options() -> tuple[argparse.Namespace, list[str]]:
@@ -62,19 +69,12 @@ def scenarios_of(client: Client, *, is_secure: bool) -> dict[str, Scenario]:
     return chosen
 
 
-def describe(error: Exception) -> str:
-    """Any error but `FailedError` is a fault of the harness, and needs its stack."""
-    return str(error) if isinstance(error, FailedError) else traceback.format_exc()
+def chosen_scenarios(suite: Suite, options: argparse.Namespace) -> list[str]:
+    """Returns those that the options ask for, in the suite's order."""
+    return [name for name in suite.scenarios if not options.scenario or name in options.scenario]
 
 
-def format_verdict(verdict: Verdict) -> str:
-    """Returns a row of the table, and a line for each fault."""
-    result = "FAILED" if verdict.faults else "ok"
-    row = f"{verdict.client:<24} {verdict.scenario:<16} {result:<7}{verdict.duration_s:4.0f} s  "
-    return "\n    ".join([(row + " ".join(verdict.figures)).rstrip(), *verdict.faults])
-
-
-def prepare(client: Client, manual: Manual) -> Verdict:
+def prepare(client: Client | Suite, manual: Manual) -> Verdict:
     """Builds the client's programs."""
     verdict = Verdict(client.name, "build", {})
     start = time.monotonic()
@@ -164,8 +164,21 @@ def compare_with_eureka_server(program: Path, arguments: list[str]) -> int:
     return subprocess.run(command, env={**os.environ, "PYTHONPATH": str(HERE)}).returncode
 
 
-def run_clients(clients: list[Client], options: argparse.Namespace) -> list[Verdict]:
-    """Builds one client after the other, and then runs several at once."""
+def run_suites(suites: list[Suite], manual: Manual, options: argparse.Namespace, logs: Path) -> list[Verdict]:
+    """Runs one suite after the other, because they measure how soon a process ends."""
+    verdicts = []
+    for suite in suites:
+        build = prepare(suite, manual)
+        if build.faults:
+            verdicts.append(build)
+            continue
+        chosen = chosen_scenarios(suite, options)
+        verdicts += run_suite(suite, chosen, manual, options.program.resolve(), logs / suite.name)
+    return verdicts
+
+
+def run_clients(clients: list[Client], suites: list[Suite], options: argparse.Namespace) -> list[Verdict]:
+    """Builds one client after the other, and then runs several at once. The suites follow."""
     manual = Manual(options.manual.resolve())
     (CACHE / "logs").mkdir(parents=True, exist_ok=True)
     logs = Path(tempfile.mkdtemp(prefix=time.strftime("%Y-%m-%d-%H%M-"), dir=CACHE / "logs"))
@@ -178,6 +191,7 @@ def run_clients(clients: list[Client], options: argparse.Namespace) -> list[Verd
         try:
             for run in [pool.submit(ClientRun(client, manual, options, logs).run) for client in built]:
                 verdicts += run.result()
+            verdicts += run_suites(suites, manual, options, logs)
         finally:
             pool.shutdown(wait=False, cancel_futures=True)
             kill_all()
@@ -194,23 +208,30 @@ def main() -> int:
     signal.signal(signal.SIGHUP, signal.default_int_handler)
     options, eureka_arguments = parse_options()
     known = find_clients()
+    known_suites = find_suites()
     has_eureka_server = (HERE / "original_eureka/__main__.py").exists()
     if options.list:
         for client in known.values():
             print(f"{client.name:<24} {' '.join(scenarios_of(client, is_secure=True))}")
+        for suite in known_suites.values():
+            print(f"{suite.name:<24} {' '.join(suite.scenarios)}")
         if has_eureka_server:
             print(EUREKA_SERVER)
         return 0
     if options.clients == [EUREKA_SERVER]:
         return compare_with_eureka_server(options.program, eureka_arguments)
 
-    if unknown := [name for name in options.clients if name not in known]:
+    if unknown := [name for name in options.clients if name not in known and name not in known_suites]:
         sys.exit(f"error: no client is called {unknown[0]}; --list shows all")
-    clients = [known[name] for name in options.clients or known]
+    clients = [known[name] for name in options.clients or known if name in known]
+    suites = [known_suites[name] for name in options.clients or known_suites if name in known_suites]
+    suites = [suite for suite in suites if chosen_scenarios(suite, options)]
     offered = {name for client in clients for name in scenarios_of(client, is_secure=not options.plain)}
+    offered |= {name for suite in suites for name in suite.scenarios}
     if unknown := [name for name in options.scenario or [] if name not in offered]:
         sys.exit(f"error: these clients have no scenario {unknown[0]}; --list shows all")
-    failed = [f"{verdict.client} {verdict.scenario}" for verdict in run_clients(clients, options) if verdict.faults]
+    verdicts = run_clients(clients, suites, options)
+    failed = [f"{verdict.client} {verdict.scenario}" for verdict in verdicts if verdict.faults]
     is_whole_run = not options.clients and not options.scenario
     if is_whole_run and has_eureka_server and compare_with_eureka_server(options.program, []) != 0:
         failed.append(EUREKA_SERVER)

@@ -13,6 +13,7 @@ import re
 import signal
 import ssl
 import subprocess
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -73,10 +74,10 @@ class Node:
         if not self.is_running:
             self.start()
 
-    def request(self, method: str, path: str, body: object = None) -> str:
+    def request(self, method: str, path: str, body: object = None, headers: Mapping[str, str] = {}) -> str:
         """Sends one request as the administrator. Any status but 2xx is an `OSError`, which `until` outwaits."""
         connection = http.client.HTTPConnection(self.address, timeout=10)
-        headers = {"content-type": "application/json"}
+        headers = {"content-type": "application/json", **headers}
         if self._cluster.is_secure:
             connection = http.client.HTTPSConnection(self.address, timeout=10, context=self._cluster.tls)
             headers["authorization"] = f"Bearer {self._cluster.admin_token}"
@@ -160,16 +161,17 @@ class Cluster:
         variables = self.variables(self.admin_token) | {"ROLLCALL_ENDPOINTS": endpoints}
         return json.loads(self._run(["--output=json", "--timeout=30s", *arguments], variables))
 
-    def create_token(self, *options: str) -> str:
+    def create_token(self, *options: str, tenant: str = "default") -> str:
         """Takes the options of `rollcall token create`."""
         if not self.is_secure:
             return NO_TOKEN
-        return str(self.command("token", "create", "--tenant", "default", *options)["token"])
+        return str(self.command("token", "create", "--tenant", tenant, *options)["token"])
 
-    def ask(self, method: str, path: str, body: object = None) -> Any:
+    def ask(self, method: str, path: str, body: object = None, headers: Mapping[str, str] = {}) -> Any:
         """Repeats a request of the native API until it succeeds. Returns its JSON."""
         node = self._answering_nodes()[0]
-        return json.loads(until(f"{method} {path} succeeds", lambda: node.request(method, path, body) or "null"))
+        text = until(f"{method} {path} succeeds", lambda: node.request(method, path, body, headers) or "null")
+        return json.loads(text)
 
     def instances(self, service: str) -> list[Any]:
         """Returns the instances of a service after all acknowledged writes."""

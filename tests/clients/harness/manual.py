@@ -1,7 +1,8 @@
 """Reads what the manual tells users: blocks of settings, the table of clients, and the shipped proxy files.
 
-**A block** is the fenced text after a line `<!-- tested: NAME -->`, in any Markdown file below the manual's folder.
-It has the settings for a secure cluster. `Site.fill` replaces its addresses, token and paths.
+**A block** is the fenced text after a line `<!-- tested: NAME -->`, in any Markdown file below the manual's folder,
+or in the pages of the SDKs beside it. It has the settings for a secure cluster. `Site.fill` replaces its addresses,
+token and paths.
 
 **Without TLS and tokens,** the page's rule applies to each block: leave out the lines whose comment begins with
 `secure` (`# secure` or `// secure`), leave out `any:TOKEN@`, and write `http://` for `https://`.
@@ -37,11 +38,13 @@ class Row:
 
 
 class Manual:
-    """The pages below one folder, and the proxy files in `cluster/proxy` beside it."""
+    """The pages below one folder. Beside it are the SDKs' pages in `sdk`, and the proxy files in `cluster/proxy`."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self._text = "\n".join(page.read_text() for page in sorted(directory.rglob("*.md")))
+        sdks = directory.parent / "sdk"
+        pages = [*directory.rglob("*.md"), *sdks.glob("*/README.md"), *sdks.glob("*/docs/*.md")]
+        self._text = "\n".join(page.read_text() for page in sorted(pages))
 
     def block(self, name: str, *, is_secure: bool) -> str:
         """Returns a block with its placeholders."""

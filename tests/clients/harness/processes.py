@@ -162,6 +162,11 @@ class Process:
         """The id of the first process."""
         return self._child.pid
 
+    @property
+    def exit_code(self) -> int | None:
+        """That of the first process, once it has ended. It is negative if a signal ended the process."""
+        return self._child.poll()
+
     def has_ended(self) -> bool:
         """Whether the first process has ended."""
         return self._child.poll() is not None

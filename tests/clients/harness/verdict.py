@@ -1,9 +1,11 @@
 """Compares the figures of one scenario with the promises, or with the limits that its client declares."""
 
+import traceback
 from collections.abc import Mapping, Sequence
 
 from .client import Limit
 from .load import Call
+from .processes import FailedError
 
 
 class Verdict:
@@ -43,3 +45,15 @@ class Verdict:
         """Notes a fault that has no figure."""
         if not holds:
             self.faults.append(otherwise)
+
+
+def describe(error: Exception) -> str:
+    """Any error but `FailedError` is a fault of the harness, and needs its stack."""
+    return str(error) if isinstance(error, FailedError) else traceback.format_exc()
+
+
+def format_verdict(verdict: Verdict) -> str:
+    """Returns a row of the table, and a line for each fault."""
+    result = "FAILED" if verdict.faults else "ok"
+    row = f"{verdict.client:<24} {verdict.scenario:<16} {result:<7}{verdict.duration_s:4.0f} s  "
+    return "\n    ".join([(row + " ".join(verdict.figures)).rstrip(), *verdict.faults])
