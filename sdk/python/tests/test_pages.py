@@ -47,7 +47,7 @@ PRINTED = {
     "pick-2": "failed, so the next one is translator-",
     "register-1": " is held\n",
     "register-2": "",
-    "register-5": "",
+    "register-8": "",
     "report-1": "'load': 0.7",
     "search-1": "translator-1 ('translate',) ",
     "several-1": "20 sensors are registered\n",
@@ -61,8 +61,8 @@ ENDLESS = ("README-1", "health-1", "register-1", "several-1", "watch-1")
 
 NEED_NO_NODE = ("settings-1", "settings-2", "testing-1")
 
-RECIPES = ("agents-1", "agents-2", "agents-3", "agents-4", "register-3", "register-4")
-"""They need frameworks and their servers: see `test_killed_replicas` and `test_stops`."""
+RECIPES = ("agents-1", "agents-2", "agents-3", "agents-4", *(f"register-{n}" for n in range(3, 8)))
+"""They need frameworks and their servers: see `test_killed_replicas`, `test_stops` and `test_streams_at_a_stop`."""
 
 
 @pytest.fixture

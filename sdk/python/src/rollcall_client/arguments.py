@@ -3,10 +3,11 @@
 import json
 import re
 import secrets
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from typing import Any, Literal, TypedDict, cast
 
+from . import _description
 from .service import Service, Status
 from .settings import is_number
 
@@ -30,6 +31,12 @@ class Fields(TypedDict, total=False):
     owner: str | None
     visibility: Literal["private", "internal", "restricted", "public"] | None
     capabilities: str | Sequence[str | Mapping[str, Any]] | None
+    tools: object
+    """The tools of an MCP server, as its library lists them, as dicts, or as JSON text."""
+    server_info: object
+    """With `tools`: the MCP server, or a dict, for its name, title, version, description and instructions."""
+    card: object
+    """The card of an A2A agent, as its library has it, as a dict, or as JSON text."""
     consumed_events: Texts | None
     produced_events: Texts | None
     metadata: Mapping[str, Any] | None
@@ -81,6 +88,11 @@ NAME_BYTES_MAX = 256 - 13
 
 LISTS = ("tags", "capabilities", "consumed_events", "produced_events")
 SECONDS = ("ttl", "reap_after")
+DESCRIPTIONS: Mapping[str, Callable[[str, object], object]] = {
+    "tools": _description.tools,
+    "server_info": _description.server_info,
+    "card": _description.card,
+}
 
 EXPRESSIONS = ("version", "selector", "q")
 """Nodes do not split these filters at commas, so the SDK sends them as they are."""
@@ -112,6 +124,8 @@ def registration(function: str, fields: Fields) -> dict[str, Any]:
             members[f"{name}_ms"] = None if value is None else milliseconds(function, name, value)
         elif name in LISTS and isinstance(value, str):
             members[name] = [value]
+        elif name in DESCRIPTIONS and value is not None:
+            members[name] = DESCRIPTIONS[name](function, value)
         else:
             members[name] = value
     return members
@@ -122,6 +136,8 @@ def document(function: str, name: str, url: str, fields: Fields) -> dict[str, An
     check_text(f"{function}() needs a text as 'name'", name)
     check_text(f"{function}() needs a text as 'url'", url)
     members = registration(function, fields)
+    if members.get("server_info") is not None and members.get("tools") is None:
+        raise TypeError(f"{function}() needs 'tools' with 'server_info', such as `tools=await server.list_tools()`")
     if members.get("id") is None:
         if "signature" in members:
             raise ValueError("a registration that is already signed needs the id that the signature covers")
@@ -136,6 +152,8 @@ def source(
     """Returns a registration by address."""
     if (mcp is None) == (a2a is None):
         raise TypeError("register_by_address() needs either 'mcp' or 'a2a'")
+    if given := DESCRIPTIONS.keys() & fields.keys():
+        raise TypeError(f"register_by_address() has no argument '{min(given)}', because the nodes read the agent")
     members = {"mcp": mcp, "a2a": a2a, "name": name, **registration("register_by_address", fields)}
     members["headers"] = dict(headers) if headers else None
     return copy({member: value for member, value in members.items() if value is not None})

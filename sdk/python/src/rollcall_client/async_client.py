@@ -135,7 +135,7 @@ class AsyncClient(BaseClient, AsyncClosing):
         self, name: str, url: str, *, timeout: float | None = None, **fields: Unpack[Fields]
     ) -> Service:
         """Does as `Client.register_once`: `await client.register_once("printer", url, ttl=86400)`."""
-        document = arguments.document("register_once", name, url, fields)
+        document = self._document("register_once", name, url, fields)
         return await self._core.join(self._core.registrar.register_once(document, timeout))
 
     async def register_by_address(
@@ -149,7 +149,7 @@ class AsyncClient(BaseClient, AsyncClosing):
         **fields: Unpack[Fields],
     ) -> Service:
         """Does as `Client.register_by_address`: `await client.register_by_address(mcp=url)`."""
-        source = arguments.source(mcp, a2a, name, headers, fields)
+        source = self._source(mcp, a2a, name, headers, fields)
         return await self._core.join(calls.register_by_address(self._core.nodes, source, timeout))
 
     async def deregister(self, id: str, *, timeout: float | None = None) -> None:

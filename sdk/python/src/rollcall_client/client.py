@@ -44,7 +44,7 @@ class Client(BaseClient, Closing):
 
         The SDK sends heartbeats, and registers the instance again if the registry loses it. With `wait=False`, the
         program continues at once, also if no node answers. `on_state` is called in a thread for each change of the
-        state.
+        state. An MCP server gives its `tools`, and an A2A agent its `card`, as their libraries have them.
 
         >>> me = client.register("summarizer", "http://10.0.0.8:8080", capabilities=["summarize"], ttl=15)
         >>> me.state
@@ -161,7 +161,7 @@ class Client(BaseClient, Closing):
         >>> client.register_once("printer", "ipp://10.0.0.9", type="device", ttl=86400).type
         'device'
         """
-        document = arguments.document("register_once", name, url, fields)
+        document = self._document("register_once", name, url, fields)
         return self._core.wait(self._core.registrar.register_once(document, timeout))
 
     def register_by_address(
@@ -181,7 +181,7 @@ class Client(BaseClient, Closing):
         >>> client.register_by_address(mcp="http://10.0.0.9:8000/mcp", name="office").type
         'tool'
         """
-        source = arguments.source(mcp, a2a, name, headers, fields)
+        source = self._source(mcp, a2a, name, headers, fields)
         return self._core.wait(calls.register_by_address(self._core.nodes, source, timeout))
 
     def deregister(self, id: str, *, timeout: float | None = None) -> None:

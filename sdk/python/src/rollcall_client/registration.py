@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Unpack
 
 from . import arguments
-from ._core import fork
+from ._core import described, fork
 from ._core.closing import AsyncClosing, Block, Closing
 from ._core.core import Core
 from ._core.lease import Lease, LeaseState
@@ -47,6 +47,11 @@ class _Base(Block):
         """The instance as a node last registered it. None before the first time."""
         return self._lease.service
 
+    @property
+    def _needs_closing(self) -> bool:
+        # The log reminds of a refusal until the program closes the registration.
+        return not self._lease.is_final or (self.state == "refused" and not self._core.is_closed)
+
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.id!r} {self.state}>"
 
@@ -65,7 +70,9 @@ class _Base(Block):
         if "checks" in fields and fields["checks"] is None:
             # Without the member, the nodes would keep the checks.
             fields["checks"] = []
-        return arguments.copy(arguments.registration("change", fields))
+        members = arguments.copy(arguments.registration("change", fields))
+        described.check({**self._lease.document, **members}, self._core.registrar.signs)
+        return members
 
     def _check_open(self) -> None:
         if self._lease.is_final:
@@ -128,7 +135,7 @@ class Registration(_Base, Closing):
         >>> me.state
         'closed'
         """
-        if not self._lease.is_final:
+        if self._needs_closing:
             self._core.wait(self._core.leases.close(self._lease))
 
 
@@ -154,5 +161,5 @@ class AsyncRegistration(_Base, AsyncClosing):
 
     async def close(self) -> None:
         """Deregisters the instance."""
-        if not self._lease.is_final:
+        if self._needs_closing:
             await self._core.join(self._core.leases.close(self._lease))

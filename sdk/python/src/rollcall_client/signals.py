@@ -18,7 +18,8 @@ def stop_on_sigterm(pause: float = PAUSE) -> None:
 
     The program goes on serving during `Registration.stop`. Then the present handler of SIGTERM gets the signal, or
     `SystemExit(143)` is raised if there is none. So call this after a web server has set its handler, such as in
-    the lifespan. A second signal skips the pause.
+    the lifespan. uvicorn may also start later, if it is imported already. Under uvicorn, streamed calls may finish
+    too. A second signal skips the pause, and ends the waiting for them.
 
     >>> stop_on_sigterm()
     """
@@ -31,7 +32,7 @@ def stop_on_sigterm(pause: float = PAUSE) -> None:
     elif handler is None or _is_of_event_loop(handler):
         log.warning("stop_on_sigterm() cannot delay this server's signals; start the program by `rollcall run`")
     elif handler is not signal.SIG_IGN:
-        signal.signal(signal.SIGTERM, DelayedSigterm(handler if callable(handler) else _exit, pause))
+        DelayedSigterm.install(handler if callable(handler) else _exit, pause)
 
 
 def _is_of_event_loop(handler: object) -> bool:

@@ -13,6 +13,7 @@ The numbers of rules mean those of `docs/reference/client-rules.md`.
 | `staleness`, `comparison` | notice a stale node; find a better one |
 | `calls` | one function for each call of the HTTP API |
 | `lease`, `registrar`, `leases` | keep instances registered |
+| `described`, `reminder` | send tools or a card along; log what is not registered |
 | `feed` | follows changes over many connections |
 | `follower`, `inbox`, `mirror` | receive these changes for watches and directories |
 | `opening`, `replicas` | open a directory; decide which instances stand for a search result |
@@ -20,5 +21,6 @@ The numbers of rules mean those of `docs/reference/client-rules.md`.
 | `selection`, `usable`, `avoidance` | choose one of several instances; judge its address; remember its failures |
 | `attempts`, `failures` | try several instances; tell what an error says about one |
 | `routing`, `urls` | lead the program's own HTTP requests to instances, in the program's threads |
+| `sigterm`, `drain`, `open_requests` | delay the signal; let a server's calls finish; tell calls from idle streams |
 | `core` | ties them together, and survives a fork |
 """

@@ -1,13 +1,16 @@
 """What both clients share besides their calls: the settings, and the preparation of handles."""
 
-from collections.abc import Callable, Coroutine, Sequence
+import logging
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from .. import arguments
 from ..arguments import Fields, Filters
+from ..errors import UnavailableError
 from ..service import Service
 from ..settings import Settings, StrPath, Token
-from . import address, calls
+from . import address, calls, described
 from .cache_file import CacheFile
 from .closing import Block
 from .core import Core
@@ -18,6 +21,8 @@ from .mirror import Mirror
 from .opening import open_mirror
 from .replicas import traits
 from .staleness import age
+
+log = logging.getLogger("rollcall_client")
 
 
 class BaseClient(Block):
@@ -64,7 +69,36 @@ class BaseClient(Block):
         self._core.note_end(error)
 
     def _lease(self, name: str, url: str, notify: Callable[[LeaseState], None], fields: Fields) -> Lease:
-        return Lease(arguments.document("register", name, url, fields), notify)
+        return Lease(self._document("register", name, url, fields), notify)
+
+    def _document(self, function: str, name: str, url: str, fields: Fields) -> dict[str, Any]:
+        document = arguments.document(function, name, url, fields)
+        described.check(document, self._core.registrar.signs)
+        if "signature" not in document:
+            document["url"] = self._reachable(url)
+        elif address.unspecified_family(url):
+            log.warning("no other machine can call %s, and its signature keeps the SDK from correcting it", url)
+        return document
+
+    def _source(
+        self, mcp: str | None, a2a: str | None, name: str | None, headers: Mapping[str, str] | None, fields: Fields
+    ) -> dict[str, Any]:
+        source = arguments.source(mcp, a2a, name, headers, fields)
+        member = "a2a" if mcp is None else "mcp"
+        arguments.check_text(f"register_by_address() needs a text as '{member}'", source[member])
+        return {**source, member: self._reachable(source[member])}
+
+    def _reachable(self, url: str) -> str:
+        """Servers listen at 0.0.0.0 or [::], but a caller would reach its own machine by these addresses."""
+        family = address.unspecified_family(url)
+        if family is None:
+            return url
+        own = "127.0.0.1"
+        if not self._core.nodes.is_in_memory:
+            with suppress(UnavailableError):  # a machine without any route has only loopback
+                own = address.own_address(self._settings.endpoints, family)
+        log.warning("callers cannot use the host 0.0.0.0 or [::], so the SDK registers %s: see own_url()", own)
+        return address.with_host(url, own)
 
     def _open_mirror(
         self, result: object, task: str | None, cache_file: StrPath | None, filters: Filters

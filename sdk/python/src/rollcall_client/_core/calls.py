@@ -9,10 +9,10 @@ from typing import Any, cast
 from urllib.parse import quote
 
 from ..arguments import Params, check_text
-from ..errors import HistoryGoneError, InvalidRequestError
+from ..errors import HistoryGoneError, InvalidRequestError, RefusedError
 from ..identity import Identity
 from ..service import SearchResult, Service
-from . import answers
+from . import answers, described
 from .granting_cluster import GrantingCluster
 from .nodes import Nodes
 from .request import Request
@@ -142,9 +142,18 @@ async def register(
     nodes: Nodes, document: Mapping[str, Any], timeout: float | None, cluster: GrantingCluster | None = None
 ) -> Any:
     """Registers an instance. The document has an id, so a repeated request is a renewal."""
-    request = Request(
-        "POST", f"{SERVICES}/register", body=encode(document), can_repeat=True, cluster=cluster, lane="registrations"
-    )
+    if not described.is_described(document):
+        return await _register(nodes, f"{SERVICES}/register", described.registration(document), timeout, cluster)
+    try:
+        return await _register(nodes, SOURCES, described.body(document), timeout, cluster)
+    except RefusedError as error:
+        raise described.explained(error, document) from None
+
+
+async def _register(
+    nodes: Nodes, path: str, body: Mapping[str, Any], timeout: float | None, cluster: GrantingCluster | None
+) -> Any:
+    request = Request("POST", path, body=encode(body), can_repeat=True, cluster=cluster, lane="registrations")
     return await _ask(nodes, request, timeout, "service", "lease")
 
 

@@ -125,7 +125,7 @@ class Lease:
         """Gives the news up. But callers must learn of a stop even if a quota leaves no room for its mark."""
         self.has_news, self._sends_mark = self._sends_mark, False
 
-    def enter(self, state: LeaseState, error: RollcallError | None = None) -> None:
+    def enter(self, state: LeaseState, error: RollcallError | None = None, logs: bool = True) -> None:
         """Changes the state, and tells the program and the log if it is another one."""
         if self.is_final:
             return
@@ -134,7 +134,8 @@ class Lease:
             return
         self.state = state
         level, message = MESSAGES[state]
-        log.log(level, message if error is None else f"{message}: %s", self.id, *([] if error is None else [error]))
+        if logs:
+            log.log(level, message if error is None else f"{message}: %s", self.id, *([error] if error else []))
         if self.is_final:
             self.ended.set()
         self._notify(state)

@@ -15,6 +15,7 @@ from .answers import is_other_cluster, is_refusal, is_transient
 from .lease import Lease
 from .nodes import Nodes
 from .registrar import Registrar
+from .reminder import Reminder
 from .stop import CONFIRMATION_TIMEOUT, Stage
 
 log = logging.getLogger("rollcall_client")
@@ -58,6 +59,7 @@ class Leases:
         self._registrar = registrar
         self._on_ended = on_ended
         self._kept: set[Lease] = set()
+        self._reminder = Reminder(self._kept, on_ended)
         self._tasks: set[asyncio.Task[None]] = set()
         self._heartbeats: asyncio.Task[None] | None = None
         self._due_at = math.inf
@@ -67,8 +69,8 @@ class Leases:
 
     @property
     def is_empty(self) -> bool:
-        """Whether the client keeps no registration."""
-        return not self._kept
+        """Whether the client keeps no registration, and has no refusal to remind the log of."""
+        return not self._kept and not self._reminder.is_needed
 
     def leave_to_parent(self) -> None:
         """Closes all registrations in a forked child, without a request."""
@@ -95,7 +97,8 @@ class Leases:
             await self._registrar.register_lease(lease, timeout, monotonic() + timeout)
         except BaseException as error:
             if isinstance(error, RollcallError) and is_refusal(error) and not lease.outcome_unknown:
-                self._refuse(lease, error)
+                lease.enter("refused", error)
+                self._drop(lease)
             else:
                 # A node may have registered the instance all the same.
                 self._start(self.close(lease))
@@ -150,6 +153,7 @@ class Leases:
 
     def _advance(self, leases: Sequence[Lease], stage: Stage) -> None:
         for lease in leases:
+            self._reminder.forget(lease)
             if lease.registering is not None:
                 lease.registering.cancel()
             if lease.stage < stage:
@@ -170,6 +174,7 @@ class Leases:
         """Deregisters the instance."""
         until = until or _close_deadline([lease])
         lease.is_closing = True
+        self._reminder.forget(lease)
         if lease.registering is not None:
             lease.registering.cancel()
         # The program may close the registration and the client at the same time.
@@ -392,10 +397,6 @@ class Leases:
         lease.enter("superseded", error)
         self._drop(lease)
 
-    def _refuse(self, lease: Lease, error: RollcallError) -> None:
-        lease.enter("refused", error)
-        self._drop(lease)
-
     def _register_soon(self, lease: Lease) -> None:
         lease.lease_id = None
         if not lease.stage:
@@ -403,10 +404,13 @@ class Leases:
 
     async def _register(self, lease: Lease) -> None:
         try:
-            await self._registrar.register_lease(lease, self._time_for([lease]))
+            await self._registrar.register_lease(lease, self._time_for([lease]), on_missed=self._reminder.note)
         except RollcallError as error:
-            self._refuse(lease, error)
+            lease.enter("refused", error, logs=False)
+            self._reminder.note(lease, error)
+            self._drop(lease)
             return
+        self._reminder.forget(lease)
         self._expect(lease.due_at)
         await self._report_again(lease)
 

@@ -3,7 +3,7 @@
 import asyncio
 import math
 import random
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from time import monotonic
 from typing import Any
 
@@ -53,7 +53,13 @@ class Registrar:
         answer, _ = await self.register(document, timeout)
         return Service.from_raw(answer["service"])
 
-    async def register_lease(self, lease: Lease, timeout: float, until: float = math.inf) -> None:
+    async def register_lease(
+        self,
+        lease: Lease,
+        timeout: float,
+        until: float = math.inf,
+        on_missed: Callable[[Lease, RollcallError], None] | None = None,
+    ) -> None:
         """Tries to register the instance until a node accepts it. Each attempt takes at most `timeout`.
 
         Raises a refusal that a repetition cannot change, and the last error if the next attempt would come too late.
@@ -66,6 +72,8 @@ class Registrar:
                 if not (answers.is_transient(error) or self._awaits_expiry(lease, error)):
                     raise
                 lease.missed(error)
+                if on_missed is not None:
+                    on_missed(lease, error)
                 wait = max(pause * random.uniform(0.5, 1), answers.retry_after(error))
                 if monotonic() + wait >= until:
                     raise

@@ -12,7 +12,7 @@
 | `cluster` | `FakeCluster`, for programs |
 | `node` | answers requests as a node does |
 | `registry` | the registrations and their history |
-| `instance`, `matching` | one registration; the filters |
+| `instance`, `described`, `matching` | one registration; its tools or its card; the filters |
 """
 
 from .cluster import FakeCluster

@@ -8,11 +8,11 @@ from time import monotonic
 from typing import Any, get_args
 from urllib.parse import urlsplit
 
-from ..arguments import LISTS, Fields
+from ..arguments import DESCRIPTIONS, LISTS, Fields
 from ..service import Status, capability_name
 from .problem import check
 
-MEMBERS = {"name", "url", "ttl_ms", "reap_after_ms", *Fields.__annotations__} - {"ttl", "reap_after"}
+MEMBERS = {"name", "url", "ttl_ms", "reap_after_ms", *Fields.__annotations__} - {"ttl", "reap_after", *DESCRIPTIONS}
 
 TTL_MS = range(1000, 86_400_001)
 

@@ -13,6 +13,7 @@ import httpx2
 from .._core.replicas import is_replica
 from .._core.selection import least_loaded, selectable
 from ..service import Service
+from .described import with_description
 from .instance import Instance
 from .matching import Matches, matcher, number
 from .problem import ProblemError, check
@@ -60,6 +61,8 @@ class Node(httpx2.AsyncBaseTransport):
         match method, *path.strip("/").split("/"):
             case "POST", "api", "services", "register":
                 return self._register(tenant, body)
+            case "POST", "api", "sources" if "registration" in body:
+                return self._register(tenant, with_description(body))
             case "POST", "api", "sources":
                 # Nothing leaves the process, so the instance has no skills. It lasts as if it always answered.
                 body.pop("headers", None)
