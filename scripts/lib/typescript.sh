@@ -20,10 +20,10 @@ with_typescript_tools() {
 
 in_typescript_sdk() (cd sdk/typescript && with_typescript_tools "$@")
 
-# Builds sdk/typescript/dist. scripts/tools/lint checks the types.
+# Builds sdk/typescript/dist, with the form for CommonJS in its folder cjs. scripts/tools/lint checks the types.
 build_typescript_sdk() {
   rm -rf sdk/typescript/dist
-  in_typescript_sdk tsc --noCheck
+  in_typescript_sdk npm run --silent build
 }
 
 # pack_typescript_sdk DIRECTORY: makes the archive for npm.

@@ -7,7 +7,7 @@ import { isReplica, servesTask } from "./provider.js";
 import { type RegisterOptions, Registration } from "./registration.js";
 import { Requests } from "./requests.js";
 import { type ClientOptions, readSettings, type Settings, type Tls } from "./settings.js";
-import { handleExit, type StopOptions, type Stoppable } from "./shutdown.js";
+import { handleExit, type Owner, type StopOptions, type Stoppable } from "./shutdown.js";
 import { orAbort, Scope } from "./time.js";
 import type { AgentDescription, Instance, Match } from "./types.js";
 import { Watch } from "./watch.js";
@@ -48,6 +48,9 @@ export class Client {
   readonly #requests: Requests;
   readonly #scope = new Scope([]);
   readonly #registrations = new Set<Registration>();
+  readonly #ownOrigins = new Set<string>();
+  /** Aborts when the directories should no longer keep the process. */
+  readonly #release = new Scope([]);
   #stalenessMs = 0;
   #closing: Promise<void> | undefined;
   #releaseSignals: (() => void) | undefined;
@@ -72,7 +75,7 @@ export class Client {
     if (this.#closing) throw closed();
     signal?.throwIfAborted();
     const registration: Registration = new Registration(this.#requests, description, (state, error) => {
-      if (state === "closed") this.#registrations.delete(registration);
+      if (state === "closed" && !registration.isSuspended) this.#registrations.delete(registration);
       onState?.(state, error);
     });
     this.#registrations.add(registration);
@@ -99,16 +102,26 @@ export class Client {
   /** Returns `http://ADDRESS:PORT`, with the address from which this machine reaches the cluster. */
   async ownUrl(port: number): Promise<string> {
     if (!/^\d+$/.test(String(port)) || port < 1 || port > 65_535) throw new TypeError(`${port} is not a port`);
-    return `http://${await this.#requests.ownHost()}:${port}`;
+    const url = `http://${await this.#requests.ownHost()}:${port}`;
+    this.#ownOrigins.add(new URL(url).origin);
+    return url;
   }
 
   /**
    * Lets the process end as with `rollcall run`. At SIGTERM, callers get `pauseMs` to move to other replicas, by default
    * 6.5 s. Then the server is closed, all instances are deregistered, and the process exits. Ctrl-C skips the pause.
-   * An uncaught exception is reported as a crash.
+   * An uncaught exception is reported as a crash. If other code closes the server, its instances stop, and if it listens
+   * at another address than they have, the SDK logs an error.
    */
   stopOnSignal(server: Stoppable, options: StopOptions = {}): void {
-    const owner = { registrations: () => [...this.#registrations], close: () => this.close(), log: this.#settings.log };
+    const owner: Owner = {
+      registrations: () => [...this.#registrations],
+      isOwnOrigin: (origin) => this.#ownOrigins.has(origin),
+      close: () => this.close(),
+      releaseProcess: () => this.#release.abort(),
+      log: this.#settings.log,
+      logError: this.#settings.logError,
+    };
     const release = handleExit(owner, server, options);
     this.#releaseSignals?.();
     this.#releaseSignals = release;
@@ -174,7 +187,9 @@ export class Client {
     { signal, tls = {} }: DirectoryOptions,
   ): Promise<Directory> {
     const { timeoutMs } = this.#settings;
-    const directory = new Directory(this.watch(filters), filters, tls);
+    const watch = this.watch(filters);
+    watch.releaseProcessAt(this.#release.signal);
+    const directory = new Directory(watch, filters, tls);
     const scope = new Scope([signal, this.#scope.signal], timeoutMs);
     try {
       const complete = new Promise<void>((resolve, reject) => directory.follow(admits, resolve).catch(reject));

@@ -53,6 +53,19 @@ export class RefusedError extends RollcallError {
   }
 }
 
+// A program may load the package both as an ES module and as CommonJS. `instanceof` then knows the errors of both.
+for (const [name, errorClass] of Object.entries({ RollcallError, SettingsError, UnavailableError, RefusedError })) {
+  const mark = Symbol.for(`rollcall-client.${name}`);
+  Object.defineProperty(errorClass.prototype, mark, { value: true });
+  Object.defineProperty(errorClass, Symbol.hasInstance, {
+    value(this: unknown, candidate: unknown): boolean {
+      // A program's own subclass inherits this method.
+      if (this !== errorClass) return Function.prototype[Symbol.hasInstance].call(this, candidate);
+      return mark in Object(candidate);
+    },
+  });
+}
+
 export function nobodyFits(detail: string): RefusedError {
   return new RefusedError({ status: 404, code: "nobody_fits", detail });
 }

@@ -13,7 +13,7 @@ const STATUSES = ["active", "degraded", "maintenance", "error", "offline"];
 
 /** As with `rollcall run`. */
 const TTL_MS = 10_000;
-const STOP_PAUSE_MS = 6_500;
+export const STOP_PAUSE_MS = 6_500;
 const END_MS = 3_000;
 
 /** An error that stays is logged again after this time, so that nobody overlooks it. */
@@ -24,7 +24,8 @@ export const REMINDER_MS = 60_000;
  * - `held`: a node accepted the last heartbeat.
  * - `at_risk`: no node accepts heartbeats. An outage of the cluster expires no lease.
  * - `lapsed`: the lease is lost, and the SDK registers the instance again.
- * - `superseded`: another process has registered this id. That is final, as is `closed`.
+ * - `superseded`: another process has registered this id. That is final.
+ * - `closed`: the instance is deregistered. That is final too, unless its server was closed and listens again.
  */
 export type LeaseState = "waiting" | "held" | "at_risk" | "lapsed" | "superseded" | "closed";
 
@@ -73,11 +74,14 @@ export class Registration {
   #heartbeat = new Scope([]);
   /** Aborts when a node has accepted the last step of the stop. */
   #unheard = new Scope([]);
-  readonly #pause = new Scope([]);
-  readonly #life = new Scope([]);
+  #pause = new Scope([]);
+  #life = new Scope([]);
   #stopBeganAt: number | undefined;
   #isEnding = false;
   #end: Promise<void> | undefined;
+  /** What the program had reported when its server was closed, for as long as the instance may return. */
+  #suspended: Required<Report> | undefined;
+  #url: string;
 
   /** @internal */
   constructor(requests: Requests, description: AgentDescription, onState: RegisterOptions["onState"]) {
@@ -87,6 +91,7 @@ export class Registration {
     this.#requests = requests;
     this.#description = { ...toJson(description), id: this.id, ttl_ms: description.ttl_ms ?? TTL_MS };
     this.#status = description.status ?? "active";
+    this.#url = description.url;
     this.#onState = onState;
   }
 
@@ -102,6 +107,50 @@ export class Registration {
   /** @internal How the log names the instance. */
   get label(): string {
     return `instance ${this.id} of ${this.#description.name}`;
+  }
+
+  /** @internal As the registry has it. */
+  get url(): string {
+    return this.#url;
+  }
+
+  /** @internal Whether callers get the instance. */
+  get isOffered(): boolean {
+    return !!this.#lease && !this.#isEnding && (this.#status === "active" || this.#status === "degraded");
+  }
+
+  /** @internal */
+  get isSuspended(): boolean {
+    return !!this.#suspended;
+  }
+
+  /** @internal Stops and deregisters the instance of a closed server, so that it no longer keeps the process. */
+  async suspend(): Promise<void> {
+    if (this.#isEnding || this.#state === "superseded") return;
+    const isStopping = this.#stopBeganAt !== undefined;
+    const report = { status: this.#status, metadata: this.#metadata };
+    const stopped = this.stop({ pauseMs: 0 });
+    if (!isStopping) this.#suspended = report;
+    await stopped;
+    this.#end ??= this.#deregister();
+  }
+
+  /** @internal Registers a suspended instance again, unless the program has stopped or closed it meanwhile. */
+  resume(): void {
+    if (!this.#suspended || this.#state !== "closed") return;
+    this.#status = this.#suspended.status;
+    this.#metadata = this.#suspended.metadata;
+    this.#accepted = {};
+    this.#suspended = undefined;
+    this.#lease = undefined;
+    this.#stopBeganAt = undefined;
+    this.#end = undefined;
+    this.#isEnding = false;
+    this.#pause = new Scope([]);
+    this.#life = new Scope([]);
+    this.#enter("waiting");
+    this.#log("its server listens again, so it returns");
+    this.#loop = this.#keep(() => {});
   }
 
   /** @internal Returns after the first attempt, and fails only if a node refuses the instance for good. */
@@ -127,6 +176,7 @@ export class Registration {
    * A second call with a shorter pause also shortens the first.
    */
   async stop({ pauseMs = STOP_PAUSE_MS }: { pauseMs?: number | undefined } = {}): Promise<void> {
+    this.#suspended = undefined;
     if (this.#isEnding) return;
     if (this.#stopBeganAt === undefined) {
       this.#stopBeganAt = now();
@@ -141,12 +191,14 @@ export class Registration {
 
   /** Deregisters the instance, within 3 s. If no node answers, the lease expires. */
   close(): Promise<void> {
+    this.#suspended = undefined;
     this.#end ??= this.#deregister();
     return this.#end;
   }
 
   /** As `close`, but raises an alert. The registry learns only the type of an error, whose message may have secrets. */
   crash(cause: Error | string): Promise<void> {
+    this.#suspended = undefined;
     this.#end ??= this.#deregister(typeof cause === "string" ? cause : cause.constructor.name);
     return this.#end;
   }
@@ -164,7 +216,7 @@ export class Registration {
     this.#heartbeat.abort();
   }
 
-  async #keep(onFirstAttempt: () => void, onRefusal: (error: Error) => void): Promise<void> {
+  async #keep(onFirstAttempt: () => void, onRefusal?: (error: Error) => void): Promise<void> {
     for (let failures = 0, isFirst = true; !this.#isEnding; isFirst = false) {
       const beganAt = now();
       this.#rest = new Scope([]);
@@ -180,7 +232,7 @@ export class Registration {
         restMs = beganAt + (this.#lease?.heartbeat_interval_ms ?? 0) - now();
       } catch (thrown) {
         const error = asError(thrown);
-        if (isFirst && isLasting(error)) return onRefusal(error);
+        if (isFirst && onRefusal && isLasting(error)) return onRefusal(error);
         if (this.#lease && this.#heartbeat.signal.aborted) continue;
         if (hasCode(error, "lease_superseded", "lease_not_found", "other_cluster")) this.#lease = undefined;
         if (hasCode(error, "lease_superseded")) return this.#enter("superseded", error);
@@ -197,6 +249,7 @@ export class Registration {
     const { body, cluster } = await this.#requests.register(description, { signal: this.#life.signal });
     const { lease, service } = body as { lease: Lease; service: Instance };
     this.#lease = { ...lease, cluster };
+    this.#url = service.url;
     // The same content again keeps what a predecessor reported before it was killed.
     const inherited = [STOPPING, CRASHED].filter((mark) => service.metadata[mark]).map((mark) => [mark, ""]);
     const metadata = { ...Object.fromEntries(inherited), ...this.#metadata };

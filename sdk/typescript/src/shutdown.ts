@@ -1,15 +1,12 @@
 // Ends the process as `rollcall run` ends its program (rules 19 and 20).
 
-import { type IncomingMessage, Server, type ServerResponse } from "node:http";
+import { Server } from "node:http";
 import { Server as SecureServer } from "node:https";
-import { type Socket, Server as TcpServer } from "node:net";
-import { setTimeout as sleep } from "node:timers/promises";
+import { Drain } from "./drain.js";
 import { asError } from "./errors.js";
-import { isSubscription } from "./http.js";
-import type { Registration } from "./registration.js";
-
-/** A busy caller sends its next request within this time. It then gets an answer, instead of a broken connection. */
-const QUIET_MS = 250;
+import { STOP_PAUSE_MS } from "./registration.js";
+import { type Monitored, ServerMonitor } from "./server-monitor.js";
+import { now, Scope, sleep } from "./time.js";
 
 /** A server of `node:http` or `node:https`, or a function that closes the program's port and awaits its requests. */
 export type Stoppable = { readonly listening: boolean; close(): unknown } | (() => unknown);
@@ -21,35 +18,58 @@ export interface StopOptions {
   cleanUp?: () => unknown;
 }
 
-export interface Owner {
-  registrations(): Registration[];
+export interface Owner extends Monitored {
   close(): Promise<void>;
-  log(message: string): void;
+  /** Lets the process end although directories are open. */
+  releaseProcess(): void;
 }
 
 /** Returns the function that removes the handlers again. */
 export function handleExit(owner: Owner, server: Stoppable, { pauseMs, cleanUp }: StopOptions): () => void {
-  const closeServer = closer(server);
+  const httpServer = httpServerOf(server);
+  const drain = httpServer && new Drain(httpServer);
+  const monitor = httpServer && new ServerMonitor(owner, httpServer, onClosedByOthers);
+  const pause = new Scope([]);
   const stopAll = (ms?: number): Promise<unknown> =>
     Promise.all(owner.registrations().map((each) => each.stop({ pauseMs: ms })));
   const exit = (code?: number): Promise<void> => owner.close().then(() => process.exit(code));
   let phase: "serving" | "pausing" | "closing" = "serving";
+  let isPauseCutShort = false;
+
+  // The program may have more to do, and may run its clean-up itself, so the SDK only ceases to keep the process.
+  function onClosedByOthers(): void {
+    isPauseCutShort = phase === "pausing";
+    owner.releaseProcess();
+    void drain?.finishClose();
+  }
 
   async function onSignal(signal: NodeJS.Signals): Promise<unknown> {
     // A second signal skips the pause, and after the pause it skips the open requests.
-    if (phase === "pausing") return stopAll(0);
+    if (phase === "pausing") {
+      pause.abort();
+      return stopAll(0);
+    }
     if (phase === "closing") return exit();
     if (process.listenerCount(signal) > 1) {
       owner.log(`another handler of ${signal} may close the port before callers have moved: give it to stopOnSignal`);
     }
     phase = "pausing";
-    await stopAll(signal === "SIGINT" ? 0 : pauseMs);
+    const signalPauseMs = signal === "SIGINT" ? 0 : (pauseMs ?? STOP_PAUSE_MS);
+    const pauseEndsAt = now() + signalPauseMs;
+    await stopAll(signalPauseMs);
+    if (isPauseCutShort) {
+      // The other handler of the signal keeps the rest of the pause for its work, unless it is done earlier.
+      process.once("beforeExit", () => pause.abort());
+      await sleep(pauseEndsAt - now(), pause.signal, false);
+    }
     phase = "closing";
+    monitor?.end();
     setTimeout(
       () => owner.log("the stop waits for open requests or the clean-up; another signal ends it now"),
       3_000,
     ).unref();
-    await closeServer();
+    await (typeof server === "function" ? server() : drain?.close());
+    drain?.endStreamsWhenAwaited();
     await cleanUp?.();
     return exit();
   }
@@ -66,50 +86,14 @@ export function handleExit(owner: Owner, server: Stoppable, { pauseMs, cleanUp }
 
   process.on("SIGTERM", onSignal).on("SIGINT", onSignal).on("uncaughtExceptionMonitor", onException);
   return () => {
+    monitor?.end();
     process.off("SIGTERM", onSignal).off("SIGINT", onSignal).off("uncaughtExceptionMonitor", onException);
   };
 }
 
-/**
- * Returns a function that closes the port and waits for the open requests. `close` alone would also wait for WebSockets,
- * for streams of notifications, and for connections that never send a request.
- */
-function closer(server: Stoppable): () => unknown {
-  if (!(server instanceof Server || server instanceof SecureServer)) {
-    // An application of Express is a function too.
-    if (typeof server === "function" && !("listen" in server)) return server;
-    throw new TypeError("stopOnSignal takes the HTTP server that `listen` returns, or a function that closes the port");
-  }
-  // Only a connection's latest response counts. Those before it are sent first, and none follows if it breaks.
-  const open = new Map<Socket, ServerResponse>();
-  const known = new WeakSet<Socket>();
-  let isClosing = false;
-  server.prependListener("request", ({ method, headers, socket }: IncomingMessage, response: ServerResponse) => {
-    if (isClosing) makeLast(response);
-    if (isSubscription(method, headers)) return;
-    if (!known.has(socket)) known.add(socket.once("close", () => open.delete(socket)));
-    open.set(socket, response);
-    response.on("close", () => open.get(socket) === response && open.delete(socket));
-  });
-  return async () => {
-    isClosing = true;
-    // The HTTP server's own `close` also cuts responses that have ended, but are not yet sent.
-    TcpServer.prototype.close.call(server);
-    open.forEach(makeLast);
-    do {
-      while (open.size > 0) await sleep(10);
-      await sleep(QUIET_MS);
-    } while (open.size > 0);
-    // Streams of notifications stay, so that the clean-up can end them with a last message.
-    server.closeIdleConnections();
-  };
-}
-
-/** A caller that keeps its connection busy would otherwise go on sending requests. */
-function makeLast(response: ServerResponse): void {
-  if (response.headersSent) return;
-  const setHeader = response.setHeader.bind(response);
-  // MCP's transport sets this header itself.
-  response.setHeader = (name, value) => setHeader(name, /^connection$/i.test(name) ? "close" : value);
-  response.setHeader("connection", "close");
+function httpServerOf(server: Stoppable): Server | undefined {
+  if (server instanceof Server || server instanceof SecureServer) return server;
+  // An application of Express is a function too.
+  if (typeof server === "function" && !("listen" in server)) return undefined;
+  throw new TypeError("stopOnSignal takes the HTTP server that `listen` returns, or a function that closes the port");
 }

@@ -41,6 +41,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
   readonly #signal: AbortSignal | undefined;
   readonly #events = this.#run();
   #position: Position | undefined;
+  #release: AbortSignal | undefined;
   #canResume = false;
   #failures = 0;
   #error: Error | undefined;
@@ -66,6 +67,11 @@ export class Watch implements AsyncIterable<WatchEvent> {
     return this.#error;
   }
 
+  /** @internal Once this signal has aborted and the snapshot is there, the watch no longer keeps the process alive. */
+  releaseProcessAt(signal: AbortSignal): void {
+    this.#release = signal;
+  }
+
   [Symbol.asyncIterator](): AsyncIterator<WatchEvent> {
     return this.#events;
   }
@@ -73,6 +79,10 @@ export class Watch implements AsyncIterable<WatchEvent> {
   /** Ends the loop over the events without an error. Leaving that loop closes the watch too. */
   close(): void {
     this.#scope.abort();
+  }
+
+  get #keepsProcess(): boolean {
+    return !this.#release?.aborted || !this.#position;
   }
 
   async *#run(): AsyncGenerator<WatchEvent> {
@@ -96,7 +106,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
           hasWarned = true;
           log(`the watch of ${this.#path} is interrupted, and keeps trying: ${this.#error.message}`);
         }
-        await sleep(backoff(++this.#failures, PAUSE_MS_MAX), signal);
+        await sleep(backoff(++this.#failures, PAUSE_MS_MAX), signal, this.#keepsProcess);
       }
       this.#signal?.throwIfAborted();
     } finally {
@@ -135,6 +145,8 @@ export class Watch implements AsyncIterable<WatchEvent> {
       if (to !== answer.endpoint || (cluster && cluster !== endpoints.cluster)) stream.abort();
     };
     let snapshot: Instance[] | undefined = this.#canResume ? undefined : [];
+    const release = (): unknown => this.#keepsProcess || answer.events?.socket?.unref();
+    this.#release?.addEventListener("abort", release);
     endpoints.followers.add(follower);
     try {
       const events = readEvents(addAbortSignal(stream.signal, answer.events as IncomingMessage));
@@ -151,6 +163,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
         this.#canResume = !!snapshot || isSameHistory;
         if (!this.#canResume) return;
         if (progress > 0) this.#position = { cluster, epoch, revision };
+        release();
         const message = JSON.parse(data);
         this.#note({ ...answer, revision }, name, message.staleness_ms);
         if (snapshot) yield { type: "snapshot", instances: snapshot };
@@ -160,6 +173,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
     } catch (error) {
       if (!stream.signal.aborted) throw error;
     } finally {
+      this.#release?.removeEventListener("abort", release);
       endpoints.followers.delete(follower);
       stream.abort();
     }
@@ -184,7 +198,7 @@ function toEvent(type: Present | Absent, instance: Instance): WatchEvent {
 /** Parses Server-Sent Events. The time in which the consumer is busy does not count as silence. */
 async function* readEvents(stream: IncomingMessage): AsyncGenerator<{ name: string; id: string; data: string }> {
   const watchdog = (): ReturnType<typeof setTimeout> =>
-    setTimeout(() => stream.destroy(new Silence("the stream is silent")), SILENCE_MS);
+    setTimeout(() => stream.destroy(new Silence("the stream is silent")), SILENCE_MS).unref();
   let timer = watchdog();
   let rest = "";
   let event = { name: "", id: "", data: "" };

@@ -4,18 +4,46 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { example, HOME, ROLLCALL, reservePort, run, scratch, start, until } from "./support.js";
 
+/** Returns a new project that has the package. */
+async function installArchive(t) {
+  const cwd = scratch(t);
+  const npm = ["npm", "--offline", "--no-audit", "--no-update-notifier", "--cache", join(cwd, "cache")];
+  await run(t, [...npm, "pack", "--ignore-scripts", HOME], { cwd });
+  writeFileSync(join(cwd, "package.json"), "{}");
+  await run(t, [...npm, "install", `./${readdirSync(cwd).find((name) => name.endsWith(".tgz"))}`], { cwd });
+  return cwd;
+}
+
 test("the package has the version of the program, and no dependencies", async (t) => {
   const { version, dependencies } = JSON.parse(readFileSync(join(HOME, "package.json")));
   assert.equal((await run(t, [ROLLCALL, "--version"])).split(/\s/)[1], version);
   assert.equal(dependencies, undefined);
 });
 
+test("the archive loads as CommonJS, and each form knows the errors of the other", async (t) => {
+  const cwd = await installArchive(t);
+  const program = `const assert = require("node:assert");
+    const required = require("rollcall-client");
+    import("rollcall-client").then((imported) => {
+      assert.deepEqual(Object.keys(required).sort(), Object.keys(imported));
+      for (const [one, other] of [[required, imported], [imported, required]]) {
+        class Special extends other.SettingsError {}
+        const { RollcallError, SettingsError, RefusedError } = other;
+        const isOf = (error) => [RollcallError, SettingsError, RefusedError, Special].map((each) => error instanceof each);
+        assert.deepEqual(isOf(new one.SettingsError("")), [true, true, false, false]);
+        assert.deepEqual(isOf(new Special("")), [true, true, false, true]);
+        assert.deepEqual(isOf(null), [false, false, false, false]);
+      }
+    });`;
+  writeFileSync(join(cwd, "program.cjs"), program);
+  await run(t, [process.execPath, "--no-experimental-require-module", "program.cjs"], { cwd });
+  const installed = join(cwd, "node_modules/rollcall-client");
+  const { require, types } = JSON.parse(readFileSync(join(installed, "package.json"))).exports["."];
+  for (const file of [require.types, types]) assert.match(readFileSync(join(installed, file), "utf8"), /Client/);
+});
+
 test("from its archive, the README's example outlives a node and a replica, with TLS and tokens", async (t) => {
-  const cwd = scratch(t);
-  const npm = ["npm", "--offline", "--no-audit", "--no-update-notifier", "--cache", join(cwd, "cache")];
-  await run(t, [...npm, "pack", "--ignore-scripts", HOME], { cwd });
-  writeFileSync(join(cwd, "package.json"), "{}");
-  await run(t, [...npm, "install", `./${readdirSync(cwd).find((name) => name.endsWith(".tgz"))}`], { cwd });
+  const cwd = await installArchive(t);
   writeFileSync(join(cwd, "server.mjs"), example("createServer").replace("listen(port)", 'listen(port, "127.0.0.1")'));
   writeFileSync(
     join(cwd, "caller.mjs"),

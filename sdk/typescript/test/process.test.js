@@ -5,7 +5,7 @@ import { createConnection } from "node:net";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { connect, node, reservePort, serve, start, until } from "./support.js";
+import { node, serve, startProgram, until } from "./support.js";
 
 /**
  * `/busy` takes a moment, `/slow` answers only after the port has closed, `/events` stays open, and `/bug` throws.
@@ -34,21 +34,7 @@ const SERVER = `
 
 test("with a node", { concurrency: true }, async (t) => {
   const endpoint = await node(t);
-
-  /** Starts a program, and returns it with a client of its tenant, and the ends that the history shows. */
-  async function program(t, code) {
-    const [client, port] = [connect(t, endpoint), await reservePort()];
-    const source = `import http from "node:http"; import events from "node:events";
-      import { Client } from "rollcall-client"; const client = new Client(); ${code}`;
-    const env = { ROLLCALL_ENDPOINTS: endpoint, ROLLCALL_TENANT: client.tenant, PORT: port };
-    const child = start(t, [process.execPath, "--input-type=module", "--eval", source], { env });
-    const ends = async () => {
-      const response = await fetch(`http://${endpoint}/api/changes`, { headers: { "x-tenant-id": client.tenant } });
-      const gone = (await response.json()).changes.filter(({ update_type }) => update_type === "deregistered");
-      return gone.map(({ service }) => [service.status, service.metadata]);
-    };
-    return { child, client, ends, url: `http://127.0.0.1:${port}` };
-  }
+  const program = (t, code) => startProgram(t, endpoint, code);
 
   await t.test("a closed client lets the process end", async (t) => {
     const code = `client.stopOnSignal(() => {});

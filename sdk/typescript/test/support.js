@@ -14,6 +14,7 @@ import { Client } from "../dist/index.js";
 
 export const HOME = fileURLToPath(new URL("..", import.meta.url));
 export const ROLLCALL = process.env.ROLLCALL_BIN;
+export const SDK = new URL("../dist/index.js", import.meta.url).href;
 
 for (const name of Object.keys(process.env)) if (name.startsWith("ROLLCALL_")) delete process.env[name];
 
@@ -91,6 +92,21 @@ export function connect(test, endpoints, options) {
   const client = new Client({ endpoints, tenant, timeoutMs: 60_000, log: (line) => warnings.push(line), ...options });
   test.after(() => client.close());
   return Object.assign(client, { warnings, tenant });
+}
+
+/** Starts a program, and returns it with a client of its tenant, and the ends that the history shows. */
+export async function startProgram(t, endpoint, code) {
+  const [client, port] = [connect(t, endpoint), await reservePort()];
+  const source = `import http from "node:http"; import events from "node:events";
+    import { Client } from "rollcall-client"; const client = new Client(); ${code}`;
+  const env = { ROLLCALL_ENDPOINTS: endpoint, ROLLCALL_TENANT: client.tenant, PORT: port };
+  const child = start(t, [process.execPath, "--input-type=module", "--eval", source], { env });
+  const ends = async () => {
+    const response = await fetch(`http://${endpoint}/api/changes`, { headers: { "x-tenant-id": client.tenant } });
+    const gone = (await response.json()).changes.filter(({ update_type }) => update_type === "deregistered");
+    return gone.map(({ service }) => [service.status, service.metadata]);
+  };
+  return { child, client, ends, url: `http://127.0.0.1:${port}` };
 }
 
 /** Starts a server on loopback. `url` has its address, and `end()` kills it. */

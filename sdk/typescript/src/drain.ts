@@ -1,0 +1,94 @@
+// Rule 19: closes the port of an HTTP server without cutting a call. `close` alone would also wait for WebSockets, for
+// streams of notifications, and for connections that never send a request.
+
+import type { IncomingMessage, Server, ServerResponse } from "node:http";
+import { type Socket, Server as TcpServer } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
+import { isSubscription } from "./http.js";
+
+/** A busy caller sends its next request within this time. It then gets an answer, instead of a broken connection. */
+const QUIET_MS = 250;
+
+const POLL_MS = 10;
+
+/** Knows the open calls of a server. */
+export class Drain {
+  readonly #server: Server;
+  /** Only a connection's latest response counts. Those before it are sent first, and none follows if it breaks. */
+  readonly #calls = new Map<Socket, ServerResponse>();
+  readonly #knownSockets = new WeakSet<Socket>();
+  #isStopping = false;
+  #isClosedByOthers = false;
+
+  constructor(server: Server) {
+    this.#server = server;
+    server.prependListener("request", (request, response) => this.#onRequest(request, response));
+    server.on("listening", () => {
+      this.#isClosedByOthers = false;
+    });
+  }
+
+  /** Closes the port, and returns when all calls have ended. Streams of notifications stay open. */
+  async close(): Promise<void> {
+    this.#isStopping = true;
+    this.#calls.forEach(makeLast);
+    // A tool asks its client back on the call's stream, and the answer needs a new connection. Later calls do not keep
+    // the port open, because a busy caller would then hold the stop up for ever.
+    const streams = [...this.#calls].filter(([, response]) => mayStream(response));
+    while (streams.some(([socket, response]) => this.#calls.get(socket) === response)) await sleep(POLL_MS);
+    // The HTTP server's own `close` also cuts responses that have ended, but are not yet sent.
+    TcpServer.prototype.close.call(this.#server);
+    await this.#untilQuiet();
+    this.#server.closeIdleConnections();
+  }
+
+  /**
+   * The program's clean-up may end streams of notifications with a last message. But if it waits for the server's end,
+   * as `app.close()` of Fastify and NestJS does, those streams would hold it up for ever.
+   */
+  endStreamsWhenAwaited(): void {
+    this.#server.on("newListener", (event) => {
+      if (event === "close") setTimeout(() => this.#server.closeAllConnections(), QUIET_MS);
+    });
+  }
+
+  /** After other code has closed the port, ends the connections that would keep the process, once no call is open. */
+  async finishClose(): Promise<void> {
+    this.#isClosedByOthers = true;
+    this.#calls.forEach(makeLast);
+    await this.#untilQuiet(false);
+    if (this.#isClosedByOthers) this.#server.closeAllConnections();
+  }
+
+  async #untilQuiet(keepsProcess = true): Promise<void> {
+    do {
+      while (this.#calls.size > 0) await sleep(POLL_MS, undefined, { ref: keepsProcess });
+      await sleep(QUIET_MS, undefined, { ref: keepsProcess });
+    } while (this.#calls.size > 0);
+  }
+
+  #onRequest({ method, headers, socket }: IncomingMessage, response: ServerResponse): void {
+    if (this.#isStopping || this.#isClosedByOthers) makeLast(response);
+    if (isSubscription(method, headers)) return;
+    if (!this.#knownSockets.has(socket)) this.#knownSockets.add(socket.once("close", () => this.#calls.delete(socket)));
+    this.#calls.set(socket, response);
+    response.on("close", () => this.#calls.get(socket) === response && this.#calls.delete(socket));
+  }
+}
+
+/** Whether a response is an event stream, or may yet become one. */
+function mayStream(response: ServerResponse): boolean {
+  // `getHeader` does not know the headers that were given to `writeHead`.
+  const sentHead = (response as { _header?: string })._header;
+  const texts = [response.req.headers.accept, response.getHeader("content-type"), sentHead];
+  return texts.some((text) => /text\/event-stream/i.test(String(text)));
+}
+
+/** A caller that keeps its connection busy would otherwise go on sending requests. */
+function makeLast(response: ServerResponse): void {
+  if (response.headersSent) return;
+  const setHeader = response.setHeader.bind(response);
+  // MCP's transport sets this header itself.
+  response.setHeader = (name, value) => setHeader(name, /^connection$/i.test(name) ? "close" : value);
+  response.setHeader("connection", "close");
+}
