@@ -1,5 +1,5 @@
-# Runs the real client libraries for Go, Java and Node with the manual's settings. This is no part of the gate, because it needs three
-# further package registries, and mostly waits for leases and caches.
+# Runs the real client libraries for Go, Java and Node with the manual's settings. This is no part of the gate, because it
+# needs three further package registries, and mostly waits for leases and caches.
 name: clients
 "on":
   schedule:
