@@ -6,10 +6,12 @@ instance = stage.wait_until_active(replica, port)
 """
 
 import re
+import socket
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 from harness.cluster import Cluster
 from harness.manual import Manual
@@ -60,12 +62,14 @@ class Stage:
         path.write_text(text)
         return path
 
-    def python(self, name: str, code: str, *arguments: str, checkout: Path = ROOT) -> Launch:
-        """Saves a program, and says how to start it with the pinned packages and a checkout's SDK."""
+    def python(
+        self, name: str, code: str, *arguments: str, checkout: Path = ROOT, interpreter: Path | None = None
+    ) -> Launch:
+        """Saves a program, and says how to start it with a result of `packages.python_with` and a checkout's SDK."""
         variables = {"PYTHONPATH": str(checkout / "sdk/python/src"), "PYTHONUNBUFFERED": "1"}
         # FastMCP would ask PyPI for its newest version.
         variables["FASTMCP_CHECK_FOR_UPDATES"] = "off"
-        return Launch([packages.python_with(), self.write(name, code), *arguments], variables)
+        return Launch([interpreter or packages.python_with(), self.write(name, code), *arguments], variables)
 
     def node(self, name: str, code: str, *arguments: str, modules: Path | None = None) -> Launch:
         """As `python`, with a result of `packages.node_modules`. Other modules need another subfolder."""
@@ -100,13 +104,16 @@ class Stage:
 
     def wait_until_active(self, process: Process, port: int) -> Any:
         """Returns the instance at this port, once it is active and listens. Fails at once if the process ends."""
-        process.wait_until_listening(port)
 
         def active_instance() -> Any:
             if process.has_ended():
                 raise FailedError(f"{process.log.stem} ended before it was active; see {process.log}")
             instance = self.instance_at(port)
-            return instance if instance and instance["status"] == "active" else None
+            if not instance or instance["status"] != "active":
+                return None
+            # A program may register a moment before it listens. Its host need not be 127.0.0.1.
+            socket.create_connection((urlsplit(instance["url"]).hostname, port), timeout=2).close()
+            return instance
 
         return until(f"{process.log.stem} is active", active_instance, deadline_s=60)
 

@@ -1,0 +1,38 @@
+"""Calls a tool by the official client, and prints its text. The arguments are the URL, the mode and the tool.
+
+The mode is `legacy` or a version of the protocol. Without a tool, the client stays connected and does nothing.
+"""
+
+import asyncio
+import sys
+
+import mcp
+from mcp.types import ElicitResult
+
+
+async def answer(context: object, params: object) -> ElicitResult:
+    """Answers a tool's question."""
+    return ElicitResult(action="accept", content={"word": "finished"})
+
+
+async def main(url: str, mode: str, tool: str | None = None) -> None:
+    """Lists the tools first, as an agent does."""
+    async with mcp.Client(url, mode=mode, elicitation_callback=answer, read_timeout_seconds=120) as client:
+        await client.list_tools()
+        if tool:
+            result = await client.call_tool(tool, {"word": "hello"})
+            print("result:", *(part.text for part in result.content if part.type == "text"))
+        elif mode == "legacy":
+            await stay_idle()
+        else:
+            async with client.listen(tools_list_changed=True):
+                await stay_idle()
+
+
+async def stay_idle() -> None:
+    """Never returns."""
+    print("the client is idle")
+    await asyncio.Event().wait()
+
+
+asyncio.run(main(*sys.argv[1:]))

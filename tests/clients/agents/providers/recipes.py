@@ -1,0 +1,204 @@
+"""The SDKs' recipes as their pages have them, and with the additions that a stop needs to be seen."""
+
+import functools
+import re
+from dataclasses import dataclass, replace
+from typing import Self
+
+from harness.processes import Launch
+
+from agents import packages
+from agents.stage import Stage, replace_once
+
+from .provider import SERVICES, Protocol, Provider
+
+python_with_mcp_1 = functools.partial(packages.python_with, packages.PINS / "requirements-mcp-1.txt")
+
+BEGUN = "the call has begun"
+"""The slow tools and tasks print this."""
+
+ASK_NOW = "ask-now"
+"""The tool `ask` waits for a file of this name."""
+
+_PYTHON_TOOLS = f"""
+import asyncio, pathlib, pydantic
+from CONTEXT_MODULE import Context
+
+class Answer(pydantic.BaseModel):
+    word: str
+
+@server.tool()
+async def slow(word: str) -> str:
+    print("{BEGUN}")
+    await asyncio.sleep(60)
+    return "finished"
+
+@server.tool()
+async def ask(word: str, context: Context) -> str:
+    print("{BEGUN}")
+    while not pathlib.Path("{ASK_NOW}").exists():
+        await asyncio.sleep(0.1)
+    return (await context.elicit("Which word?", Answer)).data.word
+
+"""
+
+# The second half is silent, and must not count as idle.
+_PYTHON_SLOW_TASK = f"""
+        import asyncio
+        print("{BEGUN}")
+        for seconds in [1] * 30 + [30]:
+            await updater.add_artifact([new_text_part("Wait")])
+            await asyncio.sleep(seconds)
+"""
+
+# 200 schemas of 7 kB are more than the 1 MiB that the nodes of 0.5 take.
+_PYTHON_HUGE_TOOLS = """
+import pydantic, typing
+
+def report(text: typing.Annotated[str, pydantic.Field(description="Some text. " * 650)]) -> None:
+    pass
+
+for number in range(200):
+    server.tool(name=f"report_{number}")(report)
+"""
+
+_NODE_HUGE_TOOLS = """
+  const inputSchema = z.object({ text: z.string().describe("Some text. ".repeat(650)) });
+  for (let number = 0; number < 200; number++) mcp.registerTool(`report_${number}`, { inputSchema }, () => ({}));
+"""
+
+_NODE_IMPORTS = """
+import { existsSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+"""
+
+_NODE_TOOLS = f"""
+  mcp.registerTool("slow", translate, async () => {{
+    console.log("{BEGUN}");
+    await sleep(60_000);
+    return {{ content: [{{ type: "text", text: "finished" }}] }};
+  }});
+  mcp.registerTool("ask", translate, async (_, context) => {{
+    console.log("{BEGUN}");
+    while (!existsSync("{ASK_NOW}")) await sleep(100);
+    const requestedSchema = {{ type: "object", properties: {{ word: {{ type: "string" }} }} }};
+    const relatedRequestId = context.mcpReq?.id ?? context.requestId;
+    const question = {{ message: "Which word?", requestedSchema }};
+    const answer = await mcp.server.elicitInput(question, {{ relatedRequestId }});
+    return {{ content: [{{ type: "text", text: answer.content.word }}] }};
+  }});
+"""
+
+_NODE_SESSIONS = """
+import { TRANSPORT as SessionTransport } from "MODULE";
+const sessions = new Map();
+app.all("/mcp", async (request, response) => {
+  let transport = sessions.get(request.get("mcp-session-id"));
+  if (!transport) {
+    const onsessioninitialized = (id) => sessions.set(id, transport);
+    transport = new SessionTransport({ sessionIdGenerator: () => crypto.randomUUID(), onsessioninitialized });
+    await newMcpServer().connect(transport);
+  }
+  await transport.handleRequest(request, response, request.body);
+});
+"""
+
+_NODE_SLOW_TASK = f"""
+      if (day === 1) console.log("{BEGUN}");
+      await sleep(20_000);
+"""
+
+
+@dataclass(frozen=True)
+class Recipe:
+    """A block of an SDK's page. This class is for Python's MCP servers."""
+
+    block: str
+    library: str = ""
+    """The module from which the additions import."""
+
+    speaks: Protocol = "mcp"
+    knows_2026: bool = True
+    """Whether it speaks MCP 2026-07-28."""
+
+    is_slow: bool = False
+    has_sessions: bool = False
+    is_huge: bool = False
+
+    def slow(self, *, has_sessions: bool = False) -> Self:
+        """Adds the tools `slow` and `ask`, or makes each task take a minute."""
+        return replace(self, is_slow=True, has_sessions=has_sessions)
+
+    def huge(self) -> Self:
+        """Adds tools of 1.4 MB."""
+        return replace(self, is_huge=True)
+
+    @property
+    def provider(self) -> Provider:
+        """The program, which registers itself."""
+        return Provider(self.speaks, self._launch, SERVICES[self.speaks], "/mcp" if self.speaks == "mcp" else "")
+
+    def additions(self, code: str) -> str:
+        """Returns a program of this library with what `slow` and `huge` have asked for."""
+        tools = _PYTHON_TOOLS.replace("CONTEXT_MODULE", self.library) if self.is_slow else ""
+        tools += _PYTHON_HUGE_TOOLS if self.is_huge else ""
+        [creation] = re.findall(r"^server = .*\n", code, re.MULTILINE)
+        code = replace_once(code, creation, creation + tools)
+        if self.has_sessions:
+            code = replace_once(code, "stateless_http=True", "stateless_http=False")
+        return code
+
+    def _launch(self, stage: Stage, port: int) -> Launch:
+        interpreter = packages.python_with() if self.knows_2026 else python_with_mcp_1()
+        return stage.python("main.py", self.additions(stage.block(self.block, port)), interpreter=interpreter)
+
+
+class PythonAgentRecipe(Recipe):
+    """For a2a-sdk."""
+
+    def additions(self, code: str) -> str:
+        """Delays the task."""
+        start = "await updater.start_work()"
+        return replace_once(code, start, start + _PYTHON_SLOW_TASK) if self.is_slow else code
+
+
+class NodeRecipe(Recipe):
+    """For both versions of MCP's SDK, and for A2A's."""
+
+    def additions(self, code: str) -> str:
+        """The recipes have no sessions, so a route with sessions takes the requests before theirs."""
+        if self.is_slow and self.speaks == "a2a":
+            loop = "for (const day of [1, 2, 3]) {"
+            code = _NODE_IMPORTS + replace_once(code, loop, loop + _NODE_SLOW_TASK)
+        elif self.is_slow:
+            code = _NODE_IMPORTS + replace_once(code, "  return mcp;", f"{_NODE_TOOLS}  return mcp;")
+        if self.is_huge:
+            code = replace_once(code, "  return mcp;", f"{_NODE_HUGE_TOOLS}  return mcp;")
+        if self.has_sessions:
+            transport = "NodeStreamableHTTPServerTransport" if self.knows_2026 else "StreamableHTTPServerTransport"
+            route = _NODE_SESSIONS.replace("TRANSPORT", transport).replace("MODULE", self.library)
+            code = replace_once(code, 'app.all("/mcp"', f'{route}app.all("/mcp"')
+        return code
+
+    def _launch(self, stage: Stage, port: int) -> Launch:
+        code = stage.block(self.block, port)
+        if not self.knows_2026:
+            # This block has only what differs from the other: the imports, and the route.
+            imports, route = code.split("\n\n")
+            code = re.sub(r"(import .*@modelcontextprotocol.*\n)+", f"{imports}\n", stage.block("node-mcp", port))
+            code = re.sub(r"const handle = .*\n.*\n", route, code)
+        return stage.node("main.mjs", self.additions(code))
+
+
+RECIPES = {
+    recipe.block: recipe
+    for recipe in [
+        Recipe("python-mcp", "mcp.server.mcpserver"),
+        Recipe("python-fastmcp", "fastmcp"),
+        Recipe("python-mcp-1", "mcp.server.fastmcp", knows_2026=False),
+        PythonAgentRecipe("python-a2a", speaks="a2a"),
+        NodeRecipe("node-mcp", "@modelcontextprotocol/node"),
+        NodeRecipe("node-mcp-1", "@modelcontextprotocol/sdk/server/streamableHttp.js", knows_2026=False),
+        NodeRecipe("node-a2a", speaks="a2a"),
+    ]
+}

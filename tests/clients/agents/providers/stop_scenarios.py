@@ -1,0 +1,86 @@
+"""A replica gets SIGTERM while both official clients use it."""
+
+import signal
+import time
+
+from harness.processes import FailedError, Process, until, wait_for
+from harness.verdict import Verdict
+
+from agents.stage import Stage
+
+from .calls import COMPLETED, LEGACY, require_results, results_of, start_callers
+from .provider import Provider, Replica
+from .recipes import ASK_NOW, BEGUN
+
+PAUSE_S = 6.5
+
+
+def long_call_finishes(provider: Provider, mode: str, stage: Stage, verdict: Verdict) -> None:
+    """The call or the task takes a minute."""
+    replica = provider.start(stage)
+    callers = _stop_during_calls(stage, replica, provider, mode, "slow")
+    require_results(verdict, callers, "finished" if provider.speaks == "mcp" else COMPLETED)
+    _require_clean_end(stage, replica, verdict)
+
+
+def long_call_is_cut(provider: Provider, stage: Stage, verdict: Verdict) -> None:
+    """The trap that the guide names. If a library no longer has it, the guide needs a change."""
+    replica = provider.start(stage)
+    callers = _stop_during_calls(stage, replica, provider, LEGACY, "slow")
+    until("the replica has ended long before its calls", replica.process.has_ended, deadline_s=30)
+    # The clients of MCP wait for their timeout if a stream ends without a result.
+    if provider.speaks == "a2a":
+        results = results_of(callers)
+        verdict.require(COMPLETED not in results.values(), f"the callers got {results}")
+
+
+def question_is_answered(provider: Provider, stage: Stage, verdict: Verdict) -> None:
+    """The tool asks its client after the pause, and the answer needs a new request."""
+    replica = provider.start(stage)
+    callers = _stop_during_calls(stage, replica, provider, LEGACY, "ask")
+    wait_for(PAUSE_S + 3)
+    stage.write(ASK_NOW, "")
+    require_results(verdict, callers, "finished")
+    _require_clean_end(stage, replica, verdict)
+
+
+def idle_stream_holds_nothing_up(provider: Provider, mode: str, stage: Stage, verdict: Verdict) -> None:
+    """The stream is a session's GET, or in MCP 2026-07-28 a subscription."""
+    replica = provider.start(stage)
+    callers = start_callers(stage, "mcp", replica.instance["url"], mode)
+    for caller in callers:
+        _wait_for_output(caller, "the client is idle", 1, callers)
+    wait_for(1)
+    replica.process.send(signal.SIGTERM)
+    _require_clean_end(stage, replica, verdict, not_before_s=PAUSE_S)
+
+
+def _stop_during_calls(stage: Stage, replica: Replica, provider: Provider, mode: str, tool: str) -> list[Process]:
+    if provider.speaks == "mcp":
+        callers = start_callers(stage, "mcp", replica.instance["url"], mode, tool)
+    else:
+        callers = start_callers(stage, "a2a", f"http://127.0.0.1:{replica.port}")
+    _wait_for_output(replica.process, BEGUN, len(callers), callers)
+    wait_for(1)
+    replica.process.send(signal.SIGTERM)
+    return callers
+
+
+def _wait_for_output(process: Process, words: str, times: int, callers: list[Process]) -> None:
+    def has_output() -> bool:
+        if ended := [caller.log for caller in callers if caller.has_ended()]:
+            raise FailedError(f"a caller ended before the stop; see {ended[0]}")
+        return process.log.read_text().count(words) >= times
+
+    until(f"{process.log.stem} says `{words}`", has_output)
+
+
+def _require_clean_end(stage: Stage, replica: Replica, verdict: Verdict, not_before_s: float = 0) -> None:
+    """Nothing is left to wait for, but what remains of the pause."""
+    start = time.monotonic()
+    until("the replica has ended", replica.process.has_ended, deadline_s=30)
+    late_s = time.monotonic() - start - not_before_s
+    verdict.judge("ends_after_s", late_s, 2)
+    verdict.require(late_s > -0.5, "the replica skipped its pause")
+    verdict.require(not stage.instances(), "the instance is still registered")
+    verdict.require("Traceback" not in replica.process.log.read_text(), "the replica's log has a traceback")
