@@ -99,7 +99,7 @@ pub(crate) fn id_from(name: &str, url: &str) -> InstanceId {
 }
 
 /// Below this path of an agent's URL, clients of A2A look for its card.
-const CARD_PATH: &str = "/.well-known/agent-card.json";
+pub(super) const CARD_PATH: &str = ".well-known/agent-card.json";
 
 /// What an id needs as one segment of a path.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -110,9 +110,9 @@ pub(crate) fn path_segment(name: &str) -> impl fmt::Display {
 }
 
 /// The URL on this node that clients of A2A accept instead of the agent's own. `base` is the node's URL for the
-/// tenant.
+/// tenant. It ends with a slash, because JavaScript's client would otherwise replace the id by the card's path.
 pub(crate) fn a2a_url(base: &str, id: &str) -> String {
-    format!("{base}/a2a/agents/{}", path_segment(id))
+    format!("{base}/a2a/agents/{}/", path_segment(id))
 }
 
 /// The URL of an agent's card on this node.

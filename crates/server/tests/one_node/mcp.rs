@@ -118,7 +118,7 @@ async fn model_finds_agents_by_task() {
 
     let found = call(&node, "find_agents", json!({"task": "translate a letter", "limit": 1})).await;
     let hans = json!({"id": "hans-2", "name": "Hans", "description": "Translates letters", "skills": ["translate"],
-        "speaks": "a2a", "url": format!("{}/a2a/agents/hans-2", node.base), "instances": 3,
+        "speaks": "a2a", "url": format!("{}/a2a/agents/hans-2/", node.base), "instances": 3,
         "score": found["agents"][0]["score"].as_u64(), "matched_skills": ["translate"]});
     let search = json!({"by": "words", "reason": "no_model", "detail": "the node has no embeddings model"});
     assert_eq!(
@@ -209,7 +209,7 @@ async fn model_inspects_an_agent() {
     let expires_in_ms = details.as_object_mut().expect("members").remove("expires_in_ms").and_then(|ms| ms.as_u64());
     assert!(expires_in_ms.is_some_and(|ms| ms <= 600_000));
     let shown = json!({"id": "hans", "name": "Hans", "description": "Translates letters", "speaks": "a2a",
-        "url": format!("{}/a2a/agents/hans", node.base), "tags": ["language"], "status": "active",
+        "url": format!("{}/a2a/agents/hans/", node.base), "tags": ["language"], "status": "active",
         "skills": [{"name": "translate", "description": "German to English", "input_schema": schema}]});
     assert_eq!(details, shown);
     // Under maintenance, an agent does no work.

@@ -55,13 +55,14 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
     let renderer = Arc::new(Renderer::with_cache_bytes(0));
     let (node, limits) = (context.node.clone(), context.common.registrations);
     let a2a = A2a { node, limits, renderer };
+    // The node's URL of an agent ends with a slash, and some clients append `/.well-known` to it as it is.
+    let card = Endpoint(Access::READ, Load::Read, routes!(agent_card));
+    let mut endpoints = vec![Endpoint(Access::REGISTER, Load::Write, with(&a2a, routes!(register)))];
+    endpoints.extend(card.at_both_paths(("/.well-known", "//.well-known"), ""));
     Protocol {
         path_prefixes: &["/a2a"],
         in_namespaces: true,
-        endpoints: vec![
-            Endpoint(Access::REGISTER, Load::Write, with(&a2a, routes!(register))),
-            Endpoint(Access::READ, Load::Read, routes!(agent_card)),
-        ],
+        endpoints,
         tags: &[("a2a", "Agents that speak A2A: PROTOCOLS.md. Each path also exists below `/ns/{tenant}`")],
         ..Protocol::default()
     }
@@ -147,7 +148,7 @@ fn card_reference(body: &Value) -> Result<Option<Url>, Failure> {
 /// Get an agent's A2A card
 ///
 /// Returns the bytes that the agent registered. Clients of A2A look for a card at this path. So they accept the URL
-/// before `/.well-known` instead of the agent's own. For an instance without a card, the node makes one if the label
+/// before `.well-known` instead of the agent's own. For an instance without a card, the node makes one if the label
 /// `a2a.binding` says how it speaks A2A.
 #[utoipa::path(
     get, path = "/a2a/agents/{id}/.well-known/agent-card.json", tag = "a2a", operation_id = "a2aCard",
