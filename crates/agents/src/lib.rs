@@ -6,13 +6,14 @@
 //! - It calls no tool, and answers no request of the server.
 //! - Errors contain no text from the server.
 //!
-//! Read in this order: `card`, `mcp`, `session`, `exchange`, `message`, `follow`.
+//! Read in this order: `card`, `mcp`, `session`, `exchange`, `message`, `follow`, `name`.
 
 mod card;
 mod exchange;
 mod follow;
 mod mcp;
 mod message;
+mod name;
 mod session;
 
 use std::io;
@@ -30,6 +31,7 @@ pub use card::{FoundCard, NoCard, agent_address, card_content, read_card};
 pub use follow::{Sessions, Visit};
 pub use mcp::{McpServer, Transport, read_server};
 pub use message::is_huge_tool;
+pub use name::{is_server_name, service_name};
 
 /// As many as a health check follows.
 const REDIRECTS_MAX: usize = 10;

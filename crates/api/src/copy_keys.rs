@@ -1,6 +1,9 @@
 //! The keys of metadata by which `rollcall sync` describes a copy. A heartbeat cannot remove a key, so an empty text
 //! counts as none.
 
+/// Each copy has this key. The value names the registry or the platform of the original.
+pub const COPIED_FROM: &str = "rollcall-copied-from";
+
 /// The machine on which the original runs.
 pub const MACHINE: &str = "rollcall-machine";
 

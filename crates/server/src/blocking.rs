@@ -18,6 +18,9 @@ pub(crate) static FEDERATION: Blocking = Blocking(Semaphore::const_new(4));
 /// Asks the file system for metrics and warnings. It may hang.
 pub(crate) static REPORTS: Blocking = Blocking(Semaphore::const_new(4));
 
+/// Translates the tools or the card that a client has sent, which can take megabytes.
+pub(crate) static DESCRIPTIONS: Blocking = Blocking(Semaphore::const_new(2));
+
 impl Blocking {
     /// Runs `work` apart from the threads that answer clients. Panics if it panics.
     pub(crate) async fn run<T: Send + 'static>(&'static self, work: impl FnOnce() -> T + Send + 'static) -> T {

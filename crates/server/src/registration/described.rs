@@ -2,15 +2,16 @@
 //!
 //! What the registration says comes before what the agent says.
 
-use rollcall_agents::{McpServer, Transport};
+use rollcall_agents::{McpServer, Transport, card_content};
+use rollcall_api::Kind;
 use rollcall_registry::Registration;
 use serde::Deserialize;
 use serde_json::Value;
 use url::Url;
 
-use super::agent::distinct_capabilities;
+use super::agent::{CARD_PATH, distinct_capabilities};
 use super::card::Card;
-use super::local_card::is_local;
+use super::local_card::{is_local, moved_to};
 use super::terms::Terms;
 use super::{RegistrationLimits, distinct, tools};
 use crate::http::{Failure, Fields};
@@ -45,31 +46,66 @@ impl Description {
         taken.map_err(|message| fields.fault(member, message)).ok()
     }
 
-    pub(crate) fn add_to(&self, own: &mut Registration, limits: RegistrationLimits) -> Result<(), Failure> {
-        let mut url = Url::parse(&own.url).map_err(|error| Failure::fault("url", error.to_string()))?;
+    pub(crate) fn kind(&self) -> Kind {
+        match self {
+            Self::Server(_) => Kind::Tool,
+            Self::Card(_) => Kind::Agent,
+        }
+    }
+
+    /// A copy of `rollcall sync` is registered before its card is read, and then keeps its URL if that works.
+    pub(crate) fn add_to(
+        &self,
+        own: &mut Registration,
+        is_copy: bool,
+        limits: RegistrationLimits,
+    ) -> Result<(), Failure> {
+        let url = Url::parse(&own.url).map_err(|error| Failure::fault("url", error.to_string()))?;
+        let terms = Terms::of(own);
         let said = match self {
-            Self::Server(server) => tools::registration(server, &url, &Terms::of(own), limits),
-            Self::Card(text) => Card::parse(text.as_bytes(), limits)?.registration(&Terms::of(own), limits),
+            Self::Server(server) => tools::registration(server, &url, &terms, limits),
+            Self::Card(text) => {
+                let (said, was_moved) = card_registration(text, &url, &terms, limits)?;
+                let endpoint = Url::parse(&said.url).ok().filter(|endpoint| endpoint.origin() == url.origin());
+                let counts = endpoint.is_some_and(|endpoint| !is_copy || was_moved && endpoint.path() != "/");
+                if counts && url.path() == "/" && url.query().is_none() {
+                    own.url = said.url.clone();
+                }
+                said
+            }
         };
         own.version = own.version.take().or(said.version);
         own.metadata = said.metadata.merged(&own.metadata);
         let tags = distinct(own.tags.iter().chain(&said.tags).map(ToString::to_string).collect());
         own.tags = tags.into_iter().take(limits.tags_max).map(Into::into).collect();
         let named = std::mem::replace(&mut own.capabilities, said.capabilities);
-        match (self, Url::parse(&said.url)) {
-            (Self::Server(server), _) => tools::set_tools(own, &server.tools, true, limits),
-            // An agent in a container names `localhost`. Without its card, the node makes one with the instance's URL.
-            (Self::Card(_), Ok(named)) if is_local(&named) && named.origin() != url.origin() => {
-                if url.path() == "/" && named.path() != "/" {
-                    url.set_path(named.path());
-                    own.url = url.as_str().into();
-                }
-            }
-            (Self::Card(_), _) => own.extras.document = said.extras.document,
+        match self {
+            Self::Server(server) => tools::set_tools(own, &server.tools, true, limits),
+            Self::Card(_) => own.extras.document = said.extras.document,
         }
         let all = distinct_capabilities(std::mem::take(&mut own.capabilities).into_iter().chain(named));
         own.capabilities = all.into_iter().take(limits.capabilities_max).collect();
         Ok(())
+    }
+}
+
+/// An agent in a container names `localhost`, so such a card gets the instance's address. Also returns whether it did.
+fn card_registration(
+    text: &str,
+    instance_url: &Url,
+    terms: &Terms,
+    limits: RegistrationLimits,
+) -> Result<(Registration, bool), Failure> {
+    let as_given = Card::parse(text.as_bytes(), limits)?.registration(terms, limits);
+    let named = Url::parse(&as_given.url);
+    if !named.is_ok_and(|named| is_local(&named) && named.origin() != instance_url.origin()) {
+        return Ok((as_given, false));
+    }
+    let mut place = instance_url.clone();
+    place.set_path(&format!("{}/{CARD_PATH}", instance_url.path().trim_end_matches('/')));
+    match card_content(text.as_bytes()).and_then(|card| moved_to(card, &place)) {
+        Some(moved) => Ok((Card::parse(moved.as_bytes(), limits)?.registration(terms, limits), true)),
+        None => Ok((as_given, false)),
     }
 }
 

@@ -17,7 +17,7 @@ pub(super) fn is_local(url: &Url) -> bool {
 
 /// The card with the address at which it was read in place of local ones. None if it needs no change.
 pub(super) fn relocated(found: &FoundCard) -> Option<Vec<u8>> {
-    let mut card = card_content(&found.text)?;
+    let card = card_content(&found.text)?;
     let preferred = parse(card[INTERFACES[0]].get(0).unwrap_or(&card)["url"].as_str()?)?;
     // An agent on the node's own machine can mean its loopback address. With `localhost`, a container with a published
     // port is more likely, unless the card is a file at another server, or is signed for this port.
@@ -31,9 +31,14 @@ pub(super) fn relocated(found: &FoundCard) -> Option<Vec<u8>> {
     if !is_local(&preferred) || is_meant || preferred.origin() == found.url.origin() {
         return None;
     }
+    moved_to(card, &found.url).map(Into::into)
+}
+
+/// The card with the address of `place`, at which it is served, in place of local ones.
+pub(super) fn moved_to(mut card: Value, place: &Url) -> Option<String> {
     let mut http_port = None;
     let mut relocate = |interface: &mut Value| {
-        if let Some(url) = interface["url"].as_str().and_then(|url| moved(url, &found.url, &mut http_port)) {
+        if let Some(url) = interface["url"].as_str().and_then(|url| moved(url, place, &mut http_port)) {
             interface["url"] = url.into();
         }
     };
@@ -42,7 +47,7 @@ pub(super) fn relocated(found: &FoundCard) -> Option<Vec<u8>> {
     card.get_mut(INTERFACES[1]).and_then(Value::as_array_mut).into_iter().flatten().for_each(&mut relocate);
     // They cover the former addresses.
     card.as_object_mut()?.shift_remove("signatures");
-    Some(card.to_string().into())
+    Some(card.to_string())
 }
 
 /// Clients of gRPC write only host and port.

@@ -1,8 +1,6 @@
 //! The names of MCP servers. Clients accept only names with a namespace, as in `com.example/weather`.
 
-use std::ops::RangeInclusive;
-
-const CHARS: RangeInclusive<usize> = 3..=200;
+use rollcall_agents::is_server_name;
 
 /// The namespace of services whose names have none: the registry's domain name, reversed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,15 +33,6 @@ impl Namespace {
         let (namespace, own_name) = server.split_once('/').filter(|_| is_server_name(server))?;
         Some(if namespace == self.0 { own_name } else { server })
     }
-}
-
-pub(super) fn is_server_name(text: &str) -> bool {
-    let has_only = |text: &str, others: &[u8]| {
-        !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || others.contains(&byte))
-    };
-    let parts = text.split_once('/');
-    CHARS.contains(&text.len())
-        && parts.is_some_and(|(namespace, own_name)| has_only(namespace, b".-") && has_only(own_name, b"._-"))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use reqwest::Url;
 use rmcp::model::ToolAnnotations;
-use rollcall_agents::{McpServer, is_huge_tool};
+use rollcall_agents::{McpServer, is_huge_tool, service_name};
 use rollcall_api::CapabilityDetail;
 use rollcall_registry::registration::Capability;
 use rollcall_registry::{Kind, Metadata, MetadataValue, Registration, ServiceName};
@@ -17,9 +17,6 @@ use crate::limits::CARD_PACKED_BYTES_MAX;
 
 /// Instructions can be pages long, and lists show the description.
 const TEXT_BYTES_MAX: usize = 2_048;
-
-/// Leaves room for a namespace within the 200 characters of a server's name.
-const NAME_BYTES_MAX: usize = 100;
 
 /// The lengths before the texts of a packed capability take no more.
 const LENGTHS_BYTES: usize = 8;
@@ -59,8 +56,9 @@ pub(super) fn capability(mut tool: Value) -> Option<CapabilityDetail> {
 
 /// The registration of a server, without its tools.
 pub(super) fn registration(server: &McpServer, url: &Url, terms: &Terms, limits: RegistrationLimits) -> Registration {
-    let names = [server.name.as_str(), url.host_str().unwrap_or_default(), "mcp"];
-    let name = names.into_iter().find_map(|name| listable_name(name, limits)).expect("the last one is a name");
+    let mut name = service_name(server, url);
+    name.truncate(limits.name_bytes_max);
+    let name = ServiceName::parse(&name).expect("it is short, plain and not empty");
     let title = if server.title.is_empty() && server.name != name.as_str() { &server.name } else { &server.title };
     let texts = [
         (key::MCP_TRANSPORT, server.transport.as_str()),
@@ -76,17 +74,6 @@ pub(super) fn registration(server: &McpServer, url: &Url, terms: &Terms, limits:
         metadata: Metadata::new(labels),
         ..terms.registration(name, url.as_str())
     }
-}
-
-/// The MCP registry lists only names of a few characters, and servers call themselves `Back Office`.
-fn listable_name(text: &str, limits: RegistrationLimits) -> Option<ServiceName> {
-    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c));
-    let mut name = match super::server_name::is_server_name(text) {
-        true => text.to_owned(),
-        false => words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-"),
-    };
-    name.truncate(NAME_BYTES_MAX.min(limits.name_bytes_max));
-    ServiceName::parse(&name).ok()
 }
 
 /// What [`capability`] reads of a tool, but for its schemas.

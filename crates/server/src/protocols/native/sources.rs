@@ -3,6 +3,7 @@
 use axum::extract::{Request, State};
 use axum::response::Response;
 use reqwest::Url;
+use rollcall_api::copy_keys::COPIED_FROM;
 use rollcall_api::{Problem, Registered, Registration, Visibility};
 use rollcall_check::{NamedCheck, ProbeHeaders, take_credentials};
 use rollcall_node::NewRegistration;
@@ -11,7 +12,8 @@ use serde_json::{Map, Value};
 
 use super::services::new_id;
 use super::{Native, named_checks, params, translate};
-use crate::http::{Failure, Faults, RequestCaller, WriteRefusals, body_missing, object, parse_body_up_to};
+use crate::blocking::DESCRIPTIONS;
+use crate::http::{Failure, Faults, RequestCaller, WriteRefusals, body_missing, object, read_json_body};
 use crate::registration::agent::pack_card;
 use crate::registration::described::Description;
 use crate::registration::source::{self, ByAddress, Content, Recipe};
@@ -34,19 +36,14 @@ const MEMBERS: [&str; 11] = [
     "reap_after_ms",
 ];
 
-/// Room for the schemas of many tools, of which a registration keeps as many as fit.
-const BODY_BYTES_MAX: usize = 1 << 20;
+/// Room for the 2 MiB of tools that a node would read by address, with their quotes escaped.
+const BODY_BYTES_MAX: usize = 3 << 20;
 
 /// How the names of query parameters with credentials usually end.
 const KEY_ENDINGS: [&str; 6] = ["key", "token", "secret", "password", "auth", "authorization"];
 
 const KEY_IN_URL: &str =
     "the URL seems to have a key in its query, which every reader of the registry gets: give it in `headers` instead";
-
-enum Body {
-    Address(Box<ByAddress>),
-    Described(Box<Registration>, Option<Vec<NamedCheck>>, Description),
-}
 
 /// Register an MCP server or an A2A agent by its address
 ///
@@ -58,7 +55,7 @@ enum Body {
 ///
 /// A client that has read the agent itself sends an unsigned `registration`, and renews its lease. Then `a2a` is the
 /// text of the card, or `mcp` is an object with `transport`, `name`, `title`, `version`, `description`, and in `tools`
-/// the JSON text of each tool. The nodes do not connect to such an agent.
+/// the JSON text of each tool. The nodes do not connect to such an agent, but its entry is the same as by address.
 #[utoipa::path(
     post, path = "/api/sources", tag = "services", operation_id = "registerByAddress",
     request_body = Value,
@@ -81,19 +78,21 @@ pub(super) async fn register(
     params::none(request.uri())?;
     let (node, limits) = (&native.node, native.limits);
     let visibility = if by.is_authenticated() { Visibility::Internal } else { Visibility::Public };
-    let parse = |body: Value| match body.get("registration") {
-        Some(_) => parse_described(body, limits),
-        None => parse(body, visibility, limits).map(|request| Body::Address(Box::new(request))),
-    };
-    let request =
-        match parse_body_up_to(request, BODY_BYTES_MAX, by.deadline(), parse).await?.ok_or_else(body_missing)? {
-            Body::Address(request) => request,
-            Body::Described(mut request, checks, description) => {
-                // As for a registration without tools, which this one often replaces.
-                request.visibility = request.visibility.or(by.is_authenticated().then_some(visibility));
-                return register_described(&native, &by, *request, checks, &description).await;
-            }
-        };
+    // The body keeps its part of the memory budget, because a description may wait for its translation.
+    let body = read_json_body(request, BODY_BYTES_MAX, by.deadline()).await?;
+    let mut body = body.filter(|body| !body.value.is_null()).ok_or_else(body_missing)?;
+    if body.value.get("registration").is_some() {
+        let (mut request, checks, description) =
+            parse_described(body.value.take(), limits).map_err(Failure::from_faults)?;
+        // A copy replaces one without tools, and must not reach more readers than that did.
+        if by.is_authenticated() || !is_copy(&request) {
+            request.visibility.get_or_insert(visibility);
+        }
+        request.kind.get_or_insert(description.kind());
+        return register_described(&native, &by, request, checks, description).await;
+    }
+    let request = parse(body.value.take(), visibility, limits).map_err(Failure::from_faults)?;
+    drop(body);
     if let Some(obstacle) = node.check_obstacle(&source::health_check(), request.url.as_str()) {
         return Err(Failure::fault(request.member, format!("cannot be read: {obstacle}")));
     }
@@ -116,23 +115,41 @@ async fn register_described(
     Native { node, limits, renderer, .. }: &Native,
     by: &RequestCaller,
     request: Registration,
-    checks: Option<Vec<NamedCheck>>,
-    description: &Description,
+    mut checks: Option<Vec<NamedCheck>>,
+    description: Description,
 ) -> Result<Response, Failure> {
     if request.signature.is_some() || request.public_key.is_some() {
         return Err(Failure::fault("signature", "cannot cover what the node adds to the registration"));
     }
     let status = request.status.map(translate::status_in);
-    let mut registration = registration::to_registry(request, *limits, new_id);
-    description.add_to(&mut registration, *limits)?;
-    let registration = pack_card(&registration)?;
+    let (is_copy, given_url, limits) = (is_copy(&request), request.url.clone(), *limits);
+    let mut registration = registration::to_registry(request, limits, new_id);
+    let translation = DESCRIPTIONS.run(move || {
+        description.add_to(&mut registration, is_copy, limits)?;
+        pack_card(&registration)
+    });
+    let registration = translation.await?;
+    // The client means a path below its own URL, and not below the endpoint that its card names.
+    if registration.view().url != given_url {
+        for check in checks.iter_mut().flatten() {
+            check.probe =
+                check.probe_at(&given_url).map_err(|fault| Failure::from_faults(Faults::from_iter([fault])))?;
+        }
+    }
     let new = NewRegistration { status: status.map(RegisteredStatus::Now), ..registration.clone().into() };
     let registered = named_checks::register(node, by, new, checks).await?;
     let text = renderer.registered(node, by, registration.clone(), registered, status);
     Ok(registered_response(with_warning(text, registration.view().url), registered))
 }
 
-fn parse_described(body: Value, limits: RegistrationLimits) -> Result<Body, Faults> {
+fn is_copy(request: &Registration) -> bool {
+    request.metadata.as_ref().is_some_and(|metadata| metadata.contains_key(COPIED_FROM))
+}
+
+fn parse_described(
+    body: Value,
+    limits: RegistrationLimits,
+) -> Result<(Registration, Option<Vec<NamedCheck>>, Description), Faults> {
     let (request, description) = object(body, |fields| {
         let request = fields.take("registration").unwrap_or_default();
         if request.to_string().len() > limits.bytes_max {
@@ -141,7 +158,7 @@ fn parse_described(body: Value, limits: RegistrationLimits) -> Result<Body, Faul
         Some((request, Description::take(fields)?))
     })?;
     let (request, checks) = registration::parse_with_checks(request, limits)?;
-    Ok(Body::Described(Box::new(request), checks, description))
+    Ok((request, checks, description))
 }
 
 fn parse(body: Value, visibility: Visibility, limits: RegistrationLimits) -> Result<ByAddress, Faults> {
