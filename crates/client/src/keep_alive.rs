@@ -1,6 +1,7 @@
 //! Keeps one instance registered for as long as a program runs.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rollcall_api::lease::LeaseGrant;
@@ -12,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::client::Client;
+use crate::description::Description;
 use crate::error::{Error, with_sources};
 use crate::granting_cluster::GrantingCluster;
 use crate::lease_state::{LeaseState, StateReport};
@@ -68,7 +70,8 @@ impl Client {
     /// meanwhile.
     ///
     /// If the registry loses the lease later, the client registers the instance again with the same content, and the
-    /// same `status` if the registration has one.
+    /// same `status` if the registration has one. If the URL has an unspecified host, such as 0.0.0.0, the machine's
+    /// [own address](Self::own_address) takes its place.
     ///
     /// # Errors
     /// Only errors that a retry cannot fix: a refused registration, missing permission, or nodes whose certificates
@@ -89,8 +92,45 @@ impl Client {
         registration: &impl Serialize,
         shutdown: impl Future<Output = ()>,
     ) -> Result<Option<KeepAlive>, Error> {
-        let document = serde_json::to_value(registration).map_err(|source| Error::Request { source })?;
-        let mut registration = Registration::new(self.clone(), document);
+        self.keep(registration, None, shutdown).await
+    }
+
+    /// As [`keep_alive`](Self::keep_alive), for an MCP server with its tools or an A2A agent with its card. The entry
+    /// is that of [`register_agent`](Self::register_agent). [`Reporter::set_description`] changes it later.
+    ///
+    /// # Errors
+    /// As [`keep_alive`](Self::keep_alive).
+    pub async fn keep_agent_alive(
+        &self,
+        registration: &impl Serialize,
+        description: Description,
+    ) -> Result<KeepAlive, Error> {
+        let kept = self.keep_agent_alive_unless(registration, description, std::future::pending()).await?;
+        Ok(kept.expect("a shutdown that never comes cannot end the wait"))
+    }
+
+    /// As [`keep_alive_unless`](Self::keep_alive_unless), for [an agent](Self::keep_agent_alive).
+    ///
+    /// # Errors
+    /// As [`keep_alive_unless`](Self::keep_alive_unless).
+    pub async fn keep_agent_alive_unless(
+        &self,
+        registration: &impl Serialize,
+        description: Description,
+        shutdown: impl Future<Output = ()>,
+    ) -> Result<Option<KeepAlive>, Error> {
+        self.keep(registration, Some(description), shutdown).await
+    }
+
+    async fn keep(
+        &self,
+        registration: &impl Serialize,
+        description: Option<Description>,
+        shutdown: impl Future<Output = ()>,
+    ) -> Result<Option<KeepAlive>, Error> {
+        let mut document = serde_json::to_value(registration).map_err(|source| Error::Request { source })?;
+        self.replace_unspecified_host(&mut document).await;
+        let mut registration = Registration::new(self.clone(), document, description);
         let registered = tokio::select! {
             biased;
             () = shutdown => None,
@@ -109,6 +149,8 @@ struct Registration {
     client: Client,
     /// Contains the id, so that registering again replaces the registration.
     document: Value,
+    /// The tools or the card that a node has accepted last, or the first ones.
+    description: Option<Arc<Description>>,
     /// Whether a registration may have been made whose response did not arrive.
     outcome_unknown: bool,
     /// When the last request was sent. The lease runs from then.
@@ -118,21 +160,34 @@ struct Registration {
 }
 
 impl Registration {
-    fn new(client: Client, mut document: Value) -> Self {
+    fn new(client: Client, mut document: Value, description: Option<Description>) -> Self {
         client.choose_id(&mut document);
+        let description = description.map(Arc::new);
         let cluster = GrantingCluster::default();
-        Self { client, document, outcome_unknown: false, sent_at: Instant::now(), cluster }
+        Self { client, document, description, outcome_unknown: false, sent_at: Instant::now(), cluster }
     }
 
     async fn register(&mut self, client: &Client) -> Result<Registered, Error> {
+        let (document, description) = (self.document.clone(), self.description.clone());
+        self.register_as(client, &document, description).await
+    }
+
+    /// If this fails, later attempts have the former description again.
+    async fn register_as(
+        &mut self,
+        client: &Client,
+        document: &Value,
+        description: Option<Arc<Description>>,
+    ) -> Result<Registered, Error> {
         self.sent_at = Instant::now();
         // If this future is dropped while it waits, the outcome stays unknown.
         let was_unknown = std::mem::replace(&mut self.outcome_unknown, true);
         let cluster = GrantingCluster::default();
-        let result = client.for_leases_of(&cluster).register_instance(&self.document).await;
+        let result = send(&client.for_leases_of(&cluster), document, description.as_deref()).await;
         self.outcome_unknown = result.as_ref().is_err_and(|error| was_unknown || error.may_have_been_applied());
         if result.is_ok() {
             self.cluster = cluster;
+            self.description = description;
         }
         result
     }
@@ -171,7 +226,7 @@ impl Registration {
             if self.outcome_unknown {
                 // Registering the same content again returns the lease of the registration that may have been made.
                 let cluster = GrantingCluster::default();
-                let new = client.for_leases_of(&cluster).register_instance(&self.document).await?;
+                let new = send(&client.for_leases_of(&cluster), &self.document, self.description.as_deref()).await?;
                 return leave(&client, &new.registration_id, new.lease.id, &cluster, reported).await;
             }
             match lease {
@@ -209,6 +264,8 @@ pub struct KeepAlive {
     reports: watch::Receiver<Reported>,
     /// Whether no node has these reports yet.
     has_news: bool,
+    /// The last description that a node has refused.
+    refused_description: Option<Arc<Description>>,
 }
 
 impl KeepAlive {
@@ -235,6 +292,7 @@ impl KeepAlive {
             reporter,
             reports,
             has_news: false,
+            refused_description: None,
         }
     }
 
@@ -293,8 +351,10 @@ impl KeepAlive {
             Renewal::Renewed => {
                 self.renewed_at = sent_at;
                 self.enter(LeaseState::Held, None);
+                // Only now, because a registration would also take the id back from a newer program.
+                self.register_new_description().await;
                 // If the heartbeat did not carry what the program reports, another one follows at once.
-                Ok(if self.has_news { Instant::now() } else { sent_at + self.interval() })
+                Ok(if self.has_news || self.lease_lost { Instant::now() } else { sent_at + self.interval() })
             }
             Renewal::Lost => {
                 self.lease_lost = true;
@@ -386,13 +446,7 @@ impl KeepAlive {
         let follows_file = client.token().is_some_and(Token::may_be_renewed);
         match self.registration.register(&client).await {
             Ok(registered) => {
-                self.service = registered.service.clone().into();
-                self.instance = registered.service;
-                self.lease = registered.lease;
-                self.renewed_at = self.registration.sent_at;
-                self.lease_lost = false;
-                self.has_news = !self.reports.borrow().is_empty();
-                self.enter(LeaseState::Held, None);
+                self.hold(registered);
                 // The reports follow at once.
                 Ok(if self.has_news { Instant::now() } else { self.first_heartbeat_at() })
             }
@@ -405,6 +459,50 @@ impl KeepAlive {
                 Err(KeepAliveError::Register { id: self.instance.id.clone(), source })
             }
         }
+    }
+
+    /// Registers the instance again if the program has another description. A failure leaves the former one in place.
+    async fn register_new_description(&mut self) {
+        let (description, status) = {
+            let reported = self.reports.borrow();
+            (reported.description.clone().filter(|_| !reported.is_stopping()), reported.own_status())
+        };
+        if description.is_none()
+            || [&self.registration.description, &self.refused_description].contains(&&description)
+        {
+            return;
+        }
+        // Otherwise the instance would be `active` until the next heartbeat.
+        let mut document = self.registration.document.clone();
+        document["status"] = serde_json::json!(status);
+        let client = self.registration.client.for_heartbeats(self.lease.ttl_ms);
+        let error = match self.registration.register_as(&client, &document, description.clone()).await {
+            Ok(registered) => return self.hold(registered),
+            Err(error) => error,
+        };
+        self.lease_lost = self.registration.outcome_unknown;
+        let (id, reason) = (&self.instance.id, with_sources(&error));
+        if refuses_report(&error) {
+            tracing::error!(
+                id,
+                error = reason,
+                "a node refuses the new tools or card; callers still see the old ones"
+            );
+            self.refused_description = description;
+        } else {
+            tracing::debug!(id, error = reason, "cannot register the new tools or card yet");
+        }
+    }
+
+    /// Goes on with the lease of a repeated registration.
+    fn hold(&mut self, registered: Registered) {
+        self.service = registered.service.clone().into();
+        self.instance = registered.service;
+        self.lease = registered.lease;
+        self.renewed_at = self.registration.sent_at;
+        self.lease_lost = false;
+        self.has_news = !self.reports.borrow().is_empty();
+        self.enter(LeaseState::Held, None);
     }
 
     async fn deregister(mut self) -> Result<(), KeepAliveError> {
@@ -432,6 +530,13 @@ impl KeepAlive {
 
     fn retry_at(&self) -> Instant {
         Instant::now() + (self.interval() / 4).mul_f64(rand::random_range(0.5..=1.0))
+    }
+}
+
+async fn send(client: &Client, document: &Value, description: Option<&Description>) -> Result<Registered, Error> {
+    match description {
+        Some(description) => client.register_agent(document, description).await,
+        None => client.register_instance(document).await,
     }
 }
 

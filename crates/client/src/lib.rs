@@ -94,7 +94,7 @@
 //!
 //! The numbers of rules mean those of `docs/reference/client-rules.md`. Read in this order: [`Client`], `endpoints`,
 //! `rounds` (how a request finds a node), `connecting`, `attempt`, `fallback`, `pools`, `staleness`, `own_writes`,
-//! `leases`, [`KeepAlive`], `granting_cluster`, `shared_heartbeats`, `departures`, [`InstanceWatch`],
+//! `leases`, [`KeepAlive`], `description`, `granting_cluster`, `shared_heartbeats`, `departures`, [`InstanceWatch`],
 //! [`Directory`], [`Error`]. `released` has the earlier calls whose results lack members.
 
 mod attempt;
@@ -105,6 +105,7 @@ mod cluster;
 mod compression;
 mod connecting;
 mod departures;
+mod description;
 mod diagnostics;
 mod directory;
 mod endpoint;
@@ -153,6 +154,7 @@ struct Readme;
 pub use backup::Backup;
 pub use client::{Builder, Client, Condition, Readiness};
 pub use cluster::{ChangeTerms, ClusterChange};
+pub use description::{Description, McpDescription};
 pub use diagnostics::{Health, HealthWarning};
 pub use directory::{CallError, CallOptions, Change, Directory, DirectoryBuilder, Strategy, Updates, is_unreached};
 pub use error::{BuildError, Error, WatchFault, with_sources};

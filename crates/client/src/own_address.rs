@@ -4,6 +4,10 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use reqwest::Url;
+use rollcall_api::address::{Address, Host};
+use rollcall_signature::statement::SIGNATURE;
+use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::Client;
@@ -49,6 +53,29 @@ impl Client {
         tracing::warn!(address = %own, "no route to a node is known; taking the address on the default route");
         Ok(own)
     }
+
+    /// Programs often register the address that they listen on, such as 0.0.0.0, which means nothing to a caller. A
+    /// document with a signature must stay as it is.
+    pub(crate) async fn replace_unspecified_host(&self, document: &mut Value) {
+        let url = document["url"].as_str().filter(|_| document[SIGNATURE].is_null());
+        let Some(given) = url.filter(|url| has_unspecified_host(url)) else { return };
+        let own = self.own_address().await.ok().and_then(|own| with_host(given, own));
+        let Some(url) = own else { return };
+        tracing::warn!(url, "callers cannot connect to an unspecified address; registering this machine's instead");
+        document["url"] = url.into();
+    }
+}
+
+fn has_unspecified_host(url: &str) -> bool {
+    matches!(Address::parse(url), Some(Address { host: Host::Ip(ip), .. }) if ip.to_canonical().is_unspecified())
+}
+
+fn with_host(text: &str, host: IpAddr) -> Option<String> {
+    let mut url = Url::parse(text).ok()?;
+    url.set_ip_host(host).ok()?;
+    // The parser adds a slash to a URL without a path, and callers append their own.
+    let has_added_slash = url.path() == "/" && !text.ends_with('/');
+    Some(if has_added_slash { url.as_str().trim_end_matches('/') } else { url.as_str() }.to_owned())
 }
 
 fn source_for(destination: IpAddr) -> io::Result<IpAddr> {

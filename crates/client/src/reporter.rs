@@ -9,6 +9,8 @@ use serde_json::{Map, Value};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::description::Description;
+
 /// How long a stop waits until a node knows that the instance takes no more calls. With the default pause, a stop takes
 /// less than 7 s, which leaves a program 3 s until Docker kills it.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(250);
@@ -50,6 +52,8 @@ pub(crate) struct Reported {
     registered: Option<Status>,
     status: Option<Status>,
     metadata: Map<String, Value>,
+    /// What the agent has said last about itself, if that has changed since its registration.
+    pub(crate) description: Option<Arc<Description>>,
     stage: Stage,
     stop_began: Option<Instant>,
 }
@@ -72,6 +76,12 @@ impl Reporter {
     pub fn set_metadata(&self, key: impl Into<String>, value: impl Into<Value>) {
         let (key, value) = (key.into(), value.into());
         self.0.reported.send_modify(|reported| drop(reported.metadata.insert(key, value)));
+    }
+
+    /// Registers the instance again with other tools or another card, unless its stop has begun. If a node refuses
+    /// them, the instance keeps what it had, and the log has an error.
+    pub fn set_description(&self, description: Description) {
+        self.0.reported.send_modify(|reported| reported.description = Some(Arc::new(description)));
     }
 
     /// Takes the instance out of service without failed calls. Call it at SIGTERM, and keep serving until it returns.
@@ -161,7 +171,7 @@ impl Reported {
         self.stage == Stage::Failed
     }
 
-    fn own_status(&self) -> Status {
+    pub(crate) fn own_status(&self) -> Status {
         self.status.or(self.registered).unwrap_or(Status::Active)
     }
 

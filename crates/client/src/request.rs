@@ -176,10 +176,12 @@ impl Request {
     /// a revision as long as it may.
     pub(crate) fn first_wait(&self, timeout: Duration, has_others: bool) -> Duration {
         // For these, a healthy node waits for other machines too.
-        let is_slow = matches!(
-            self.path.get(1).map(String::as_str),
-            Some("cluster" | "sources" | "federation" | "alerts" | "issuers")
-        ) || self.query.iter().any(|(name, _)| ["federated", "task"].contains(name));
+        let is_slow = match self.path.get(1).map(String::as_str) {
+            Some("cluster" | "federation" | "alerts" | "issuers") => true,
+            // Only an agent that the client has read itself is registered repeatably.
+            Some("sources") => self.repeat == Repeat::IfNotApplied,
+            _ => self.query.iter().any(|(name, _)| ["federated", "task"].contains(name)),
+        };
         match self.repeat {
             // Another cluster may never reach the resume point.
             _ if self.resumes_in.is_some() => REVISION_WAIT,

@@ -37,6 +37,14 @@ impl Client {
         }
     }
 
+    /// Returns the registration as it is if this client has no key.
+    pub(crate) fn sign_if_possible(&self, document: Value) -> Result<Value, Error> {
+        match (self.signing_key(), document) {
+            (Some(key), Value::Object(members)) => signed(members, key),
+            (_, document) => Ok(document),
+        }
+    }
+
     pub(crate) async fn register_document(
         &self,
         document: &Value,

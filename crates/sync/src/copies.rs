@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rollcall_client::Error::Refused;
 use rollcall_client::api::{HeartbeatRequest, Instance, Registration, Status};
-use rollcall_client::{Client, Consistency, DiscoverQuery, Federated, Filters, Sort, with_sources};
+use rollcall_client::{Client, Consistency, Description, DiscoverQuery, Federated, Filters, Sort, with_sources};
 use serde_json::{Map, Value};
 
 use crate::error::{Error, has_too_much_metadata};
@@ -75,24 +75,20 @@ impl<'c, F> Copies<'c, F> {
         }
     }
 
-    /// Registers as much of an instance as the node accepts, and says once what is missing. `description` has the tools
-    /// or the card, as `POST /api/sources` takes them.
+    /// Registers as much of an instance as the node accepts, and says once what is missing.
     pub(crate) async fn register(
         &self,
         id: &str,
         mut registration: Registration,
-        mut description: Option<&Value>,
+        mut description: Option<&Description>,
     ) -> Result<Instance, Error> {
         self.check_id(id).await?;
         (registration.id, registration.ttl_ms) = (Some(id.to_owned()), Some(self.ttl_ms));
         registration.metadata.get_or_insert_default().insert(COPIED_FROM.to_owned(), self.origin.into());
         let mut lacks = Vec::from_iter(id.contains(SHORTENED).then(|| "the end of its id (too long)".to_owned()));
         let answer = loop {
-            let answer = match description.cloned() {
-                Some(mut body) => {
-                    body["registration"] = serde_json::json!(registration);
-                    self.client.register_source(&body).await
-                }
+            let answer = match description {
+                Some(description) => self.client.register_agent(&registration, description).await,
                 None => self.client.register_instance(&registration).await,
             };
             let error = match answer {

@@ -10,7 +10,9 @@
 //!
 //! Read in this order: `marks`, `plan`, `reconciler` with `lock` and `state`, `copies` with `trim`. Then [`platform`], which
 //! [`kubernetes`], [`docker`] and [`files`] implement, and [`consul`], which also copies in the other direction.
+//! `rollcall run` shares [`agent_reader`].
 
+pub mod agent_reader;
 pub mod consul;
 mod copies;
 pub mod docker;

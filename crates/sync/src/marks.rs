@@ -2,10 +2,8 @@
 
 use std::fmt::Write;
 
+pub use rollcall_client::api::copy_keys::COPIED_FROM;
 use xxhash_rust::xxh3::xxh3_128;
-
-/// The key that each copy has in its metadata. The value names the registry of the original.
-pub const COPIED_FROM: &str = "rollcall-copied-from";
 
 /// Only in the metadata of a platform's copies: its identity. The lock has that only while a process runs.
 pub(crate) const PLATFORM: &str = "rollcall-platform";

@@ -21,6 +21,7 @@ mod consul_index;
 mod consul_lists;
 mod consul_machines;
 mod consul_remarks;
+mod described;
 mod discovery;
 mod dns;
 mod dns_changes;

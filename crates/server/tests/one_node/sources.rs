@@ -16,15 +16,15 @@ use crate::agent::{Agent, Behavior};
 use crate::auth::{ask, id_of, make_token, post, start_with_auth_and};
 use crate::node::{Node, answer, until};
 
-const SOURCES: &str = "/api/sources";
+pub(crate) const SOURCES: &str = "/api/sources";
 const PAGE_TOOLS: usize = 50;
 
 /// Serves a card, and MCP at `/mcp`.
 #[derive(Default)]
-struct Content {
+pub(crate) struct Content {
     card_path: String,
-    card: Value,
-    tools: Vec<Value>,
+    pub(crate) card: Value,
+    pub(crate) tools: Vec<Value>,
     /// The answer to every request, as a proxy gives it.
     failure: Option<StatusCode>,
     methods: Vec<String>,
@@ -55,14 +55,14 @@ impl Content {
     }
 }
 
-struct Site {
-    url: String,
-    content: Arc<Mutex<Content>>,
+pub(crate) struct Site {
+    pub(crate) url: String,
+    pub(crate) content: Arc<Mutex<Content>>,
     _serving: AbortOnDropHandle<std::io::Result<()>>,
 }
 
 impl Site {
-    async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
         let content = Arc::<Mutex<Content>>::default();
@@ -72,11 +72,11 @@ impl Site {
         Self { url, content, _serving: AbortOnDropHandle::new(serving) }
     }
 
-    fn at(&self, path: &str) -> String {
+    pub(crate) fn at(&self, path: &str) -> String {
         format!("{}{path}", self.url)
     }
 
-    fn set_card(&self, name: &str, skill: &str) {
+    pub(crate) fn set_card(&self, name: &str, skill: &str) {
         let mut content = self.content.lock();
         content.card = json!({"name": name, "url": self.at("/rpc"), "skills": [{"id": skill}]});
         content.card_path = "/.well-known/agent.json".to_owned();
@@ -91,12 +91,12 @@ impl Site {
 }
 
 /// With this TTL, the node reads each second.
-fn settings() -> Settings {
+pub(crate) fn settings() -> Settings {
     let check_allow = Some(vec!["127.0.0.1/32".parse().expect("a network")]);
     Settings { check_allow, ttl_ms_max: Some(3_000), ..Node::founder() }
 }
 
-fn tool(name: &str, schema_bytes: usize) -> Value {
+pub(crate) fn tool(name: &str, schema_bytes: usize) -> Value {
     json!({"name": name, "title": "Title", "description": "Does it", "annotations": {"readOnlyHint": true},
         "inputSchema": {"type": "object", "description": "x".repeat(schema_bytes)}})
 }

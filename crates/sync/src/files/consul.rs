@@ -8,11 +8,11 @@ use rollcall_client::api::Status;
 use super::consul_check;
 use super::definition::{Definitions, Service, Url};
 use super::tree::{Fault, Object};
+use crate::agent_reader::Agent;
 use crate::consul::instance::scheme;
 use crate::consul::rollcall::from_meta;
 use crate::platform::keys::url_path;
 use crate::platform::parse_host;
-use crate::platform::snapshot::Agent;
 
 /// Those from `connect` on have no effect.
 const KEYS: &str = "id name kind address port ports socket_path tags meta weights locality check checks \

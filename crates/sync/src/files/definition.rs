@@ -8,8 +8,9 @@ use rollcall_client::api::{Host, Registration, Status};
 use super::check::Check;
 use super::tree::{Fault, Object, Tree};
 use super::{consul, consul_check, hcl, native};
+use crate::agent_reader::Agent;
 use crate::platform::parse_host;
-use crate::platform::snapshot::{Agent, FILE, Template};
+use crate::platform::snapshot::{FILE, Template};
 
 pub(super) enum Url {
     Given(String),

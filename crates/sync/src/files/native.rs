@@ -8,7 +8,8 @@ use serde_json::{Map, Value, json};
 use super::check::{Check, Kind};
 use super::definition::{Definitions, Service, Url};
 use super::tree::{Fault, Object, Tree, with_whole_numbers};
-use crate::platform::snapshot::{Agent, Template};
+use crate::agent_reader::Agent;
+use crate::platform::snapshot::Template;
 
 const ALIASES: [(&str, &str); 2] =
     [("healthy_threshold", "passes_needed"), ("unhealthy_threshold", "failures_needed")];

@@ -10,8 +10,9 @@ use rollcall_client::api::{Host, Status};
 
 use super::machines::{Machine, Machines};
 use super::slice::{Endpoint, Slice};
+use crate::agent_reader::Agent;
 use crate::platform::keys::{Keys, Port, Replica, parse_scheme, twin_id};
-use crate::platform::snapshot::{Agent, Details, Original, Spared};
+use crate::platform::snapshot::{Details, Original, Spared};
 use crate::platform::{Snapshot, parse_host};
 use crate::state::Gap;
 

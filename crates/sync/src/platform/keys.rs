@@ -8,7 +8,8 @@ use rollcall_client::api::{Capability, Host, Locality, Registration, Status, bui
 use rollcall_registry::ServiceName;
 use serde_json::{Map, Value};
 
-use super::snapshot::{Agent, Details, MCP_TRANSPORT, Original, Snapshot, Template};
+use super::snapshot::{Details, MCP_TRANSPORT, Original, Snapshot, Template};
+use crate::agent_reader::Agent;
 use crate::marks::TEXT_BYTES_MAX;
 use crate::state::Gap;
 

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::keys::Replica;
+use crate::agent_reader::Agent;
 use crate::state::Gap;
 
 /// In the metadata of an MCP server.
@@ -19,23 +20,6 @@ pub(crate) const MCP_TRANSPORT: &str = "mcp.transport";
 /// In the metadata: the name of the file that defines the instance. Those of files with its further checks or its address
 /// follow, each after a slash.
 pub(crate) const FILE: &str = "rollcall-file";
-
-/// How a workload says what it can do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Agent {
-    Mcp,
-    A2a,
-}
-
-impl Agent {
-    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
-        match text.to_ascii_lowercase().as_str() {
-            "mcp" => Ok(Self::Mcp),
-            "a2a" => Ok(Self::A2a),
-            _ => Err("must be mcp or a2a"),
-        }
-    }
-}
 
 /// What the replicas of a workload have in common.
 #[derive(Debug)]
@@ -73,7 +57,7 @@ impl Template {
 }
 
 /// The same for all orders of an object's members.
-pub(super) fn digest(mut value: Value) -> u64 {
+pub(crate) fn digest(mut value: Value) -> u64 {
     value.sort_all_objects();
     xxh3_64(value.to_string().as_bytes())
 }

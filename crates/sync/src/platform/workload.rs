@@ -12,9 +12,9 @@ use rollcall_client::api::{Address, Instance, Registration, Status, copy_keys};
 use serde_json::{Map, Value};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::agents::Description;
 use super::siblings;
-use super::snapshot::{Agent, Details, FILE, MCP_TRANSPORT, Original};
+use super::snapshot::{Details, FILE, MCP_TRANSPORT, Original};
+use crate::agent_reader::{Agent, Answer};
 use crate::copies::{Copies, Form};
 use crate::error::Error;
 use crate::marks::PLATFORM;
@@ -44,14 +44,14 @@ pub(super) struct Workload {
     definition: Option<Rc<Registration>>,
     /// These two are None if it was read from the registry.
     original: Option<Rc<Original>>,
-    description: Option<Rc<Description>>,
+    description: Option<Rc<Answer>>,
 }
 
 impl Workload {
     /// Takes from `copy` what this process has not found out yet.
     pub(super) fn new(
         original: &Rc<Original>,
-        description: Option<Rc<Description>>,
+        description: Option<Rc<Answer>>,
         copy: Option<&Self>,
         keep: Duration,
     ) -> Self {
@@ -242,7 +242,7 @@ impl Form for WorkloadForm<'_> {
             return Ok(());
         }
         let Some(original) = &after.original else { return Ok(()) };
-        let description = after.description.as_ref().map(|description| &description.body);
+        let description = after.description.as_ref().map(|answer| &answer.description);
         match copies.register(id, self.registration(after, original), description).await {
             Err(error) if error.concerns_one_copy() => {
                 // The earlier copy stays, and must not get traffic that its original cannot take.
