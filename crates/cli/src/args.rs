@@ -52,7 +52,7 @@ pub(crate) use node_directory::NodeDirectory;
 pub(crate) use operator::{Access, Alerts, Checks, Pick, Protection, Quota, RankFlags, Ranking, Tenant, Trust};
 pub(crate) use orders::{Drain, Maintenance, OrderArgs, OrderTarget};
 pub(crate) use rollcall_server::settings::Value;
-pub(crate) use run::Run;
+pub(crate) use run::{AgentFlags, Run};
 pub(crate) use sign::{OwnerKey, Sign, SignCommand, SignKey, Signatures};
 pub(crate) use tls::{Tls, TlsInit, TlsRenew};
 pub(crate) use token::{Token, TokenCreate, TokenReset, TokenRotate};

@@ -38,6 +38,7 @@ mod quotas;
 mod reads;
 mod restart;
 mod run;
+mod run_agents;
 mod search_model;
 mod secured;
 mod services;

@@ -39,11 +39,13 @@ impl FailedStart {
     }
 
     /// Registers the instance once the start is overdue, and renews its lease. No failure of that stops the program.
-    pub(super) async fn report_delay(&mut self) -> Infallible {
+    /// `obstacle` says what the start still waits for, if the port is open.
+    pub(super) async fn report_delay(&mut self, obstacle: impl Fn() -> Option<String>) -> Infallible {
         sleep(PATIENCE).await;
         let mut has_warned = false;
         loop {
-            if let Err(error) = self.report(REASON, "its program has not opened its port").await
+            let reason = obstacle().unwrap_or_else(|| "its program has not opened its port".to_owned());
+            if let Err(error) = self.report(REASON, &reason).await
                 && !has_warned
             {
                 has_warned = true;
@@ -98,6 +100,10 @@ fn is_gone(error: &Error) -> bool {
 fn in_error(document: &Value) -> Option<Value> {
     // A file with a signature must stay as it is, and the node refuses any other metadata.
     if !document[SIGNATURE].is_null() || !matches!(document["metadata"], Value::Null | Value::Object(_)) {
+        return None;
+    }
+    // An agent that has not answered has not told its name.
+    if document["name"].is_null() {
         return None;
     }
     let mut fields = document.as_object()?.clone();

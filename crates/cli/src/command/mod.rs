@@ -31,6 +31,7 @@ mod owner_key;
 mod register;
 mod restore_choice;
 mod run;
+mod run_agent;
 mod search;
 mod serve;
 mod services;

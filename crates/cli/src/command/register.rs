@@ -35,8 +35,8 @@ pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> 
     if !args.headers.is_empty() {
         return Err(Failure::Usage { what: "--header needs --mcp or --a2a".to_owned() });
     }
-    warn_of_unusable_address(&document);
     if !args.keep_alive {
+        warn_of_unusable_address(document["url"].as_str().unwrap_or_default());
         let condition = match args.if_revision {
             Some(revision) => Some(Condition::Revision(revision)),
             None => args.if_absent.then_some(Condition::Absent),
@@ -54,12 +54,12 @@ pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> 
     if args.command.is_empty() {
         return keep_alive(&client, &document, global.output, &mut Signals::new()?).await.map(|()| 0);
     }
-    let wrapper = Wrapper { client, format: global.output, stop: Stop::AtOnce };
+    let wrapper = Wrapper { client, format: global.output, stop: Stop::AtOnce, agent: None };
     wrapper.run(&args.command, &document, async { document.clone() }).await
 }
 
-pub(super) fn warn_of_unusable_address(document: &Value) {
-    if let Some(url) = document["url"].as_str().filter(|url| has_unusable_address(url)) {
+fn warn_of_unusable_address(url: &str) {
+    if has_unusable_address(url) {
         output::warn(&format!("callers cannot connect to {url}, so they prefer any other instance"));
     }
 }
@@ -97,6 +97,7 @@ async fn keep_alive(client: &Client, document: &Value, format: Format, signals: 
 }
 
 pub(super) fn announce(presence: &KeepAlive, format: Format) -> Result<(), Failure> {
+    warn_of_unusable_address(&presence.instance().url);
     let lease = presence.lease();
     output::show(format, presence.instance(), |service| {
         registered(&service.id, service.revision, lease.id, lease.ttl_ms)
@@ -161,8 +162,17 @@ fn add_members(document: &mut Map<String, Value>, object: &str, members: Vec<(St
     document.insert(object.to_owned(), Value::Object(all));
 }
 
-/// The flags replace the file's headers. No error repeats one, because it may be a token.
+/// The flags replace the file's headers.
 fn add_headers(document: &mut Value, flags: &[String]) -> Result<(), Failure> {
+    let headers = parse_headers(flags)?;
+    if !headers.is_empty() {
+        document["headers"] = headers.into();
+    }
+    Ok(())
+}
+
+/// No error repeats a header, because it may be a token.
+pub(super) fn parse_headers(flags: &[String]) -> Result<Map<String, Value>, Failure> {
     let usage = |rule: &str| Failure::Usage { what: format!("--header {rule}") };
     let mut headers = Map::new();
     for flag in flags {
@@ -182,10 +192,7 @@ fn add_headers(document: &mut Value, flags: &[String]) -> Result<(), Failure> {
             }
         }
     }
-    if !headers.is_empty() {
-        document["headers"] = headers.into();
-    }
-    Ok(())
+    Ok(headers)
 }
 
 pub(super) fn read_document(path: &Path) -> Result<Map<String, Value>, Failure> {

@@ -13,6 +13,7 @@ use serde_json::Value;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::run_agent::RunningAgent;
 use super::wrapper::{Stop, Wrapper};
 use super::{register, sign};
 use crate::args::{Global, Run};
@@ -39,7 +40,11 @@ const TWIN_WAIT_MAX: Duration = Duration::from_secs(30);
 const FIRST_REMINDER: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(global: &Global, args: Run) -> Result<u8, Failure> {
-    let client = sign::client(global, &args.key)?;
+    let is_agent = args.agent.mcp.is_some() || args.agent.a2a.is_some();
+    if is_agent && args.key.sign_key.is_some() {
+        tracing::warn!("the registration is not signed, because the nodes add the tools or the card to it");
+    }
+    let client = if is_agent { super::client(global)? } else { sign::client(global, &args.key)? };
     let mut document = register::document(args.file.as_deref(), args.fields)?;
     // A file with a signature must stay as it is.
     if document["ttl_ms"].is_null() && document[SIGNATURE].is_null() {
@@ -50,7 +55,7 @@ pub(super) async fn run(global: &Global, args: Run) -> Result<u8, Failure> {
     }
     let address = (!args.no_wait).then(|| tcp_address(document["url"].as_str())).transpose();
     let address = address.map_err(|what| Failure::Usage { what })?;
-    register::warn_of_unusable_address(&document);
+    let agent = RunningAgent::new(args.agent, &mut document)?;
     let mut taken = None;
     if let Some(address) = &address
         && matches!(timeout(CONNECT_PAUSE, connect(address)).await, Ok(Ok(())))
@@ -59,7 +64,7 @@ pub(super) async fn run(global: &Global, args: Run) -> Result<u8, Failure> {
         taken = Some(address);
     }
     let stop = Stop::AfterPause(args.stop_pause.unwrap_or(Reporter::STOP_PAUSE));
-    let wrapper = Wrapper { client: client.clone(), format: global.output, stop };
+    let wrapper = Wrapper { client: client.clone(), format: global.output, stop, agent };
     let ready = async {
         let mut document = document.clone();
         if let Some(address) = taken {
@@ -77,9 +82,11 @@ pub(super) async fn run(global: &Global, args: Run) -> Result<u8, Failure> {
 async fn until_twin_has_left(client: &Client, document: &Value, address: &str) {
     let Some(id) = document["id"].as_str() else { return };
     let (client, mut has_said) = (client.with_timeout(LOOKUP_TIMEOUT), false);
+    // The node may have added the path of an agent's card.
+    let own_address = document["url"].as_str().and_then(Address::parse);
     while connect(address).await.is_ok() {
         match client.instance(id, Consistency::default(), Federated::No).await {
-            Ok(twin) if document["url"] == twin.url && sends_heartbeats(&twin) => {
+            Ok(twin) if Address::parse(&twin.url) == own_address && sends_heartbeats(&twin) => {
                 if !std::mem::replace(&mut has_said, true) {
                     note(&format!("waiting until the instance {} at {address} has left", printable(id)));
                 }

@@ -11,6 +11,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::OptionFuture;
 use rollcall_client::{Client, KeepAlive, Reporter, with_sources};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -20,6 +21,7 @@ use tokio::time::Instant;
 
 use super::failed_start::FailedStart;
 use super::register::announce;
+use super::run_agent::RunningAgent;
 use super::{attempt, crash};
 use crate::failure::Failure;
 use crate::output::{self, Format};
@@ -29,10 +31,15 @@ use crate::process::{ChildProcess, Signals, shell_code};
 /// lost, and what a program has left behind.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
+const STILL_RUNS: &str = "the program still runs; it may be finishing calls, or waiting for an idle stream such as that of \
+    an MCP session; a start script must pass signals on, or end with `exec`";
+
 pub(super) struct Wrapper {
     pub(super) client: Client,
     pub(super) format: Format,
     pub(super) stop: Stop,
+    /// If the program is registered with its tools or its card.
+    pub(super) agent: Option<RunningAgent>,
 }
 
 /// What follows SIGTERM.
@@ -141,6 +148,12 @@ impl Wrapper {
         announce(&presence, self.format)?;
         let reporter = link.reporter.get_or_init(|| presence.reporter());
         let ended = async {
+            if let Some(agent) = &self.agent {
+                tokio::select! {
+                    () = link.reaches(Stage::Stopping) => {}
+                    never = agent.follow(reporter) => match never {},
+                }
+            }
             link.reaches(Stage::Ended).await;
             if let Some(reason) = link.crash.get() {
                 reporter.fail(reason);
@@ -156,15 +169,27 @@ impl Wrapper {
         start: &mut FailedStart,
         ready: impl Future<Output = Value>,
     ) -> Result<Option<KeepAlive>, Failure> {
-        let mut document = tokio::select! {
-            document = ready => document,
+        let agent = self.agent.as_ref();
+        let described = async {
+            let document = ready.await;
+            (document, OptionFuture::from(agent.map(RunningAgent::first_answer)).await)
+        };
+        let (mut document, answer) = tokio::select! {
+            described = described => described,
             () = link.reaches(Stage::Stopping) => return Ok(None),
-            never = start.report_delay() => match never {},
+            never = start.report_delay(|| agent.and_then(RunningAgent::obstacle)) => match never {},
         };
         if let Some(id) = start.id() {
             document["id"] = id.into();
         }
-        attempt("register", self.client.keep_alive_unless(&document, link.reaches(Stage::Stopping)).await)
+        let stopping = link.reaches(Stage::Stopping);
+        let Some(answer) = answer else {
+            return attempt("register", self.client.keep_alive_unless(&document, stopping).await);
+        };
+        if document["name"].is_null() {
+            document["name"] = answer.name.into();
+        }
+        attempt("register", self.client.keep_agent_alive_unless(&document, answer.description, stopping).await)
     }
 }
 
@@ -234,7 +259,7 @@ impl Program {
             }
             tokio::time::sleep(STOP_TIMEOUT).await;
             if let Stop::AfterPause(_) = stop {
-                output::note("the program still runs; a start script must pass signals on, or end with `exec`");
+                output::note(STILL_RUNS);
             }
             tokio::time::sleep(timeout - STOP_TIMEOUT).await;
         });
