@@ -7,7 +7,6 @@ const capabilities = { elicitation: { form: {} } };
 const client = new Client({ name: "caller", version: "1.0.0" }, { versionNegotiation, capabilities });
 client.setRequestHandler("elicitation/create", () => ({ action: "accept", content: { word: "finished" } }));
 await client.connect(new StreamableHTTPClientTransport(new URL(url)));
-await client.listTools();
 
 if (tool) {
   const result = await client.callTool({ name: tool, arguments: { word: "hello" } }, { timeout: 120_000 });

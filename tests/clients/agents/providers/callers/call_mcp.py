@@ -16,9 +16,8 @@ async def answer(context: object, params: object) -> ElicitResult:
 
 
 async def main(url: str, mode: str, tool: str | None = None) -> None:
-    """Lists the tools first, as an agent does."""
+    """The client has not listed the tools, so after the result it sends one more request, for the tool's schema."""
     async with mcp.Client(url, mode=mode, elicitation_callback=answer, read_timeout_seconds=120) as client:
-        await client.list_tools()
         if tool:
             result = await client.call_tool(tool, {"word": "hello"})
             print("result:", *(part.text for part in result.content if part.type == "text"))
