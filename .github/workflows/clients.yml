@@ -1,5 +1,6 @@
-# Runs the real client libraries for Go, Java and Node with the manual's settings. This is no part of the gate, because it
-# needs three further package registries, and mostly waits for leases and caches.
+# Runs the real client libraries for Go, Java and Node with the manual's settings, and real MCP servers and A2A agents
+# by its recipes. This is no part of the gate, because it needs three further package registries, and mostly waits for
+# leases and caches.
 name: clients
 "on":
   schedule:
@@ -9,12 +10,18 @@ name: clients
     paths:
       - .github/workflows/clients.yml
       - cluster/proxy/**
+      - crates/agents/**
+      - crates/cli/src/command/run*.rs
       - crates/server/src/protocols/consul/**
       - crates/server/src/protocols/envoy/**
       - crates/server/src/protocols/eureka/**
+      - crates/server/src/registration/**
+      - docs/guides/agents.md
       - docs/guides/clients.md
+      - docs/guides/deploy*.md
       - scripts/clients
       - scripts/lib/client-tools.sh
+      - sdk/**
       - tests/clients/**
 
 permissions:
@@ -23,13 +30,21 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     steps:
+      # The suites take the SDKs and the recipes of the last release from the history.
       - uses: actions/checkout@v5
+        with: {fetch-depth: 0}
       - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
       # For RocksDB, and for Go if the runner's is too old.
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}
+      # The gate's workflow fills this cache, and the next step then builds nothing.
+      - uses: actions/cache/restore@v4
+        with:
+          key: release-0.5-ubuntu-24.04
+          path: ~/.cache/rollcall/target/tmp
+      - run: ./scripts/release/build-release 0.5
       - run: ./scripts/clients
       - if: always()
         uses: actions/upload-artifact@v4
