@@ -1,14 +1,10 @@
 """An A2A agent that translates English words into Greek.
 
-It registers the card that it serves anyway, and sends heartbeats. So clients of any framework find it while it runs.
+It knows nothing of Rollcall. `registered.py` registers it, and so does this command:
+
+    rollcall run --port 8080 --a2a -- python agent.py
 """
 
-import argparse
-import asyncio
-import contextlib
-import socket
-
-import httpx
 import uvicorn
 from a2a.helpers import new_text_message
 from a2a.server.agent_execution import AgentExecutor, RequestContext
@@ -18,6 +14,7 @@ from a2a.server.routes import create_agent_card_routes, create_jsonrpc_routes
 from a2a.server.tasks import InMemoryTaskStore
 from a2a.types import AgentCapabilities, AgentCard, AgentInterface, AgentSkill, Role
 from starlette.applications import Starlette
+from starlette.types import Lifespan
 
 WORDS = {"hello": "kalimera", "thanks": "efcharisto"}
 
@@ -52,51 +49,11 @@ def card(url: str) -> AgentCard:
     )
 
 
-async def stay_registered(url: str, registry: str) -> None:
-    """Registers the agent, renews its lease until this is cancelled, and then deregisters it."""
-    async with httpx.AsyncClient(timeout=10) as client:
-        own_card = (await client.get(f"{url}/.well-known/agent-card.json")).raise_for_status().content
-        service, interval_s = None, 1.0
-        try:
-            while True:
-                try:
-                    renewed = service and await client.post(f"{service}/heartbeat")
-                    if not renewed or renewed.status_code == httpx.codes.NOT_FOUND:
-                        answer = await client.post(f"{registry}/a2a/agents", params={"ttl_ms": 15_000}, content=own_card)
-                        registered = answer.raise_for_status().json()
-                        service = f"{registry}/api/services/{registered['registration_id']}"
-                        interval_s = registered["lease"]["heartbeat_interval_ms"] / 1_000
-                        print(f"registered: {registered['card_url']}", flush=True)
-                except httpx.HTTPError as error:
-                    print(f"the registry does not answer, trying again: {error}", flush=True)
-                await asyncio.sleep(interval_s)
-        finally:
-            if service:
-                await client.delete(service)
-                print("deregistered", flush=True)
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--registry", default="http://127.0.0.1:7900", help="the URL of any node [%(default)s]")
-    registry = parser.parse_args().registry
-    listener = socket.create_server(("127.0.0.1", 0))
-    url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-
-    @contextlib.asynccontextmanager
-    async def registered(_: Starlette):
-        registration = asyncio.create_task(stay_registered(url, registry))
-        yield
-        registration.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await registration
-
-    own_card = card(url)
+def app(own_card: AgentCard, lifespan: Lifespan[Starlette] | None = None) -> Starlette:
     handler = DefaultRequestHandler(Translator(), InMemoryTaskStore(), own_card)
     routes = [*create_agent_card_routes(own_card), *create_jsonrpc_routes(handler, "/")]
-    server = uvicorn.Server(uvicorn.Config(Starlette(routes=routes, lifespan=registered), log_level="warning"))
-    server.run(sockets=[listener])
+    return Starlette(routes=routes, lifespan=lifespan)
 
 
 if __name__ == "__main__":
-    main()
+    uvicorn.run(app(card("http://localhost:8080")), host="0.0.0.0", port=8080)

@@ -9,16 +9,16 @@ import contextlib
 import json
 import socket
 import threading
-import urllib.request
 
 import uvicorn
 from mcp import Client
 from mcp.client.sse import sse_client
 from mcp.server import MCPServer
+from rollcall_client import AsyncClient
 
 WORDS = {"hello": "kalimera", "thanks": "efcharisto"}
 
-translator = MCPServer("translator", log_level="ERROR")
+translator = MCPServer("translator", description="Translates English into Greek", log_level="ERROR")
 
 
 @translator.tool()
@@ -35,24 +35,13 @@ async def running_translator(registry: str):
     port = listener.getsockname()[1]
     server = uvicorn.Server(uvicorn.Config(translator.streamable_http_app(), log_level="error"))
     threading.Thread(target=server.run, args=[[listener]], daemon=True).start()
-    skills = [
-        {"capability_name": tool.name, "description": tool.description, "input_schema": tool.input_schema}
-        for tool in await translator.list_tools()
-    ]
-    metadata = {"mcp.transport": "streamable-http", "description": "Translates English into Greek"}
-    agent = {"id": "translator-1", "name": "translator", "type": "tool", "url": f"http://127.0.0.1:{port}/mcp",
-             "ttl_ms": 600_000, "capabilities": skills, "metadata": metadata}
-    send(f"{registry}/api/services/register", "POST", agent)
-    try:
+    node, _, tenant = registry.rstrip("/").partition("/ns/")
+    url, tools = f"http://127.0.0.1:{port}/mcp", await translator.list_tools()
+    async with (
+        AsyncClient(node, tenant=tenant or None) as client,
+        client.register("translator", url, id="translator-1", tools=tools, server_info=translator, ttl=600),
+    ):
         yield
-    finally:
-        send(f"{registry}/api/services/translator-1", "DELETE")
-
-
-def send(url: str, method: str, body: dict | None = None) -> None:
-    data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(url, data, {"content-type": "application/json"}, method=method)
-    urllib.request.urlopen(request, timeout=10).close()
 
 
 def play_model(question: str, results: list[dict]) -> tuple[str, dict] | str:

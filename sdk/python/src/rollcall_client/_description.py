@@ -5,6 +5,7 @@ The SDK depends on none of these libraries, so it knows their objects only by th
 
 import json
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from importlib import import_module
 from typing import Any, cast
 
@@ -42,6 +43,11 @@ def server_info(function: str, given: object) -> dict[str, str]:
             said[name] = value
     if not said:
         raise TypeError(f"{function}() needs an MCP server or a dict such as its `serverInfo` as 'server_info'")
+    # Version 1 of mcp does not show the version that its server reports.
+    if "version" not in said:
+        with suppress(AttributeError):
+            low_level = cast(Any, given)._mcp_server  # noqa: SLF001
+            said["version"] = str(low_level.create_initialization_options().server_version)
     if instructions := said.pop("instructions", None):
         said.setdefault("description", instructions)
     return said
@@ -90,7 +96,9 @@ def _parsed(function: str, argument: str, text: str | bytes) -> Any:
 
 
 def _text(members: Mapping[str, Any]) -> str:
-    return json.dumps(members, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_plain)
+    text = json.dumps(members, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_plain)
+    # A text that UTF-8 cannot express then fails in the program's call, and not in the background.
+    return text.encode().decode()
 
 
 def _plain(value: Any) -> Any:

@@ -18,8 +18,8 @@ def stop_on_sigterm(pause: float = PAUSE) -> None:
 
     The program goes on serving during `Registration.stop`. Then the present handler of SIGTERM gets the signal, or
     `SystemExit(143)` is raised if there is none. So call this after a web server has set its handler, such as in
-    the lifespan. uvicorn may also start later, if it is imported already. Under uvicorn, streamed calls may finish
-    too. A second signal skips the pause, and ends the waiting for them.
+    the lifespan. uvicorn may also start later. Under uvicorn, streamed calls may finish too.
+    A second signal skips the pause, and ends the waiting for them.
 
     >>> stop_on_sigterm()
     """

@@ -147,7 +147,7 @@ async def register(
     try:
         return await _register(nodes, SOURCES, described.body(document), timeout, cluster)
     except RefusedError as error:
-        raise described.explained(error, document) from None
+        raise described.explained(error) from None
 
 
 async def _register(

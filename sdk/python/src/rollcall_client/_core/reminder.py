@@ -13,6 +13,9 @@ log = logging.getLogger("rollcall_client")
 REMIND_EVERY = 60.0
 """In seconds. A single line would be lost among those of the program's start."""
 
+RATE_LIMIT_WAIT_MAX = 5.0
+"""In seconds. A rate limit ends sooner, while a node with a full quota asks the client to wait for a minute."""
+
 LINES_MAX = 10
 """A program may register thousands of instances, which then all fail for the same reason."""
 
@@ -64,7 +67,7 @@ class Reminder:
 
 
 def _needs_operator(error: RollcallError) -> bool:
-    is_rate_limit = isinstance(error, LimitError) and error.retry_after is not None
+    is_rate_limit = isinstance(error, LimitError) and (error.retry_after or 0) <= RATE_LIMIT_WAIT_MAX
     return is_refusal(error) and not is_rate_limit
 
 

@@ -4,11 +4,11 @@ import functools
 import logging
 import os
 import signal
-import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextlib import suppress
+from importlib import import_module
 from time import monotonic
 from types import FrameType
 from typing import Any, ClassVar
@@ -121,9 +121,13 @@ class DelayedSigterm:
 
 def _follow_uvicorn() -> None:
     """Lets uvicorn's start delay its new handler. FastMCP runs the lifespan before it starts uvicorn."""
-    server_class: Any = getattr(sys.modules.get("uvicorn.server"), "Server", None)
-    startup: Any = getattr(server_class, "startup", None)
-    if startup is None or hasattr(startup, "delays_sigterm"):
+    try:
+        # Many programs and libraries import it only when they start their server.
+        server_class = import_module("uvicorn.server").Server
+        startup = server_class.startup
+    except (ImportError, AttributeError):
+        return
+    if hasattr(startup, "delays_sigterm"):
         return
 
     @functools.wraps(startup)
