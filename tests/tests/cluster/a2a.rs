@@ -44,7 +44,7 @@ async fn sdk_of_ard_finds_agents_through_a_proxy(cluster: &Cluster) {
 }
 
 async fn example_runs(cluster: &Cluster) {
-    if python_tool("a2a", "python").is_none() {
+    if python_tool("python-sdk", "python").is_none() {
         return skip("examples/a2a", Missing::Tool("a2a-sdk"));
     }
     let text = run_program(command(&workspace().join("examples/a2a/run"), &[], cluster)).await;
