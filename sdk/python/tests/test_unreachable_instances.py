@@ -81,7 +81,9 @@ def test_unspecified_host_becomes_the_own_address(cluster: Cluster, caplog: pyte
         me = client.register("translator", f"http://{host}:8080/a?b=0.0.0.0")
         assert client.get(me.id).url == "http://127.0.0.1:8080/a?b=0.0.0.0"
         assert "so the SDK registers 127.0.0.1" in caplog.text
-    assert client.register_once("printer", "grpc://0.0.0.0").url == "grpc://127.0.0.1"
+    # This instance may run on any machine.
+    assert client.register_once("printer", "grpc://0.0.0.0").url == "grpc://0.0.0.0"
+    assert "no other machine can call printer" in caplog.text
 
 
 def test_own_url_is_never_unspecified(monkeypatch: pytest.MonkeyPatch) -> None:

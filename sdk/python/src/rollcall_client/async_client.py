@@ -149,7 +149,7 @@ class AsyncClient(BaseClient, AsyncClosing):
         **fields: Unpack[Fields],
     ) -> Service:
         """Does as `Client.register_by_address`: `await client.register_by_address(mcp=url)`."""
-        source = self._source(mcp, a2a, name, headers, fields)
+        source = arguments.source(mcp, a2a, name, headers, fields)
         return await self._core.join(calls.register_by_address(self._core.nodes, source, timeout))
 
     async def deregister(self, id: str, *, timeout: float | None = None) -> None:

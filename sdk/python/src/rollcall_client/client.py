@@ -181,7 +181,7 @@ class Client(BaseClient, Closing):
         >>> client.register_by_address(mcp="http://10.0.0.9:8000/mcp", name="office").type
         'tool'
         """
-        source = self._source(mcp, a2a, name, headers, fields)
+        source = arguments.source(mcp, a2a, name, headers, fields)
         return self._core.wait(calls.register_by_address(self._core.nodes, source, timeout))
 
     def deregister(self, id: str, *, timeout: float | None = None) -> None:

@@ -1,7 +1,7 @@
 """What both clients share besides their calls: the settings, and the preparation of handles."""
 
 import logging
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -69,29 +69,21 @@ class BaseClient(Block):
         self._core.note_end(error)
 
     def _lease(self, name: str, url: str, notify: Callable[[LeaseState], None], fields: Fields) -> Lease:
-        return Lease(self._document("register", name, url, fields), notify)
+        return Lease(self._document("register", name, self._own(url, fields), fields), notify)
 
     def _document(self, function: str, name: str, url: str, fields: Fields) -> dict[str, Any]:
         document = arguments.document(function, name, url, fields)
         described.check(document, self._core.registrar.signs)
-        if "signature" not in document:
-            document["url"] = self._reachable(url)
-        elif address.unspecified_family(url):
-            log.warning("no other machine can call %s, and its signature keeps the SDK from correcting it", url)
+        if address.unspecified_family(url):
+            log.warning("no other machine can call %s at the host 0.0.0.0 or [::]: register its address", name)
         return document
 
-    def _source(
-        self, mcp: str | None, a2a: str | None, name: str | None, headers: Mapping[str, str] | None, fields: Fields
-    ) -> dict[str, Any]:
-        source = arguments.source(mcp, a2a, name, headers, fields)
-        member = "a2a" if mcp is None else "mcp"
-        arguments.check_text(f"register_by_address() needs a text as '{member}'", source[member])
-        return {**source, member: self._reachable(source[member])}
-
-    def _reachable(self, url: str) -> str:
+    def _own(self, url: str, fields: Fields) -> str:
         """Servers listen at 0.0.0.0 or [::], but a caller would reach its own machine by these addresses."""
+        arguments.check_text("register() needs a text as 'url'", url)
         family = address.unspecified_family(url)
-        if family is None:
+        # A signature covers the URL.
+        if family is None or fields.get("signature"):
             return url
         own = "127.0.0.1"
         if not self._core.nodes.is_in_memory:
