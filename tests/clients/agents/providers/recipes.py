@@ -18,10 +18,10 @@ BEGUN = "the call has begun"
 """The slow tools and tasks print this."""
 
 ASK_NOW = "ask-now"
-"""The tool `ask` waits for a file of this name."""
+"""The tools that ask their client wait for a file of this name."""
 
 _PYTHON_TOOLS = f"""
-import asyncio, pathlib, pydantic
+import asyncio, mcp.types, pathlib, pydantic
 from CONTEXT_MODULE import Context
 
 class Answer(pydantic.BaseModel):
@@ -35,10 +35,25 @@ async def slow(word: str) -> str:
 
 @server.tool()
 async def ask(word: str, context: Context) -> str:
+    await until_time_to_ask()
+    return (await context.elicit("Which word?", Answer)).data.word
+
+async def until_time_to_ask() -> None:
     print("{BEGUN}")
     while not pathlib.Path("{ASK_NOW}").exists():
         await asyncio.sleep(0.1)
-    return (await context.elicit("Which word?", Answer)).data.word
+
+"""
+
+# In MCP 2026-07-28, the question is the call's result, and the client calls again with the answer.
+_PYTHON_TOOL_OF_2026 = """
+@server.tool()
+async def ask_by_result(word: str, context: Context) -> str | mcp.types.InputRequiredResult:
+    if context.input_responses:
+        return context.input_responses["word"].content["word"]
+    await until_time_to_ask()
+    params = mcp.types.ElicitRequestFormParams(message="Which word?", requested_schema=Answer.model_json_schema())
+    return mcp.types.InputRequiredResult(input_requests={"word": mcp.types.ElicitRequest(params=params)})
 
 """
 
@@ -78,12 +93,22 @@ _NODE_TOOLS = f"""
     await sleep(60_000);
     return {{ content: [{{ type: "text", text: "finished" }}] }};
   }});
-  mcp.registerTool("ask", translate, async (_, context) => {{
+  const requestedSchema = {{ type: "object", properties: {{ word: {{ type: "string" }} }} }};
+  const question = {{ message: "Which word?", requestedSchema }};
+  async function untilTimeToAsk() {{
     console.log("{BEGUN}");
     while (!existsSync("{ASK_NOW}")) await sleep(100);
-    const requestedSchema = {{ type: "object", properties: {{ word: {{ type: "string" }} }} }};
+  }}
+  mcp.registerTool("ask_by_result", translate, async (_, context) => {{
+    const {{ inputRequired }} = await import("@modelcontextprotocol/server");
+    const answer = context.mcpReq.inputResponses?.word;
+    if (answer) return {{ content: [{{ type: "text", text: answer.content.word }}] }};
+    await untilTimeToAsk();
+    return inputRequired({{ inputRequests: {{ word: inputRequired.elicit(question) }} }});
+  }});
+  mcp.registerTool("ask", translate, async (_, context) => {{
+    await untilTimeToAsk();
     const relatedRequestId = context.mcpReq?.id ?? context.requestId;
-    const question = {{ message: "Which word?", requestedSchema }};
     const answer = await mcp.server.elicitInput(question, {{ relatedRequestId }});
     return {{ content: [{{ type: "text", text: answer.content.word }}] }};
   }});
@@ -124,10 +149,12 @@ class Recipe:
     is_slow: bool = False
     has_sessions: bool = False
     is_huge: bool = False
+    is_rest: bool = False
+    """Whether an A2A agent has the binding HTTP+JSON in place of JSON-RPC."""
 
-    def slow(self, *, has_sessions: bool = False) -> Self:
-        """Adds the tools `slow` and `ask`, or makes each task take a minute."""
-        return replace(self, is_slow=True, has_sessions=has_sessions)
+    def slow(self, *, has_sessions: bool = False, is_rest: bool = False) -> Self:
+        """Adds the tools `slow`, `ask` and `ask_by_result`, or makes each task take a minute."""
+        return replace(self, is_slow=True, has_sessions=has_sessions, is_rest=is_rest)
 
     def huge(self) -> Self:
         """Adds tools of 1.4 MB."""
@@ -141,6 +168,7 @@ class Recipe:
     def additions(self, code: str) -> str:
         """Returns a program of this library with what `slow` and `huge` have asked for."""
         tools = _PYTHON_TOOLS.replace("CONTEXT_MODULE", self.library) if self.is_slow else ""
+        tools += _PYTHON_TOOL_OF_2026 if self.is_slow and self.knows_2026 else ""
         tools += _PYTHON_HUGE_TOOLS if self.is_huge else ""
         [creation] = re.findall(r"^server = .*\n", code, re.MULTILINE)
         code = replace_once(code, creation, creation + tools)
@@ -158,6 +186,10 @@ class PythonAgentRecipe(Recipe):
 
     def additions(self, code: str) -> str:
         """Delays the task."""
+        if self.is_rest:
+            code = replace_once(code, '"JSONRPC"', '"HTTP+JSON"')
+            code = replace_once(code, 'create_jsonrpc_routes(handler, "/")', "create_rest_routes(handler)")
+            code = code.replace("create_jsonrpc_routes", "create_rest_routes")
         start = "await updater.start_work()"
         return replace_once(code, start, start + _PYTHON_SLOW_TASK) if self.is_slow else code
 
@@ -172,6 +204,8 @@ class NodeRecipe(Recipe):
             code = _NODE_IMPORTS + replace_once(code, loop, loop + _NODE_SLOW_TASK)
         elif self.is_slow:
             code = _NODE_IMPORTS + replace_once(code, "  return mcp;", f"{_NODE_TOOLS}  return mcp;")
+        if self.is_rest:
+            code = replace_once(code, '"JSONRPC"', '"HTTP+JSON"').replace("jsonRpcHandler", "restHandler")
         if self.is_huge:
             code = replace_once(code, "  return mcp;", f"{_NODE_HUGE_TOOLS}  return mcp;")
         if self.has_sessions:

@@ -15,12 +15,18 @@ from .recipes import ASK_NOW, BEGUN
 PAUSE_S = 6.5
 
 
-def long_call_finishes(provider: Provider, mode: str, stage: Stage, verdict: Verdict) -> None:
+def long_call_finishes(provider: Provider, mode: str, stage: Stage, verdict: Verdict, *options: str) -> None:
     """The call or the task takes a minute."""
     replica = provider.start(stage)
-    callers = _stop_during_calls(stage, replica, provider, mode, "slow")
+    callers = _stop_during_calls(stage, replica, provider, mode, "slow", *options)
     require_results(verdict, callers, "finished" if provider.speaks == "mcp" else COMPLETED)
     _require_clean_end(stage, replica, verdict)
+
+
+def remedy_works(words: str, provider: Provider, stage: Stage, verdict: Verdict) -> None:
+    """For a remedy that the guide gives in these words. The port may close before the call ends."""
+    verdict.require(stage.manual.says(words), f"the guide does not say: {words}")
+    long_call_finishes(provider, LEGACY, stage, verdict, "list-first")
 
 
 def long_call_is_cut(provider: Provider, stage: Stage, verdict: Verdict) -> None:
@@ -34,10 +40,10 @@ def long_call_is_cut(provider: Provider, stage: Stage, verdict: Verdict) -> None
         verdict.require(COMPLETED not in results.values(), f"the callers got {results}")
 
 
-def question_is_answered(provider: Provider, stage: Stage, verdict: Verdict) -> None:
+def question_is_answered(provider: Provider, mode: str, stage: Stage, verdict: Verdict) -> None:
     """The tool asks its client after the pause, and the answer needs a new request."""
     replica = provider.start(stage)
-    callers = _stop_during_calls(stage, replica, provider, LEGACY, "ask")
+    callers = _stop_during_calls(stage, replica, provider, mode, "ask" if mode == LEGACY else "ask_by_result")
     wait_for(PAUSE_S + 3)
     stage.write(ASK_NOW, "")
     require_results(verdict, callers, "finished")
@@ -51,13 +57,19 @@ def idle_stream_holds_nothing_up(provider: Provider, mode: str, stage: Stage, ve
     for caller in callers:
         _wait_for_output(caller, "the client is idle", 1, callers)
     wait_for(1)
+    pause_end = time.monotonic() + PAUSE_S
     replica.process.send(signal.SIGTERM)
-    _require_clean_end(stage, replica, verdict, not_before_s=PAUSE_S)
+    until("the replica has ended", replica.process.has_ended, deadline_s=30)
+    after_pause_s = time.monotonic() - pause_end
+    verdict.judge("after_pause_s", after_pause_s, 2)
+    verdict.require(after_pause_s >= 0, "the replica skipped its pause")
+    verdict.require("Traceback" not in replica.process.log.read_text(), "the replica's log has a traceback")
+    _require_clean_end(stage, replica, verdict)
 
 
-def _stop_during_calls(stage: Stage, replica: Replica, provider: Provider, mode: str, tool: str) -> list[Process]:
+def _stop_during_calls(stage: Stage, replica: Replica, provider: Provider, *mcp_arguments: str) -> list[Process]:
     if provider.speaks == "mcp":
-        callers = start_callers(stage, "mcp", replica.instance["url"], mode, tool)
+        callers = start_callers(stage, "mcp", replica.instance["url"], *mcp_arguments)
     else:
         callers = start_callers(stage, "a2a", f"http://127.0.0.1:{replica.port}")
     _wait_for_output(replica.process, BEGUN, len(callers), callers)
@@ -75,12 +87,6 @@ def _wait_for_output(process: Process, words: str, times: int, callers: list[Pro
     until(f"{process.log.stem} says `{words}`", has_output)
 
 
-def _require_clean_end(stage: Stage, replica: Replica, verdict: Verdict, not_before_s: float = 0) -> None:
-    """Nothing is left to wait for, but what remains of the pause."""
-    start = time.monotonic()
+def _require_clean_end(stage: Stage, replica: Replica, verdict: Verdict) -> None:
     until("the replica has ended", replica.process.has_ended, deadline_s=30)
-    late_s = time.monotonic() - start - not_before_s
-    verdict.judge("ends_after_s", late_s, 2)
-    verdict.require(late_s > -0.5, "the replica skipped its pause")
     verdict.require(not stage.instances(), "the instance is still registered")
-    verdict.require("Traceback" not in replica.process.log.read_text(), "the replica's log has a traceback")

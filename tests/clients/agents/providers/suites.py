@@ -9,6 +9,7 @@ from agents.suite import Scenario, Suite
 from . import entry_scenarios, stop_scenarios, upgrade_scenarios
 from .calls import LEGACY, MODERN
 from .recipes import RECIPES, python_with_mcp_1
+from .remedies import OTHER_REMEDIES, PYTHON_SERVERS
 from .supervised import SUPERVISED, go_server, server, under_run
 
 NEEDS: list[Callable[[], object]] = [packages.python_with, python_with_mcp_1, packages.node_modules, go_server]
@@ -41,53 +42,40 @@ def _long_calls() -> dict[str, Scenario]:
     for name, recipe in RECIPES.items():
         finishes = partial(stop_scenarios.long_call_finishes, recipe.slow().provider)
         if recipe.speaks == "a2a":
+            by_rest = recipe.slow(is_rest=True).provider
             scenarios[f"{name}-task"] = partial(finishes, "")
+            scenarios[f"{name}-task-rest"] = partial(stop_scenarios.long_call_finishes, by_rest, "")
             continue
         scenarios[f"{name}-call-2025"] = partial(finishes, LEGACY)
         if recipe.knows_2026:
             scenarios[f"{name}-call-2026"] = partial(finishes, MODERN)
+    for name, program in PYTHON_SERVERS.items():
+        scenarios[f"{name}-with-sdk"] = partial(stop_scenarios.long_call_finishes, program.with_sdk, LEGACY)
+    for name, (words, provider) in OTHER_REMEDIES.items():
+        scenarios[name] = partial(stop_scenarios.remedy_works, words, provider)
     return scenarios
 
 
 def _short_stops() -> dict[str, Scenario]:
     scenarios: dict[str, Scenario] = {}
     idle = stop_scenarios.idle_stream_holds_nothing_up
+    question = stop_scenarios.question_is_answered
     for name, recipe in RECIPES.items():
         if recipe.speaks == "a2a":
             continue
         with_sessions = recipe.slow(has_sessions=True).provider
-        scenarios[f"{name}-question"] = partial(stop_scenarios.question_is_answered, with_sessions)
+        scenarios[f"{name}-ask-2025"] = partial(question, with_sessions, LEGACY)
         scenarios[f"{name}-idle-2025"] = partial(idle, with_sessions, LEGACY)
         if recipe.knows_2026:
+            scenarios[f"{name}-ask-2026"] = partial(question, recipe.slow().provider, MODERN)
             scenarios[f"{name}-idle-2026"] = partial(idle, recipe.provider, MODERN)
+    for name, program in PYTHON_SERVERS.items():
+        scenarios[f"{name}-trap"] = partial(stop_scenarios.long_call_is_cut, program.changed(str))
+        if program.recipe.speaks == "mcp":
+            scenarios[f"{name}-ask"] = partial(question, program.with_sdk, LEGACY)
+            scenarios[f"{name}-idle"] = partial(idle, program.with_sdk, LEGACY)
+    scenarios["run-go-mcp-trap"] = partial(stop_scenarios.long_call_is_cut, SUPERVISED["run-go-mcp"])
     return scenarios
-
-
-def _supervised_stops() -> tuple[dict[str, Scenario], dict[str, Scenario]]:
-    """Returns the long calls with the guide's remedy for Python's libraries, and the shorter scenarios."""
-    remedies: dict[str, Scenario] = {}
-    others: dict[str, Scenario] = {}
-    for name, recipe, program in [
-        ("run-mcp", RECIPES["python-mcp"], ["by_mcp.py"]),
-        ("run-fastmcp", RECIPES["python-fastmcp"], ["by_fastmcp.py", "http", "/mcp"]),
-        ("run-a2a-sdk", RECIPES["python-a2a"], ["by_a2a_sdk.py", "127.0.0.1", "127.0.0.1"]),
-    ]:
-        slow_server = partial(server, *program, change=recipe.slow().additions)
-        unchanged = under_run(recipe.speaks, slow_server())
-        mended = under_run(recipe.speaks, slow_server(block="run-python-streams"))
-        remedies[f"{name}-remedy"] = partial(stop_scenarios.long_call_finishes, mended, LEGACY)
-        others[f"{name}-trap"] = partial(stop_scenarios.long_call_is_cut, unchanged)
-        if recipe.speaks == "mcp":
-            others[f"{name}-question"] = partial(stop_scenarios.question_is_answered, mended)
-            others[f"{name}-idle"] = partial(stop_scenarios.idle_stream_holds_nothing_up, mended, LEGACY)
-    return remedies, others
-
-
-def _stop_suite() -> Suite:
-    """The calls of a minute all begin first. Meanwhile, the short scenarios run three at a time."""
-    remedies, others = _supervised_stops()
-    long_calls = _long_calls() | remedies
-    return Suite("agents-stop", long_calls | _short_stops() | others, NEEDS, at_once=len(long_calls) + 3)
 
 
 def _with_old_nodes() -> dict[str, Scenario]:
@@ -112,7 +100,8 @@ def _with_old_programs() -> dict[str, Scenario]:
 SUITES = [
     Suite("agents-found", _entries(), NEEDS, at_once=3),
     Suite("agents-by-address", _comparisons(), NEEDS, at_once=3, node_settings=("check_allow=127.0.0.0/8",)),
-    _stop_suite(),
+    Suite("agents-stop", _short_stops(), NEEDS, at_once=4),
+    Suite("agents-long-calls", _long_calls(), NEEDS, at_once=len(_long_calls())),
     Suite("agents-old-nodes", _with_old_nodes(), [release.program, *NEEDS], at_once=3, node_program=release.program),
     Suite("agents-old-programs", _with_old_programs(), [upgrade_scenarios.released_node_modules, *NEEDS], at_once=3),
 ]

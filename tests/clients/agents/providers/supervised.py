@@ -52,14 +52,12 @@ def _remove_option(arguments: list[str], option: str) -> None:
 def server(
     file: str, *arguments: str, change: Callable[[str], str] = str, block: str | None = None
 ) -> Callable[[Stage, int], Launch]:
-    """A program of the folder `servers`, whose first argument is the port. A block goes before its last line."""
+    """A program of the folder `servers`, whose first argument is the port. A block goes to its top."""
 
     def launch(stage: Stage, port: int) -> Launch:
         save = stage.python if file.endswith(".py") else stage.node
-        lines = change((SERVERS / file).read_text()).splitlines(keepends=True)
-        if block:
-            lines.insert(-1, stage.block(block, port))
-        return save(file, "".join(lines), str(port), *arguments)
+        top = stage.block(block, port) if block else ""
+        return save(file, top + change((SERVERS / file).read_text()), str(port), *arguments)
 
     return launch
 

@@ -1,4 +1,4 @@
-// As call_mcp.py, by the official client for JavaScript.
+// As call_mcp.py, by the official client for JavaScript. That one needs no list of tools.
 import { Client, StreamableHTTPClientTransport } from "@modelcontextprotocol/client";
 
 const [url, mode, tool] = process.argv.slice(2);

@@ -16,7 +16,8 @@ async def main(url: str) -> None:
     tls = ssl.create_default_context(cafile=os.environ["ROLLCALL_CA"])
     with_token = {"headers": {"authorization": f"Bearer {os.environ['ROLLCALL_TOKEN']}"}}
     async with httpx.AsyncClient(verify=tls, timeout=120) as http:
-        agent = await create_client(url, ClientConfig(httpx_client=http), resolver_http_kwargs=with_token)
+        settings = ClientConfig(httpx_client=http, supported_protocol_bindings=["JSONRPC", "HTTP+JSON"])
+        agent = await create_client(url, settings, resolver_http_kwargs=with_token)
         request = SendMessageRequest(message=new_text_message("Rome", role=Role.ROLE_USER))
         state = TaskState.TASK_STATE_UNSPECIFIED
         async for event in agent.send_message(request):

@@ -1,6 +1,7 @@
 """Calls a tool by the official client, and prints its text. The arguments are the URL, the mode and the tool.
 
 The mode is `legacy` or a version of the protocol. Without a tool, the client stays connected and does nothing.
+Unless it gets a fourth argument `list-first`, it asks for the tool's schema by one more request after the result.
 """
 
 import asyncio
@@ -15,9 +16,11 @@ async def answer(context: object, params: object) -> ElicitResult:
     return ElicitResult(action="accept", content={"word": "finished"})
 
 
-async def main(url: str, mode: str, tool: str | None = None) -> None:
-    """The client has not listed the tools, so after the result it sends one more request, for the tool's schema."""
+async def main(url: str, mode: str, tool: str | None = None, *options: str) -> None:
+    """Opens one connection."""
     async with mcp.Client(url, mode=mode, elicitation_callback=answer, read_timeout_seconds=120) as client:
+        if "list-first" in options:
+            await client.list_tools()
         if tool:
             result = await client.call_tool(tool, {"word": "hello"})
             print("result:", *(part.text for part in result.content if part.type == "text"))
