@@ -6,6 +6,9 @@ import type { AgentDescription } from "./types.js";
 
 const SOURCES = "/api/sources";
 
+/** The limit of nodes up to 0.5, which their refusal names. */
+const OLD_BODY_BYTES_MAX = 2 ** 20;
+
 /** Returns the path and the body for a description. Fails with a `TypeError` if its tools or its card are not valid. */
 export function registrationRequest(description: AgentDescription): { path: string; body: object } {
   const { tools, serverInfo, instructions, card, ...registration } = description;
@@ -30,12 +33,18 @@ export function registrationRequest(description: AgentDescription): { path: stri
   return { path: SOURCES, body: { registration: { ...registration, type: registration.type ?? "agent" }, a2a } };
 }
 
-/** Says so if a refusal means that the nodes do not know this request. */
+/** Says so if the nodes refuse tools or a card only because they are old. */
 export function explainOldNodes(error: unknown, path: string): unknown {
-  if (path !== SOURCES || !(error instanceof RefusedError) || error.status !== 404) return error;
-  const { status, code, requestId } = error;
-  const detail = "the nodes are too old to register tools or a card: upgrade them, or give `capabilities` instead";
-  return new RefusedError({ status, code, detail, request_id: requestId });
+  if (path !== SOURCES || !(error instanceof RefusedError)) return error;
+  const { status, code, requestId, message } = error;
+  const explained = (detail: string): RefusedError => new RefusedError({ status, code, detail, request_id: requestId });
+  if (status === 404) {
+    return explained("the nodes are too old to register tools or a card: upgrade them, or give `capabilities` instead");
+  }
+  if (code === "body_too_large" && message.includes(` ${OLD_BODY_BYTES_MAX} bytes`)) {
+    return explained("the nodes are too old to take more than 1 MiB of tools: upgrade them, or give fewer tools");
+  }
+  return error;
 }
 
 function toolTexts(tools: NonNullable<AgentDescription["tools"]>): string[] {

@@ -4,10 +4,15 @@
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import { type Socket, Server as TcpServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
+import { Cancellations } from "./cancellations.js";
 import { isSubscription } from "./http.js";
+import { now } from "./time.js";
 
 /** A busy caller sends its next request within this time. It then gets an answer, instead of a broken connection. */
 const QUIET_MS = 250;
+
+/** MCP's client for Python lists the tools after a call to check its result, and fails the call if it cannot. */
+const FOLLOW_UP_MS = 1_000;
 
 const POLL_MS = 10;
 
@@ -17,6 +22,9 @@ export class Drain {
   /** Only a connection's latest response counts. Those before it are sent first, and none follows if it breaks. */
   readonly #calls = new Map<Socket, ServerResponse>();
   readonly #knownSockets = new WeakSet<Socket>();
+  readonly #cancellations = new Cancellations((response) => this.#forget(response.req.socket, response));
+  /** When a streamed call last ended. Calls that begin after the pause do not count. */
+  #streamEndedAt = -Infinity;
   #isStopping = false;
   #isClosedByOthers = false;
 
@@ -36,6 +44,8 @@ export class Drain {
     // the port open, because a busy caller would then hold the stop up for ever.
     const streams = [...this.#calls].filter(([, response]) => mayStream(response));
     while (streams.some(([socket, response]) => this.#calls.get(socket) === response)) await sleep(POLL_MS);
+    if (streams.length > 0) this.#streamEndedAt = now();
+    while (now() < this.#streamEndedAt + FOLLOW_UP_MS) await sleep(POLL_MS);
     // The HTTP server's own `close` also cuts responses that have ended, but are not yet sent.
     TcpServer.prototype.close.call(this.#server);
     await this.#untilQuiet();
@@ -67,12 +77,19 @@ export class Drain {
     } while (this.#calls.size > 0);
   }
 
-  #onRequest({ method, headers, socket }: IncomingMessage, response: ServerResponse): void {
+  #onRequest(request: IncomingMessage, response: ServerResponse): void {
+    const { method, headers, socket } = request;
     if (this.#isStopping || this.#isClosedByOthers) makeLast(response);
     if (isSubscription(method, headers)) return;
     if (!this.#knownSockets.has(socket)) this.#knownSockets.add(socket.once("close", () => this.#calls.delete(socket)));
     this.#calls.set(socket, response);
-    response.on("close", () => this.#calls.get(socket) === response && this.#calls.delete(socket));
+    response.on("close", () => this.#forget(socket, response));
+    this.#cancellations.observe(request, response);
+  }
+
+  #forget(socket: Socket, response: ServerResponse): void {
+    if (this.#calls.get(socket) === response) this.#calls.delete(socket);
+    if (!this.#isStopping && mayStream(response)) this.#streamEndedAt = now();
   }
 }
 

@@ -6,7 +6,7 @@
  * - `client` is what programs call, and `settings` what they configure.
  * - `endpoints`, `nodes`, `race` and `requests` bring a request to a node (rules 1 to 9).
  * - `registration` keeps an instance registered (rules 10 and 11), and `described` adds its tools or its card.
- * - `shutdown` and `drain` end it (rules 19 and 20), and `server-monitor` notices if nobody can call it.
+ * - `shutdown`, `drain` and `cancellations` end it (rules 19 and 20). `server-monitor` notices if nobody can call it.
  * - `watch` follows changes (rules 12 and 13).
  * - `directory`, `balancer`, `routes`, `call` and `provider` call instances (rules 14 to 18).
  */

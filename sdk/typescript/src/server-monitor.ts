@@ -1,5 +1,6 @@
 // Notices that nobody can call an instance, because its server is closed or listens at another address.
 
+import cluster from "node:cluster";
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { lookup } from "node:dns/promises";
 import { once } from "node:events";
@@ -74,23 +75,29 @@ export class ServerMonitor {
   };
 
   #look(): void {
-    const isClosed = !this.#server.listening && this.#address !== null;
+    // A worker that is disconnected during its start never gets to listen.
+    const isDisconnected = !!cluster.worker?.exitedAfterDisconnect;
+    const isClosed = !this.#server.listening && (this.#address !== null || isDisconnected);
     // One look is not enough: the program may be about to listen again, or to report a crash.
     if (isClosed && ++this.#looksSinceClose === 2) this.#stopInstances();
     for (const registration of this.#owner.registrations()) {
       if (this.#server.listening) registration.resume();
       const url = urlOf(registration);
-      if (url && registration.isOffered) this.#checkWhenDue(registration, url);
+      if (!url || !registration.isOffered) continue;
+      const cameTooLate = isClosed && this.#looksSinceClose > 2 && (isDisconnected || this.#hasPort(url));
+      if (cameTooLate) this.#stop(registration);
+      else this.#checkWhenDue(registration, url);
     }
   }
 
   #stopInstances(): void {
-    for (const registration of this.#instancesOfServer()) {
-      if (registration.isOffered)
-        this.#owner.log(`${registration.label}: other code has closed its server, so it stops`);
-      void registration.suspend();
-    }
+    for (const registration of this.#instancesOfServer()) this.#stop(registration);
     this.#onClosed();
+  }
+
+  #stop(registration: Registration): void {
+    if (registration.isOffered) this.#owner.log(`${registration.label}: other code has closed its server, so it stops`);
+    void registration.suspend();
   }
 
   /** An instance at another port is behind a proxy or a published port, unless another server may serve it. */

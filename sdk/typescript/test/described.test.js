@@ -16,8 +16,8 @@ const CARD = {
   skills: [{ id: "plan-trip", name: "Plan a trip", tags: ["travel"] }],
 };
 
-function refuse(response, status, code) {
-  response.writeHead(status).end(JSON.stringify({ status, code, detail: "no", request_id: "1" }));
+function refuse(response, status, code, detail = "no") {
+  response.writeHead(status).end(JSON.stringify({ status, code, detail, request_id: "1" }));
 }
 
 test("with a node", async (t) => {
@@ -114,8 +114,13 @@ test("wrong tools or a wrong card fail in the call, also while no node answers",
 });
 
 test("nodes that cannot take tools are called too old", async (t) => {
-  const oldNode = await serve(t, (_request, response) => refuse(response, 404, "no_such_route"));
-  await assert.rejects(connect(t, oldNode.url).register({ name: "web", url, tools: [TOOL] }), /nodes are too old/);
+  for (const refusal of [
+    [404, "no_such_route"],
+    [413, "body_too_large", "the body is larger than 1048576 bytes"],
+  ]) {
+    const oldNode = await serve(t, (_request, response) => refuse(response, ...refusal));
+    await assert.rejects(connect(t, oldNode.url).register({ name: "web", url, tools: [TOOL] }), /nodes are too old/);
+  }
 });
 
 test("a refusal in the background is an error, which returns every minute", async (t) => {

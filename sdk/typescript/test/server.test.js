@@ -14,14 +14,15 @@ const EVENTS = { accept: "text/event-stream" };
 /** `/ask` is a stream that `/answer` ends, `/idle` stays open, `/busy` takes a moment, and `/close` closes the server. */
 const SERVER = `
   const questions = new Map();
-  const server = http.createServer(({ url }, response) => {
-    const [path, id] = url.split("?");
+  const server = http.createServer((request, response) => {
+    const [path, id] = request.url.split("?");
     if (path === "/busy") return setTimeout(() => response.end("served"), 200);
     if (path === "/ask") questions.set(id, response);
     if (path === "/ask" || path === "/idle") {
       return response.writeHead(200, { "content-type": "text/event-stream" }).flushHeaders();
     }
     if (path === "/answer") questions.get(id).end("finished");
+    if (path === "/notify") return request.resume().on("end", () => response.writeHead(202).end());
     if (path === "/close") server.close();
     response.end();
   });
@@ -30,8 +31,8 @@ const SERVER = `
 `;
 
 /** Sends a request by a new connection, and returns when the head of its response is there. */
-async function send(url, method = "POST", headers = {}) {
-  const [response] = await once(request(url, { method, headers, agent: false }).end(), "response");
+async function send(url, method = "POST", headers = {}, body = undefined) {
+  const [response] = await once(request(url, { method, headers, agent: false }).end(body), "response");
   return response.on("error", () => {});
 }
 
@@ -56,12 +57,31 @@ test("with a node", { concurrency: 4 }, async (t) => {
     child.kill("SIGTERM");
     await child.says("the stop waits for open requests");
     const late = await send(`${url}/ask?late`, "POST", EVENTS);
+    const answeredAt = performance.now();
     await send(`${url}/answer?early`);
     assert.equal(await text(early), "finished");
     await until("the port is closed", () => isRefused(url));
+    assert.ok(performance.now() - answeredAt >= 900, "the client has a second for a request that follows its call");
     assert.equal(child.exitCode, null);
     late.destroy();
     assert.equal(await child.exit, 0);
+  });
+
+  check("the stream of a cancelled MCP call holds nothing up, but other calls do", async (t) => {
+    const { child, url } = await program(t, "client.stopOnSignal(server, { pauseMs: 0 }); await register()");
+    const post = (path, session, message) =>
+      send(url + path, "POST", { "mcp-session-id": session }, JSON.stringify(message));
+    await post("/ask?cancelled", "one", { method: "tools/call", id: 1 });
+    const sameSession = await post("/ask?same-session", "one", { method: "tools/call", id: 2 });
+    const sameId = await post("/ask?same-id", "two", { method: "tools/call", id: 1 });
+    await post("/notify", "one", { method: "notifications/cancelled", params: { requestId: 1 } });
+    child.kill("SIGTERM");
+    await child.says("the stop waits for open requests");
+    await send(`${url}/answer?same-session`);
+    assert.equal(await text(sameSession), "finished");
+    await send(`${url}/answer?same-id`);
+    assert.equal(await text(sameId), "finished");
+    await untilEnded(child);
   });
 
   check("an idle stream does not hold up a clean-up that waits for the server", async (t) => {
@@ -130,21 +150,44 @@ test("with a node", { concurrency: 4 }, async (t) => {
     assert.equal((await client.find({ name: "other" }))[0].status, "active");
   });
 
-  check("a worker that is disconnected ends, also behind a proxy", async (t) => {
-    const client = connect(t, endpoint);
-    const file = join(scratch(t), "cluster.mjs");
-    const code = `import cluster from "node:cluster"; import http from "node:http"; import { Client } from "${SDK}";
-      if (cluster.isPrimary) cluster.fork().on("message", function () { this.disconnect(); });
-      else {
-        const client = new Client({ endpoints: "${endpoint}", tenant: "${client.tenant}" });
-        client.stopOnSignal(http.createServer().listen(${await reservePort()}, "127.0.0.1"));
-        await client.register({ name: "web", url: "https://127.0.0.1:${await reservePort()}" });
-        process.send("ready");
-      }`;
-    writeFileSync(file, code);
-    const primary = start(t, [process.execPath, file]);
-    await untilEnded(primary);
-    assert.deepEqual([primary.exitCode, await client.find()], [0, []]);
+  for (const listens of [true, false]) {
+    check(`a worker ends that is disconnected ${listens ? "after" : "before"} it listens behind a proxy`, async (t) => {
+      const client = connect(t, endpoint);
+      const file = join(scratch(t), "cluster.mjs");
+      const code = `import cluster from "node:cluster"; import { once } from "node:events"; import http from "node:http";
+        import { Client } from "${SDK}";
+        if (cluster.isPrimary) {
+          const worker = cluster.fork().on("message", () => worker.disconnect());
+          process.on("SIGTERM", () => worker.process.kill("SIGKILL"));
+        } else {
+          const client = new Client({ endpoints: "${endpoint}", tenant: "${client.tenant}" });
+          const server = http.createServer();
+          client.stopOnSignal(server);
+          if (${listens}) await once(server.listen(${await reservePort()}, "127.0.0.1"), "listening");
+          await client.register({ name: "web", url: "https://127.0.0.1:${await reservePort()}" });
+          process.send("ready");
+        }`;
+      writeFileSync(file, code);
+      const primary = start(t, [process.execPath, file]);
+      try {
+        await untilEnded(primary);
+        assert.deepEqual([primary.exitCode, await client.find()], [0, []]);
+      } finally {
+        // A worker that hangs would outlive its primary.
+        primary.kill("SIGTERM");
+        await primary.exit;
+      }
+    });
+  }
+
+  check("an instance stops that is registered after its server was closed", async (t) => {
+    const code = `client.stopOnSignal(server);
+      server.close();
+      await new Promise((resolve) => setTimeout(resolve, 1_000));
+      await register()`;
+    const { child, ends } = await program(t, code);
+    await untilEnded(child);
+    assert.equal((await ends()).length, 1);
   });
 
   for (const isServerFirst of [true, false]) {
