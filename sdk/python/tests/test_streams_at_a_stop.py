@@ -3,6 +3,7 @@
 import asyncio
 import secrets
 import signal
+import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AsyncExitStack, ExitStack
 from pathlib import Path
@@ -101,8 +102,10 @@ def test_mcp_call_finishes_and_a_later_one_does_not_keep_the_port_open(start: St
     # The stop may look at its calls a moment after the nodes know that the pause is over.
     assert "finished" in finish_step("between", begin_call(block, agent, "between"))
     late = begin_call(block, agent, "late")
+    released_at = time.monotonic()
     assert "finished" in finish_step("early", early)
     until("the port closes", lambda: not agent.is_listening())
+    assert time.monotonic() - released_at > 1.5, "a client that lists the tools after its call needs the port"
     assert "finished" in finish_step("late", late)
     agent.ends_cleanly()
 
@@ -121,7 +124,7 @@ def test_call_of_the_mcp_client_finishes_beside_its_idle_stream(
     async def call() -> None:
         options = {"mode": mode, "elicitation_callback": answer, "keep_open_on_network_error": True}
         async with mcp.Client(agent.instance.url, **options) as client, AsyncExitStack() as streams:
-            # Otherwise the client asks for the tool's schema after the call, when the server has ended.
+            # The client would ask for them after the call, which a busy machine may delay until the port is closed.
             await client.list_tools()
             if mode == "auto":
                 await streams.enter_async_context(client.listen(tools_list_changed=True))

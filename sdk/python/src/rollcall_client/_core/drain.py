@@ -16,6 +16,9 @@ from .open_requests import OpenRequests
 
 LOOK_EVERY = 0.05
 
+LINGER = 1.0
+"""How many seconds the port stays open after a streamed call. MCP's client then asks for the schema of the result."""
+
 ENDLESS_WAIT_MAX = 60.0
 """How many seconds after the pause a stop waits for a stream that sends events, but may never end."""
 
@@ -59,14 +62,18 @@ class Drain:
         if limit is None or (limit == FASTMCP_TIMEOUT and "fastmcp" in sys.modules):
             limit = math.inf
         calls = [request for request in self._requests.now() if request.is_streamed_call]
+        closes_at = began
         # Ctrl-C goes to the server directly.
-        while calls and monotonic() < began + limit and not (gives_up.is_set() or self._server.should_exit):
+        while not (gives_up.is_set() or self._server.should_exit):
+            if calls:
+                closes_at = monotonic() + LINGER
+            if monotonic() >= min(closes_at, began + limit):
+                time_left = max(began + limit - monotonic(), LOOK_EVERY)
+                config.timeout_graceful_shutdown = None if limit == math.inf else time_left
+                return
             sleep(LOOK_EVERY)
             still_open = set(self._requests.now())
             calls = [call for call in calls if call in still_open and call.is_streamed_call]
-        if not (gives_up.is_set() or self._server.should_exit):
-            time_left = max(began + limit - monotonic(), LOOK_EVERY)
-            config.timeout_graceful_shutdown = None if limit == math.inf else time_left
 
     def _is_listening(self) -> bool:
         return any(port.is_serving() for port in getattr(self._server, "servers", ()))
