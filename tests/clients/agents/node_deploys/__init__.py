@@ -1,0 +1,1 @@
+"""Runs the recipes of docs/guides/deploy-node.md with the real packages."""
