@@ -12,7 +12,8 @@ from mcp.types import ElicitResult
 
 
 async def answer(context: object, params: object) -> ElicitResult:
-    """Answers a tool's question."""
+    """Answers a tool's question, no sooner than a client on a distant machine could."""
+    await asyncio.sleep(0.3)
     return ElicitResult(action="accept", content={"word": "finished"})
 
 
