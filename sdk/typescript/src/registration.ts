@@ -235,13 +235,21 @@ export class Registration {
         if (isFirst && onRefusal && isLasting(error)) return onRefusal(error);
         if (this.#lease && this.#heartbeat.signal.aborted) continue;
         if (hasCode(error, "lease_superseded", "lease_not_found", "other_cluster")) this.#lease = undefined;
-        if (hasCode(error, "lease_superseded")) return this.#enter("superseded", error);
+        if (hasCode(error, "lease_superseded")) return this.#giveWay(error);
         this.#enter(this.#lease ? "at_risk" : this.#state === "waiting" ? "waiting" : "lapsed", error);
         restMs = backoff(failures++, this.#lease ? Math.min(this.#lease.ttl_ms / 10, 2_000) : 2_000);
       }
       onFirstAttempt();
       await sleep(restMs, this.#rest.signal);
     }
+  }
+
+  /** There are no more attempts whose refusal would repeat the error, so a timer does. */
+  #giveWay(refusal: Error): void {
+    if (this.#isEnding) return;
+    this.#enter("superseded", refusal);
+    const reminder = setInterval(() => this.#logRefusal("superseded", refusal), REMINDER_MS).unref();
+    this.#life.signal.addEventListener("abort", () => clearInterval(reminder));
   }
 
   async #register(): Promise<void> {
@@ -335,7 +343,7 @@ export class Registration {
     const consequence =
       state === "at_risk"
         ? "Once its lease has expired, it is not registered, and no caller finds it"
-        : "It is not registered, so no caller finds it";
+        : "This process is not registered, so no caller finds it";
     this.#requests.nodes.settings.logError(`${this.label}: its state is ${state}: ${refusal.message}. ${consequence}`);
   }
 

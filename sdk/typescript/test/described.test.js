@@ -77,6 +77,18 @@ test("with a node", async (t) => {
     }
   });
 
+  await t.test("a superseded instance is an error every minute, until it is closed", async (t) => {
+    const client = connect(t, endpoint);
+    const me = await client.register({ id: "same", name: "web", url, ttl_ms: 3_000 });
+    t.mock.timers.enable({ apis: ["setInterval"] });
+    await client.registerOnce({ id: "same", name: "other", url });
+    await until("it is superseded", () => me.state === "superseded");
+    t.mock.timers.tick(60_000);
+    await me.close();
+    t.mock.timers.tick(60_000);
+    assert.equal(client.warnings.filter((line) => /^ERROR: .*superseded/.test(line)).length, 2);
+  });
+
   await t.test("an unspecified host is replaced by the machine's own", async (t) => {
     const client = connect(t, endpoint);
     for (const [given, registered] of [
