@@ -5,7 +5,7 @@ use rollcall_server::Settings;
 use serde_json::{Value, json};
 
 use crate::consul::Machine;
-use crate::node::{Answer, Node};
+use crate::node::{Answer, Node, until};
 
 fn index(answer: &Answer) -> u64 {
     assert_eq!(answer.status, 200, "{answer:?}");
@@ -165,4 +165,21 @@ async fn query_for_one_service_waits_until_its_definition_changes() {
     };
     let path = format!("/agent/service/web?hash={}", second.header("x-consul-contenthash"));
     assert_eq!(tokio::join!(machine.get(&path), removal).0.status, 404);
+}
+
+/// In a quick rolling restart, the proxy may know no other node that is ready.
+#[tokio::test]
+async fn p21_query_that_comes_back_to_a_stopping_node_gets_an_answer() {
+    let node = Node::start_with(Settings { drain_ms: Some(20_000), ..Node::founder() }).await;
+    let machine = Machine::new(&node, 2);
+    register(&node, "web-1", "web", json!({})).await;
+    let last = index(&machine.get("/health/service/web").await);
+    let [instances, names] = ["/health/service/web", "/catalog/services"].map(|path| format!("{path}?index={last}"));
+    let stop = async {
+        until("the query waits", async || watchers(&node).await == 1).await;
+        node.begin_stop();
+    };
+    assert_eq!(tokio::join!(machine.get(&instances), stop).0.status, 503);
+    assert_eq!(machine.get(&instances).await.body[0]["Service"]["ID"], "web-1");
+    assert_eq!(index(&machine.get(&names).await), last);
 }

@@ -31,6 +31,9 @@ const CONSISTENCY: HeaderName = HeaderName::from_static("x-consul-effective-cons
 /// Consul's default, and the longest wait here.
 const WAIT_MAX: Duration = Duration::from_millis(POLL_MS_MAX);
 
+/// How long a blocking query waits at a node that shuts down. It keeps a client that asks again at once from spinning.
+const WAIT_WHILE_DRAINING: Duration = Duration::from_millis(250);
+
 /// How a client wants to read.
 pub(super) struct Reading {
     /// The index of the client's last answer. None if it wants an answer at once.
@@ -88,6 +91,18 @@ pub(super) fn take_wait(params: &mut Parameters) -> Duration {
         .text("wait")
         .and_then(|text| go_duration::parse(&text).map_err(|error| params.fault("wait", error.to_string())).ok());
     wait.filter(|wait| !wait.is_zero()).unwrap_or(WAIT_MAX).min(WAIT_MAX)
+}
+
+/// Lets a blocking query that arrives at a node that shuts down wait only briefly. Returns whether it did.
+///
+/// Queries that were already waiting get 503, so that a proxy moves them. But one that comes back may have no other
+/// node: a proxy needs a second to learn that the node before this one has restarted.
+pub(super) async fn wait_briefly_if_draining(node: &Node, until: Instant) -> bool {
+    let is_draining = node.draining().is_cancelled();
+    if is_draining {
+        tokio::time::sleep_until(until.min(Instant::now() + WAIT_WHILE_DRAINING)).await;
+    }
+    is_draining
 }
 
 impl Reading {
@@ -149,6 +164,7 @@ impl Reading {
                 // A waiting request does not count as one in progress.
                 work.release_slot();
                 let has_changed = match subject {
+                    _ if wait_briefly_if_draining(node, until).await => true,
                     Subject::Instances(filter) => node.wait_for_change(by, filter.clone(), after, until).await?,
                     Subject::Names => node.wait_for_names(by, after, until).await?,
                 };

@@ -7,7 +7,7 @@ use rollcall_registry::{Filter, Lookup};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::blocking::take_wait;
+use super::blocking::{take_wait, wait_briefly_if_draining};
 use super::caller::ConsulCaller;
 use super::lists::everything;
 use super::params::Parameters;
@@ -59,7 +59,8 @@ pub(super) async fn service(
         let this_instance = Filter { lookup: Some(Lookup::Id(found.id().into())), ..everything() };
         // A waiting request does not count as one in progress.
         work.release_slot();
-        let has_changed = node.wait_for_change(&by, this_instance, revision, *until).await?;
+        let is_draining = wait_briefly_if_draining(node, *until).await;
+        let has_changed = !is_draining && node.wait_for_change(&by, this_instance, revision, *until).await?;
         work.reclaim_slot()?;
         by.reset_deadline();
         waiting.take_if(|(_, until)| !has_changed || *until <= Instant::now());
