@@ -1,6 +1,7 @@
 """With the recipes of docs/register.md, a call that has begun finishes at a stop, and no idle stream delays that."""
 
 import asyncio
+import json
 import secrets
 import signal
 import time
@@ -49,8 +50,9 @@ async def ask(context: Context) -> str:
 async def events(request):
     async def steps():
         yield "begun"
-        await slow_step(request.query_params["name"])
-        yield "finished"
+        while True:
+            await asyncio.sleep(0.1)
+            yield "tick"
     return EventSourceResponse(steps())
 
 server.run("""
@@ -85,9 +87,18 @@ def open_stream(block: ExitStack, method: str, url: str, **request: Any) -> http
     return block.enter_context(httpx2.stream(method, url, timeout=DEADLINE, **request))
 
 
-def begin_call(block: ExitStack, agent: Agent, name: str) -> httpx2.Response:
+def begin_session(url: str) -> dict[str, str]:
+    """Returns the headers for its requests."""
+    hello = {"protocolVersion": "2025-11-25", "capabilities": {}, "clientInfo": {"name": "test", "version": "1"}}
+    answer = httpx2.post(url, json=rpc("initialize", hello), headers=STREAM)
+    headers = {**STREAM, "Mcp-Session-Id": answer.headers["Mcp-Session-Id"]}
+    httpx2.post(url, json={"jsonrpc": "2.0", "method": "notifications/initialized"}, headers=headers)
+    return headers
+
+
+def begin_call(block: ExitStack, agent: Agent, name: str, headers: Mapping[str, str] = STREAM) -> httpx2.Response:
     call = rpc("tools/call", {"name": "slow", "arguments": {"name": name}})
-    return open_stream(block, "POST", agent.instance.url, json=call, headers=STREAM)
+    return open_stream(block, "POST", agent.instance.url, json=call, headers=headers)
 
 
 def finish_step(name: str, response: httpx2.Response) -> str:
@@ -156,14 +167,57 @@ def test_subscription_to_a_task_that_waits_for_input_holds_nothing_up(start: Sta
     agent.ends_cleanly()
 
 
-def test_get_of_events_finishes_unless_it_is_a_subscription(start: Start, block: ExitStack) -> None:
+def test_second_turn_of_a_task_finishes(start: Start, block: ExitStack) -> None:
+    """Its first event still says that the task waits for input."""
+    turns = """if not context.current_task:
+            return await updater.requires_input()
+        await slow_step("task")"""
+    agent = start("python-a2a", {"class Planner": f"{STEP}\nclass Planner", "await updater.start_work()": turns})
+    answer = httpx2.post(agent.instance.url, json=rpc("SendMessage", MESSAGE), headers={"A2A-Version": "1.0"})
+    message = {**MESSAGE["message"], "messageId": "2", "taskId": answer.json()["result"]["task"]["id"]}
+    send = rpc("SendStreamingMessage", {"message": message})
+    turn = open_stream(block, "POST", agent.instance.url, json=send, headers=A2A)
+    until("the turn begins", Path("task.begun").exists)
+    agent.stop()
+    assert "TASK_STATE_COMPLETED" in finish_step("task", turn)
+    agent.ends_cleanly()
+
+
+def test_endless_feed_holds_nothing_up(start: Start, block: ExitStack) -> None:
     agent = start("python-mcp", WITH_TOOLS)
     url = agent.instance.url.replace("/mcp", "/events")
-    subscription = open_stream(block, "GET", f"{url}?name=never", headers={"Accept": "text/event-stream"})
-    call = open_stream(block, "GET", f"{url}?name=get")
+    open_stream(block, "GET", url, headers={"Accept": "text/event-stream"})
+    open_stream(block, "GET", url)
     agent.stop()
-    assert "finished" in finish_step("get", call)
-    assert "finished" not in subscription.read().decode()
+    stopped_at = time.monotonic()
+    agent.program.finish()
+    assert time.monotonic() - stopped_at < 20
+
+
+def test_admitted_call_of_a_session_keeps_the_port_open_and_later_ones_are_refused(
+    start: Start, block: ExitStack
+) -> None:
+    agent = start("python-mcp", WITH_SESSIONS)
+    url = agent.instance.url
+    one = begin_session(url)
+    two = begin_session(url)
+    first = begin_call(block, agent, "first", one)
+    agent.stop()
+    admitted = begin_call(block, agent, "admitted", two)
+    assert "finished" in finish_step("first", first)
+
+    ended = begin_call(block, agent, "refused", one)
+    assert ended.status_code == 404
+    assert "error" in json.loads(ended.read())
+    assert begin_call(block, agent, "refused", two).status_code == 503
+    # This outlasts the extra second.
+    asks_until = time.monotonic() + 1.5
+    while time.monotonic() < asks_until:
+        assert "translate" in httpx2.post(url, json=rpc("tools/list", {}), headers=one).text
+        assert httpx2.post(url, json=rpc("ping", {}), headers=one).status_code == 200
+        assert httpx2.post(url, json={"jsonrpc": "2.0", "id": 9, "result": {}}, headers=two).status_code == 202
+    assert "finished" in finish_step("admitted", admitted)
+    assert not Path("refused.begun").exists()
     agent.ends_cleanly()
 
 

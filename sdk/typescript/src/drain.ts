@@ -6,6 +6,8 @@ import { type Socket, Server as TcpServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Cancellations } from "./cancellations.js";
 import { isSubscription } from "./http.js";
+import { refuseLateCalls, sessionOf } from "./session-calls.js";
+import { followTask, hasSubscriptionPath } from "./task-subscription.js";
 import { now } from "./time.js";
 
 /** A busy caller sends its next request within this time. It then gets an answer, instead of a broken connection. */
@@ -21,9 +23,15 @@ export class Drain {
   readonly #server: Server;
   /** Only a connection's latest response counts. Those before it are sent first, and none follows if it breaks. */
   readonly #calls = new Map<Socket, ServerResponse>();
+  /** The subscriptions among the calls whose tasks wait for their callers. */
+  readonly #waiting = new WeakSet<ServerResponse>();
+  /** The requests of sessions that came after the first calls had ended. They do not keep the port open. */
+  readonly #late = new WeakSet<ServerResponse>();
+  /** The streamed calls that were open at the end of the pause, and still are. */
+  #firstCalls: ServerResponse[] = [];
   readonly #knownSockets = new WeakSet<Socket>();
   readonly #cancellations = new Cancellations((response) => this.#forget(response.req.socket, response));
-  /** When a streamed call last ended. Calls that begin after the pause do not count. */
+  /** When a streamed call last ended. Calls that do not keep the port open do not count. */
   #streamEndedAt = -Infinity;
   #isStopping = false;
   #isClosedByOthers = false;
@@ -40,11 +48,21 @@ export class Drain {
   async close(): Promise<void> {
     this.#isStopping = true;
     this.#calls.forEach(makeLast);
-    // A tool asks its client back on the call's stream, and the answer needs a new connection. Later calls do not keep
-    // the port open, because a busy caller would then hold the stop up for ever.
-    const streams = [...this.#calls].filter(([, response]) => mayStream(response));
-    while (streams.some(([socket, response]) => this.#calls.get(socket) === response)) await sleep(POLL_MS);
-    if (streams.length > 0) this.#streamEndedAt = now();
+    // A tool asks its client back on the call's stream, and the answer needs a new connection. A busy caller must not
+    // hold the stop up for ever. So later calls keep the port open only in a session, and those are soon refused.
+    this.#firstCalls = this.#openCalls().filter(mayStream);
+    refuseLateCalls(this.#server, {
+      isLate: () => !this.#hasFirstCalls(),
+      hasOpenCall: (session) => this.#sessionCalls().some(({ req }) => sessionOf(req) === session),
+      onHeld: (request, response) => {
+        this.#late.add(response);
+        this.#remember(request.socket, response);
+      },
+    });
+    while (this.#hasFirstCalls() || this.#sessionCalls().length > 0) {
+      await sleep(POLL_MS);
+      this.#streamEndedAt = now();
+    }
     while (now() < this.#streamEndedAt + FOLLOW_UP_MS) await sleep(POLL_MS);
     // The HTTP server's own `close` also cuts responses that have ended, but are not yet sent.
     TcpServer.prototype.close.call(this.#server);
@@ -72,19 +90,38 @@ export class Drain {
 
   async #untilQuiet(keepsProcess = true): Promise<void> {
     do {
-      while (this.#calls.size > 0) await sleep(POLL_MS, undefined, { ref: keepsProcess });
+      while (this.#openCalls().length > 0) await sleep(POLL_MS, undefined, { ref: keepsProcess });
       await sleep(QUIET_MS, undefined, { ref: keepsProcess });
-    } while (this.#calls.size > 0);
+    } while (this.#openCalls().length > 0);
+  }
+
+  #openCalls(): ServerResponse[] {
+    return [...this.#calls.values()].filter((response) => !this.#waiting.has(response));
+  }
+
+  #hasFirstCalls(): boolean {
+    const open = new Set(this.#openCalls());
+    this.#firstCalls = this.#firstCalls.filter((response) => open.has(response));
+    return this.#firstCalls.length > 0;
+  }
+
+  #sessionCalls(): ServerResponse[] {
+    return this.#openCalls().filter((response) => sessionOf(response.req) !== undefined && !this.#late.has(response));
   }
 
   #onRequest(request: IncomingMessage, response: ServerResponse): void {
     const { method, headers, socket } = request;
     if (this.#isStopping || this.#isClosedByOthers) makeLast(response);
-    if (isSubscription(method, headers)) return;
+    if (isSubscription(method, headers) && !hasSubscriptionPath(request)) return;
+    this.#remember(socket, response);
+    this.#cancellations.observe(request, response);
+    followTask(request, response, (waits) => (waits ? this.#waiting.add(response) : this.#waiting.delete(response)));
+  }
+
+  #remember(socket: Socket, response: ServerResponse): void {
     if (!this.#knownSockets.has(socket)) this.#knownSockets.add(socket.once("close", () => this.#calls.delete(socket)));
     this.#calls.set(socket, response);
     response.on("close", () => this.#forget(socket, response));
-    this.#cancellations.observe(request, response);
   }
 
   #forget(socket: Socket, response: ServerResponse): void {

@@ -7,6 +7,7 @@
  * - `endpoints`, `nodes`, `race` and `requests` bring a request to a node (rules 1 to 9).
  * - `registration` keeps an instance registered (rules 10 and 11), and `described` adds its tools or its card.
  * - `shutdown`, `drain` and `cancellations` end it (rules 19 and 20). `server-monitor` notices if nobody can call it.
+ *   `session-calls`, `task-subscription` and `request-body` tell `drain` what a request of MCP or A2A is.
  * - `watch` follows changes (rules 12 and 13).
  * - `directory`, `balancer`, `routes`, `call` and `provider` call instances (rules 14 to 18).
  */

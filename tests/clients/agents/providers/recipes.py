@@ -38,6 +38,12 @@ async def ask(word: str, context: Context) -> str:
     await until_time_to_ask()
     return (await context.elicit("Which word?", Answer)).data.word
 
+@server.tool()
+async def ask_later(word: str, context: Context) -> str:
+    print("{BEGUN}")
+    await asyncio.sleep(5)
+    return (await context.elicit("Which word?", Answer)).data.word
+
 async def until_time_to_ask() -> None:
     print("{BEGUN}")
     while not pathlib.Path("{ASK_NOW}").exists():
@@ -106,12 +112,17 @@ _NODE_TOOLS = f"""
     await untilTimeToAsk();
     return inputRequired({{ inputRequests: {{ word: inputRequired.elicit(question) }} }});
   }});
-  mcp.registerTool("ask", translate, async (_, context) => {{
-    await untilTimeToAsk();
+  mcp.registerTool("ask", translate, (_, context) => untilTimeToAsk().then(() => ask(context)));
+  mcp.registerTool("ask_later", translate, async (_, context) => {{
+    console.log("{BEGUN}");
+    await sleep(5_000);
+    return await ask(context);
+  }});
+  async function ask(context) {{
     const relatedRequestId = context.mcpReq?.id ?? context.requestId;
     const answer = await mcp.server.elicitInput(question, {{ relatedRequestId }});
     return {{ content: [{{ type: "text", text: answer.content.word }}] }};
-  }});
+  }}
 """
 
 _NODE_SESSIONS = """
@@ -153,7 +164,7 @@ class Recipe:
     """Whether an A2A agent has the binding HTTP+JSON in place of JSON-RPC."""
 
     def slow(self, *, has_sessions: bool = False, is_rest: bool = False) -> Self:
-        """Adds the tools `slow`, `ask` and `ask_by_result`, or makes each task take a minute."""
+        """Adds the tools `slow`, `ask`, `ask_later` and `ask_by_result`, or makes each task take a minute."""
         return replace(self, is_slow=True, has_sessions=has_sessions, is_rest=is_rest)
 
     def huge(self) -> Self:

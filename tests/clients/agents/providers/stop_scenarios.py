@@ -8,7 +8,7 @@ from harness.verdict import Verdict
 
 from agents.stage import Stage
 
-from .calls import COMPLETED, LEGACY, require_results, results_of, start_callers
+from .calls import CALLERS, COMPLETED, LEGACY, require_results, results_of, start_callers
 from .provider import Provider, Replica
 from .recipes import ASK_NOW, BEGUN
 
@@ -48,6 +48,21 @@ def question_is_answered(provider: Provider, mode: str, stage: Stage, verdict: V
     stage.write(ASK_NOW, "")
     require_results(verdict, callers, "finished")
     _require_clean_end(stage, replica, verdict)
+
+
+def busy_session_ends(provider: Provider, stage: Stage, verdict: Verdict) -> None:
+    """A client calls in a loop, and each call asks it back after 5 s. Each call that begins must finish."""
+    replica = provider.start(stage)
+    code = (CALLERS / "keep-busy.mjs").read_text()
+    caller = stage.start("caller", stage.node("caller.mjs", code, replica.instance["url"]))
+    _wait_for_output(replica.process, BEGUN, 1, [caller])
+    wait_for(1)
+    replica.process.send(signal.SIGTERM)
+    _require_clean_end(stage, replica, verdict)
+    output = caller.log.read_text()
+    begun = replica.process.log.read_text().count(BEGUN)
+    verdict.require(output.count("answer: finished") == begun, f"{begun} calls began, and the caller got: {output}")
+    verdict.require("Session not found" in output, f"the caller did not learn that its session has ended: {output}")
 
 
 def idle_stream_holds_nothing_up(provider: Provider, mode: str, stage: Stage, verdict: Verdict) -> None:

@@ -65,6 +65,7 @@ def _short_stops() -> dict[str, Scenario]:
             continue
         with_sessions = recipe.slow(has_sessions=True).provider
         scenarios[f"{name}-ask-2025"] = partial(question, with_sessions, LEGACY)
+        scenarios[f"{name}-busy-2025"] = partial(stop_scenarios.busy_session_ends, with_sessions)
         scenarios[f"{name}-idle-2025"] = partial(idle, with_sessions, LEGACY)
         if recipe.knows_2026:
             scenarios[f"{name}-ask-2026"] = partial(question, recipe.slow().provider, MODERN)

@@ -22,5 +22,6 @@ The numbers of rules mean those of `docs/reference/client-rules.md`.
 | `attempts`, `failures` | try several instances; tell what an error says about one |
 | `routing`, `urls` | lead the program's own HTTP requests to instances, in the program's threads |
 | `sigterm`, `drain`, `open_requests` | delay the signal; let a server's calls finish; tell calls from idle streams |
+| `session_calls`, `task_subscription` | refuse an MCP session's late calls; follow the state of an A2A task |
 | `core` | ties them together, and survives a fork |
 """

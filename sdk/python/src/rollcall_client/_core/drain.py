@@ -1,8 +1,9 @@
 """Lets the calls of a uvicorn server finish at a stop, and then ends its idle streams.
 
 The libraries for MCP and A2A stream by sse-starlette, which ends every stream as soon as uvicorn gets the signal. So
-the signal waits for the streamed calls that are open after the pause. That also keeps the port open for the answers
-to a tool's questions. Only the calls that begin meanwhile need sse-starlette's own switch.
+the signal waits for the streamed calls that are open after the pause, and for the calls that MCP sessions begin
+meanwhile. That also keeps the port open for the answers to a tool's questions. Only the other calls that begin
+meanwhile need sse-starlette's own switch.
 """
 
 import math
@@ -18,9 +19,6 @@ LOOK_EVERY = 0.05
 
 LINGER = 1.0
 """How many seconds the port stays open after a streamed call. MCP's client then asks for the schema of the result."""
-
-ENDLESS_WAIT_MAX = 60.0
-"""How many seconds after the pause a stop waits for a stream that sends events, but may never end."""
 
 FASTMCP_TIMEOUT = 2
 """FastMCP gives uvicorn this `timeout_graceful_shutdown`, which would cut calls together with the idle streams."""
@@ -38,12 +36,12 @@ class Drain:
 
     def run(self, pass_signal_on: Callable[[], None], gives_up: threading.Event) -> None:
         """Gives the server its signal at the right time, and returns when it has no request left."""
-        began = monotonic()
-        self._await_streamed_calls(began, gives_up)
+        self._await_streamed_calls(gives_up)
+        self._requests.first_calls = []
         app_status = _keep_streams_open()
         try:
             pass_signal_on()
-            while not gives_up.is_set() and (self._is_listening() or self._has_calls(began)):
+            while not gives_up.is_set() and (self._is_listening() or self._has_calls()):
                 sleep(LOOK_EVERY)
         finally:
             if app_status is not None:
@@ -55,32 +53,31 @@ class Drain:
                     request.end()
             sleep(LOOK_EVERY)
 
-    def _await_streamed_calls(self, began: float, gives_up: threading.Event) -> None:
+    def _await_streamed_calls(self, gives_up: threading.Event) -> None:
         """The program's own limit for a graceful shutdown includes this time."""
+        began = monotonic()
         config = self._server.config
         limit = getattr(config, "timeout_graceful_shutdown", None)
         if limit is None or (limit == FASTMCP_TIMEOUT and "fastmcp" in sys.modules):
             limit = math.inf
-        calls = [request for request in self._requests.now() if request.is_streamed_call]
+        calls = list(self._requests.now())
         closes_at = began
         # Ctrl-C goes to the server directly.
         while not (gives_up.is_set() or self._server.should_exit):
-            if calls:
+            calls = self._requests.first_calls = self._requests.still_streaming(calls)
+            if calls or any(request.is_session_call for request in self._requests.now()):
                 closes_at = monotonic() + LINGER
             if monotonic() >= min(closes_at, began + limit):
                 time_left = max(began + limit - monotonic(), LOOK_EVERY)
                 config.timeout_graceful_shutdown = None if limit == math.inf else time_left
                 return
             sleep(LOOK_EVERY)
-            still_open = set(self._requests.now())
-            calls = [call for call in calls if call in still_open and call.is_streamed_call]
 
     def _is_listening(self) -> bool:
         return any(port.is_serving() for port in getattr(self._server, "servers", ()))
 
-    def _has_calls(self, began: float) -> bool:
-        is_late = monotonic() > began + ENDLESS_WAIT_MAX
-        return any(each.is_call and not (is_late and each.may_be_endless) for each in self._requests.now())
+    def _has_calls(self) -> bool:
+        return any(request.is_call for request in self._requests.now())
 
 
 def _keep_streams_open() -> Any:
