@@ -1,5 +1,7 @@
 //! Keeps one instance registered for as long as a program runs.
 
+mod new_description;
+
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +23,7 @@ use crate::reporter::{Reported, Reporter};
 use crate::shared_heartbeats::{Answer, Renewal};
 use crate::sleep_watch::{LOOK_INTERVAL, SleepWatch};
 use crate::token::Token;
+use new_description::DescriptionChange;
 
 /// Timeout of the final deregistration, with all its requests. A program that ends must not wait for a cluster that
 /// is down: containers are killed after ten seconds, and the lease expires anyway.
@@ -264,8 +267,7 @@ pub struct KeepAlive {
     reports: watch::Receiver<Reported>,
     /// Whether no node has these reports yet.
     has_news: bool,
-    /// The last description that a node has refused.
-    refused_description: Option<Arc<Description>>,
+    change: DescriptionChange,
 }
 
 impl KeepAlive {
@@ -292,7 +294,7 @@ impl KeepAlive {
             reporter,
             reports,
             has_news: false,
-            refused_description: None,
+            change: DescriptionChange::default(),
         }
     }
 
@@ -351,10 +353,9 @@ impl KeepAlive {
             Renewal::Renewed => {
                 self.renewed_at = sent_at;
                 self.enter(LeaseState::Held, None);
-                // Only now, because a registration would also take the id back from a newer program.
                 self.register_new_description().await;
                 // If the heartbeat did not carry what the program reports, another one follows at once.
-                Ok(if self.has_news || self.lease_lost { Instant::now() } else { sent_at + self.interval() })
+                Ok(if self.has_news { Instant::now() } else { sent_at + self.interval() })
             }
             Renewal::Lost => {
                 self.lease_lost = true;
@@ -362,6 +363,13 @@ impl KeepAlive {
                 self.register_again().await
             }
             Renewal::Superseded(source) => {
+                if self.change.may_be_applied {
+                    match self.take_lease_of_own_change().await {
+                        Ok(true) => return Ok(Instant::now()),
+                        Err(error) if error.is_transient() => return Ok(self.retry_at()),
+                        Ok(false) | Err(_) => {}
+                    }
+                }
                 self.enter(LeaseState::Superseded, Some(&source));
                 Err(KeepAliveError::Superseded { id: self.instance.id.clone(), source })
             }
@@ -461,39 +469,6 @@ impl KeepAlive {
         }
     }
 
-    /// Registers the instance again if the program has another description. A failure leaves the former one in place.
-    async fn register_new_description(&mut self) {
-        let (description, status) = {
-            let reported = self.reports.borrow();
-            (reported.description.clone().filter(|_| !reported.is_stopping()), reported.own_status())
-        };
-        if description.is_none()
-            || [&self.registration.description, &self.refused_description].contains(&&description)
-        {
-            return;
-        }
-        // Otherwise the instance would be `active` until the next heartbeat.
-        let mut document = self.registration.document.clone();
-        document["status"] = serde_json::json!(status);
-        let client = self.registration.client.for_heartbeats(self.lease.ttl_ms);
-        let error = match self.registration.register_as(&client, &document, description.clone()).await {
-            Ok(registered) => return self.hold(registered),
-            Err(error) => error,
-        };
-        self.lease_lost = self.registration.outcome_unknown;
-        let (id, reason) = (&self.instance.id, with_sources(&error));
-        if refuses_report(&error) {
-            tracing::error!(
-                id,
-                error = reason,
-                "a node refuses the new tools or card; callers still see the old ones"
-            );
-            self.refused_description = description;
-        } else {
-            tracing::debug!(id, error = reason, "cannot register the new tools or card yet");
-        }
-    }
-
     /// Goes on with the lease of a repeated registration.
     fn hold(&mut self, registered: Registered) {
         self.service = registered.service.clone().into();
@@ -501,6 +476,7 @@ impl KeepAlive {
         self.lease = registered.lease;
         self.renewed_at = self.registration.sent_at;
         self.lease_lost = false;
+        self.change.may_be_applied = false;
         self.has_news = !self.reports.borrow().is_empty();
         self.enter(LeaseState::Held, None);
     }

@@ -79,7 +79,7 @@ impl Reporter {
     }
 
     /// Registers the instance again with other tools or another card, unless its stop has begun. If a node refuses
-    /// them, the instance keeps what it had, and the log has an error.
+    /// them, the instance keeps what it had. The client then logs an error and tries again, once a minute.
     pub fn set_description(&self, description: Description) {
         self.0.reported.send_modify(|reported| reported.description = Some(Arc::new(description)));
     }
@@ -171,7 +171,7 @@ impl Reported {
         self.stage == Stage::Failed
     }
 
-    pub(crate) fn own_status(&self) -> Status {
+    fn own_status(&self) -> Status {
         self.status.or(self.registered).unwrap_or(Status::Active)
     }
 

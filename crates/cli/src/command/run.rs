@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::{OptionFuture, select_ok};
 use rollcall_api::Instance;
 use rollcall_api::address::{Address, Host};
+use rollcall_api::stop::STARTED;
 use rollcall_client::{Client, Consistency, Federated, Reporter};
 use rollcall_signature::statement::SIGNATURE;
 use serde_json::Value;
@@ -27,8 +28,6 @@ const TTL_MS: u32 = 10_000;
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The key of the metadata that tells two starts with one id apart.
-const STARTED: &str = "rollcall-started";
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const TWIN_PAUSE: Duration = Duration::from_millis(500);
 
