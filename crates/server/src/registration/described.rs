@@ -66,10 +66,10 @@ impl Description {
             Self::Server(server) => tools::registration(server, &url, &terms, limits),
             Self::Card(text) => {
                 let (said, was_moved) = card_registration(text, &url, &terms, limits)?;
-                let endpoint = Url::parse(&said.url).ok().filter(|endpoint| endpoint.origin() == url.origin());
-                let counts = endpoint.is_some_and(|endpoint| !is_copy || was_moved && endpoint.path() != "/");
-                if counts && url.path() == "/" && url.query().is_none() {
-                    own.url = said.url.clone();
+                if let Some(endpoint) = own_endpoint(&url, &said.url)
+                    && (!is_copy || was_moved && Url::parse(&endpoint).is_ok_and(|it| it.path() != "/"))
+                {
+                    own.url = endpoint.as_str().into();
                 }
                 said
             }
@@ -87,6 +87,21 @@ impl Description {
         own.capabilities = all.into_iter().take(limits.capabilities_max).collect();
         Ok(())
     }
+}
+
+/// The endpoint that a card names, at the instance's own host. Replicas may share the name in their card, and callers
+/// must be able to tell them apart. None if the instance has a path, or the card is for a proxy with other paths.
+fn own_endpoint(instance_url: &Url, named: &str) -> Option<String> {
+    let mut endpoint = Url::parse(named).ok()?;
+    let is_same_server = endpoint.scheme() == instance_url.scheme() && endpoint.port() == instance_url.port();
+    if !is_same_server || instance_url.path() != "/" || instance_url.query().is_some() {
+        return None;
+    }
+    if endpoint.host() == instance_url.host() {
+        return Some(named.to_owned());
+    }
+    endpoint.set_host(instance_url.host_str()).ok()?;
+    Some(endpoint.into())
 }
 
 /// An agent in a container names `localhost`, so such a card gets the instance's address. Also returns whether it did.

@@ -1,8 +1,15 @@
 //! Agents that register themselves with their tools or their card, here by the Rust SDK.
 
-use rollcall_client::api::Status;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use axum::body::Bytes;
+use axum::http::{Method, StatusCode, Uri};
 use rollcall_client::{Client, Description, KeepAliveError};
 use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::sync::Notify;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::node::{Node, until};
 use crate::sources::{SOURCES, Site, settings, tool, until_has};
@@ -94,8 +101,7 @@ async fn kept_agent_changes_its_tools_and_has_them_after_a_lost_lease() {
     let kept = client(&node).keep_agent_alive(&own, tools(&["old"])).await.expect("a registration");
     let reporter = kept.reporter();
     let life = async {
-        reporter.set_status(Status::Maintenance);
-        until_has(&node, "a", "/status", "maintenance").await;
+        node.post("/api/services/a/heartbeat", &json!({"status": "maintenance"})).await;
         reporter.set_description(tools(&["new"]));
         until_has(&node, "a", "/capabilities/0/capability_name", "new").await;
         let changes = node.get("/api/changes").await.body["changes"].take();
@@ -119,6 +125,90 @@ async fn p7_changed_tools_do_not_take_the_id_back() {
     let ended = kept.run(std::future::pending()).await;
     assert!(matches!(ended, Err(KeepAliveError::Superseded { .. })), "{ended:?}");
     assert_eq!(node.get("/api/services/a").await.body["capabilities"][0]["capability_name"], "newer");
+}
+
+/// A proxy that can break at the next registration, and then answers everything with 502.
+#[derive(Default)]
+struct Breaking {
+    is_armed: AtomicBool,
+    is_broken: AtomicBool,
+    has_broken: Notify,
+}
+
+impl Breaking {
+    /// `passes` says whether that registration still reaches the node.
+    async fn before(node: &Node, passes: bool) -> (Arc<Self>, Client, AbortOnDropHandle<std::io::Result<()>>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let endpoint = listener.local_addr().expect("an address").to_string();
+        let (proxy, base) = (Arc::<Self>::default(), node.base.clone());
+        let (served, http) = (proxy.clone(), reqwest::Client::builder().no_proxy().build().expect("a client"));
+        let handler = move |method: Method, uri: Uri, body: Bytes| async move {
+            let breaks = uri.path() == SOURCES && served.is_armed.swap(false, Ordering::SeqCst);
+            let was_broken = served.is_broken.fetch_or(breaks, Ordering::SeqCst);
+            let mut answer = (StatusCode::BAD_GATEWAY, Bytes::new());
+            if !was_broken && (passes || !breaks) {
+                let request = http.request(method, format!("{base}{uri}")).header("content-type", "application/json");
+                let response = request.body(body).send().await.expect("an answer");
+                answer = if breaks { answer } else { (response.status(), response.bytes().await.expect("a body")) };
+            }
+            if breaks {
+                served.has_broken.notify_one();
+            }
+            answer
+        };
+        let serving = tokio::spawn(axum::serve(listener, axum::Router::new().fallback(handler)).into_future());
+        let client = Client::builder().endpoint(endpoint).fixed_endpoints(true).build().expect("a client");
+        (proxy, client, AbortOnDropHandle::new(serving))
+    }
+
+    /// Waits until the client has given its registration up, which it shows by a heartbeat that fails.
+    async fn until_outage(&self, is_at_risk: &AtomicBool) {
+        self.has_broken.notified().await;
+        until("a heartbeat fails", async || is_at_risk.load(Ordering::SeqCst)).await;
+    }
+}
+
+#[tokio::test]
+async fn p7_change_without_an_answer_goes_on_only_with_its_own_lease() {
+    for has_successor in [true, false] {
+        let node = Node::start().await;
+        let (proxy, proxied, _serving) = Breaking::before(&node, !has_successor).await;
+        let own = json!({"id": "a", "name": "office", "url": "http://10.0.0.9/mcp", "ttl_ms": 1_000, "reap_after_ms": 600_000});
+        let kept = proxied.keep_agent_alive(&own, tools(&["old"])).await.expect("a registration");
+        let is_at_risk = Arc::<AtomicBool>::default();
+        let told = is_at_risk.clone();
+        let kept = kept.on_state(move |_, error| told.store(error.is_some(), Ordering::SeqCst));
+        proxy.is_armed.store(true, Ordering::SeqCst);
+        kept.reporter().set_description(tools(&["changed"]));
+        let life = async {
+            proxy.until_outage(&is_at_risk).await;
+            if has_successor {
+                let newer = json!({"id": "a", "name": "office", "url": "http://10.0.0.8/mcp"});
+                client(&node).register_agent(&newer, &tools(&["newer"])).await.expect("a registration");
+            }
+            proxy.is_broken.store(false, Ordering::SeqCst);
+            until("the lease is held", async || !is_at_risk.load(Ordering::SeqCst)).await;
+            until_has(&node, "a", "/capabilities/0/capability_name", "changed").await;
+        };
+        let ended = kept.run(life).await;
+        assert_eq!(matches!(ended, Err(KeepAliveError::Superseded { .. })), has_successor, "{ended:?}");
+        assert_eq!(node.get("/api/services/a").await.status, if has_successor { 200 } else { 404 });
+    }
+}
+
+#[tokio::test]
+async fn instance_keeps_its_host_beside_a_card_that_names_another() {
+    let node = Node::start().await;
+    for (named, url) in [
+        ("http://planner.internal:9000/rpc", "http://10.0.0.9:9000/rpc"),
+        ("https://gateway.example/agents/planner", "http://10.0.0.9:9000"),
+    ] {
+        let card = json!({"name": "a", "url": named});
+        let own = json!({"id": "a", "name": "a", "url": "http://10.0.0.9:9000"});
+        let registered = client(&node).register_agent(&own, &Description::card(&card).expect("JSON")).await;
+        assert_eq!(registered.expect("a registration").service.url, url);
+        assert_eq!(node.get(&format!("/a2a/agents/a/{CARD}")).await.body, card);
+    }
 }
 
 #[tokio::test]
