@@ -171,7 +171,7 @@ impl Reported {
         self.stage == Stage::Failed
     }
 
-    fn own_status(&self) -> Status {
+    pub(crate) fn own_status(&self) -> Status {
         self.status.or(self.registered).unwrap_or(Status::Active)
     }
 

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rollcall_api::Instance;
 use rollcall_api::address::Address;
 use rollcall_api::stop::STARTED;
-use rollcall_api::{Instance, Status};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -59,11 +59,13 @@ impl KeepAlive {
 
     async fn replace_description(&mut self, description: Arc<Description>) -> Result<(), Error> {
         // A registration would make the instance `active`, although the program or an operator may have said otherwise.
-        let found = self.look_up().await?;
-        if found.lease.id != self.lease.id {
-            return Ok(());
-        }
-        let status: Status = found.reported_status.unwrap_or(found.status);
+        let status = match self.look_up().await {
+            Ok(found) if found.lease.id != self.lease.id => return Ok(()),
+            Ok(found) => found.reported_status.unwrap_or(found.status),
+            // A token may allow a registration, but no lookup.
+            Err(error) if error.status() == Some(403) => self.reports.borrow().own_status(),
+            Err(error) => return Err(error),
+        };
         let mut document = self.registration.document.clone();
         document["status"] = json!(status);
         let client = self.registration.client.for_heartbeats(self.lease.ttl_ms);
