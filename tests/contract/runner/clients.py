@@ -15,6 +15,12 @@ URL = "http://127.0.0.1:9"
 
 WITHOUT_CACHE_FILE = {"typescript"}
 
+WITHOUT_URLS = {"rust"}
+"""These SDKs give the program an instance, and do not see its requests."""
+
+FAIL_BY_JSON_RPC = {"python"}
+"""In these languages, an exception of the transport ends the MCP client."""
+
 
 def drivers(rust: Path, node: Path | None) -> dict[str, list[str]]:
     """The command that starts each SDK's driver."""
@@ -29,6 +35,10 @@ class Client(ABC):
     def __init__(self, name: str, command: list[str], processes: Processes) -> None:
         self.name, self._command, self._processes = name, command, processes
         self._process: asyncio.subprocess.Process | None = None
+        self.fails_by_json_rpc = name in FAIL_BY_JSON_RPC
+        self.agent_urls: list[str] = []
+        self.tasks: list[tuple[str, Json]] = []
+        self.session = ""
 
     def can(self, order: str) -> bool:
         """Whether this client takes part in steps with that order."""
@@ -58,6 +68,10 @@ class Client(ABC):
 
 class Driver(Client):
     """An SDK, in a program that reads orders and writes answers."""
+
+    def can(self, order: str) -> bool:
+        """See `WITHOUT_URLS`."""
+        return order != "send" or self.name not in WITHOUT_URLS
 
     async def call(self, order: str, **arguments: Any) -> Json:
         """Starts the program at the first order."""

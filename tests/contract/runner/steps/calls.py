@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 
+from ..agent import Agent
 from ..clients import Client, Json
 from ..front import PORT
 from ..machine import expect, until
@@ -12,6 +13,10 @@ from .table import step
 
 NAME, TASK = "counter", "count words"
 IDS = r"([a-z](?: [a-z])*)"
+BEHAVIOURS = (
+    r"works|hangs|needs \d+ s|answers \d+|dies within its stream|drops the connection|refuses connections"
+    r"|drops packets"
+)
 
 CALLS = 72
 """Enough that each replica gets several, even if the client chooses at random."""
@@ -27,6 +32,7 @@ async def _register(world: World, ids: str, traits: str) -> None:
         await replica.listener.open()
         fields: Json = {"id": id, "name": NAME, "url": replica.url, "version": "1.0.0", "ttl_ms": 3_600_000}
         skills, text = ["count-words"], "Counts words"
+        metadata: Json = {}
         for trait in filter(None, traits.split(", ")):
             match trait.split():
                 case ["weight", weight]:
@@ -39,6 +45,8 @@ async def _register(world: World, ids: str, traits: str) -> None:
                     text += "."
                 case ["the", "address", "of", other]:
                     fields["url"] = world.replicas[other].url
+                case ["transport", transport]:
+                    metadata["mcp.transport"] = transport
                 case ["host", host]:
                     fields["url"] = f"http://{host}:{PORT}"
                 case ["port", port]:
@@ -46,12 +54,18 @@ async def _register(world: World, ids: str, traits: str) -> None:
                 case words:
                     field, value = words
                     fields[field] = value
-        fields["metadata"] = {"description": text}
+        fields["metadata"] = {"description": text, **metadata}
         fields["capabilities"] = [{"capability_name": skills[0], "description": text}, *skills[1:]] if skills else []
         await world.home.ask("POST /api/services/register", fields)
 
 
-@step(rf"{IDS}: (works|hangs|answers \d+|drops the connection|refuses connections|drops packets)")
+@step(rf"{IDS}: restarts")
+async def _restart(world: World, ids: str) -> None:
+    for replica in (world.replicas[id] for id in ids.split()):
+        replica.agent = Agent(replica.name, replica.url)
+
+
+@step(rf"{IDS}: ({BEHAVIOURS})")
 async def _behave(world: World, ids: str, behaviour: str) -> None:
     for replica in (world.replicas[id] for id in ids.split()):
         replica.behaviour = behaviour
@@ -73,11 +87,12 @@ async def _report(world: World, ids: str, status: str) -> None:
             await world.home.ask(f"DELETE /api/services/{id}")
 
 
-@step(r"directory by (name|task|result)( fails)?")
-async def _open(world: World, by: str, fails: str) -> None:
+@step(r"directory by (name|task|result)(, without waiting)?(, renewing sessions)?( fails)?")
+async def _open(world: World, by: str, at_once: str, renewing: str, fails: str) -> None:
     async def check(client: Client) -> None:
         file = str(world.directory / f"{client.name}.cache")
-        answer = await client.call("open", by=by, text=NAME if by == "name" else TASK, cache_file=file)
+        options = {"cache_file": file, "wait": not at_once, "renew_sessions": bool(renewing)}
+        answer = await client.call("open", by=by, text=NAME if by == "name" else TASK, **options)
         assert answer.get("code") == "nobody_fits" if fails else not answer, f"answered {answer}"
 
     await world.each("open", check)
@@ -95,7 +110,36 @@ async def _have(world: World, ids: str) -> None:
 
 
 async def _outcomes(client: Client, count: int = CALLS, cancel_ms: int = PATIENCE_MS) -> Counter[str]:
-    return Counter((await client.do("call", count=count, cancel_ms=cancel_ms))["outcomes"])
+    return Counter(await _call(client, count, cancel_ms))
+
+
+async def _call(client: Client, count: int, cancel_ms: int = PATIENCE_MS, at_once: int = 1) -> list[str]:
+    return list((await client.do("call", count=count, cancel_ms=cancel_ms, at_once=at_once))["outcomes"])
+
+
+@step(rf"{IDS} get equal shares, whatever the pattern")
+async def _share(world: World, ids: str) -> None:
+    replicas = ids.split()
+
+    async def check(client: Client) -> None:
+        outcomes = await _call(client, 4 * CALLS)
+        assert Counter(outcomes) == dict.fromkeys(replicas, 4 * CALLS // len(replicas)), f"got {Counter(outcomes)}"
+        # A framework sends the same number of requests for each tool call.
+        for period in (2, 3):
+            for place in range(period):
+                assert {*outcomes[place::period]} == {*replicas}, f"request {place} of each {period} is not spread"
+
+    await world.each("call", check)
+
+
+@step(r"([a-z]) gets less than a tenth of concurrent calls")
+async def _spare(world: World, id: str) -> None:
+    async def check(client: Client) -> None:
+        outcomes = Counter(await _call(client, 2 * CALLS, at_once=4))
+        assert outcomes.keys() == world.replicas.keys(), f"got {outcomes}"
+        assert outcomes[id] < outcomes.total() / 10, f"got {outcomes}"
+
+    await world.each("call", check)
 
 
 @step(r"(\d+) calls (fail|are cancelled)")
