@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use rollcall_client::api::PickStrategy;
 use rollcall_client::{
     Client, Directory, DiscoverQuery, Error, Filters, InstanceEvent, InstanceWatch, KeepAlive, KeepAliveError,
@@ -136,6 +137,9 @@ impl Driver {
             "name" => Directory::start(client, Filters { names: vec![wanted.to_owned()], ..Filters::default() }),
             "task" => {
                 let builder = Directory::builder(client, Filters::default()).cache_file(text(&order["cache_file"]));
+                if order["wait"] == false {
+                    return Ok(builder.start_waiting_for(wanted));
+                }
                 builder.start_for(wanted).await?
             }
             _ => {
@@ -143,22 +147,25 @@ impl Driver {
                 Directory::start_replicas(client, &found.services[0])
             }
         };
-        directory.ready().await.expect("a complete directory");
+        if order["wait"] != false {
+            directory.ready().await.expect("a complete directory");
+        }
         Ok(directory)
     }
 
     async fn call(&self, order: &Value) -> Vec<String> {
-        let [count, cancel_ms] = ["count", "cancel_ms"].map(|name| order[name].as_u64().expect("a number"));
-        let (http, mut outcomes) = (Directory::http_client().no_proxy().build().expect("a client"), Vec::new());
-        for _ in 0..count {
+        let [count, cancel_ms, at_once] =
+            ["count", "cancel_ms", "at_once"].map(|name| order[name].as_u64().expect("a number"));
+        let http = &Directory::http_client().no_proxy().build().expect("a client");
+        let outcomes = stream::iter(0..count).map(|_| async move {
             let call = self.directory().call(|it| http.post(&it.url).send());
-            outcomes.push(match tokio::time::timeout(Duration::from_millis(cancel_ms), call).await {
+            match tokio::time::timeout(Duration::from_millis(cancel_ms), call).await {
                 Ok(Ok(response)) => response.text().await.expect("a whole body"),
                 Ok(Err(_)) => "failed".to_owned(),
                 Err(_) => "cancelled".to_owned(),
-            });
-        }
-        outcomes
+            }
+        });
+        outcomes.buffer_unordered(at_once as usize).collect().await
     }
 
     fn kept(&mut self) -> &mut Kept {

@@ -11,7 +11,7 @@ use tower::util::MapFutureLayer;
 
 use super::avoidance::Failure;
 use super::outcome::{blames_instance, is_unreached};
-use super::view::View;
+use super::view::{OpenCall, View};
 use super::{Directory, Strategy};
 use crate::error::Error;
 
@@ -28,29 +28,35 @@ tokio::task_local! {
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct CallOptions {
-    /// None for the least loaded instance.
-    strategy: Option<Strategy>,
+    choice: Choice,
     attempts: usize,
     is_idempotent: bool,
 }
 
+#[derive(Clone, Copy, Debug)]
+enum Choice {
+    LeastBusy,
+    Named(Strategy),
+    LeastLoaded,
+}
+
 impl Default for CallOptions {
     fn default() -> Self {
-        Self { strategy: Some(Strategy::RoundRobin), attempts: 3, is_idempotent: false }
+        Self { choice: Choice::LeastBusy, attempts: 3, is_idempotent: false }
     }
 }
 
 impl CallOptions {
-    /// Default: in turn.
+    /// By default, instances get equal shares in a changing order, and one with more unanswered calls gets fewer.
     pub fn strategy(self, strategy: Strategy) -> Self {
         // Calls avoid failures under every strategy, and doing so twice would leave only a quarter.
         let strategy = if strategy == Strategy::LeastRecentlyFailed { Strategy::RoundRobin } else { strategy };
-        Self { strategy: Some(strategy), ..self }
+        Self { choice: Choice::Named(strategy), ..self }
     }
 
     /// Chooses as [`Directory::pick_least_loaded`] does.
     pub fn least_loaded(self) -> Self {
-        Self { strategy: None, ..self }
+        Self { choice: Choice::LeastLoaded, ..self }
     }
 
     /// How many instances to try, and at least one. Default: 3.
@@ -62,13 +68,6 @@ impl CallOptions {
     /// a status from 502 to 504.
     pub fn idempotent(self) -> Self {
         Self { is_idempotent: true, ..self }
-    }
-
-    fn pick(self, view: &View, turn: usize, now: Duration) -> Option<Arc<ServiceObject>> {
-        match self.strategy {
-            Some(strategy) => view.pick(strategy, turn, now),
-            None => view.pick_least_loaded(turn),
-        }
     }
 }
 
@@ -94,6 +93,7 @@ struct Attempt<'a> {
     instance: Arc<ServiceObject>,
     began: Duration,
     outcome: Outcome,
+    _open: Option<OpenCall>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -209,19 +209,30 @@ impl Directory {
     }
 
     fn begin(&self, options: CallOptions) -> Option<Attempt<'_>> {
-        let (view, now, turn) = (self.view(), self.started.elapsed(), self.turn.fetch_add(1, Ordering::Relaxed));
-        let instance = view.pick_unavoided(turn, now, |view, turn| options.pick(view, turn, now))?;
+        let (view, now) = (self.view(), self.started.elapsed());
+        let turns = if matches!(options.choice, Choice::LeastBusy) { &self.call_turn } else { &self.turn };
+        let turn = turns.fetch_add(1, Ordering::Relaxed);
+        let instance = view.pick_unavoided(turn, now, |view, turn| self.choose(options, view, turn))?;
         Some(self.attempt(view, instance))
     }
 
     fn retry(&self, options: CallOptions, is_left: impl Fn(&ServiceObject) -> bool) -> Option<Attempt<'_>> {
         let (view, now) = (self.view(), self.started.elapsed());
-        let instance = options.pick(&view.for_retry(is_left, now), rand::random_range(0..usize::MAX), now)?;
+        let instance = self.choose(options, &view.for_retry(is_left, now), rand::random_range(0..usize::MAX))?;
         Some(self.attempt(view, instance))
     }
 
+    fn choose(&self, options: CallOptions, view: &View, turn: usize) -> Option<Arc<ServiceObject>> {
+        match options.choice {
+            Choice::LeastBusy => view.pick_least_busy(turn, &self.rounds),
+            Choice::Named(strategy) => view.pick(strategy, turn, self.started.elapsed()),
+            Choice::LeastLoaded => view.pick_least_loaded(turn),
+        }
+    }
+
     fn attempt(&self, view: Arc<View>, instance: Arc<ServiceObject>) -> Attempt<'_> {
-        Attempt { directory: self, view, instance, began: self.started.elapsed(), outcome: Outcome::Failed }
+        let _open = view.open_call(&instance.id);
+        Attempt { directory: self, view, instance, began: self.started.elapsed(), outcome: Outcome::Failed, _open }
     }
 }
 

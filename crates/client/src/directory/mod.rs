@@ -13,6 +13,7 @@ mod replicas;
 mod task;
 mod view;
 
+use std::hash::RandomState;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -53,6 +54,10 @@ pub struct Directory {
     started: Instant,
     /// Counts the picks, for round robin.
     turn: AtomicUsize,
+    /// Counts the calls without a strategy, from 0, so that the first round is whole.
+    call_turn: AtomicUsize,
+    /// Gives each round of these calls its first instance.
+    rounds: RandomState,
     age: DataAge,
     /// The client's.
     timeout: Duration,
@@ -112,18 +117,42 @@ impl DirectoryBuilder {
     }
 
     fn start_with(self, file: Option<Arc<CacheFile>>) -> Directory {
-        let Self { client, query, followed, .. } = self;
+        self.spawn(file, Self::keep_current)
+    }
+
+    /// `update` becomes the directory's task.
+    fn spawn<F: Future<Output = ()> + Send + 'static>(
+        self,
+        file: Option<Arc<CacheFile>>,
+        update: impl FnOnce(Self, Option<Arc<CacheFile>>, DataAge, watch::Sender<State>) -> F,
+    ) -> Directory {
         let (sender, state) = watch::channel(State::default());
         if let Some(file) = &file {
             // It outlives the directory by its last write.
             tokio::spawn(Arc::clone(file).keep(state.clone()));
         }
         let age = DataAge::default();
-        let builder = StateBuilder::new(&query.filters, followed, age.clone());
-        let task = tokio::spawn(update_state(client.with_monotonic_watches(), query, builder, file, sender));
-        // A random start, so that clients that start together do not all pick the same instance first.
-        let turn = AtomicUsize::new(rand::random_range(0..usize::MAX / 2));
-        Directory { state, started: Instant::now(), turn, age, timeout: client.timeout(), task }
+        Directory {
+            state,
+            started: Instant::now(),
+            // A random start, so that clients that start together do not all pick the same instance first.
+            turn: AtomicUsize::new(rand::random_range(0..usize::MAX / 2)),
+            call_turn: AtomicUsize::new(0),
+            rounds: RandomState::new(),
+            age: age.clone(),
+            timeout: self.client.timeout(),
+            task: tokio::spawn(update(self, file, age, sender)),
+        }
+    }
+
+    fn keep_current(
+        self,
+        file: Option<Arc<CacheFile>>,
+        age: DataAge,
+        sender: watch::Sender<State>,
+    ) -> impl Future<Output = ()> {
+        let builder = StateBuilder::new(&self.query.filters, self.followed, age);
+        update_state(self.client.with_monotonic_watches(), self.query, builder, file, sender)
     }
 }
 
@@ -167,13 +196,22 @@ impl Directory {
     }
 
     /// Searches for a task once, and starts the directory of the best match's provider: the instances with its name,
-    /// owner, cluster, transport and skills. It follows them through new versions and texts, and never moves on to the
-    /// next-best agent.
+    /// owner, cluster and transport, and with the skill that matched. It follows them through new versions, texts and
+    /// other skills, and never moves on to the next-best agent.
     ///
     /// # Errors
     /// 404 `nobody_fits` if the best match is weak, or there is none. Otherwise as [`Client::instances_for`].
     pub async fn start_for(client: &Client, task: &str) -> Result<Self, Error> {
         Self::builder(client, Filters::default()).start_for(task).await
+    }
+
+    /// As [`start_for`](Self::start_for), but returns at once. The directory is empty, and its [`error`](Self::error)
+    /// says why, until a node answers and an agent fits the task.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    pub fn start_waiting_for(client: &Client, task: &str) -> Self {
+        Self::builder(client, Filters::default()).start_waiting_for(task)
     }
 
     pub fn builder(client: &Client, filters: Filters) -> DirectoryBuilder {

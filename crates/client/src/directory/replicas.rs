@@ -33,25 +33,49 @@ impl Followed {
     }
 
     pub(super) fn admits(&self, other: &ServiceObject) -> bool {
-        identity(other) == identity(self.found())
-            && match self {
-                Self::Release(found) => is_replica(other, found),
-                Self::Provider(best) => does_same_task(other, best),
+        match self {
+            Self::Release(found) => identity(other) == identity(found) && is_replica(other, found),
+            Self::Provider(best) => {
+                let found = &best.instance;
+                provider(other) == provider(found) && speak_alike(other, found) && does_same_task(other, best)
             }
+        }
     }
 }
 
 fn does_same_task(other: &ServiceObject, BestMatch { instance, skill }: &BestMatch) -> bool {
     let (skills, found) = (skill_names(other), skill_names(instance));
-    if found.is_empty() && !skills.is_empty() {
-        return instance.owner.is_some() || other.metadata.get("description") == instance.metadata.get("description");
+    if let Some(matched) = skill {
+        return skills.contains(matched.as_str());
     }
-    // A rollback takes added skills away again. Another program would have skills of its own too.
-    let is_rollback = other.version != instance.version && skills.is_subset(&found);
-    skills.is_superset(&found) || is_rollback && skill.as_deref().is_some_and(|best| skills.contains(best))
+    // Names alone do not tell: many MCP servers have that of their framework.
+    let description = instance.metadata.get("description");
+    let has_same_description = other.metadata.get("description") == description;
+    if found.is_empty() {
+        return skills.is_empty() || instance.owner.is_some() || has_same_description;
+    }
+    2 * skills.intersection(&found).count() >= found.len() || description.is_some() && has_same_description
 }
 
-/// Whose instance it is, and how to speak to it.
+fn speak_alike(one: &ServiceObject, other: &ServiceObject) -> bool {
+    let [first, second] = [one, other].map(|it| TRANSPORTS.map(|key| it.metadata.get(key)));
+    let is_silent = |transports: &[Option<&Value>; 2]| transports.iter().all(Option::is_none);
+    let is_usual = |transports: &[Option<&Value>; 2]| match transports {
+        [Some(transport), None] => *transport == "streamable-http",
+        [None, Some(binding)] => *binding == "JSONRPC",
+        _ => false,
+    };
+    // A provider may just have begun to name its transport. A plain service beside an MCP server has another type.
+    let names_only_the_usual = is_silent(&first) && is_usual(&second) || is_usual(&first) && is_silent(&second);
+    first == second || names_only_the_usual && one.kind == other.kind
+}
+
+/// Whose instance it is.
+fn provider(it: &ServiceObject) -> Value {
+    json!([it.name, it.owner, it.public_key, it.origin, it.protocol])
+}
+
+/// The provider, and how to speak to it. Cache files depend on this form.
 fn identity(it: &ServiceObject) -> Value {
     json!([it.name, it.owner, it.public_key, it.origin, it.protocol, TRANSPORTS.map(|key| it.metadata.get(key))])
 }
@@ -70,7 +94,6 @@ fn skill_names(service: &ServiceObject) -> BTreeSet<&str> {
     skills(service).into_iter().filter_map(|(name, _)| name).collect()
 }
 
-/// Names alone do not tell: many MCP servers have that of their framework.
 fn is_replica(other: &ServiceObject, found: &ServiceObject) -> bool {
     // The instance itself may change its texts, but another agent may also have taken its id.
     let is_itself = other.id == found.id && skill_names(other).is_superset(&skill_names(found));

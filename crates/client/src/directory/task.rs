@@ -1,17 +1,24 @@
-//! Starts a directory by task: rule 18.
+//! Starts a directory by task: rules 18 and 24.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rollcall_api::Problem;
 use serde_json::json;
+use tokio::sync::watch;
 
 use super::cache_file::CacheFile;
+use super::follow::State;
 use super::replicas::{BestMatch, Followed};
 use super::{Directory, DirectoryBuilder};
-use crate::error::Error;
+use crate::error::{Error, with_sources};
 use crate::query::{DiscoverQuery, Federated};
 
 const NOBODY_FITS: &str = "nobody_fits";
+
+/// Pauses between searches. A provider often starts a moment after its caller, but may also never come.
+const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(200);
+const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(3);
 
 impl DirectoryBuilder {
     /// See [`Directory::start_for`]. The filters apply to the search and to the directory.
@@ -20,11 +27,66 @@ impl DirectoryBuilder {
     /// The same. If no node answers, the match in the cache file stands in.
     pub async fn start_for(self, task: &str) -> Result<Directory, Error> {
         let file = self.file(&json!(task));
-        let mut best = self.search(task).await;
-        if let Some(file) = &file {
-            best = self.or_saved(best, Arc::clone(file)).await.inspect(|best| file.keep_best_match(best));
+        let best = self.best_match(task, file.as_ref()).await?;
+        Ok(self.follow(Followed::Provider(best)).start_with(file))
+    }
+
+    /// See [`Directory::start_waiting_for`]. Give filters if another agent may fit the task before the right one runs.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    pub fn start_waiting_for(self, task: &str) -> Directory {
+        let file = self.file(&json!(task));
+        let task = task.to_owned();
+        self.spawn(file, |builder, file, age, sender| async move {
+            if let Some(best) = builder.until_matched(&task, file.as_ref(), &sender).await {
+                builder.follow(Followed::Provider(best)).keep_current(file, age, sender).await;
+            }
+        })
+    }
+
+    /// None if a node refuses the search, which is the caller's mistake.
+    async fn until_matched(
+        &self,
+        task: &str,
+        file: Option<&Arc<CacheFile>>,
+        sender: &watch::Sender<State>,
+    ) -> Option<BestMatch> {
+        let mut pause = SEARCH_PAUSE_MIN;
+        let mut logged = String::new();
+        loop {
+            let error = match self.best_match(task, file).await {
+                Ok(best) => return Some(best),
+                Err(error) => error,
+            };
+            let nobody_fits = error.code() == Some(NOBODY_FITS);
+            let may_change = nobody_fits || error.is_transient();
+            let wait = pause.mul_f64(rand::random_range(0.5..=1.0)).max(error.retry_after());
+            let reason = with_sources(&error);
+            if reason != logged {
+                match may_change {
+                    true => tracing::warn!(task, error = reason, "a directory is empty until an agent fits its task"),
+                    false => tracing::error!(task, error = reason, "a directory was refused, and stays empty"),
+                }
+                logged = reason;
+                sender.send_modify(|state| {
+                    // A node has said that there is no instance, so calls need not wait.
+                    state.is_ready = nobody_fits;
+                    state.error = Some(Arc::new(error));
+                });
+            }
+            if !may_change {
+                return None;
+            }
+            tokio::time::sleep(wait).await;
+            pause = (pause * 2).min(SEARCH_PAUSE_MAX);
         }
-        Ok(self.follow(Followed::Provider(best?)).start_with(file))
+    }
+
+    async fn best_match(&self, task: &str, file: Option<&Arc<CacheFile>>) -> Result<BestMatch, Error> {
+        let found = self.search(task).await;
+        let Some(file) = file else { return found };
+        self.or_saved(found, Arc::clone(file)).await.inspect(|best| file.keep_best_match(best))
     }
 
     async fn search(&self, task: &str) -> Result<BestMatch, Error> {

@@ -1,6 +1,8 @@
 //! One state of a directory, from which instances are picked.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rollcall_api::address::has_unusable_address;
@@ -24,6 +26,8 @@ pub enum Strategy {
 pub(super) struct Entry {
     pub(super) service: Arc<ServiceObject>,
     pub(super) failure: Arc<LastFailure>,
+    /// The calls that it has not answered yet.
+    open_calls: Arc<AtomicUsize>,
     /// The lowest is the best, in the order of [`selection::selectable`].
     pub(super) tier: Tier,
     is_usable: bool,
@@ -42,7 +46,18 @@ impl Entry {
         let failure = same.map(|before| Arc::clone(&before.failure)).unwrap_or_default();
         let is_doubtful = service.suspect || service.stale == Some(true);
         let tier = Tier { is_doubtful, has_worse_status: service.status != Status::Active };
-        Self { is_usable: !has_unusable_address(&service.url), service: Arc::new(service), failure, tier }
+        let open_calls = before.map(|before| Arc::clone(&before.open_calls)).unwrap_or_default();
+        let is_usable = !has_unusable_address(&service.url);
+        Self { is_usable, service: Arc::new(service), failure, open_calls, tier }
+    }
+}
+
+/// Counts as an unanswered call until it is dropped.
+pub(super) struct OpenCall(Arc<AtomicUsize>);
+
+impl Drop for OpenCall {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -135,6 +150,31 @@ impl View {
                 self.pick_unavoided(turn, now, |view, turn| view.pick(Strategy::RoundRobin, turn, now))
             }
         }
+    }
+
+    /// The default of rule 14. `rounds` says at which instance each round begins.
+    pub(super) fn pick_least_busy(&self, turn: usize, rounds: &RandomState) -> Option<Arc<ServiceObject>> {
+        let count = self.candidates.len();
+        let start = rounds.hash_one(turn.checked_div(count)?) as usize % count;
+        let next = (start + turn % count) % count;
+        let open_calls = |index: usize| self.offered[self.candidates[index]].open_calls.load(Ordering::Relaxed);
+        let own = open_calls(next);
+        if own == 0 {
+            return Some(self.candidate(next));
+        }
+        // Read once, because other calls begin and end meanwhile.
+        let all: Vec<_> = (0..count).map(open_calls).collect();
+        let fewest = all.iter().min().filter(|fewest| **fewest < own);
+        let least_busy: Vec<_> = (0..count).filter(|index| Some(&all[*index]) == fewest).collect();
+        let chosen = if least_busy.is_empty() { next } else { least_busy[rand::random_range(0..least_busy.len())] };
+        Some(self.candidate(chosen))
+    }
+
+    /// None for an unknown id.
+    pub(super) fn open_call(&self, id: &str) -> Option<OpenCall> {
+        let open_calls = Arc::clone(&self.entry(id)?.open_calls);
+        open_calls.fetch_add(1, Ordering::Relaxed);
+        Some(OpenCall(open_calls))
     }
 
     /// Picks one of the instances with the lowest load.
