@@ -31,6 +31,10 @@ export class Balancer {
   readonly #best = new WeakMap<Instance[], Instance[]>();
   #isOneServer = false;
   #turn = Math.floor(Math.random() * 2 ** 30);
+  /** The place at which the round of calls began, and how many of its turns have passed. */
+  #round = { size: 0, start: 0, turns: 0 };
+  /** The number of unanswered requests of each instance that has any, by its id. */
+  readonly #unanswered = new Map<string, number>();
 
   constructor(isFlat: boolean) {
     this.#isFlat = isFlat;
@@ -48,11 +52,44 @@ export class Balancer {
     return !!this.#failure(instance);
   }
 
+  /** Takes turns, because the directory does not learn when the program's call ends. */
+  pick(): Instance | undefined {
+    const candidates = this.candidates(this.offered, true);
+    // By turns, the instances that have failed could get every call.
+    if (candidates.some((instance) => this.hasFailed(instance))) return anyOf(candidates);
+    return candidates[this.#turn++ % candidates.length];
+  }
+
+  /** Chooses the instance for an attempt of a call. */
   choose(pool: Instance[], isFirstAttempt: boolean): Instance | undefined {
     const candidates = this.candidates(pool, isFirstAttempt);
-    // By turns, the instances that have failed could get every call.
-    const isRandom = candidates.some((instance) => this.hasFailed(instance));
-    return candidates[(isRandom ? Math.floor(Math.random() * 2 ** 30) : this.#turn++) % candidates.length];
+    // An instance that fails at once has the fewest unanswered requests, so it could get every call.
+    if (candidates.length === 0 || candidates.some((instance) => this.hasFailed(instance))) return anyOf(candidates);
+    const next = isFirstAttempt ? candidates[this.#nextPlace(candidates.length)] : anyOf(candidates);
+    const load = ({ id }: Instance): number => this.#unanswered.get(id) ?? 0;
+    if (!next || load(next) === 0) return next;
+    const fewest = candidates.reduce((least, instance) => Math.min(least, load(instance)), Infinity);
+    return load(next) === fewest ? next : anyOf(candidates.filter((instance) => load(instance) === fewest));
+  }
+
+  /** Each round begins at a random place, so that no pattern of requests locks onto one instance. */
+  #nextPlace(size: number): number {
+    if (this.#round.size !== size || this.#round.turns === size)
+      this.#round = { size, start: Math.floor(Math.random() * size), turns: 0 };
+    return (this.#round.start + this.#round.turns++) % size;
+  }
+
+  /** Counts a request as unanswered, until the first call of the returned function. */
+  countRequest({ id }: Instance): () => void {
+    this.#unanswered.set(id, (this.#unanswered.get(id) ?? 0) + 1);
+    let isCounted = true;
+    return () => {
+      if (!isCounted) return;
+      isCounted = false;
+      const rest = (this.#unanswered.get(id) ?? 0) - 1;
+      if (rest > 0) this.#unanswered.set(id, rest);
+      else this.#unanswered.delete(id);
+    };
   }
 
   candidates(pool: Instance[], isFirstAttempt: boolean): Instance[] {
@@ -122,6 +159,10 @@ export class Balancer {
 export function prefer<T>(all: T[], test: (each: T) => boolean): T[] {
   const passing = all.filter(test);
   return passing.length > 0 ? passing : all;
+}
+
+function anyOf(instances: Instance[]): Instance | undefined {
+  return instances[Math.floor(Math.random() * instances.length)];
 }
 
 function leaseOf({ id, lease }: Instance): string {

@@ -9,8 +9,12 @@ const abandoned = new FinalizationRegistry((message: IncomingMessage) => message
 
 export interface BodyObserver {
   onChunk(chunk: Buffer): void;
-  /** The connection broke, or the signal aborted. Returns the error for the reader. */
-  onBreak(cause: unknown): unknown;
+  /** The instance has sent all, or is waiting for the program to read. */
+  onIdle(): void;
+  /** May return text to append. */
+  onEnd(): string | undefined;
+  /** The connection broke, or the signal aborted. Returns the body's last text, or throws the error for the reader. */
+  onBreak(cause: unknown): string;
 }
 
 /** Makes the body of a response into the kind of stream that `fetch` returns. */
@@ -24,18 +28,27 @@ export function toStream(
   const stream = new ReadableStream<Uint8Array>(
     {
       async pull(controller) {
+        let last: string | undefined;
         try {
           const { done, value } = await chunks.next();
           if (isCancelled) return;
-          if (done) return controller.close();
-          observer.onChunk(value);
-          controller.enqueue(new Uint8Array(value));
+          if (!done) {
+            observer.onChunk(value);
+            controller.enqueue(new Uint8Array(value));
+            if (message.complete || (controller.desiredSize ?? 0) <= 0) observer.onIdle();
+            return;
+          }
+          last = observer.onEnd();
         } catch (cause) {
-          if (!isCancelled) throw observer.onBreak(cause);
+          if (isCancelled) return;
+          last = observer.onBreak(cause);
         }
+        if (last) controller.enqueue(new TextEncoder().encode(last));
+        controller.close();
       },
       cancel() {
         isCancelled = true;
+        observer.onIdle();
         message.destroy();
       },
     },

@@ -5,10 +5,11 @@ import { addressOf } from "./address.js";
 import { type Balancer, prefer, type Verdict } from "./balancer.js";
 import { toStream } from "./body.js";
 import { nobodyFits, UnavailableError } from "./errors.js";
-import { ConnectionError, type Connections, isSubscription } from "./http.js";
+import type { CallRequest, Overhearer, Route } from "./exchange.js";
+import { ConnectionError, type Connections } from "./http.js";
+import { isSubscription } from "./mcp.js";
 import { STOPPING } from "./registration.js";
-import type { Route, Routes } from "./routes.js";
-import { now, orAbort } from "./time.js";
+import { now } from "./time.js";
 import type { Instance } from "./types.js";
 
 const ATTEMPTS_MAX = 3;
@@ -19,17 +20,13 @@ const LAST_CONNECT_MS = 10_000;
 const REDIRECTS = [301, 302, 303, 307, 308];
 const REDIRECTS_MAX = 20;
 
-/** Enough for the URL with which a stream of MCP's transport `sse` begins. */
-const FIRST_EVENT_BYTES_MAX = 8_192;
-
-const CARD = /^\/\.well-known\/agent(-card)?\.json$/;
-
 export interface Caller {
   /** The directory's filters, for messages. */
   filters: string;
   balancer: Balancer;
-  routes: Routes;
   connections: Connections;
+  /** For other hosts. */
+  outerFetch: typeof fetch;
 }
 
 interface Reached {
@@ -37,11 +34,13 @@ interface Reached {
   url: URL;
   message: IncomingMessage;
   verdict: Verdict;
+  /** Ends the count of this request as unanswered. */
+  markAnswered(): void;
 }
 
 export class Call {
   readonly #caller: Caller;
-  readonly #request: Request;
+  readonly #request: CallRequest;
   readonly #url: URL;
   #method: string;
   #headers: Record<string, string>;
@@ -49,42 +48,33 @@ export class Call {
   /** Whether an instance has answered, if only by a redirect. */
   #hasArrived = false;
 
-  constructor(caller: Caller, request: Request) {
+  constructor(caller: Caller, request: CallRequest) {
     this.#caller = caller;
     this.#request = request;
-    this.#url = new URL(request.url);
+    this.#url = request.url;
     this.#method = request.method;
-    this.#headers = { accept: "*/*", "user-agent": "node", ...caller.routes.outgoing(request.headers) };
+    this.#body = request.body;
+    this.#headers = { accept: "*/*", "user-agent": "node", ...request.headers };
     // The response is passed on as it arrives, so it must not be compressed.
     this.#headers["accept-encoding"] = "identity";
     delete this.#headers["content-length"];
   }
 
   async run(route: Route): Promise<Response> {
-    // In memory, because a further attempt or a redirect sends it again.
-    if (this.#request.body)
-      this.#body = new Uint8Array(await orAbort(this.#request.arrayBuffer(), this.#request.signal));
-    const isCard = this.#method === "GET" && CARD.test(this.#url.pathname) && !route.named;
-    let reached = await this.#reach(isCard ? { at: ({ url }) => this.#cardIn(new URL(url)) } : route);
+    let reached = await this.#reach(route);
     for (let redirects = 0; ; ) {
       const { instance, url, message } = reached;
       const { statusCode: status = 0, headers } = message;
-      let next: URL;
-      if (isCard && (status === 404 || status === 405) && !CARD.test(url.pathname) && redirects === 0) {
-        // The nearest card counts, because the one at the root may be another agent's.
-        next = this.#cardIn(new URL("../..", url));
-      } else if (REDIRECTS.includes(status) && headers.location && this.#request.redirect !== "manual") {
-        next = new URL(headers.location, url);
-        this.#redirect(message, ++redirects);
-      } else return this.#respond(reached, redirects > 0);
+      const alternative = (status === 404 || status === 405) && redirects === 0 ? route.ifNotFound?.(url) : undefined;
+      const location = REDIRECTS.includes(status) && this.#request.redirect !== "manual" ? headers.location : undefined;
+      if (!alternative && !location) return this.#respond(reached, route, redirects > 0);
+      reached.markAnswered();
       message.resume();
+      const next = alternative ?? new URL(location ?? "", url);
+      if (location) this.#redirect(message, ++redirects);
       if (next.origin !== url.origin) return await this.#leave(next);
       reached = await this.#reach({ bound: instance, at: () => next });
     }
-  }
-
-  #cardIn(base: URL): URL {
-    return new URL(base.origin + base.pathname.replace(/\/+$/, "") + this.#url.pathname);
   }
 
   #redirect(message: IncomingMessage, count: number): void {
@@ -104,19 +94,20 @@ export class Call {
   #leave(url: URL): Promise<Response> {
     const { authorization: _a, cookie: _c, "proxy-authorization": _p, ...headers } = this.#headers;
     const body = this.#body as RequestInit["body"];
-    return fetch(url, { method: this.#method, headers, body, signal: this.#request.signal });
+    const { outerFetch } = this.#caller;
+    return outerFetch(url, { method: this.#method, headers, body, signal: this.#request.signal });
   }
 
   /** Tries instances until one accepts the connection. */
   async #reach(route: Route): Promise<Reached> {
     const { balancer } = this.#caller;
-    // A request for https never travels in clear text.
-    const pool = route.bound ? [] : this.#url.protocol === "https:" ? balancer.byHttps : balancer.byHttp;
+    const offered = this.#offeredFor(route);
+    const pool = route.bound ? [] : offered;
     const tried: Instance[] = [];
     const isElsewhere = (other: Instance): boolean =>
       !tried.some((each) => addressOf(each).host === addressOf(other).host);
     const reasons: string[] = [];
-    let instance = route.bound ?? this.#stay(route.named, pool) ?? balancer.choose(pool, true) ?? route.named;
+    let instance = route.bound ?? this.#stay(route, pool) ?? balancer.choose(pool, true) ?? route.named;
     if (!instance)
       throw nobodyFits(`no instance with ${this.#caller.filters} takes calls by ${this.#url.protocol.slice(0, -1)}`);
     let slow: Instance | undefined;
@@ -125,17 +116,17 @@ export class Call {
       tried.push(instance);
       const untried: Instance[] =
         tried.length < ATTEMPTS_MAX && !isLastChance ? pool.filter((each) => !tried.includes(each)) : [];
-      const isBrief = untried.some(isElsewhere);
+      const isBrief = (route.hasFallback && route.bound ? offered : untried).some(isElsewhere);
       const beganAt = now();
       try {
-        return await this.#attempt(instance, route.at(instance), isBrief ? CONNECT_MS : LAST_CONNECT_MS);
+        return await this.#attempt(instance, route, isBrief ? CONNECT_MS : LAST_CONNECT_MS);
       } catch (error) {
         this.#request.signal.throwIfAborted();
         if (!(error instanceof ConnectionError)) throw error;
         reasons.push(`${instance.id} at ${addressOf(instance).host}: ${error.message}`);
         if (error.wasSent)
           throw new UnavailableError(`the call got no answer (${reasons.join("; ")})`, true, { cause: error.cause });
-        if (isBrief && error.code === "ETIMEDOUT") slow ??= instance;
+        if (isBrief && !route.bound && error.code === "ETIMEDOUT") slow ??= instance;
       }
       instance = balancer.choose(prefer(untried, isElsewhere), false);
       if (!instance && !isLastChance && now() - beganAt < CONNECT_MS) [instance, isLastChance] = [slow, true];
@@ -143,22 +134,39 @@ export class Call {
     throw new UnavailableError(`no instance accepts the connection (${reasons.join("; ")})`, this.#hasArrived);
   }
 
-  /** The instance at the URL that the request names, unless its calls should go elsewhere (rule 14). */
-  #stay(named: Instance | undefined, pool: Instance[]): Instance | undefined {
-    if (!named) return undefined;
+  #offeredFor({ named, spreads }: Route): Instance[] {
+    const { balancer } = this.#caller;
+    // A request for https never travels in clear text.
+    const offered = this.#url.protocol === "https:" ? balancer.byHttps : balancer.byHttp;
+    // A directory may hold several services, and the request's URL has chosen one of them.
+    const isReplica = ({ name }: Instance): boolean => name === named?.name;
+    return named && spreads && !offered.every(isReplica) ? offered.filter(isReplica) : offered;
+  }
+
+  /** The route's own instance, or the one at the URL that it names, unless its calls should go elsewhere (rule 14). */
+  #stay(route: Route, pool: Instance[]): Instance | undefined {
+    const preferred = route.preferred?.();
+    if (preferred && ["https:", this.#url.protocol].includes(addressOf(preferred).protocol)) return preferred;
+    const { named } = route;
+    if (!named || route.spreads) return undefined;
     const { balancer } = this.#caller;
     const isThere = ({ url }: Instance): boolean => url === named.url;
     const sound = pool.find((each) => isThere(each) && !each.metadata[STOPPING] && !balancer.hasFailed(each));
     return sound ?? balancer.candidates(pool, true).find(isThere);
   }
 
-  async #attempt(instance: Instance, url: URL, connectMs: number): Promise<Reached> {
+  async #attempt(instance: Instance, route: Route, connectMs: number): Promise<Reached> {
     const { signal } = this.#request;
     signal.throwIfAborted();
-    const verdict = this.#caller.balancer.begin(instance);
+    const { balancer, connections } = this.#caller;
+    const url = route.at(instance);
+    const verdict = balancer.begin(instance);
+    const markAnswered = this.#isSubscription ? () => {} : balancer.countRequest(instance);
+    route.onChosen?.(instance);
     try {
       const outgoing = { url, method: this.#method, headers: this.#headers, body: this.#body, signal, connectMs };
-      const message = await this.#caller.connections.send(outgoing);
+      const message = await connections.send({ ...outgoing, onSent: () => route.onSent?.(instance) });
+      message.once("close", markAnswered);
       const status = message.statusCode ?? 0;
       this.#hasArrived = true;
       if (status < 200 || status > 599) {
@@ -167,8 +175,9 @@ export class Call {
       }
       if (status >= 502 && status <= 504) verdict.failed(false);
       else verdict.succeeded();
-      return { instance, url, message, verdict };
+      return { instance, url, message, verdict, markAnswered };
     } catch (error) {
+      markAnswered();
       if (error instanceof ConnectionError && !(signal.aborted && error.wasSent && this.#isSubscription))
         verdict.failed(!error.wasSent);
       throw error;
@@ -180,17 +189,18 @@ export class Call {
     return isSubscription(this.#method, this.#headers);
   }
 
-  #respond(reached: Reached, redirected: boolean): Response {
-    const { instance, url, message } = reached;
+  #respond(reached: Reached, route: Route, redirected: boolean): Response {
+    const { instance, url, message, markAnswered } = reached;
     const { statusCode: status = 0, statusMessage: statusText = "", headersDistinct } = message;
     const headers = new Headers({ "rollcall-instance": encodeURIComponent(instance.id) });
     for (const [name, values = []] of Object.entries(headersDistinct)) {
       if (name !== "rollcall-instance") for (const value of values) headers.append(name, value);
     }
-    if (status < 300) this.#caller.routes.noteSession(this.#request, headers, instance);
+    const overhearer = route.overhear?.({ instance, url, status, headers, markAnswered });
     const isEmpty = this.#method === "HEAD" || [204, 205, 304].includes(status);
     if (isEmpty) message.resume();
-    const response = new Response(isEmpty ? null : this.#stream(reached), { status, statusText, headers });
+    if (isEmpty || message.complete) markAnswered();
+    const response = new Response(isEmpty ? null : this.#stream(reached, overhearer), { status, statusText, headers });
     // A client of MCP's transport `sse` compares this URL with the one that it asked for.
     return Object.defineProperties(response, {
       url: { value: redirected ? url.href : this.#url.href },
@@ -198,22 +208,27 @@ export class Call {
     });
   }
 
-  #stream({ instance, url, message, verdict }: Reached): ReadableStream<Uint8Array> {
+  #stream({ instance, message, verdict, markAnswered }: Reached, overhearer?: Overhearer): ReadableStream<Uint8Array> {
     const { signal } = this.#request;
-    let beginning = this.#isSubscription ? "" : undefined;
     let isAwaited = !this.#isSubscription;
     return toStream(message, signal, {
       onChunk: (chunk) => {
         isAwaited = false;
-        if (beginning === undefined) return;
-        beginning += chunk;
-        const hasBegun = this.#caller.routes.noteStream(beginning, this.#url, url, instance);
-        if (hasBegun || beginning.length > FIRST_EVENT_BYTES_MAX) beginning = undefined;
+        overhearer?.onChunk(chunk);
+      },
+      onIdle: markAnswered,
+      onEnd: () => {
+        markAnswered();
+        return overhearer?.onEnd?.();
       },
       onBreak: (cause) => {
+        markAnswered();
         if (!signal.aborted || isAwaited) verdict.failed(false);
-        if (signal.aborted) return signal.reason;
-        return new UnavailableError(`the answer of ${instance.id} broke off`, true, { cause });
+        signal.throwIfAborted();
+        const error = new UnavailableError(`the answer of ${instance.id} broke off`, true, { cause });
+        const last = overhearer?.onBreak?.(error);
+        if (last === undefined) throw error;
+        return last;
       },
     });
   }

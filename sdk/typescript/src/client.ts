@@ -1,13 +1,13 @@
 import { randomUUID } from "node:crypto";
 import { Directory } from "./directory.js";
-import { hasCode, nobodyFits, RollcallError, UnavailableError } from "./errors.js";
+import { hasCode, RollcallError, UnavailableError } from "./errors.js";
 import { type Filters, toQuery } from "./filters.js";
 import { Nodes, STALE_MS } from "./nodes.js";
-import { isReplica, servesTask } from "./provider.js";
 import { type RegisterOptions, Registration } from "./registration.js";
 import { Requests } from "./requests.js";
 import { type ClientOptions, readSettings, type Settings, type Tls } from "./settings.js";
 import { handleExit, type Owner, type StopOptions, type Stoppable } from "./shutdown.js";
+import { checkWanted, filtersOf, findTarget, type Target } from "./target.js";
 import { orAbort, Scope } from "./time.js";
 import type { AgentDescription, Instance, Match } from "./types.js";
 import { Watch } from "./watch.js";
@@ -35,6 +35,10 @@ export interface PickOptions extends CallOptions {
 export interface DirectoryOptions extends CallOptions {
   /** For instances with https: their authority, and your certificate with its key, as PEM texts. */
   tls?: Tls;
+  /** With `false`, you get an empty directory at once, which fills when a node and the provider are there. */
+  wait?: boolean | undefined;
+  /** Opens a new MCP session at another replica when the old one is gone. The session's state is then lost. */
+  renewSessions?: boolean | undefined;
 }
 
 interface Page<T> {
@@ -158,18 +162,28 @@ export class Client {
     wanted: (Filters & { task?: string }) | Instance,
     options: DirectoryOptions = {},
   ): Promise<Directory> {
-    if (typeof wanted !== "object") throw new TypeError(`filters are an object such as { name: "${wanted}" }`);
-    if ("lease" in wanted) return await this.#open({ name: wanted.name }, (each) => isReplica(each, wanted), options);
-    // An environment variable that is not set would otherwise send the calls, and their credentials, to all services.
-    const unset = (["name", "task"] as const).find((key) => key in wanted && !wanted[key]);
-    if (unset) throw new TypeError(`the ${unset} of a directory is ${JSON.stringify(wanted[unset])}`);
-    const { task, ...filters } = wanted;
-    if (task === undefined) return await this.#open(filters, () => true, options);
-    const [match] = await this.search(task, filters, { limit: 1, signal: options.signal });
-    if (!match || match.weak) {
-      throw nobodyFits(`no instance can do "${task}"${match ? `; ${match.name} fits only weakly` : ""}`);
+    checkWanted(wanted);
+    if (this.#closing) throw closed();
+    options.signal?.throwIfAborted();
+    const directory = new Directory({
+      filters: filtersOf(wanted),
+      tls: options.tls ?? {},
+      renewsSessions: options.renewSessions ?? false,
+      closing: this.#scope.signal,
+      release: this.#release.signal,
+      log: this.#settings.log,
+      watch: (filters) => this.watch(filters),
+    });
+    const find = (signal: AbortSignal | undefined): Promise<Target> =>
+      findTarget(wanted, (task, filters) => this.search(task, filters, { limit: 1, signal }));
+    try {
+      if (options.wait === false) void directory.fillInBackground(find);
+      else await this.#fill(directory, await find(options.signal), options.signal);
+      return directory;
+    } catch (error) {
+      directory.close();
+      throw error;
     }
-    return await this.#open({ ...filters, name: match.name }, (each) => servesTask(each, match), options);
   }
 
   /** Deregisters the client's instances within 3 s, and ends its watches and directories. The process can then end. */
@@ -181,22 +195,13 @@ export class Client {
     return this.#closing;
   }
 
-  async #open(
-    filters: Filters,
-    admits: (instance: Instance) => boolean,
-    { signal, tls = {} }: DirectoryOptions,
-  ): Promise<Directory> {
+  async #fill(directory: Directory, target: Target, signal: AbortSignal | undefined): Promise<void> {
     const { timeoutMs } = this.#settings;
-    const watch = this.watch(filters);
-    watch.releaseProcessAt(this.#release.signal);
-    const directory = new Directory(watch, filters, tls);
     const scope = new Scope([signal, this.#scope.signal], timeoutMs);
     try {
-      const complete = new Promise<void>((resolve, reject) => directory.follow(admits, resolve).catch(reject));
+      const complete = new Promise<void>((resolve, reject) => directory.follow(target, resolve).catch(reject));
       await orAbort(complete, scope.signal);
-      return directory;
     } catch (error) {
-      directory.close();
       if (!scope.signal.aborted || signal?.aborted || this.#scope.signal.aborted) throw error;
       throw new UnavailableError(directory.error?.message ?? `no node answered within ${timeoutMs} ms`);
     } finally {

@@ -5,7 +5,7 @@ import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import { type Socket, Server as TcpServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Cancellations } from "./cancellations.js";
-import { isSubscription } from "./http.js";
+import { isSubscription } from "./mcp.js";
 import { refuseLateCalls, sessionOf } from "./session-calls.js";
 import { followTask, hasSubscriptionPath } from "./task-subscription.js";
 import { now } from "./time.js";

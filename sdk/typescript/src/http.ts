@@ -1,7 +1,7 @@
 // The global `fetch` takes no certificate authority, cannot limit the time for connecting, and does not tell whether a
 // request that failed was sent. The rules need all three, so the SDK uses Node's own HTTP client.
 
-import http, { type IncomingHttpHeaders, type IncomingMessage } from "node:http";
+import http, { type IncomingMessage } from "node:http";
 import https from "node:https";
 import { createSecureContext } from "node:tls";
 import type { Tls } from "./settings.js";
@@ -98,13 +98,6 @@ export class Connections {
     this.#plain.destroy();
     this.#secure.destroy();
   }
-}
-
-/** Such a request opens a stream of notifications, which is silent until something happens, and never ends by itself. */
-export function isSubscription(method: string | undefined, headers: IncomingHttpHeaders): boolean {
-  return method === "GET"
-    ? !!headers.accept?.includes("text/event-stream")
-    : headers["mcp-method"] === "subscriptions/listen";
 }
 
 /** The host without its port, and without the brackets of an IPv6 address. */

@@ -9,7 +9,8 @@
  * - `shutdown`, `drain` and `cancellations` end it (rules 19 and 20). `server-monitor` notices if nobody can call it.
  *   `session-calls`, `task-subscription` and `request-body` tell `drain` what a request of MCP or A2A is.
  * - `watch` follows changes (rules 12 and 13).
- * - `directory`, `balancer`, `routes`, `call` and `provider` call instances (rules 14 to 18).
+ * - `directory`, `balancer`, `routes` and `call` call instances (rules 14 to 17 and 24), which `target` and `provider`
+ *   select (rule 18). `a2a` and `mcp` hold conversations (rules 21 to 23), and guide a call by the types of `exchange`.
  */
 
 export { type CallOptions, Client, type DirectoryOptions, type FindOptions, type PickOptions } from "./client.js";

@@ -2,17 +2,22 @@
 
 import type { Instance, Match } from "./types.js";
 
+/** These are in the form that `transport` returns. */
+const NO_TRANSPORT = "[null,null]";
+const USUAL_TRANSPORTS = ['["streamable-http",null]', '[null,"JSONRPC"]'];
+
 /** For a directory by task, which follows its provider through deploys and rollbacks. */
 export function servesTask(instance: Instance, match: Match): boolean {
-  if (provider(instance) !== provider(match)) return false;
-  const [has, needs] = [skills(instance), skills(match)];
+  if (provider(instance) !== provider(match) || !speakAlike(instance, match)) return false;
+  const has = skills(instance);
+  const [matchedSkill] = match.matched_skills ?? [];
+  if (matchedSkill !== undefined) return has.has(matchedSkill);
   // A name alone does not say that another program with skills is the same agent.
-  if (needs.size === 0) return !!match.owner || has.size === 0 || description(instance) === description(match);
-  if ([...needs.keys()].every((name) => has.has(name))) return true;
-  const [best] = match.matched_skills ?? [];
-  return (
-    instance.version !== match.version && !!best && has.has(best) && [...has.keys()].every((name) => needs.has(name))
-  );
+  const hasSameDescription = description(instance) === description(match);
+  const known = [...skills(match).keys()];
+  if (known.length === 0) return !!match.owner || has.size === 0 || hasSameDescription;
+  const kept = known.filter((name) => has.has(name));
+  return 2 * kept.length >= known.length || (hasSameDescription && description(match) !== undefined);
 }
 
 /** For a result that the program chose. It has approved only this release, with these texts. */
@@ -21,14 +26,26 @@ export function isReplica(instance: Instance, result: Instance): boolean {
   const has = skills(instance);
   return (
     provider(instance) === provider(result) &&
+    transport(instance) === transport(result) &&
     (isItself || (instance.version === result.version && description(instance) === description(result))) &&
     [...skills(result)].every(([name, text]) => has.has(name) && (isItself || has.get(name) === text))
   );
 }
 
-function provider({ name, owner, public_key, origin, protocol, metadata }: Instance): string {
-  const transport = [protocol, metadata["mcp.transport"], metadata["a2a.binding"]];
-  return JSON.stringify([name, owner, public_key, origin, ...transport]);
+function provider({ name, owner, public_key, origin, protocol }: Instance): string {
+  return JSON.stringify([name, owner, public_key, origin, protocol]);
+}
+
+function transport({ metadata }: Instance): string {
+  return JSON.stringify([metadata["mcp.transport"], metadata["a2a.binding"]]);
+}
+
+/** A provider may just have begun to name its transport. A plain service beside an MCP server has another type. */
+function speakAlike(one: Instance, other: Instance): boolean {
+  const transports = [transport(one), transport(other)];
+  if (transports[0] === transports[1]) return true;
+  const isUsual = transports.some((each) => USUAL_TRANSPORTS.includes(each));
+  return one.type === other.type && transports.includes(NO_TRANSPORT) && isUsual;
 }
 
 function description({ metadata }: Instance): string | undefined {

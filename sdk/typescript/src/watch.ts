@@ -42,6 +42,8 @@ export class Watch implements AsyncIterable<WatchEvent> {
   readonly #events = this.#run();
   #position: Position | undefined;
   #release: AbortSignal | undefined;
+  #isAwaited = true;
+  #onFailure: (() => void) | undefined;
   #canResume = false;
   #failures = 0;
   #error: Error | undefined;
@@ -72,6 +74,12 @@ export class Watch implements AsyncIterable<WatchEvent> {
     this.#release = signal;
   }
 
+  /** @internal No program waits for the snapshot, so the release needs none. Reports each stream that fails. */
+  runInBackground(onFailure: () => void): void {
+    this.#isAwaited = false;
+    this.#onFailure = onFailure;
+  }
+
   [Symbol.asyncIterator](): AsyncIterator<WatchEvent> {
     return this.#events;
   }
@@ -82,7 +90,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
   }
 
   get #keepsProcess(): boolean {
-    return !this.#release?.aborted || !this.#position;
+    return !this.#release?.aborted || (this.#isAwaited && !this.#position);
   }
 
   async *#run(): AsyncGenerator<WatchEvent> {
@@ -98,6 +106,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
           // Later, a refusal may pass: a token file gets renewed, or an operator raises a quota.
           if (error instanceof RefusedError && !this.#position) throw error;
           this.#error = asError(error);
+          this.#onFailure?.();
           if (error instanceof Silence) this.#currentAt ??= now() - SILENCE_MS;
         }
         this.#currentAt ??= now();

@@ -76,31 +76,46 @@ class Driver {
     return { stale: this.#directory.stalenessMs !== undefined };
   }
 
-  async open({ by, text }) {
+  async open({ by, text, wait, renew_sessions }) {
     const wanted = by === "result" ? (await this.#client.search(text))[0] : { [by]: text };
-    this.#directory = await this.#client.directory(wanted);
+    this.#directory = await this.#client.directory(wanted, { wait, renewSessions: renew_sessions });
   }
 
   instances() {
     return { statuses: Object.fromEntries(this.#directory.instances.map(({ id, status }) => [id, status])) };
   }
 
-  async call({ count, cancel_ms }) {
+  async call({ count, cancel_ms, at_once }) {
     const outcomes = [];
-    while (outcomes.length < count) {
-      const signal = AbortSignal.timeout(cancel_ms);
-      try {
-        outcomes.push(await (await this.#directory.fetch("http://agent", { method: "POST", signal })).text());
-      } catch (error) {
-        if (error !== signal.reason && !(error instanceof RollcallError)) throw error;
-        outcomes.push(error === signal.reason ? "cancelled" : "failed");
-      }
-    }
+    let begun = 0;
+    const callInTurn = async () => {
+      while (begun++ < count) outcomes.push(await this.#callOnce(AbortSignal.timeout(cancel_ms)));
+    };
+    await Promise.all(Array.from({ length: at_once }, callInTurn));
     return { outcomes };
+  }
+
+  async send({ method, url, headers, body }) {
+    try {
+      const response = await this.#directory.fetch(url, { method, headers, body });
+      return { status: response.status, headers: Object.fromEntries(response.headers), body: await response.text() };
+    } catch (error) {
+      if (!(error instanceof RollcallError)) throw error;
+      return { failure: String(error) };
+    }
   }
 
   async pick({ name }) {
     return { ids: [this.#directory.pick().id, (await this.#client.pick({ name }, { strategy: "round_robin" })).id] };
+  }
+
+  async #callOnce(signal) {
+    try {
+      return await (await this.#directory.fetch("http://agent", { method: "POST", signal })).text();
+    } catch (error) {
+      if (error !== signal.reason && !(error instanceof RollcallError)) throw error;
+      return error === signal.reason ? "cancelled" : "failed";
+    }
   }
 
   async #follow(watch) {

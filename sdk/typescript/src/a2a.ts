@@ -1,0 +1,171 @@
+// Rule 21: all that a directory knows of A2A, in its versions 1.0 and 0.3.
+
+import { createHash } from "node:crypto";
+import { unescape as unescapeUrl } from "node:querystring";
+import type { Answer, CallRequest, Overhearer, Route } from "./exchange.js";
+import { asObject, type JsonObject, JsonScanner, parseObject } from "./json.js";
+import { Recent } from "./recent.js";
+import { prefixesOf, prefixOf } from "./routes.js";
+import type { Instance } from "./types.js";
+
+/** Each turn of a conversation may have a task of its own. These take about 10 MB. */
+const IDS_MAX = 50_000;
+
+/** A node accepts no card of half this size. */
+const CARD_BYTES_MAX = 2 ** 20;
+
+const WELL_KNOWN_CARD = /^\/\.well-known\/agent(-card)?\.json$/;
+const CARD_PATH = /(card|card\.json|\/agent\.json)$/i;
+const CARD_METHOD = /^(GetExtendedAgentCard|agent\/getAuthenticatedExtendedCard)$/;
+const MESSAGE_PATH = /\/message(:|%3A)(send|stream)$/i;
+const MESSAGE_METHOD = /^(Send(Streaming)?Message|message\/(send|stream))$/;
+const TASK_PATH = /\/tasks(?:\/([^/]+?)(?:(?::|%3A)(?:cancel|subscribe))?(?:\/pushNotificationConfigs.*)?)?$/i;
+const TASK_METHOD = /^(tasks\/|(Get|Cancel|SubscribeTo|List|Create|Delete)Task)/;
+
+/** Where a response names its task or context. An `id` at the top is the task's only without JSON-RPC. */
+const ID_PATH = /^(?:result\.)?(?:(?:task|message|msg|(?:status|artifact)_?update)\.)?(id|task_?id|context_?id)$/i;
+
+const LOCAL_HOST = /^(localhost|.*\.localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/;
+
+/** A context and its tasks share one, so they move together. */
+interface Conversation {
+  replica?: Pick<Instance, "id" | "url">;
+}
+
+/** What a request is about. */
+interface Subject {
+  isMessage: boolean;
+  isJsonRpc: boolean;
+  keys: string[];
+}
+
+export class A2a {
+  readonly #conversations = new Recent<Conversation>(IDS_MAX);
+  /** The instance whose card had each URL. A client keeps that URL after the instance has left. */
+  readonly #interfaces = new Recent<Instance>();
+  readonly #instances: ReadonlyMap<string, Instance>;
+
+  constructor(instances: ReadonlyMap<string, Instance>) {
+    this.#instances = instances;
+  }
+
+  /** The route of a request to an interface of a card. Other programs may use the other paths of `localhost`. */
+  findInterface(url: URL): Route | undefined {
+    const hasA2aPath = [MESSAGE_PATH, TASK_PATH, CARD_PATH].some((pattern) => pattern.test(url.pathname));
+    for (const prefix of hasA2aPath ? prefixesOf(url) : [prefixOf(url)]) {
+      const named = this.#interfaces.get(prefix);
+      if (named) return { named, at: (instance) => new URL(new URL(instance.url).origin + url.pathname + url.search) };
+    }
+    return undefined;
+  }
+
+  /** Returns the route as it is for a request of another protocol. */
+  refine(request: CallRequest, route: Route): Route {
+    const { method, url, json } = request;
+    const overhearCard = (answer: Answer): Overhearer => this.#overhearCard(answer);
+    if (method === "GET" && WELL_KNOWN_CARD.test(url.pathname) && !route.named)
+      return { ...nearestCard(url), overhear: overhearCard };
+    const subject = subjectOf(request);
+    if (subject) return this.#routeConversation(subject, route);
+    const isCard = method === "GET" ? CARD_PATH.test(url.pathname) : CARD_METHOD.test(String(json.method));
+    return isCard ? { ...route, overhear: overhearCard } : route;
+  }
+
+  #routeConversation({ isMessage, isJsonRpc, keys }: Subject, route: Route): Route {
+    const known = keys.map((key) => this.#conversations.get(key)).find(Boolean);
+    if (!known && !isMessage) return route;
+    const conversation = known ?? {};
+    for (const key of keys) this.#conversations.set(key, conversation);
+    const settle = ({ id, url }: Instance): void => {
+      conversation.replica = { id, url };
+    };
+    const noteId = (path: string, id: string): void => {
+      const name = isJsonRpc && path === "id" ? undefined : ID_PATH.exec(path)?.[1];
+      const key = name && keyOf(/^context/i.test(name) ? "context" : "task", id);
+      if (key) this.#conversations.set(key, conversation);
+    };
+    return {
+      ...route,
+      spreads: true,
+      preferred: () => this.#replicaOf(conversation),
+      // A concurrent message of the same context must not choose another replica while this one connects.
+      onChosen: (instance) => this.#replicaOf(conversation) ?? settle(instance),
+      onSent: settle,
+      overhear: () => {
+        const scanner = new JsonScanner({ onText: noteId });
+        return { onChunk: (chunk) => scanner.scan(chunk) };
+      },
+    };
+  }
+
+  /** The workers of a server have one URL, so any of them stands for the others. */
+  #replicaOf({ replica }: Conversation): Instance | undefined {
+    if (!replica) return undefined;
+    return this.#instances.get(replica.id) ?? [...this.#instances.values()].find(({ url }) => url === replica.url);
+  }
+
+  #overhearCard({ instance, url }: Answer): Overhearer {
+    const chunks: Buffer[] = [];
+    let bytes = 0;
+    return {
+      onChunk: (chunk) => {
+        bytes += chunk.length;
+        if (bytes <= CARD_BYTES_MAX) chunks.push(chunk);
+      },
+      onEnd: () => {
+        const body = parseObject(Buffer.concat(chunks));
+        for (const named of httpInterfaces(asObject(body.result ?? body))) {
+          const isOwn = named.origin === url.origin || LOCAL_HOST.test(named.hostname);
+          if (isOwn) this.#interfaces.set(prefixOf(named), instance);
+        }
+        return undefined;
+      },
+    };
+  }
+}
+
+/** The card nearest to the instance's URL counts, because the one at the root may be another agent's. */
+function nearestCard({ pathname }: URL): Route {
+  const cardIn = (base: URL): URL => new URL(prefixOf(base) + pathname);
+  return {
+    at: (instance) => cardIn(new URL(instance.url)),
+    ifNotFound: (tried) => (WELL_KNOWN_CARD.test(tried.pathname) ? undefined : cardIn(new URL("../..", tried))),
+  };
+}
+
+function httpInterfaces(card: JsonObject): URL[] {
+  const main = Array.isArray(card.skills) ? { url: card.url, transport: card.preferredTransport } : undefined;
+  return [main, card.supportedInterfaces, card.additionalInterfaces]
+    .flat()
+    .map(asObject)
+    .filter(({ protocolBinding, transport }) => !/grpc/i.test(String(protocolBinding ?? transport)))
+    .flatMap(({ url }) => (typeof url === "string" && URL.canParse(url) ? [new URL(url)] : []));
+}
+
+function subjectOf({ url, json }: CallRequest): Subject | undefined {
+  const isJsonRpc = json.jsonrpc === "2.0";
+  const params = isJsonRpc ? asObject(json.params) : json;
+  if (isJsonRpc ? MESSAGE_METHOD.test(String(json.method)) : MESSAGE_PATH.test(url.pathname)) {
+    const message = asObject(params.message ?? params.request);
+    return { isMessage: true, isJsonRpc, keys: keysIn(message) };
+  }
+  if (isJsonRpc) {
+    const keys = keysIn({ ...params, taskId: params.taskId ?? params.task_id ?? params.id });
+    return TASK_METHOD.test(String(json.method)) ? { isMessage: false, isJsonRpc, keys } : undefined;
+  }
+  const taskPath = TASK_PATH.exec(url.pathname);
+  if (!taskPath) return undefined;
+  const keys = keysIn({ ...Object.fromEntries(url.searchParams), taskId: unescapeUrl(taskPath[1] ?? "") });
+  return { isMessage: false, isJsonRpc, keys };
+}
+
+function keysIn(named: JsonObject): string[] {
+  const task = keyOf("task", named.taskId ?? named.task_id);
+  const context = keyOf("context", named.contextId ?? named.context_id);
+  return [task, context].filter((key) => key !== undefined);
+}
+
+/** A digest, so that an entry has the same size for every id. */
+function keyOf(kind: "task" | "context", id: unknown): string | undefined {
+  return typeof id === "string" && id ? createHash("sha256").update(`${kind} ${id}`).digest("base64") : undefined;
+}
