@@ -181,7 +181,7 @@ def test_sessions_are_bounded(faked: Cluster, stub: Start, connect: Connect, mon
     for _ in range(4):
         post(WEB)
         assert post(WEB, headers={"Mcp-Session-Id": "0"}).headers["Rollcall-Instance"] == first
-    assert list(directory._mirror.sessions._entries) == ["7", "0"]
+    assert list(directory._memory.mcp.sessions._entries) == ["7", "0"]
 
 
 @pytest.mark.parametrize("library", ["httpx2", "requests"])
@@ -340,7 +340,7 @@ def test_directory_by_task_says_why_it_is_empty(faked: Cluster) -> None:
     client = faked.client()
     client.register_once("office", "http://a", id="a", capabilities=["refund", "print"])
     directory = client.directory(task="refund")
-    client.register_once("office", "http://a", id="a", capabilities=["refund", "erase"])
+    client.register_once("office", "http://a", id="a", capabilities=["print", "erase"])
     until("it is left out", lambda: not directory.services)
     with pytest.raises(NobodyFitsError, match="1 of the same name cannot stand in"):
         directory.pick()

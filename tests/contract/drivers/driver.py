@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import ssl
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -65,7 +66,10 @@ class Driver:
             case "instances":
                 return {"statuses": {found.id: found.status for found in self.directory.services}}
             case "call":
-                return {"outcomes": asyncio.run(self._call(order["count"], order["cancel_ms"] / 1000))}
+                calls = self._call(order["count"], order["cancel_ms"] / 1000, order["at_once"])
+                return {"outcomes": asyncio.run(calls)}
+            case "send":
+                return self._send(order)
             case "pick":
                 return {
                     "ids": [self.directory.pick().id, self.client.pick(name=order["name"], strategy="round_robin").id]
@@ -75,25 +79,43 @@ class Driver:
         return {}
 
     def _open(self, order: dict[str, Any]) -> None:
+        options = {"wait": order["wait"], "renew_sessions": order["renew_sessions"]}
         match order["by"]:
             case "name":
-                self.directory = self.client.directory(name=order["text"])
+                self.directory = self.client.directory(name=order["text"], **options)
             case "task":
-                self.directory = self.client.directory(task=order["text"], cache_file=order["cache_file"])
+                self.directory = self.client.directory(task=order["text"], cache_file=order["cache_file"], **options)
             case _:
-                self.directory = self.client.directory(self.client.search(order["text"])[0])
+                self.directory = self.client.directory(self.client.search(order["text"])[0], **options)
 
-    async def _call(self, count: int, patience: float) -> list[str]:
+    async def _call(self, count: int, patience: float, at_once: int) -> list[str]:
         outcomes = []
-        async with httpx2.AsyncClient(transport=self.directory.transport(host="agent"), timeout=None) as http:
-            for _ in range(count):
+        calls = iter(range(count))
+
+        async def call_in_turn(http: httpx2.AsyncClient) -> None:
+            for _ in calls:
                 try:
                     outcomes.append((await asyncio.wait_for(http.post("http://agent"), patience)).text)
                 except TimeoutError:
                     outcomes.append("cancelled")
                 except httpx2.TransportError:
                     outcomes.append("failed")
+
+        async with httpx2.AsyncClient(transport=self.directory.transport(host="agent"), timeout=None) as http:
+            await asyncio.gather(*(call_in_turn(http) for _ in range(at_once)))
         return outcomes
+
+    def _send(self, order: dict[str, Any]) -> dict[str, Any]:
+        """Makes a new HTTP client each time, as frameworks do. Loading the system's authorities for it is slow."""
+        transport = self.directory.transport(host="counter", verify=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+        with httpx2.Client(transport=transport, timeout=None) as http:
+            try:
+                response = http.request(
+                    order["method"], order["url"], headers=order["headers"], content=order["body"]
+                )
+            except httpx2.TransportError as error:
+                return {"failure": repr(error)}
+        return {"status": response.status_code, "headers": dict(response.headers), "body": response.text}
 
     def _follow(self, watch: Watch) -> None:
         for change in watch:

@@ -1,21 +1,26 @@
 """Lets requests call the instances of a directory. Only `Directory.adapter` imports this, as requests is optional."""
 
+import io
+import re
+import time
 from collections.abc import Generator, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from contextvars import ContextVar
 from typing import Any, cast
-from urllib.parse import urlsplit
 from urllib.request import getproxies
 
 import requests
 from requests.adapters import BaseAdapter, HTTPAdapter
 from requests.structures import CaseInsensitiveDict
+from urllib3 import HTTPResponse
 from urllib3.connection import HTTPConnection
 from urllib3.exceptions import ConnectTimeoutError
 
+from ._core.exchange import exchange
 from ._core.fork import PerProcess
 from ._core.routing import Route, Router
-from .errors import NobodyFitsError
+from ._core.urls import Url
+from ._core.wire import Outgoing, run_blocking
 from .service import Service
 
 SERVERS_KEPT = 100
@@ -48,50 +53,107 @@ class Adapter(BaseAdapter):
         proxies: dict[str, str] | None = None,
     ) -> requests.Response:
         """Sends a request, and returns when the head of the response has arrived."""
-        route, pool = self._route(request), self._pool.get()
-        if route is None:
-            return pool.send(request, stream, timeout, verify, cert, proxies)
-        # The session has applied NO_PROXY to the directory's name, which says nothing about the instance.
-        proxies = dict(proxies.items() - getproxies().items()) if proxies else {}
-        with route.sending() as attempts, _connecting_for(route):
-            for attempt in attempts:
-                with attempt:
-                    try:
-                        raw = pool.send(_outgoing(route, request), stream, timeout, verify, cert, proxies).raw
-                    except Exception as error:
-                        # Other errors come from the source of the body.
-                        attempt.may_have_arrived = not isinstance(error, requests.RequestException)
-                        raise
-                    response = pool.build_response(request, raw)
-                    if not route.looks_further(response.status_code):
-                        return self._incoming(route, response)
-                    response.close()
-        raise AssertionError("the last attempt returns or raises an error")
+        options = {"stream": stream, "timeout": timeout, "verify": verify, "cert": cert}
+        sender = _Sender(self, self._pool.get(), request, options, proxies)
+        url = Url.parse(str(request.url))
+        if url is None:
+            return run_blocking(sender.pass_on())
+        headers = CaseInsensitiveDict({name: _text(value) for name, value in request.headers.items()})
+        body = request.body.encode(errors="replace") if isinstance(request.body, str) else request.body
+        outgoing = Outgoing(str(request.method), url, headers, body if isinstance(body, bytes) else None)
+        return cast(requests.Response, run_blocking(exchange(self._router, outgoing, sender)))
 
     def close(self) -> None:
         """Closes the connections. The directory stays open, and a later request connects again."""
         if pool := self._pool.take():
             pool.close()
 
-    def _route(self, request: requests.PreparedRequest) -> Route | None:
-        headers = CaseInsensitiveDict({name: _text(value) for name, value in request.headers.items()})
-        try:
-            return self._router.route(str(request.method), str(request.url), headers)
-        except NobodyFitsError as error:
-            host = urlsplit(str(request.url)).hostname
-            raise requests.ConnectionError(f"cannot call {host}: {error.detail}", request=request) from error
+
+class _Sender:
+    """The `Sender` for one request. Its coroutines block, and never suspend."""
+
+    fatal_errors: tuple[type[Exception], ...] = ()
+    """No client of MCP is built on requests, so the program gets the errors that it knows."""
+
+    def __init__(
+        self,
+        adapter: Adapter,
+        pool: HTTPAdapter,
+        request: requests.PreparedRequest,
+        options: dict[str, Any],
+        proxies: dict[str, str] | None,
+    ) -> None:
+        self._adapter = adapter
+        self._pool = pool
+        self._request = request
+        self._options = options
+        self._proxies = proxies
+
+    async def send(self, route: Route) -> requests.Response:
+        # The session has applied NO_PROXY to the directory's name, which says nothing about the instance.
+        proxies = dict(self._proxies.items() - getproxies().items()) if self._proxies else {}
+        with route.sending() as attempts, _connecting_for(route):
+            for attempt in attempts:
+                with attempt:
+                    try:
+                        raw = self._pool.send(_outgoing(route, self._request), proxies=proxies, **self._options).raw
+                    except Exception as error:
+                        # Other errors come from the source of the body.
+                        attempt.may_have_arrived = not isinstance(error, requests.RequestException)
+                        raise
+                    response = self._pool.build_response(self._request, raw)
+                    if not route.looks_further(response.status_code):
+                        return self._incoming(route, response)
+                    response.close()
+        raise AssertionError("the last attempt returns or raises an error")
+
+    async def pass_on(self) -> requests.Response:
+        return self._pool.send(self._request, proxies=self._proxies, **self._options)
+
+    async def read(self, response: requests.Response, until: re.Pattern[bytes] | None = None) -> bytes:
+        if until is None:
+            return response.content
+        body = bytearray()
+        with closing(response):
+            for chunk in response.iter_content(None):
+                body += chunk
+                if until.search(body):
+                    break
+        return bytes(body)
+
+    async def pause(self, seconds: float) -> None:
+        time.sleep(seconds)  # noqa: ASYNC251
+
+    def response(self, status: int, body: bytes) -> requests.Response:
+        headers = {"Content-Type": "application/json"} if body else {}
+        raw = HTTPResponse(io.BytesIO(body), headers, status, preload_content=False)
+        return self._pool.build_response(self._request, raw)
+
+    def unreachable(self, reason: str) -> Exception:
+        return requests.ConnectionError(reason, request=self._request)
 
     def _incoming(self, route: Route, response: requests.Response) -> requests.Response:
         route.answered(response)
-        chunks = response.raw.stream
+        chunks, close = response.raw.stream, response.raw.close
 
         def observed(*arguments: Any, **options: Any) -> Iterator[bytes]:
-            with route.reading():
-                yield from map(route.received, chunks(*arguments, **options))
+            try:
+                with route.reading():
+                    yield from map(route.received, chunks(*arguments, **options))
+                last = route.last_chunk(None)
+            except Exception as error:
+                if not (last := route.last_chunk(error)):
+                    raise
+            if last:
+                yield last
 
-        response.raw.stream = observed
+        def end() -> None:
+            route.attempts.end_work()
+            close()
+
+        response.raw.stream, response.raw.close = observed, end
         # Authentication by a challenge sends its second request through this.
-        response.connection = cast(HTTPAdapter, self)
+        response.connection = cast(HTTPAdapter, self._adapter)
         return response
 
 
@@ -138,7 +200,14 @@ def _connecting_for(route: Route) -> Generator[None]:
 def _outgoing(route: Route, request: requests.PreparedRequest) -> requests.PreparedRequest:
     copy = request.copy()
     copy.url = str(route.target)
-    copy.headers.update(route.headers)
+    if route.request.is_own:
+        copy.method, copy.body = route.request.method, route.request.body
+        copy.headers = CaseInsensitiveDict(route.request.headers)
+    for name, value in route.headers.items():
+        if value is None:
+            copy.headers.pop(name, None)
+        else:
+            copy.headers[name] = value
     # After a redirect, the session adds this for the environment's proxy. A proxy in use gets it from its URL.
     copy.headers.pop("Proxy-Authorization", None)
     return copy

@@ -122,10 +122,13 @@ class AsyncClient(BaseClient, AsyncClosing):
         *,
         task: str | None = None,
         cache_file: StrPath | None = None,
+        wait: bool = True,
+        renew_sessions: bool = False,
         **filters: Unpack[Filters],
     ) -> Opening[AsyncDirectory]:
         """Does as `Client.directory`: `translators = await client.directory(capabilities="translate")`."""
-        return Opening(self._directory(self._open_mirror(result, task, cache_file, filters)))
+        open_mirror = self._open_mirror(result, task, cache_file, wait, filters)
+        return Opening(self._directory(open_mirror, renew_sessions))
 
     def watch(self, *, after: str | None = None, **filters: Unpack[Filters]) -> AsyncWatch:
         """Does as `Client.watch`: `async for change in client.watch(capabilities="translate")`."""
@@ -180,5 +183,7 @@ class AsyncClient(BaseClient, AsyncClosing):
         await self._core.join(self._core.leases.register(lease, wait, timeout))
         return AsyncRegistration(self._core, lease)
 
-    async def _directory(self, open_mirror: Callable[[], Coroutine[Any, Any, Mirror]]) -> AsyncDirectory:
-        return AsyncDirectory(self._core, await self._core.join(open_mirror()))
+    async def _directory(
+        self, open_mirror: Callable[[], Coroutine[Any, Any, Mirror]], renew_sessions: bool
+    ) -> AsyncDirectory:
+        return AsyncDirectory(self._core, await self._core.join(open_mirror()), renew_sessions)

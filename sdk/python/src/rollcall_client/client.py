@@ -128,20 +128,23 @@ class Client(BaseClient, Closing):
         *,
         task: str | None = None,
         cache_file: StrPath | None = None,
+        wait: bool = True,
+        renew_sessions: bool = False,
         **filters: Unpack[Filters],
     ) -> Directory:
         """Opens a directory, which keeps the matching instances in memory.
 
         With a result of a search, it has only that result's replicas. With `task`, it follows the best match through
         new versions and texts, and raises `NobodyFitsError` if that match is weak. With `cache_file`, it also opens
-        while no node answers.
+        while no node answers. With `wait=False`, it opens empty at once, and fills when a node and a match are there.
+        With `renew_sessions`, its transports replace an MCP session whose instance is gone, without its state.
 
         >>> with client.directory(capabilities="translate") as translators:
         ...     len(translators.services)
         1
         """
-        open_mirror = self._open_mirror(result, task, cache_file, filters)
-        return Directory(self._core, self._core.wait(open_mirror()))
+        open_mirror = self._open_mirror(result, task, cache_file, wait, filters)
+        return Directory(self._core, self._core.wait(open_mirror()), renew_sessions)
 
     def watch(self, *, after: str | None = None, **filters: Unpack[Filters]) -> Watch:
         """Returns all changes of the matching instances, beginning with the present ones, or after a saved point.

@@ -1,17 +1,23 @@
 """Instances in memory, for programs that call others often."""
 
+import asyncio
 import os
+import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._core import fork
+from ._core.a2a import A2aMemory
 from ._core.attempts import Attempts, Errors, check_options
+from ._core.balancing import DEFAULT_STRATEGY
 from ._core.closing import AsyncClosing, Closing
 from ._core.core import Core
+from ._core.mcp import McpMemory
 from ._core.mirror import Mirror
-from ._core.routing import Pin, Router
+from ._core.routing import Memory, Pin, Router
 from ._core.selection import Strategy
+from ._core.wire import POLL_PAUSE
 from .arguments import Instances, excluded
 from .errors import RollcallError
 from .service import Service
@@ -26,9 +32,10 @@ R = TypeVar("R")
 class _Base:
     """What both kinds of directory do in memory. Only the first use in a forked child waits."""
 
-    def __init__(self, core: Core, mirror: Mirror) -> None:
+    def __init__(self, core: Core, mirror: Mirror, renew_sessions: bool) -> None:
         self._core = core
         self._mirror = mirror
+        self._memory = Memory(A2aMemory(), McpMemory(renew_sessions))
         self._process = os.getpid()
         core.follow(self, mirror)
 
@@ -68,7 +75,7 @@ class _Base:
 
     def transport(
         self,
-        strategy: Strategy = "least_recently_failed",
+        strategy: Strategy = DEFAULT_STRATEGY,
         *,
         attempts: int = 3,
         host: str | None = None,
@@ -78,17 +85,18 @@ class _Base:
         """Returns a transport for any client of httpx2 or httpx, which sends each request as `call` does.
 
         In URLs, `host` stands for the directory. The default is the `name` by which it was opened, or else `agent`
-        and the names of its instances. An MCP session stays with its instance. With `pin`, all requests do: with the
-        given one, or with the first that takes one. `options` are those of `httpx2.HTTPTransport`, such as `verify`.
+        and the names of its instances. An A2A conversation and an MCP session stay with their instance. With `pin`,
+        all requests do: with the given one, or with the first that takes one. `options` are those of
+        `httpx2.HTTPTransport`, such as `verify`.
 
         >>> import httpx2
         >>> http = httpx2.Client(transport=translators.transport(), base_url="http://translator")
         """
-        return Transport(Router(self._current, strategy, attempts, host, pin), options)
+        return Transport(Router(self._current, self._memory, strategy, attempts, host, pin), options)
 
     def adapter(
         self,
-        strategy: Strategy = "least_recently_failed",
+        strategy: Strategy = DEFAULT_STRATEGY,
         *,
         attempts: int = 3,
         host: str | None = None,
@@ -103,7 +111,7 @@ class _Base:
         """
         from ._adapter import Adapter
 
-        return Adapter(Router(self._current, strategy, attempts, host, pin), pool_maxsize)
+        return Adapter(Router(self._current, self._memory, strategy, attempts, host, pin), pool_maxsize)
 
     def report_failure(self, service: Service) -> None:
         """A call to this instance failed: calls and the default `pick` skip it for 30 s, while there are others.
@@ -137,7 +145,7 @@ class _Base:
 
 
 class Directory(_Base, Closing):
-    """The matching instances, always up to date. It is complete when it opens, and keeps its data during an outage.
+    """The matching instances, always up to date. By default it is complete when it opens. It outlasts an outage.
 
     >>> with client.directory(capabilities="translate") as translators:
     ...     translators.pick().url
@@ -150,7 +158,7 @@ class Directory(_Base, Closing):
         *,
         attempts: int = 3,
         retry_on: Errors = (),
-        strategy: Strategy = "least_recently_failed",
+        strategy: Strategy = DEFAULT_STRATEGY,
     ) -> R:
         """Calls `fn` with an instance. If the call did not reach it, calls `fn` with another one.
 
@@ -162,6 +170,8 @@ class Directory(_Base, Closing):
         >>> translators.call(lambda agent: f"{agent.url}/translate")
         'http://10.0.0.7:8080/translate'
         """
+        while self._current().is_starting:
+            time.sleep(POLL_PAUSE)
         for attempt in self._attempts(strategy, attempts, retry_on):
             with attempt as service:
                 return attempt.answered(fn(service))
@@ -185,9 +195,11 @@ class AsyncDirectory(_Base, AsyncClosing):
         *,
         attempts: int = 3,
         retry_on: Errors = (),
-        strategy: Strategy = "least_recently_failed",
+        strategy: Strategy = DEFAULT_STRATEGY,
     ) -> R:
         """Does as `Directory.call`, with a coroutine function."""
+        while self._current().is_starting:  # noqa: ASYNC110 - another thread's loop ends it
+            await asyncio.sleep(POLL_PAUSE)
         for attempt in self._attempts(strategy, attempts, retry_on):
             with attempt as service:
                 return attempt.answered(await fn(service))

@@ -19,8 +19,11 @@ The numbers of rules mean those of `docs/reference/client-rules.md`.
 | `opening`, `replicas` | open a directory; decide which instances stand for a search result |
 | `cached_mirror`, `cache_file` | keep a directory in a file |
 | `selection`, `usable`, `avoidance` | choose one of several instances; judge its address; remember its failures |
+| `balancing` | spreads calls by rounds and by unanswered requests |
 | `attempts`, `failures` | try several instances; tell what an error says about one |
 | `routing`, `urls` | lead the program's own HTTP requests to instances, in the program's threads |
+| `exchange`, `wire` | take one such request to its instance; what they need of an HTTP library |
+| `a2a`, `json_texts`, `mcp` | keep conversations together; find their ids; keep and renew sessions, and fail calls |
 | `sigterm`, `drain`, `open_requests` | delay the signal; let a server's calls finish; tell calls from idle streams |
 | `session_calls`, `task_subscription` | refuse an MCP session's late calls; follow the state of an A2A task |
 | `core` | ties them together, and survives a fork |

@@ -44,6 +44,8 @@ class Attempts:
         self.awaits_answer = True
         """Whether a cancellation counts as a hang. A timeout around the call looks like any other cancellation."""
         self.can_end_avoidance = True
+        self.is_work = True
+        """Whether it counts as an unanswered request. A stream of notifications does not."""
         self._mirror = mirror
         self._pick = pick
         self._count = count
@@ -59,11 +61,13 @@ class Attempts:
             yield self
 
     def __enter__(self) -> Service:
+        self.begin_work()
         return self.service
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool:
+        self.end_work()
         if error is None:
             return False
         if not self._allows_another(error):
@@ -85,6 +89,15 @@ class Attempts:
         self._begin(self._hurried)
         self._hurried, self._count = None, 0
         return True
+
+    def begin_work(self) -> None:
+        """The program waits for the instance from now on."""
+        if self.is_work:
+            self._mirror.balancer.begin(self, self.service)
+
+    def end_work(self) -> None:
+        """The program waits no longer."""
+        self._mirror.balancer.end(self)
 
     def connect_timeout(self, given: float | None, fits: Callable[[Service], bool]) -> float | None:
         """Bounds the program's time for connecting while another server would get the call."""
@@ -112,6 +125,7 @@ class Attempts:
 
     def interrupted(self, error: BaseException) -> None:
         """Learns from an error that goes to the program."""
+        self.end_work()
         if self.awaits_answer if isinstance(error, asyncio.CancelledError) else is_broken(error):
             self._avoid(type(error).__name__)
 

@@ -93,7 +93,7 @@ class BaseClient(Block):
         return address.with_host(url, own)
 
     def _open_mirror(
-        self, result: object, task: str | None, cache_file: StrPath | None, filters: Filters
+        self, result: object, task: str | None, cache_file: StrPath | None, wait: bool, filters: Filters
     ) -> Callable[[], Coroutine[Any, Any, Mirror]]:
         query = arguments.query("directory", filters, task)
         if result is not None and not isinstance(result, Service):
@@ -102,7 +102,7 @@ class BaseClient(Block):
             raise TypeError("directory() takes neither 'task' nor 'name' with a search result")
         selection = [sorted(query), result and traits(result)]
         file = None if cache_file is None else CacheFile(cache_file, selection, self._settings)
-        return lambda: open_mirror(self._core.nodes, query, result, file)
+        return lambda: open_mirror(self._core.nodes, query, result, file, wait)
 
     def _inbox(self, after: str | None, filters: Filters) -> Inbox:
         if after is not None:

@@ -48,8 +48,6 @@ class CachedMirror(Mirror):
 
     def __init__(self, nodes: Nodes, filters: Params, followed: Followed | None, file: CacheFile) -> None:
         super().__init__(nodes, filters, followed)
-        self._nodes = nodes
-        self._filters = filters
         self._file = file
         self._file_lock = fork.PerProcess(threading.Lock)
         self._is_open = False

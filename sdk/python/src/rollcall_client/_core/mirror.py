@@ -2,15 +2,16 @@
 
 import asyncio
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from ..arguments import Params
 from ..errors import DeadlineError, NobodyFitsError, RollcallError
 from ..service import Change, Service
 from . import fork
 from .avoidance import Avoidance
+from .balancing import DEFAULT_STRATEGY, Balancer
 from .feed import Feed
 from .follower import Follower
 from .nodes import Nodes
@@ -18,6 +19,7 @@ from .recent import Recent
 from .replicas import Followed
 from .selection import Chooser, Strategy, offered, selectable, server_of, tiers
 from .urls import base_url
+from .wire import POLL_PAUSE
 
 REFUSED_PAUSE = 5.0
 """A refusal may end, such as that of an expired token. So a complete directory tries again."""
@@ -43,10 +45,19 @@ class Mirror(Follower):
         self.error: RollcallError | None = None
         """Why no updates arrive now."""
         self.avoidance = Avoidance()
-        self.names = {text.lower() for name, text in filters if name == "name" and followed is None}
+        self.balancer = Balancer()
+        self.is_searching = "task" in dict(filters)
+        """Whether it still lacks the match for its task. Until `follow`, its feed must not start."""
+        self.is_starting = False
+        """Whether the first attempt to open it in the background is under way."""
+        is_named = followed is None and not self.is_searching
+        self.names = {text.lower() for name, text in filters if name == "name" and is_named}
         """The names by which the program opened it."""
-        self.sessions: Recent[Service] = Recent()
-        """The instance of each MCP session."""
+        self._nodes = nodes
+        self._filters = filters
+        self._fill: Callable[[], Coroutine[Any, Any, None]] | None = None
+        """What opens it in the background. None if the program waits for that."""
+        self._filling: asyncio.Task[None] | None = None
         self._addresses: Recent[Service] | None = None
         self._chooser = Chooser()
         self._followed = followed
@@ -60,18 +71,46 @@ class Mirror(Follower):
         self._answered = asyncio.Event()
         """Whether the feed has delivered data or an error in this process."""
 
+    def follow(self, filters: Params, followed: Followed | None) -> None:
+        """Ends the search for its task."""
+        with fork.lock:
+            self._filters, self._followed, self._feed = filters, followed, Feed(self._nodes, filters)
+            self.is_searching, self.error = False, None
+            self._answered.clear()
+
     async def open(self, timeout: float) -> None:
-        """Waits for all matching instances."""
-        await self._start_until(self._complete, timeout)
+        """Waits for all matching instances. In the background, the first error ends the wait, but not the feed."""
+        await self._start_until(self._answered if self._fill else self._complete, timeout)
         if self.error is not None:
             raise self.error
 
+    def open_later(self, fill: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Lets `fill` open it in the background. It runs again in a child that is forked before it has ended."""
+        self._fill, self.is_starting = fill, True
+        self._filling = asyncio.create_task(fill())
+
     async def catch_up(self, timeout: float) -> None:
         """Waits in a forked child until the instances are up to date, or `error` says why they are not."""
-        if not self._runs_here():
+        is_filling = self._filling is not None and not self._filling.done()
+        if not (self._runs_here() or self._fills_here()):
             self._answered = asyncio.Event()
             self._feed.forget_point()
-        await self._start_until(self._answered, timeout)
+            if self._fill and is_filling:
+                self.open_later(self._fill)
+        if not is_filling:
+            await self._start_until(self._answered, timeout)
+        while self.is_starting:  # noqa: ASYNC110 - programs' threads read it too, so it is no event
+            await asyncio.sleep(POLL_PAUSE)
+
+    def close(self) -> None:
+        """Also ends the attempts to open it."""
+        super().close()
+        self.is_starting = False
+        if self._filling is not None and self._fills_here():
+            self._filling.cancel()
+
+    def _fills_here(self) -> bool:
+        return self._filling is not None and self._filling.get_loop() is asyncio.get_running_loop()
 
     async def _start_until(self, event: asyncio.Event, timeout: float) -> None:
         await self.start()
@@ -121,7 +160,10 @@ class Mirror(Follower):
 
     def pick_for_call(self, strategy: Strategy, tried: Sequence[Service], fits: Fits | None = None) -> Service:
         """Chooses one of the `candidates`."""
-        return self._choose_unavoided(self.candidates(tried, fits), strategy)
+        candidates = self.candidates(tried, fits)
+        if strategy is DEFAULT_STRATEGY and candidates and not self.avoidance.has_failed(*candidates):
+            return self.balancer.choose(candidates)
+        return self._choose_unavoided(candidates, strategy)
 
     def candidates(self, tried: Sequence[Service], fits: Fits | None) -> list[Service]:
         """The instances for the next attempt of a call. Here a failure outweighs status and strategy."""
@@ -147,6 +189,13 @@ class Mirror(Follower):
     def _choose(self, candidates: Sequence[Service], strategy: Strategy) -> Service:
         if candidates:
             return self._chooser.choose(candidates, strategy)
+        raise self.why_empty()
+
+    def why_empty(self) -> NobodyFitsError:
+        """The error for a pick or a call that finds no instance."""
+        if self.is_searching or (self.is_starting and not self._services):
+            reason = self.error or "no node has answered yet"
+            return NobodyFitsError(404, "nobody_fits", f"the directory is not filled yet: {reason}")
         services, serving, _ = self.views()
         fault = "is left: they are excluded, or their URLs have another scheme" if serving else "is active"
         found = f"none of the {len(services)} matching instances {fault}" if services else "no instance matches"
@@ -156,7 +205,7 @@ class Mirror(Follower):
                 " provider, skills or release differ (open the directory again for a new search)"
             )
         outage = f", and the directory gets no updates: {self.error}" if self.error else ""
-        raise NobodyFitsError(404, "nobody_fits", found + outage)
+        return NobodyFitsError(404, "nobody_fits", found + outage)
 
     def receive(self, changes: Sequence[Change], point: str) -> None:
         """Applies changes."""
@@ -202,7 +251,7 @@ class Mirror(Follower):
                 await self._feed.run(self)
             except RollcallError as error:
                 self.interrupted(error)
-                if not self._complete.is_set():
+                if not (self._complete.is_set() or self._fill):
                     self._complete.set()
                     return
             await asyncio.sleep(REFUSED_PAUSE * random.uniform(0.5, 1))

@@ -5,6 +5,8 @@ from typing import Any
 
 from ..service import Service, capability_name
 
+USUAL_TRANSPORTS = (["streamable-http", None], [None, "JSONRPC"])
+
 
 @dataclass(frozen=True)
 class Followed:
@@ -21,14 +23,24 @@ class Followed:
 
 def _does_same_task(service: Service, result: Service) -> bool:
     """Names alone do not tell, because many MCP servers have the name of their framework."""
-    skills, found = set(service.capabilities), set(result.capabilities)
-    if _provider(service) != _provider(result):
+    if _owner(service) != _owner(result) or not _speak_alike(service, result):
         return False
-    if skills and not found:
-        return bool(result.owner) or service.metadata.get("description") == result.metadata.get("description")
-    # A rollback takes added skills away again. Another program would have skills of its own too.
-    is_rollback = service.version != result.version and skills < found
-    return skills >= found or (is_rollback and not skills.isdisjoint(result.matched_skills[:1]))
+    if result.matched_skills:
+        return result.matched_skills[0] in service.capabilities
+    skills, found = set(service.capabilities), set(result.capabilities)
+    description = result.metadata.get("description")
+    has_same_description = service.metadata.get("description") == description
+    if not found:
+        return not skills or bool(result.owner) or has_same_description
+    return 2 * len(skills & found) >= len(found) or (description is not None and has_same_description)
+
+
+def _speak_alike(one: Service, other: Service) -> bool:
+    """A provider may just have begun to name its transport. A plain service beside an MCP server has another type."""
+    first, second = _transports(one), _transports(other)
+    is_one_silent = [None, None] in (first, second)
+    is_other_usual = first in USUAL_TRANSPORTS or second in USUAL_TRANSPORTS
+    return first == second or (is_one_silent and is_other_usual and one.type == other.type)
 
 
 def is_replica(service: Service, result: Service) -> bool:
@@ -46,8 +58,16 @@ def traits(result: Service) -> list[Any]:
 
 
 def _provider(service: Service) -> list[Any]:
-    speaks = service.raw.get("protocol"), service.metadata.get("mcp.transport"), service.metadata.get("a2a.binding")
-    return [service.name, service.owner, service.raw.get("public_key"), service.origin, *speaks]
+    """Cache files depend on this form."""
+    return [*_owner(service), *_transports(service)]
+
+
+def _owner(service: Service) -> list[Any]:
+    return [service.name, service.owner, service.raw.get("public_key"), service.origin, service.raw.get("protocol")]
+
+
+def _transports(service: Service) -> list[Any]:
+    return [service.metadata.get("mcp.transport"), service.metadata.get("a2a.binding")]
 
 
 def _release(service: Service) -> list[Any]:

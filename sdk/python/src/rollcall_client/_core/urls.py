@@ -1,11 +1,16 @@
 """Combines the URL of a request with that of an instance."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import lru_cache
+from urllib.parse import unquote
 
 import httpx2
 
 from .recent import ENTRIES_MAX
+
+REDIRECTED = "rollcall-instance="
+"""In the query of a redirect, it leads the next request to the same instance. That instance never sees it."""
 
 
 @dataclass(frozen=True)
@@ -39,6 +44,23 @@ class Url:
     def prefix(self) -> str:
         """What the URLs below this one begin with."""
         return self.origin + self.path.rstrip("/")
+
+    @property
+    def instance(self) -> str | None:
+        """The id of the instance that has redirected a request to this URL."""
+        is_marked = self.query and self.query[-1].startswith(REDIRECTED)
+        return unquote(self.query[-1].removeprefix(REDIRECTED)) if is_marked else None
+
+    def without_instance(self) -> "Url":
+        """The URL without the mark of a redirect."""
+        return self if self.instance is None else replace(self, query=self.query[:-1])
+
+    def prefixes(self) -> Iterator[str]:
+        """The prefixes of this URL and of those above it, the longest first."""
+        prefix = self.prefix
+        while len(prefix) >= len(self.origin):
+            yield prefix
+            prefix = prefix.rpartition("/")[0]
 
     def __str__(self) -> str:
         return self.origin + self.path + ("?" + "&".join(self.query) if self.query else "")

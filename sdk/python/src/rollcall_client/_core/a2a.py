@@ -1,0 +1,142 @@
+"""What a caller knows of A2A 1.0 and 0.3: its cards and conversations. See rule 21."""
+
+import ipaddress
+import re
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+from urllib.parse import unquote, unquote_plus
+
+from ..service import Service
+from .json_texts import TEXT_BYTES_MAX, JsonTexts
+from .recent import Recent
+from .urls import Url, base_url
+from .wire import Outgoing, as_object, json_object
+
+CARDS = ("/.well-known/agent-card.json", "/.well-known/agent.json")
+
+# A client of 0.3 sends no `A2A-Version`, so methods and paths must tell.
+METHOD = re.compile(r"message/(send|stream)|tasks/.+|Send(Streaming)?Message|(Get|List|Cancel|SubscribeTo)Tasks?")
+CARD_METHODS = ("GetExtendedAgentCard", "agent/getAuthenticatedExtendedCard")
+MESSAGE_PATH = re.compile(r"/message:(send|stream)$")
+TASK_PATH = re.compile(r".*/tasks/([^/]+?)(:cancel|:subscribe|/pushNotificationConfigs(/[^/]*)?)?$")
+CARD_PATHS = (*CARDS, "/extendedAgentCard", "/v1/card")
+
+TASK = "task "
+CONTEXT = "context "
+KINDS = {"taskId": TASK, "task_id": TASK, "contextId": CONTEXT, "context_id": CONTEXT}
+"""The JSON of protobuf allows both spellings."""
+
+ENVELOPES = {
+    "result",
+    "task",
+    "tasks",
+    "message",
+    "statusUpdate",
+    "status_update",
+    "artifactUpdate",
+    "artifact_update",
+}
+"""Only ids in these members count. Those in parts and metadata are the agent's own data."""
+
+INTERFACES = (("supportedInterfaces", "url"), ("additionalInterfaces", "url"), ("url",))
+
+
+class A2aMemory:
+    """What the requests of one directory have shown."""
+
+    def __init__(self) -> None:
+        self.holders: Recent[str] = Recent()
+        """The id of the instance that has each task and context."""
+        self.interfaces: Recent[Service] = Recent()
+        """The instance whose card has named a URL, by the prefix of that URL."""
+
+
+class A2aRequest:
+    """One request, which may be none of A2A. Then it has no ids, and learns nothing."""
+
+    def __init__(self, memory: A2aMemory, request: Outgoing) -> None:
+        self._memory = memory
+        self._request = request
+        self._texts = JsonTexts()
+        path = request.url.path
+        method = "" if "Mcp-Protocol-Version" in request.headers else str(request.json_rpc.get("method", ""))
+        self.looks_for_card = request.method == "GET" and path in CARDS
+        self._reads_card = method in CARD_METHODS or (request.method == "GET" and path.endswith(CARD_PATHS))
+        self._is_a2a = bool("A2A-Version" in request.headers or METHOD.fullmatch(method) or MESSAGE_PATH.search(path))
+        self._task_in_path = TASK_PATH.match(path)
+        self._ids = list(self._named_ids())
+
+    @property
+    def reads_body(self) -> bool:
+        """Whether the response can teach something."""
+        return self._is_a2a or self._reads_card
+
+    def card_owner(self, url: Url) -> Service | None:
+        """The instance in whose card this URL is an interface, if the request is one for an interface."""
+        if url.path.endswith(CARDS) or not (self.reads_body or self._task_in_path):
+            return None
+        return next(filter(None, map(self._memory.interfaces.get, url.prefixes())), None)
+
+    def holders(self) -> list[str]:
+        """The ids of the instances that have the request's task and its context, in this order."""
+        return [holder for id in self._ids if (holder := self._memory.holders.get(id))]
+
+    def chosen(self, service: Service, is_present: Callable[[str], object]) -> None:
+        """Gives a context without an instance to this one at once, so that concurrent messages stay together."""
+        for id in self._ids:
+            if id.startswith(CONTEXT) and not is_present(self._memory.holders.get(id) or ""):
+                self._memory.holders.put(id, service.id)
+
+    def reached(self, service: Service) -> None:
+        """The conversation is at this instance from now on. An unknown task may still be at any other."""
+        for id in self._ids:
+            if self._memory.holders.get(id):
+                self._memory.holders.put(id, service.id)
+
+    def received(self, chunk: bytes, service: Service) -> None:
+        """Notes the ids or the interfaces in a piece of the response."""
+        for names, text in self._texts.feed(chunk):
+            if self._reads_card:
+                self._note_interface(names[1:] if names[0] == "result" else names, text, service)
+            elif ENVELOPES.issuperset(names[:-1]) and not (self._request.json_rpc and names == ("id",)):
+                kind = TASK if names[-1] == "id" else KINDS.get(names[-1])
+                if kind is not None:
+                    self._memory.holders.put(kind + text, service.id)
+
+    def _note_interface(self, names: tuple[str, ...], text: str, service: Service) -> None:
+        url = Url.parse(text) if names in INTERFACES else None
+        base = base_url(service.url)
+        if url and base and (url.host == base.host or _is_local(url)):
+            self._memory.interfaces.put(url.prefix, service)
+
+    def _named_ids(self) -> Iterator[str]:
+        if self._task_in_path:
+            yield TASK + unquote(self._task_in_path[1])
+        if not self._is_a2a:
+            return
+        request = self._request
+        params: Mapping[str, Any]
+        if request.json_rpc:
+            params = as_object(request.json_rpc.get("params"))
+        elif request.body:
+            params = json_object(request.body)
+        else:
+            params = {
+                name: unquote_plus(text) for name, _, text in (pair.partition("=") for pair in request.url.query)
+            }
+        # The HTTP+JSON of 0.3 also calls the message `request`.
+        members = as_object(params.get("message") or params.get("request")) or params
+        named = [(kind, members.get(name)) for name, kind in KINDS.items()]
+        if request.json_rpc and not (members.get("taskId") or members.get("task_id")):
+            named.insert(0, (TASK, params.get("id")))
+        yield from (kind + id for kind, id in named if isinstance(id, str) and 0 < len(id) < TEXT_BYTES_MAX)
+
+
+def _is_local(url: Url) -> bool:
+    """Whether the host means the agent's own machine, and would mean the caller's if the caller used it."""
+    host = re.sub(r":\d+$", "", url.host).strip("[]")
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return host == "localhost" or host.endswith(".localhost")
+    return address.is_loopback or address.is_unspecified

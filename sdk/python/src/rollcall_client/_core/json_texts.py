@@ -1,0 +1,81 @@
+"""Finds the texts in a JSON document while its chunks pass, without keeping them."""
+
+import json
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+
+TEXT_BYTES_MAX = 1024
+"""Far more than an id or a URL needs. Longer texts are skipped."""
+
+TOKENS_MAX = 1 << 16
+"""Covers any document of 64 KiB, and bounds the work for a larger one. A long text is only one token."""
+
+_TOKEN = re.compile(rb'["{}\[\]:,]')
+_WITHIN_TEXT = re.compile(rb'(?:[^"\\\n]++|\\.)*+', re.DOTALL)
+
+
+class JsonTexts:
+    """Reads the first object of a body. It skips what comes before, such as the beginning of an event stream."""
+
+    def __init__(self) -> None:
+        self.is_done = False
+        self._tokens = 0
+        self._names: list[str | None] = []
+        """For each open object, the name of its present member. None stands for an array."""
+        self._awaits_name = False
+        self._text: bytes | None = None
+        """The beginning of a text that has not ended yet."""
+        self._backslash = b""
+        """The end of the last chunk, if that was within an escape."""
+
+    def feed(self, chunk: bytes) -> Iterator[tuple[tuple[str, ...], str]]:
+        """Yields each text that ends in this chunk, after the names of the members that lead to it."""
+        chunk = self._backslash + chunk
+        self._backslash = b""
+        position = 0
+        while not self.is_done:
+            if self._text is None:
+                token = _TOKEN.search(chunk, position)
+                if token is None:
+                    return
+                position = token.end()
+                self._take(token[0])
+                continue
+            within = _WITHIN_TEXT.match(chunk, position)
+            assert within is not None, "the pattern matches an empty text"
+            end = within.end()
+            self._text = (self._text + chunk[position : min(end, position + TEXT_BYTES_MAX)])[:TEXT_BYTES_MAX]
+            if chunk[end : end + 1] in (b"", b"\\"):
+                self._backslash = chunk[end:]
+                return
+            position = end + 1
+            text = _decode(self._text)
+            self._text = None
+            if self._awaits_name:
+                self._names[-1] = text
+            elif text:
+                yield tuple(name for name in self._names if name is not None), text
+
+    def _take(self, token: bytes) -> None:
+        self._tokens += 1
+        self.is_done = self._tokens > TOKENS_MAX
+        if not self._names and token != b"{":
+            return
+        if token == b'"':
+            self._text = b""
+            return
+        if token in b"{[":
+            self._names.append("" if token == b"{" else None)
+        elif token in b"}]":
+            self._names.pop()
+            self.is_done = self.is_done or not self._names
+        self._awaits_name = token in b"{," and self._names[-1] is not None
+
+
+def _decode(escaped: bytes) -> str:
+    """Returns an empty text for one that is too long or not valid."""
+    with suppress(ValueError):
+        if len(escaped) < TEXT_BYTES_MAX:
+            return str(json.loads(b'"' + escaped + b'"'))
+    return ""
