@@ -36,7 +36,8 @@ interface Conversation {
 interface Subject {
   isMessage: boolean;
   isJsonRpc: boolean;
-  keys: string[];
+  taskKey: string | undefined;
+  contextKey: string | undefined;
 }
 
 export class A2a {
@@ -66,16 +67,19 @@ export class A2a {
     if (method === "GET" && WELL_KNOWN_CARD.test(url.pathname) && !route.named)
       return { ...nearestCard(url), overhear: overhearCard };
     const subject = subjectOf(request);
-    if (subject) return this.#routeConversation(subject, route);
+    if (subject) return this.#routeConversation(request, subject, route);
     const isCard = method === "GET" ? CARD_PATH.test(url.pathname) : CARD_METHOD.test(String(json.method));
     return isCard ? { ...route, overhear: overhearCard } : route;
   }
 
-  #routeConversation({ isMessage, isJsonRpc, keys }: Subject, route: Route): Route {
-    const known = keys.map((key) => this.#conversations.get(key)).find(Boolean);
-    if (!known && !isMessage) return route;
+  #routeConversation({ headers }: CallRequest, subject: Subject, route: Route): Route {
+    const { isMessage, isJsonRpc, taskKey = "", contextKey = "" } = subject;
+    const known = this.#conversations.get(taskKey) ?? this.#conversations.get(contextKey);
+    // Any service may have a path `/tasks`.
+    if (!known && !isMessage && !isJsonRpc && !headers["a2a-version"]) return route;
     const conversation = known ?? {};
-    for (const key of keys) this.#conversations.set(key, conversation);
+    // The client may invent a context. But only an answer shows which replica has a task.
+    if (isMessage && contextKey) this.#conversations.set(contextKey, conversation);
     const settle = ({ id, url }: Instance): void => {
       conversation.replica = { id, url };
     };
@@ -86,7 +90,7 @@ export class A2a {
     };
     return {
       ...route,
-      spreads: true,
+      spreads: isMessage || !!known,
       preferred: () => this.#replicaOf(conversation),
       // A concurrent message of the same context must not choose another replica while this one connects.
       onChosen: (instance) => this.#replicaOf(conversation) ?? settle(instance),
@@ -147,22 +151,23 @@ function subjectOf({ url, json }: CallRequest): Subject | undefined {
   const params = isJsonRpc ? asObject(json.params) : json;
   if (isJsonRpc ? MESSAGE_METHOD.test(String(json.method)) : MESSAGE_PATH.test(url.pathname)) {
     const message = asObject(params.message ?? params.request);
-    return { isMessage: true, isJsonRpc, keys: keysIn(message) };
+    return { isMessage: true, isJsonRpc, ...keysIn(message) };
   }
   if (isJsonRpc) {
     const keys = keysIn({ ...params, taskId: params.taskId ?? params.task_id ?? params.id });
-    return TASK_METHOD.test(String(json.method)) ? { isMessage: false, isJsonRpc, keys } : undefined;
+    return TASK_METHOD.test(String(json.method)) ? { isMessage: false, isJsonRpc, ...keys } : undefined;
   }
   const taskPath = TASK_PATH.exec(url.pathname);
   if (!taskPath) return undefined;
   const keys = keysIn({ ...Object.fromEntries(url.searchParams), taskId: unescapeUrl(taskPath[1] ?? "") });
-  return { isMessage: false, isJsonRpc, keys };
+  return { isMessage: false, isJsonRpc, ...keys };
 }
 
-function keysIn(named: JsonObject): string[] {
-  const task = keyOf("task", named.taskId ?? named.task_id);
-  const context = keyOf("context", named.contextId ?? named.context_id);
-  return [task, context].filter((key) => key !== undefined);
+function keysIn(named: JsonObject): Pick<Subject, "taskKey" | "contextKey"> {
+  return {
+    taskKey: keyOf("task", named.taskId ?? named.task_id),
+    contextKey: keyOf("context", named.contextId ?? named.context_id),
+  };
 }
 
 /** A digest, so that an entry has the same size for every id. */

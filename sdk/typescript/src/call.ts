@@ -134,13 +134,14 @@ export class Call {
     throw new UnavailableError(`no instance accepts the connection (${reasons.join("; ")})`, this.#hasArrived);
   }
 
-  #offeredFor({ named, spreads }: Route): Instance[] {
+  #offeredFor({ named, spreads, avoided }: Route): Instance[] {
     const { balancer } = this.#caller;
     // A request for https never travels in clear text.
     const offered = this.#url.protocol === "https:" ? balancer.byHttps : balancer.byHttp;
     // A directory may hold several services, and the request's URL has chosen one of them.
     const isReplica = ({ name }: Instance): boolean => name === named?.name;
-    return named && spreads && !offered.every(isReplica) ? offered.filter(isReplica) : offered;
+    const replicas = named && spreads && !offered.every(isReplica) ? offered.filter(isReplica) : offered;
+    return avoided ? prefer(replicas, ({ url }) => url !== avoided.url) : replicas;
   }
 
   /** The route's own instance, or the one at the URL that it names, unless its calls should go elsewhere (rule 14). */

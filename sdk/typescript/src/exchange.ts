@@ -31,6 +31,8 @@ export interface Route {
   spreads?: boolean;
   /** The instance to try first, whatever its status, weight and failures. */
   preferred?(): Instance | undefined;
+  /** Gets the request only if no instance at another URL is offered. */
+  avoided?: Instance;
   /** The next URL to try at the same instance after a 404 or 405. */
   ifNotFound?(tried: URL): URL | undefined;
   onChosen?(instance: Instance): unknown;

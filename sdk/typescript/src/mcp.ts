@@ -22,6 +22,9 @@ const INITIALIZE_BYTES_MAX = 64 << 10;
 /** All requests of a session wait for its renewal, so no single one's signal may end that. */
 const RENEWAL_MS = 20_000;
 
+/** In a deploy, the replica of the new session may be stopping too. */
+const RENEWALS_PER_REQUEST_MAX = 2;
+
 /** JSON-RPC's "Internal error". Clients take the code for a closed connection as a reason to repeat the call. */
 const INTERNAL_ERROR = -32_603;
 
@@ -69,18 +72,19 @@ export class Mcp {
   /** Sends a request of any protocol, because only a response shows that a session begins. */
   async send(request: CallRequest, route: Route): Promise<Response> {
     const session = this.#sessions.get(request.headers[SESSION] ?? "");
-    if (!session?.initialize) return await this.#sendTo(session?.home, request, route);
-    const { home } = session;
     // The answer to a question of the old server means nothing to a new one.
-    if (request.method === "POST" && "id" in request.json && !request.json.method)
-      return await this.#sendTo(home, request, route);
-    const response = home.isGone ? undefined : await this.#sendUnlessGone(home, request, route);
-    if (response) return response;
-    if (request.method === "DELETE") {
-      this.#sessions.delete(request.headers[SESSION] ?? "");
-      return new Response(null, { status: 204 });
-    }
-    if (session.home === home) {
+    const isReply = "id" in request.json && !request.json.method;
+    if (!session?.initialize || isReply) return await this.#sendTo(session?.home, request, route);
+    for (let renewals = 0; renewals < RENEWALS_PER_REQUEST_MAX; renewals++) {
+      const { home } = session;
+      const response = home.isGone ? undefined : await this.#sendUnlessGone(home, request, route);
+      if (response) return response;
+      if (request.method === "DELETE") {
+        this.#sessions.delete(request.headers[SESSION] ?? "");
+        return new Response(null, { status: 204 });
+      }
+      // Another request may have renewed the session meanwhile.
+      if (session.home !== home) continue;
       session.renewal ??= this.#renew(session, request, route).finally(() => {
         session.renewal = undefined;
       });
@@ -165,7 +169,8 @@ export class Mcp {
       home = { instance: answer.instance, id: answer.headers.get(SESSION) ?? undefined };
     };
     try {
-      const opened = await post(session.initialize, { ...route, spreads: true, overhear });
+      // A replica that stops says that it does not know the session, perhaps before the directory hears of the stop.
+      const opened = await post(session.initialize, { ...route, spreads: true, avoided: home.instance, overhear });
       const isAccepted = await hasResult(opened);
       if (opened.status === 401 || opened.status === 403)
         return new Response(null, { status: opened.status, headers: opened.headers });
