@@ -23,6 +23,7 @@ const REDIRECTS_MAX = 20;
 export interface Caller {
   /** The directory's filters, for messages. */
   filters: string;
+  instances: ReadonlyMap<string, Instance>;
   balancer: Balancer;
   connections: Connections;
   /** For other hosts. */
@@ -166,7 +167,8 @@ export class Call {
     route.onChosen?.(instance);
     try {
       const outgoing = { url, method: this.#method, headers: this.#headers, body: this.#body, signal, connectMs };
-      const message = await connections.send({ ...outgoing, onSent: () => route.onSent?.(instance) });
+      const onSent = (): void => route.onSent?.(instance);
+      const message = await connections.send({ ...outgoing, onSent, connectsAnew: this.#isAboutToClose(instance) });
       message.once("close", markAnswered);
       const status = message.statusCode ?? 0;
       this.#hasArrived = true;
@@ -183,6 +185,15 @@ export class Call {
         verdict.failed(!error.wasSent);
       throw error;
     }
+  }
+
+  /**
+   * A server that stops closes its idle connections, and a request that meets this moment may have run for all we know.
+   * A new connection is refused instead, so the request can go elsewhere.
+   */
+  #isAboutToClose({ id }: Instance): boolean {
+    const current = this.#caller.instances.get(id);
+    return !current || current.status === "maintenance" || !!current.metadata[STOPPING];
   }
 
   /** To cancel such a request is its ordinary end, and no failure. */

@@ -62,6 +62,7 @@ export class Directory {
     this.#scope = new Scope([settings.closing]);
     this.#caller = {
       filters: JSON.stringify(filters),
+      instances: this.#instances,
       balancer: new Balancer(filters.status !== undefined),
       connections: new Connections(tls),
       // Taken now, because the program may make the directory's `fetch` the global one.

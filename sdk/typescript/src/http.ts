@@ -35,6 +35,8 @@ export interface Outgoing {
   /** Counts until the head of the response has arrived. */
   signal: AbortSignal;
   connectMs?: number;
+  /** Whether the request gets a connection of its own, instead of an idle one. */
+  connectsAnew?: boolean;
   onSent?: (() => void) | undefined;
 }
 
@@ -42,19 +44,25 @@ export interface Outgoing {
 export class Connections {
   readonly #plain: http.Agent;
   readonly #secure: https.Agent;
+  readonly #plainOnce = new http.Agent();
+  readonly #secureOnce: https.Agent;
 
   constructor(tls: Tls) {
     this.#plain = new http.Agent({ keepAlive: true, timeout: IDLE_MS });
-    this.#secure = new https.Agent({ keepAlive: true, timeout: IDLE_MS, secureContext: createSecureContext(tls) });
+    const secureContext = createSecureContext(tls);
+    this.#secure = new https.Agent({ keepAlive: true, timeout: IDLE_MS, secureContext });
+    this.#secureOnce = new https.Agent({ secureContext });
   }
 
   /** Returns when the head of the response has arrived. Fails with a `ConnectionError`. */
-  send({ url, address, method, headers, body, signal, connectMs, onSent }: Outgoing): Promise<IncomingMessage> {
+  send(outgoing: Outgoing): Promise<IncomingMessage> {
+    const { url, address, method, headers, body, signal, connectMs, connectsAnew, onSent } = outgoing;
+    const [plain, secure] = connectsAnew ? [this.#plainOnce, this.#secureOnce] : [this.#plain, this.#secure];
     return new Promise((resolve, reject) => {
       if (signal.aborted) return reject(new ConnectionError(new Error("cancelled"), false));
       const isSecure = url.protocol === "https:";
       const request = (isSecure ? https : http).request(url, {
-        agent: isSecure ? this.#secure : this.#plain,
+        agent: isSecure ? secure : plain,
         hostname: address ?? hostOf(url),
         method,
         headers: { ...headers, host: url.host, ...(body && { "content-length": Buffer.byteLength(body) }) },
@@ -95,8 +103,7 @@ export class Connections {
   }
 
   close(): void {
-    this.#plain.destroy();
-    this.#secure.destroy();
+    for (const agent of [this.#plain, this.#secure, this.#plainOnce, this.#secureOnce]) agent.destroy();
   }
 }
 

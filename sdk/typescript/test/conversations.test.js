@@ -42,13 +42,14 @@ test("with a node", async (t) => {
   async function replicas(t, handler, nameOf = () => "web") {
     const client = connect(t, endpoint);
     const servers = {};
+    const kept = [];
     for (const id of "ab") {
       servers[id] = await serve(t, (request, response) => handler(id, request, response));
-      await client.register({ id, name: nameOf(id), url: servers[id].url, ttl_ms: 600_000 });
+      kept.push(await client.register({ id, name: nameOf(id), url: servers[id].url, ttl_ms: 600_000 }));
     }
     const directory = await client.directory({}, { renewSessions: true });
     const post = (url, body, headers) => directory.fetch(url, { method: "POST", body: JSON.stringify(body), headers });
-    return { client, directory, servers, post };
+    return { client, directory, servers, kept, post };
   }
 
   async function session(t, handler) {
@@ -140,6 +141,19 @@ test("with a node", async (t) => {
     const end = () => directory.fetch("/", { method: "DELETE", headers }).catch(() => {});
     assert.equal((await until("the idle connection has closed", end)).status, 204);
     assert.deepEqual(log, ["initialize"]);
+  });
+
+  await t.test("a session does not use the idle connections of a replica that is about to close them", async (t) => {
+    const server = sessionServer([]);
+    const sockets = new Set();
+    const { call, kept, directory } = await session(t, (id, request, response) => {
+      sockets.add(request.socket);
+      return server(id, request, response);
+    });
+    for (const registration of kept) void registration.stop({ pauseMs: 600_000 });
+    await until("the replicas stop", () => directory.instances.every(({ status }) => status === "degraded"));
+    for (let count = 0; count < 3; count++) await (await call()).text();
+    assert.equal(sockets.size, 4);
   });
 
   await t.test("the program sees it if a renewal needs new credentials", async (t) => {
