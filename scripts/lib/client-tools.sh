@@ -26,3 +26,9 @@ need_client_tools() {
     export JAVA_HOME="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/conda/envs/clients-java/lib/jvm"
   fi
 }
+
+# Prints the path of a Node for the agent frameworks. All else stays on the machine's own, so that the SDK's oldest one is tested too.
+find_node_for_frameworks() {
+  is_at_least 22.13 "$(node --version 2>/dev/null)" || use_conda_tools clients-node-24 node nodejs=24 >&2
+  command -v node
+}

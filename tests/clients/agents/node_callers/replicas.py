@@ -1,0 +1,123 @@
+"""The page's recipes for servers, changed so that each answer names its replica."""
+
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from harness.processes import Launch, reserve_port
+
+from agents import packages, release
+from agents.providers.provider import Replica
+from agents.stage import Stage, at_loopback, replace_once
+
+_WORK = """
+import { existsSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+
+async function work(word) {
+  console.log(`works on ${word}`);
+  if (word.startsWith("endless")) await sleep(600_000);
+  if (existsSync("slow-8080")) await sleep(3000);
+  return `${word}@8080`;
+}
+"""
+
+_TOOLS = """
+  const answer = async ({ word }) => ({ content: [{ type: "text", text: await work(word) }] });
+  mcp.registerTool("translate", translate, answer);
+  mcp.registerTool("OTHER", { description: "Names the users" }, () => ({ content: [] }));
+  return mcp;"""
+
+_SESSIONS = """
+const sessions = new Map();
+app.all("/mcp", async (request, response) => {
+  let transport = sessions.get(request.get("mcp-session-id"));
+  if (!transport) {
+    const onsessioninitialized = (id) => sessions.set(id, transport);
+    const sessionIdGenerator = () => crypto.randomUUID();
+    transport = new StreamableHTTPServerTransport({ sessionIdGenerator, onsessioninitialized });
+    await newMcpServer().connect(transport);
+  }
+  await transport.handleRequest(request, response, request.body);
+});
+"""
+
+_EXECUTOR = """
+import { restHandler } from "@a2a-js/sdk/server/express";
+
+const turns = new Map();
+const executor = {
+  async execute({ taskId, contextId, userMessage }, events) {
+    const turn = (turns.get(contextId) ?? 0) + 1;
+    turns.set(contextId, turn);
+    const task = Task.fromJSON({ id: taskId, contextId, status: { state: "TASK_STATE_WORKING" } });
+    events.publish(AgentEvent.task(task));
+    const text = `${await work(userMessage.parts[0].content.value)} in turn ${turn}`;
+    const message = { messageId: crypto.randomUUID(), role: "ROLE_AGENT", parts: [{ text }] };
+    const status = { state: turn === 1 ? "TASK_STATE_INPUT_REQUIRED" : "TASK_STATE_COMPLETED", message };
+    events.publish(AgentEvent.statusUpdate(TaskStatusUpdateEvent.fromJSON({ taskId, contextId, status })));
+    events.finished();
+  },
+  async cancelTask() {},
+};
+"""
+
+
+@dataclass(frozen=True)
+class Version:
+    """What a deploy changes."""
+
+    other_tool: str
+    registers_as_released: bool = False
+
+
+Server = Callable[[Stage, int, Version], Launch]
+
+
+def released_modules() -> Path:
+    """Returns the servers' packages with the release's SDK."""
+    return packages.node_modules(packages.PINS, release.checkout())
+
+
+def _replace_span(code: str, first: str, last: str, new: str) -> str:
+    """Replaces all from the words `first` to the next words `last`."""
+    start = code.index(first)
+    return code[:start] + new + code[code.index(last, start) + len(last) :]
+
+
+def mcp_server(stage: Stage, port: int, version: Version, *, generation: int, has_sessions: bool = False) -> Launch:
+    """The recipe for this generation of the official SDK. The first answers each call by an event stream."""
+    code = stage.block("node-mcp", port)
+    if generation == 1:
+        imports, _, route = stage.block("node-mcp-1", port).partition("\n\n")
+        code = re.sub(r"(import .*@modelcontextprotocol.*\n)+", f"{imports}\n", code)
+        code = _replace_span(code, "const handle =", "request.body));", _SESSIONS if has_sessions else route)
+    tools = _TOOLS.replace("OTHER", version.other_tool)
+    code = at_loopback(_WORK, port) + _replace_span(code, '  mcp.registerTool("translate"', "return mcp;", tools)
+    if not version.registers_as_released:
+        return stage.node(f"replica-{port}.mjs", code)
+    registration = release.block("sdk/typescript/README.md", "capabilities: tools").partition("me.report(")[0]
+    code = _replace_span(code, "// The server lists", "self.close();", f"{{\n{at_loopback(registration, port)}}}")
+    return stage.node(f"released/replica-{port}.mjs", code, modules=released_modules())
+
+
+def a2a_agent(stage: Stage, port: int, version: Version, *, prefers_rest: bool) -> Launch:
+    """The recipe with both bindings. The URL for HTTP+JSON is not below the registered one."""
+    code = _replace_span(stage.block("node-a2a", port), "const executor =", "async cancelTask() {},\n};", _EXECUTOR)
+    rpc = '{ url, protocolBinding: "JSONRPC", protocolVersion: "1.0" }'
+    rest = '{ url: new URL("/rest", url).href, protocolBinding: "HTTP+JSON", protocolVersion: "1.0" }'
+    code = replace_once(code, rpc, f"{rest}, {rpc}" if prefers_rest else f"{rpc}, {rest}")
+    other = f'{{ id: "{version.other_tool}", name: "Users", description: "Names the users", tags: ["users"] }}'
+    code = replace_once(code, 'tags: ["travel"] }', f'tags: ["travel"] }}, {other}')
+    # Only the preferred binding is served, so the scenario fails if the client takes the other.
+    if prefers_rest:
+        code = replace_once(code, 'app.use("/a2a", jsonRpcHandler(', 'app.use("/rest", restHandler(')
+    return stage.node(f"replica-{port}.mjs", at_loopback(_WORK, port) + code)
+
+
+def start(stage: Stage, server: Server, version: Version, count: int) -> list[Replica]:
+    """Returns once all are active."""
+    ports = [reserve_port() for _ in range(count)]
+    processes = {port: stage.start(f"replica-{port}", server(stage, port, version)) for port in ports}
+    return [Replica(process, port, stage.wait_until_active(process, port)) for port, process in processes.items()]
