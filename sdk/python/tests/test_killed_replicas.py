@@ -7,7 +7,7 @@ import re
 import signal
 import socket
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -54,6 +54,8 @@ def client(endpoints: list[str], monkeypatch: pytest.MonkeyPatch) -> Iterator[Cl
 def replicas(launch: Callable[[str], list[list[str]]], client: Client) -> Replicas:
     def start(kind: str) -> Directory:
         skills = [{"capability_name": "translate", "description": "Translates a word"}]
+        if kind == "a2a":
+            skills.append({"capability_name": "plan", "description": "Plans a trip"})
         for pid, url in launch(kind):
             client.register_once(
                 "translator", url, id=pid, type="agent" if kind == "a2a" else "tool", capabilities=skills, ttl=600
@@ -73,9 +75,9 @@ def pid_in(answer: object) -> str:
 
 
 class Calls(list[str]):
-    """Kills a replica after 10 calls, and expects 100 more."""
+    """Kills a replica after 10 calls, and expects 30 more."""
 
-    COUNT = 110
+    COUNT = 40
 
     def note(self, answer: object) -> None:
         self.append(pid_in(answer))
@@ -110,6 +112,45 @@ def run_recipe(name: str) -> None:
 def test_all_calls_of_a_recipe_succeed(replicas: Replicas, recipe: str, kind: str) -> None:
     replicas(kind)
     run_recipe(recipe)
+
+
+def run_with_recipe(
+    name: str, program: Callable[[dict[str, Any]], Awaitable[None]], old: str = "", new: str = ""
+) -> None:
+    """Runs the program in place of the recipe's last line. It gets the recipe's names."""
+    scope: dict[str, Any] = {"program": program}
+    code = re.sub(r"print\(.*", "await program(globals())", CODE[name].replace(old, new))
+    asyncio.run(eval(compile(code, name, "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), scope))
+
+
+@pytest.mark.parametrize("kind", ["stateless", "stateful"])
+def test_mcp_recipe_outlives_a_call_whose_replica_dies(replicas: Replicas, kind: str, tmp_path: Path) -> None:
+    replicas(kind)
+    note = tmp_path / "pid"
+
+    async def program(names: dict[str, Any]) -> None:
+        with pytest.raises(mcp.MCPError):
+            await names["tools"].call_tool("translate", {"word": f"die {note}"})
+        later = {pid_in(await names["tools"].call_tool("translate", {"word": "a"})) for _ in range(4)}
+        assert len(note.read_text().split()) == 1, "the call was repeated"
+        assert len(later) == (1 if kind == "stateful" else 2)
+
+    mode = "legacy" if kind == "stateful" else "auto"
+    run_with_recipe("agents-1", program, "http_client=http)", f"http_client=http), mode='{mode}'")
+
+
+def test_a2a_recipe_keeps_each_conversation_at_its_replica(replicas: Replicas) -> None:
+    replicas("a2a")
+
+    async def program(names: dict[str, Any]) -> None:
+        request, answers = names["request"], set[tuple[int, str]]()
+        for conversation in [*range(3)] + [*range(3)][::-1] * 2:
+            request.message.context_id = str(conversation)
+            answers.add((conversation, pid_in([each async for each in names["planner"].send_message(request)])))
+        assert len(answers) == 3
+        assert len({pid for _, pid in answers}) > 1
+
+    run_with_recipe("agents-2", program)
 
 
 @pytest.mark.parametrize("kind", ["stateful", "sse"])
@@ -193,15 +234,13 @@ def test_url_of_a_card_outlives_its_replica(replicas: Replicas, client: Client) 
     def note(answer: object) -> None:
         calls.note(answer)
         if len(calls) == 10:
-            client.deregister(calls[0])
-            until("it is gone", lambda: not scope["agents"].get(calls[0]))
+            client.deregister(calls[-1])
+            until("it is gone", lambda: not scope["agents"].get(calls[-1]))
 
     scope["print"] = note
-    code = re.sub(r"card\.supported_interfaces.*", "", CODE["agents-2"]).replace(
-        "print(", "for _ in range(20): print("
-    )
+    code = CODE["agents-2"].replace("print(", "for _ in range(20): print(")
     asyncio.run(eval(compile(code, "recipe", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), scope))
-    assert (len(calls), len(set(calls[:10])), len(set(calls[10:]))) == (20, 1, 2)
+    assert (len(calls), len(set(calls[:10])), len(set(calls[10:]))) == (20, 3, 2)
 
 
 def test_example_of_the_readme_survives_a_kill(

@@ -61,7 +61,7 @@ ENDLESS = ("README-1", "health-1", "register-1", "several-1", "watch-1")
 
 NEED_NO_NODE = ("settings-1", "settings-2", "testing-1")
 
-RECIPES = ("agents-1", "agents-2", "agents-3", "agents-4", *(f"register-{n}" for n in range(3, 8)))
+RECIPES = (*(name for name in CODE if name.startswith("agents-")), *(f"register-{n}" for n in range(3, 8)))
 """They need frameworks and their servers: see `test_killed_replicas`, `test_stops` and `test_streams_at_a_stop`."""
 
 

@@ -167,6 +167,8 @@ class Directory(_Base, Closing):
         that was not reached, hung, dropped the connection or answered 502 to 504, but at most half of the reachable
         ones. Give `fn` a short timeout for connecting: only a transport or an adapter can set one for you.
 
+        Unless you name a `strategy`, instances get equal shares, but one with more unanswered calls gets fewer.
+
         >>> translators.call(lambda agent: f"{agent.url}/translate")
         'http://10.0.0.7:8080/translate'
         """

@@ -21,6 +21,10 @@ from starlette.applications import Starlette
 async def translate(word: str) -> str:
     if word == "hang":
         await anyio.sleep_forever()
+    if word.startswith("die "):
+        async with await anyio.open_file(word.removeprefix("die "), "a") as note:
+            await note.write(f"{os.getpid()}\n")
+        os.kill(os.getpid(), signal.SIGKILL)
     return f"pid {os.getpid()}"
 
 
