@@ -35,7 +35,7 @@ def langchain() -> Path:
 
 @dataclass(frozen=True)
 class Recipe:
-    """A block of the page, and the program in `callers` that takes turns with it."""
+    """A block of the page, and the program in `by-framework` that takes turns with it."""
 
     block: str
     program: str
@@ -59,8 +59,8 @@ class Caller:
         self._port = reserve_port()
         self._numbers = itertools.count()
         stage.write("recipe.txt", stage.block(recipe.block, self._port))
-        stage.write("serving.py", (HOME / "callers/serving.py").read_text())
-        code = (HOME / "callers" / recipe.program).read_text()
+        stage.write("serving.py", (HOME / "by-framework/serving.py").read_text())
+        code = (HOME / "by-framework" / recipe.program).read_text()
         interpreter = langchain() if recipe.is_langchain else frameworks()
         launch = stage.python("caller.py", code, str(self._port), interpreter=interpreter)
         self.process = stage.start("caller", launch, NO_TELEMETRY)

@@ -32,8 +32,8 @@ def stays_open(recipe: Recipe, server: Server, stage: Stage, verdict: Verdict) -
     if has_one_session:
         verdict.require("was renewed at" in caller.process.log.read_text(), "the log names no renewal")
     else:
-        _share(caller, replicas, verdict)
-        _spare_slow_replica(caller, replicas[0], stage, verdict)
+        call_s = _share(caller, replicas, verdict)
+        _spare_slow_replica(caller, replicas[0], call_s, stage, verdict)
         replicas += server.start(stage, 1, is_new=True)
         _share(caller, replicas, verdict)
 
@@ -77,15 +77,21 @@ def _deploy(caller: Caller, old: list[Replica], verdict: Verdict) -> None:
     _require_answers(outcomes, verdict, "in_deploy")
 
 
-def _share(caller: Caller, replicas: list[Replica], verdict: Verdict) -> None:
+def _share(caller: Caller, replicas: list[Replica], verdict: Verdict) -> float:
+    """Returns how long a call takes."""
+    began = time.monotonic()
     outcomes = caller.converse(CALLS)
     _require_answers(outcomes, verdict, "shares")
     calls = Counter(outcome.port for outcome in outcomes)
     verdict.judge(f"most_of_{len(replicas)}", max(calls.values()), 1.5 * CALLS / len(replicas), str(calls))
+    return (time.monotonic() - began) / CALLS
 
 
-def _spare_slow_replica(caller: Caller, slow: Replica, stage: Stage, verdict: Verdict) -> None:
-    switch = stage.write(f"slow-{slow.port}", "")
+def _spare_slow_replica(caller: Caller, slow: Replica, call_s: float, stage: Stage, verdict: Verdict) -> None:
+    """On a busy machine, where each call takes a second, 3 s would not be slow. The recipes time out after 60 s."""
+    delay_s = min(max(3, 40 * call_s), 45)
+    verdict.figures.append(f"slow_s={delay_s:.0f}")
+    switch = stage.write(f"slow-{slow.port}", str(delay_s))
     outcomes = caller.converse(100, at_once=4)
     switch.unlink()
     _require_answers(outcomes, verdict, "concurrent")

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 
 turns = Counter[str]()
@@ -12,7 +13,7 @@ async def work(port: int, word: str, conversation: str = "") -> str:
     print(f"began {word}.")
     if word.startswith("hang"):
         await asyncio.Event().wait()
-    if await asyncio.to_thread(Path(f"slow-{port}").exists):
-        await asyncio.sleep(3)
+    with suppress(FileNotFoundError):
+        await asyncio.sleep(float(Path(f"slow-{port}").read_text()))  # noqa: ASYNC240 - a few bytes
     turns[conversation] += 1
     return f"{word} at {port} in turn {turns[conversation]}"

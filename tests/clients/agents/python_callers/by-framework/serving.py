@@ -1,7 +1,7 @@
 """Opens a recipe once, and holds conversations through it as the scenario orders. Its argument is a port.
 
-An order is a line of JSON with `conversations`, which are lists of words, and `at_once`. The answer has a text for each
-word: what the framework returned, or its error.
+An order is a line of JSON with `conversations`, which are lists of words, and `at_once`. The answer has a text for
+each word: what the framework returned, or its error.
 """
 
 import ast
