@@ -71,7 +71,7 @@ class Lifetime:
         """A replica that needs 3 s must get less than a tenth of concurrent calls."""
         slow = self._replicas[0]
         mark = self._stage.write(f"slow-{slow.port}", "")
-        turns = self.caller.converse(CALLS, at_once=6)
+        turns = self.caller.converse(CALLS, at_once=4)
         mark.unlink()
         self._require_success(turns, "beside a slow replica")
         self._verdict.judge("to_slow", sum(turn.port == slow.port for turn in turns), CALLS / 10 - 1)
