@@ -135,7 +135,7 @@ def starts_first(stage: Stage, verdict: Verdict) -> None:
         shop = stage.start("shop", launch, NO_TELEMETRY)
         shop.wait_until_listening(port)
         verdict.require(_greeting(port) == "status 500", "without a node, a call does not fail")
-        verdict.require("not filled yet" in shop.log.read_text(), "the error does not say what is missing")
+        until("the error says what is missing", lambda: "not filled yet" in shop.log.read_text())
     finally:
         stage.cluster.recover()
     stage.wait_until_active(shop, port)
