@@ -49,6 +49,14 @@ async def _read_card(world: World) -> None:
     await world.each("send", read)
 
 
+@step(r"clients have the address of (\w+)")
+async def _have_address(world: World, id: str) -> None:
+    async def note(client: Client) -> None:
+        client.agent_urls = [f"{world.replicas[id].url}/rpc", f"{world.replicas[id].url}/rest"]
+
+    await world.each("send", note)
+
+
 @step(rf"conversations begin at {IDS}")
 async def _begin(world: World, ids: str) -> None:
     async def begin(client: Client) -> None:

@@ -15,7 +15,8 @@ from .wire import Outgoing, as_object, json_object
 CARDS = ("/.well-known/agent-card.json", "/.well-known/agent.json")
 
 # A client of 0.3 sends no `A2A-Version`, so methods and paths must tell.
-METHOD = re.compile(r"message/(send|stream)|tasks/.+|Send(Streaming)?Message|(Get|List|Cancel|SubscribeTo)Tasks?")
+TASK_METHOD = re.compile(r"tasks/.+|(Get|List|Cancel|SubscribeTo)Tasks?")
+MESSAGE_METHOD = re.compile(r"message/(send|stream)|Send(Streaming)?Message")
 CARD_METHODS = ("GetExtendedAgentCard", "agent/getAuthenticatedExtendedCard")
 MESSAGE_PATH = re.compile(r"/message:(send|stream)$")
 TASK_PATH = re.compile(r".*/tasks/([^/]+?)(:cancel|:subscribe|/pushNotificationConfigs(/[^/]*)?)?$")
@@ -62,7 +63,8 @@ class A2aRequest:
         method = "" if "Mcp-Protocol-Version" in request.headers else str(request.json_rpc.get("method", ""))
         self.looks_for_card = request.method == "GET" and path in CARDS
         self._reads_card = method in CARD_METHODS or (request.method == "GET" and path.endswith(CARD_PATHS))
-        self._is_a2a = bool("A2A-Version" in request.headers or METHOD.fullmatch(method) or MESSAGE_PATH.search(path))
+        self._is_message = bool(MESSAGE_METHOD.fullmatch(method) or MESSAGE_PATH.search(path))
+        self._is_a2a = bool(self._is_message or "A2A-Version" in request.headers or TASK_METHOD.fullmatch(method))
         self._task_in_path = TASK_PATH.match(path)
         self._ids = list(self._named_ids())
 
@@ -70,6 +72,11 @@ class A2aRequest:
     def reads_body(self) -> bool:
         """Whether the response can teach something."""
         return self._is_a2a or self._reads_card
+
+    @property
+    def is_for_any_replica(self) -> bool:
+        """Whether to spread it even at an instance's own URL, which the client may have from a card at a node."""
+        return self._is_message
 
     def card_owner(self, url: Url) -> Service | None:
         """The instance in whose card this URL is an interface, if the request is one for an interface."""

@@ -85,7 +85,8 @@ class Router:
         if card_owner := a2a.card_owner(url):
             return Route(self, mirror, mcp, a2a, card_owner, stands_for_all=True)
         if named := _named_instance(mirror, url):
-            return Route(self, mirror, mcp, a2a, named)
+            is_spread = a2a.is_for_any_replica and not self.was_redirected_to(url)
+            return Route(self, mirror, mcp, a2a, named, stands_for_all=is_spread)
         if self._host or url.host == "localhost" or "." in url.host or ":" in url.host:
             return None
         if mirror.is_searching:
@@ -94,6 +95,10 @@ class Router:
         own = " and ".join(map(repr, sorted(names))) or "'agent' and the names of its instances"
         advice = "give `host` to choose its name, and to let other hosts without a dot pass"
         raise NobodyFitsError(404, "nobody_fits", f"the directory stands for {own}, not for '{url.host}'; {advice}")
+
+    def was_redirected_to(self, url: Url) -> bool:
+        """Whether a request to this URL may be one that an instance has sent there."""
+        return monotonic() < (self.redirects.get(url.prefix) or 0)
 
     def pick(self, tried: Sequence[Service], fits: Callable[[Service], bool]) -> Service:
         """Chooses the instance for a request that is bound to none."""
@@ -305,9 +310,10 @@ class Route:
         return next((holder for holder in holders if holder and self._fits(holder)), None)
 
     def _pick_without_conversation(self, tried: Sequence[Service]) -> Service:
-        if self._bound is None and self._named is not None and not self._stands_for_all and not tried:
+        if self._bound is None and self._named is not None and not tried:
             with suppress(NobodyFitsError):
-                return self._serving_at(self._named) or self._router.pick(tried, self._fits)
+                serving = None if self._stands_for_all else self._serving_at(self._named)
+                return serving or self._router.pick(tried, self._fits)
             return self._named
         lost = self._mcp.lost_at and self._mirror.get(self._mcp.lost_at.id)
         if self._bound is None and lost and lost.status != "active":
@@ -324,7 +330,7 @@ class Route:
         """The instance at this one's URL, which may be a successor. None if its calls should go elsewhere."""
         mirror = self._mirror
         if any(service.url == named.url for service in mirror.views().all):
-            if monotonic() < (self._router.redirects.get(self._url.prefix) or 0):
+            if self._router.was_redirected_to(self._url):
                 return named
             there = [service for service in mirror.views().offered if service.url == named.url]
             sound = [each for each in there if not (each.metadata.get(MARK) or mirror.avoidance.has_failed(each))]
