@@ -117,3 +117,39 @@ def test_client_learns_that_a_renewal_needs_a_login(faked: Cluster, stub: Start,
     begin_to_stop(faked, directory, old)
     response = post(WEB, json=CALL, headers=IN_SESSION)
     assert (response.status_code, response.json()) == (401, {"log": "in"})
+
+
+def test_late_answer_confirms_no_question_of_the_renewed_session(
+    faked: Cluster, stub: Start, connect: Connect
+) -> None:
+    def asks(request: Received, before: int) -> Reaction:
+        question = b'id: 1\r\ndata: {"jsonrpc": "2.0", "id": 0,\r\ndata: "method": "elicitation/create"}\r\n\r\n'
+        is_call = request.body.get("method") == "tools/call"
+        return head(200, STREAM) + question if is_call else serving("second")(request, before)
+
+    old, new = stub(serving("first", (404, {}))), stub(asks)
+    post = connect(directory := renewing(faked, old, new))
+    post(WEB, json=INITIALIZE)
+    begin_to_stop(faked, directory, old)
+    event_id, data = post(WEB, json=CALL, headers=IN_SESSION).text.strip().splitlines()
+    assert event_id == "id: 1"
+    for id, result in ((0, "late"), (json.loads(data.removeprefix("data: "))["id"], "meant")):
+        assert post(WEB, json={"jsonrpc": "2.0", "id": id, "result": result}, headers=IN_SESSION).status_code < 300
+    assert [each.body for each in new.seen if "result" in each.body] == [
+        {"jsonrpc": "2.0", "id": 0, "result": "meant"}
+    ]
+
+
+@pytest.mark.parametrize("rest", [head(200, STREAM) + b'data: {"id": 7, "result": {}}\n\n', (404, {}), "disconnect"])
+def test_call_with_numbered_events_is_resumed_or_else_fails(faked: Cluster, stub: Start, rest: Reaction) -> None:
+    def react(request: Received, before: int) -> Reaction:
+        broken = head(200, f"{STREAM}\r\ncontent-length: 99") + b"id: e1\ndata:\n\n"
+        return [serving("first")(request, 0), broken, rest][before]
+
+    with httpx2.Client(transport=renewing(faked, stub(react)).transport()) as http:
+        http.post(WEB, json=INITIALIZE)
+        with pytest.raises(httpx2.RemoteProtocolError):
+            http.post(WEB, json=CALL, headers=IN_SESSION)
+        resumed = http.get(WEB, headers={**IN_SESSION, "Last-Event-ID": "e1"})
+    answer = json.loads(resumed.text.rpartition("data: ")[2])
+    assert (resumed.status_code, answer["id"], "result" in answer) == (200, 7, isinstance(rest, bytes))

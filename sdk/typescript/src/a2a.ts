@@ -27,9 +27,12 @@ const ID_PATH = /^(?:result\.)?(?:(?:task|message|msg|(?:status|artifact)_?updat
 
 const LOCAL_HOST = /^(localhost|.*\.localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/;
 
+type Replica = Pick<Instance, "id" | "url" | "name">;
+
 /** A context and its tasks share one, so they move together. */
 interface Conversation {
-  replica?: Pick<Instance, "id" | "url">;
+  /** One for each agent, with the latest last: a program may pass one agent's context on to another. */
+  replicas: Replica[];
 }
 
 /** What a request is about. */
@@ -77,33 +80,43 @@ export class A2a {
     const known = this.#conversations.get(taskKey) ?? this.#conversations.get(contextKey);
     // Any service may have a path `/tasks`.
     if (!known && !isMessage && !isJsonRpc && !headers["a2a-version"]) return route;
-    const conversation = known ?? {};
+    const conversation = known ?? { replicas: [] };
     // The client may invent a context. But only an answer shows which replica has a task.
     if (isMessage && contextKey) this.#conversations.set(contextKey, conversation);
-    const settle = ({ id, url }: Instance): void => {
-      conversation.replica = { id, url };
+    const settle = ({ id, url, name }: Instance): void => {
+      conversation.replicas = [...conversation.replicas.filter((other) => other.name !== name), { id, url, name }];
     };
-    const noteId = (path: string, id: string): void => {
+    const noteId = (instance: Instance, path: string, id: string): void => {
       const name = isJsonRpc && path === "id" ? undefined : ID_PATH.exec(path)?.[1];
       const key = name && keyOf(/^context/i.test(name) ? "context" : "task", id);
-      if (key) this.#conversations.set(key, conversation);
+      if (!key) return;
+      this.#conversations.set(key, conversation);
+      settle(instance);
     };
+    // An unknown task may be one that another process has begun at the instance whose URL the request has.
+    const isForAnyReplica = isMessage && !taskKey;
     return {
       ...route,
-      spreads: isMessage || !!known,
-      preferred: () => this.#replicaOf(conversation),
+      spreads: isForAnyReplica || !!known,
+      preferred: () => this.#replicaOf(conversation, route.named?.name),
       // A concurrent message of the same context must not choose another replica while this one connects.
-      onChosen: (instance) => this.#replicaOf(conversation) ?? settle(instance),
-      onSent: settle,
-      overhear: () => {
-        const scanner = new JsonScanner({ onText: noteId });
-        return { onChunk: (chunk) => scanner.scan(chunk) };
+      onChosen: (instance) => isForAnyReplica && (this.#replicaOf(conversation, instance.name) ?? settle(instance)),
+      onSent: (instance) => isForAnyReplica && settle(instance),
+      overhear: ({ instance, status }) => {
+        const scanner = new JsonScanner({ onText: (path, id) => status < 300 && noteId(instance, path, id) });
+        return {
+          onChunk: (chunk) => {
+            scanner.scan(chunk);
+            return chunk;
+          },
+        };
       },
     };
   }
 
   /** The workers of a server have one URL, so any of them stands for the others. */
-  #replicaOf({ replica }: Conversation): Instance | undefined {
+  #replicaOf({ replicas }: Conversation, agent: string | undefined): Instance | undefined {
+    const replica = agent === undefined ? replicas.at(-1) : replicas.find(({ name }) => name === agent);
     if (!replica) return undefined;
     return this.#instances.get(replica.id) ?? [...this.#instances.values()].find(({ url }) => url === replica.url);
   }
@@ -115,11 +128,16 @@ export class A2a {
       onChunk: (chunk) => {
         bytes += chunk.length;
         if (bytes <= CARD_BYTES_MAX) chunks.push(chunk);
+        return chunk;
       },
       onEnd: () => {
         const body = parseObject(Buffer.concat(chunks));
-        for (const named of httpInterfaces(asObject(body.result ?? body))) {
-          const isOwn = named.origin === url.origin || LOCAL_HOST.test(named.hostname);
+        const interfaces = httpInterfaces(asObject(body.result ?? body));
+        for (const named of interfaces) {
+          // If the card has the instance's port too, this one belongs to a second server.
+          const hasOwnPort = interfaces.some(({ hostname, port }) => hostname === named.hostname && port === url.port);
+          const isBeside = named.port !== url.port && hasOwnPort;
+          const isOwn = named.origin === url.origin || (LOCAL_HOST.test(named.hostname) && !isBeside);
           if (isOwn) this.#interfaces.set(prefixOf(named), instance);
         }
         return undefined;

@@ -1,6 +1,7 @@
 // Rules 14, 16 and 17: which instance gets a call. Sends nothing.
 
 import { addressOf } from "./address.js";
+import { Recent } from "./recent.js";
 import { now } from "./time.js";
 import type { Instance } from "./types.js";
 
@@ -35,6 +36,8 @@ export class Balancer {
   #round = { size: 0, start: 0, turns: 0 };
   /** The number of unanswered requests of each instance that has any, by its id. */
   readonly #unanswered = new Map<string, number>();
+  /** The ids of the instances whose last answer was an error. */
+  readonly #hasErred = new Recent<true>();
 
   constructor(isFlat: boolean) {
     this.#isFlat = isFlat;
@@ -68,8 +71,15 @@ export class Balancer {
     const next = isFirstAttempt ? candidates[this.#nextPlace(candidates.length)] : anyOf(candidates);
     const load = ({ id }: Instance): number => this.#unanswered.get(id) ?? 0;
     if (!next || load(next) === 0) return next;
-    const fewest = candidates.reduce((least, instance) => Math.min(least, load(instance)), Infinity);
-    return load(next) === fewest ? next : anyOf(candidates.filter((instance) => load(instance) === fewest));
+    const takers = candidates.filter((instance) => instance === next || !this.#hasErred.get(instance.id));
+    const fewest = takers.reduce((least, instance) => Math.min(least, load(instance)), Infinity);
+    return load(next) === fewest ? next : anyOf(takers.filter((instance) => load(instance) === fewest));
+  }
+
+  /** An instance that answers with errors at once must not get the turns of the others either. */
+  noteAnswer({ id }: Instance, status: number): void {
+    if (status >= 500 || status === 429) this.#hasErred.set(id, true);
+    else this.#hasErred.delete(id);
   }
 
   /** Each round begins at a random place, so that no pattern of requests locks onto one instance. */

@@ -8,13 +8,14 @@ const BUFFER_BYTES = 64 << 10;
 const abandoned = new FinalizationRegistry((message: IncomingMessage) => message.destroy());
 
 export interface BodyObserver {
-  onChunk(chunk: Buffer): void;
+  /** Returns what the program gets. */
+  onChunk(chunk: Buffer): Buffer;
   /** The instance has sent all, or is waiting for the program to read. */
   onIdle(): void;
   /** May return text to append. */
   onEnd(): string | undefined;
   /** The connection broke, or the signal aborted. Returns the body's last text, or throws the error for the reader. */
-  onBreak(cause: unknown): string;
+  onBreak(cause: unknown): Promise<string>;
 }
 
 /** Makes the body of a response into the kind of stream that `fetch` returns. */
@@ -33,15 +34,15 @@ export function toStream(
           const { done, value } = await chunks.next();
           if (isCancelled) return;
           if (!done) {
-            observer.onChunk(value);
-            controller.enqueue(new Uint8Array(value));
+            controller.enqueue(new Uint8Array(observer.onChunk(value)));
             if (message.complete || (controller.desiredSize ?? 0) <= 0) observer.onIdle();
             return;
           }
           last = observer.onEnd();
         } catch (cause) {
           if (isCancelled) return;
-          last = observer.onBreak(cause);
+          last = await observer.onBreak(cause);
+          if (isCancelled) return;
         }
         if (last) controller.enqueue(new TextEncoder().encode(last));
         controller.close();

@@ -176,6 +176,7 @@ export class Call {
         message.destroy();
         throw new ConnectionError(new Error(`HTTP has no final status ${status}`), true);
       }
+      balancer.noteAnswer(instance, status);
       if (status >= 502 && status <= 504) verdict.failed(false);
       else verdict.succeeded();
       return { instance, url, message, verdict, markAnswered };
@@ -226,19 +227,19 @@ export class Call {
     return toStream(message, signal, {
       onChunk: (chunk) => {
         isAwaited = false;
-        overhearer?.onChunk(chunk);
+        return overhearer ? overhearer.onChunk(chunk) : chunk;
       },
       onIdle: markAnswered,
       onEnd: () => {
         markAnswered();
         return overhearer?.onEnd?.();
       },
-      onBreak: (cause) => {
+      onBreak: async (cause) => {
         markAnswered();
         if (!signal.aborted || isAwaited) verdict.failed(false);
         signal.throwIfAborted();
         const error = new UnavailableError(`the answer of ${instance.id} broke off`, true, { cause });
-        const last = overhearer?.onBreak?.(error);
+        const last = await overhearer?.onBreak?.(error);
         if (last === undefined) throw error;
         return last;
       },

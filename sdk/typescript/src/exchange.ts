@@ -53,11 +53,12 @@ export interface Answer {
 
 /** Sees each chunk of a body before the program does. */
 export interface Overhearer {
-  onChunk(chunk: Buffer): void;
+  /** Returns what the program gets. */
+  onChunk(chunk: Buffer): Buffer;
   /** May return text to append. */
   onEnd?(): string | undefined;
   /** May return text with which the body ends, instead of failing. */
-  onBreak?(error: Error): string | undefined;
+  onBreak?(error: Error): Promise<string | undefined>;
 }
 
 export type Send = (request: CallRequest, route: Route) => Promise<Response>;

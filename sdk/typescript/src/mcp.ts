@@ -1,8 +1,11 @@
 // Rules 22 and 23: all that a directory knows of MCP.
 
+import { connect } from "node:net";
 import { UnavailableError } from "./errors.js";
 import type { Answer, CallRequest, Overhearer, Route, Send } from "./exchange.js";
+import { hostOf } from "./http.js";
 import { asObject, JsonScanner, parseObject } from "./json.js";
+import { markQuestions, translateAnswer } from "./mcp-questions.js";
 import { Recent } from "./recent.js";
 import { orAbort } from "./time.js";
 import type { Instance } from "./types.js";
@@ -25,6 +28,12 @@ const RENEWAL_MS = 20_000;
 /** In a deploy, the replica of the new session may be stopping too. */
 const RENEWALS_PER_REQUEST_MAX = 2;
 
+/** How much of a stream is kept for the next chunk: more than the id of an event has. */
+const TAIL_BYTES = 512;
+
+/** How long to look whether an instance still listens. */
+const PROBE_MS = 500;
+
 /** JSON-RPC's "Internal error". Clients take the code for a closed connection as a reason to repeat the call. */
 const INTERNAL_ERROR = -32_603;
 
@@ -35,6 +44,8 @@ interface Home {
   instance: Instance;
   /** The instance's own id for it. There is none if the session was renewed at a stateless server. */
   id: string | undefined;
+  /** How many sessions came before this one. */
+  renewals: number;
   /** Whether a GET has worked. Until then, a 404 may only mean that the server has no such route. */
   hasStreamed?: boolean;
   isGone?: boolean;
@@ -58,6 +69,8 @@ export class Mcp {
   readonly #settings: McpSettings;
   /** By the id that the program knows. */
   readonly #sessions = new Recent<Session>();
+  /** By a session and an event in the stream of a call: the id of that call, and where it runs. */
+  readonly #resumable = new Recent<{ id: unknown; home: Home }>();
   /** With the transport `sse`, the URL for a session's messages is all that identifies it. */
   readonly #messageUrls = new Recent<Route>();
 
@@ -72,9 +85,11 @@ export class Mcp {
   /** Sends a request of any protocol, because only a response shows that a session begins. */
   async send(request: CallRequest, route: Route): Promise<Response> {
     const session = this.#sessions.get(request.headers[SESSION] ?? "");
-    // The answer to a question of the old server means nothing to a new one.
-    const isReply = "id" in request.json && !request.json.method;
-    if (!session?.initialize || isReply) return await this.#sendTo(session?.home, request, route);
+    const resumed = this.#resumedBy(request);
+    if (resumed) return await this.#resume(resumed.id, resumed.home === session?.home && resumed.home, request, route);
+    if (session && "id" in request.json && !request.json.method)
+      return await this.#answer(session.home, request, route);
+    if (!session?.initialize) return await this.#sendTo(session?.home, request, route);
     for (let renewals = 0; renewals < RENEWALS_PER_REQUEST_MAX; renewals++) {
       const { home } = session;
       const response = home.isGone ? undefined : await this.#sendUnlessGone(home, request, route);
@@ -94,6 +109,34 @@ export class Mcp {
     return await this.#sendTo(session.home, request, route);
   }
 
+  /** Sends the program's answer to a question, unless that came from a session which is gone. */
+  async #answer(home: Home, request: CallRequest, route: Route): Promise<Response> {
+    if (home.renewals === 0) return await this.#sendTo(home, request, route);
+    const json = translateAnswer(request.json, home.renewals);
+    if (!json) return new Response(null, { status: 202 });
+    return await this.#sendTo(home, { ...request, json, body: Buffer.from(JSON.stringify(json)) }, route);
+  }
+
+  #resumedBy({ headers }: CallRequest): { id: unknown; home: Home } | undefined {
+    return this.#resumable.get(`${headers[SESSION]} ${headers["last-event-id"] ?? ""}`);
+  }
+
+  /** Asks for the rest of a call's stream. A client whose attempts fail would leave the call to its timeout. */
+  async #resume(id: unknown, home: Home | false, request: CallRequest, route: Route): Promise<Response> {
+    let reason = "its session is gone";
+    try {
+      const response = home && (await this.#sendTo(home, request, { ...route, hasFallback: true }));
+      if (response && (response.status < 400 || [401, 403, 407].includes(response.status))) return response;
+      if (response) reason = `the instance answered with the status ${response.status}`;
+      if (response) await response.body?.cancel();
+    } catch (error) {
+      if (!(error instanceof UnavailableError)) throw error;
+      reason = error.message;
+    }
+    const headers = { "content-type": "text/event-stream" };
+    return new Response(errorEvent(id, `the call cannot be resumed: ${reason}`), { headers });
+  }
+
   /** Returns nothing if the session is gone, and the request has certainly not run. */
   async #sendUnlessGone(home: Home, request: CallRequest, route: Route): Promise<Response | undefined> {
     // A proxy in front of an instance that has left still accepts connections. Then only the next request can move.
@@ -103,7 +146,9 @@ export class Mcp {
     try {
       const response = await this.#sendTo(home, request, { ...route, hasFallback: true });
       if (response.status >= 502 && response.status <= 504) noteFailure();
-      const canTell = home.id !== undefined && (request.method !== "GET" || home.hasStreamed);
+      // A stateless server may have been replaced by one that asks for a session.
+      const canTell = home.id !== undefined || response.status === 400;
+      if (request.method === "GET" && !home.hasStreamed) return response;
       if (!canTell || !(await deniesSession(response))) return response;
       await response.body?.cancel().catch(() => {});
       return undefined;
@@ -119,15 +164,22 @@ export class Mcp {
     const original = asked?.split(ISSUED_BY)[0];
     const id = home ? home.id : original;
     if (id !== undefined) headers[SESSION] = id;
+    const resumed = this.#resumedBy(request);
     // The events of the old server cannot be resumed at a new one.
-    if (id !== original && !home?.hasStreamed) delete headers["last-event-id"];
+    if (id !== original && !home?.hasStreamed && !resumed) delete headers["last-event-id"];
     const overhear = (answer: Answer): Overhearer | undefined => {
       this.#noteSession(home, request, answer);
       const ofOtherProtocol = route.overhear?.(answer);
       if (ofOtherProtocol || answer.status !== 200) return ofOtherProtocol;
-      if (isSubscription(request.method, request.headers)) return this.#overhearMessageUrl(request, answer);
-      const isStream = answer.headers.get("content-type")?.includes("text/event-stream");
-      return isStream && isMcp(request) && "id" in request.json ? awaitResult(request.json.id, answer) : undefined;
+      if (!home && isSubscription(request.method, request.headers)) return this.#overhearMessageUrl(request, answer);
+      if (!isMcp(request) || !answer.headers.get("content-type")?.includes("text/event-stream")) return undefined;
+      const mark = home?.renewals ? markQuestions(home.renewals) : (chunk: Buffer): Buffer => chunk;
+      const isCall = "id" in request.json && !isSubscription(request.method, request.headers);
+      if (!isCall && !resumed) return { onChunk: mark };
+      const callId = resumed ? resumed.id : request.json.id;
+      const noteEvent = home && ((event: string) => this.#resumable.set(`${asked} ${event}`, { id: callId, home }));
+      const result = awaitResult(callId, answer, !!resumed, noteEvent);
+      return { ...result, onChunk: (chunk) => result.onChunk(mark(chunk)) };
     };
     const bound = home?.id === undefined ? route.bound : home.instance;
     return this.#settings.send({ ...request, headers }, { ...route, bound, overhear });
@@ -137,7 +189,7 @@ export class Mcp {
   #noteSession(home: Home | undefined, request: CallRequest, { instance, status, headers }: Answer): void {
     const asked = request.headers[SESSION];
     const issued = headers.get(SESSION);
-    if (home && asked && issued === home.id) headers.set(SESSION, asked);
+    if (home && asked && issued && (issued === home.id || status >= 300)) headers.set(SESSION, asked);
     if (status >= 300) return;
     if (home && request.method === "GET") home.hasStreamed = true;
     if (request.method === "DELETE") this.#sessions.delete(asked ?? "");
@@ -150,7 +202,8 @@ export class Mcp {
     while (isTaken(id)) id += ISSUED_BY + encodeURIComponent(instance.id);
     const isRenewable =
       this.#settings.renewsSessions && isInitialize(request) && (request.body?.length ?? 0) <= INITIALIZE_BYTES_MAX;
-    this.#sessions.set(id, { home: { instance, id: issued }, initialize: isRenewable ? request.body : undefined });
+    const first = { instance, id: issued, renewals: 0 };
+    this.#sessions.set(id, { home: first, initialize: isRenewable ? request.body : undefined });
     headers.set(SESSION, id);
   }
 
@@ -166,7 +219,8 @@ export class Mcp {
       send({ url: cause.url, method: "POST", headers, body, json: parseObject(body), signal, redirect: "follow" }, via);
     let home = session.home;
     const overhear = (answer: Answer): undefined => {
-      home = { instance: answer.instance, id: answer.headers.get(SESSION) ?? undefined };
+      const id = answer.headers.get(SESSION) ?? undefined;
+      home = { instance: answer.instance, id, renewals: session.home.renewals + 1 };
     };
     try {
       // A replica that stops says that it does not know the session, perhaps before the directory hears of the stop.
@@ -194,7 +248,7 @@ export class Mcp {
     let beginning: string | undefined = "";
     return {
       onChunk: (chunk) => {
-        if (beginning === undefined) return;
+        if (beginning === undefined) return chunk;
         beginning += chunk;
         const events = beginning.split(/\r?\n\r?\n/).slice(0, -1);
         const first = events.find((event) => /^data:/m.test(event));
@@ -202,6 +256,7 @@ export class Mcp {
         const target = first && /^event: ?endpoint$/m.test(first) ? /^data: ?(\S+)/m.exec(first)?.[1] : undefined;
         if (target && URL.canParse(target, url.href))
           this.#messageUrls.set(new URL(target, request.url).href, fixedRoute(instance, new URL(target, url)));
+        return chunk;
       },
     };
   }
@@ -260,29 +315,50 @@ async function hasResult(response: Response): Promise<boolean> {
   return response.ok && found === "result";
 }
 
-/** If a call's stream ends without a result, the official clients wait for their timeout. So it gets an error. */
-function awaitResult(id: unknown, answer: Answer): Overhearer {
+function errorEvent(id: unknown, message: string): string {
+  const response = { jsonrpc: "2.0", id, error: { code: INTERNAL_ERROR, message } };
+  return `\n\nevent: message\ndata: ${JSON.stringify(response)}\n\n`;
+}
+
+/**
+ * If a call's stream ends without a result, the official clients wait for their timeout. So it gets an error.
+ * `noteEvent` gets the id of each event, if the call belongs to a session.
+ */
+function awaitResult(id: unknown, answer: Answer, isResumed: boolean, noteEvent?: (id: string) => void): Overhearer {
   let isAnswered = false;
-  let isResumable = false;
+  let isResumable = isResumed;
   let tail = "\n";
   const scanner = scanOutcomes(() => {
     isAnswered = true;
     answer.markAnswered();
   });
-  const errorEvent = (message: string): string => {
-    const response = { jsonrpc: "2.0", id, error: { code: INTERNAL_ERROR, message } };
-    return `\n\nevent: message\ndata: ${JSON.stringify(response)}\n\n`;
-  };
   return {
     onChunk: (chunk) => {
-      if (isAnswered) return;
+      if (isAnswered) return chunk;
       scanner.scan(chunk);
       const text = tail + chunk.toString("latin1");
-      isResumable ||= text.includes("\nid:");
-      tail = text.slice(-3);
+      for (const [, event = ""] of text.matchAll(/\nid: ?([^\r\n]+)(?=[\r\n])/g)) {
+        isResumable = true;
+        noteEvent?.(event);
+      }
+      tail = text.slice(-TAIL_BYTES);
+      return chunk;
     },
     // A server that numbers its events may end the stream on purpose, and the client then asks for the rest.
-    onEnd: () => (isAnswered || isResumable ? undefined : errorEvent(`${answer.instance.id} sent no result`)),
-    onBreak: (error) => (isAnswered ? "\n\n" : errorEvent(error.message)),
+    onEnd: () => (isAnswered || isResumable ? undefined : errorEvent(id, `${answer.instance.id} sent no result`)),
+    onBreak: async (error) => {
+      if (isAnswered) return "\n\n";
+      // Only the connection may have broken. But some clients never ask for the rest, so a dead server must tell.
+      return isResumable && noteEvent && (await listens(answer.url)) ? undefined : errorEvent(id, error.message);
+    },
   };
+}
+
+function listens(url: URL): Promise<boolean> {
+  const port = Number(url.port) || (url.protocol === "https:" ? 443 : 80);
+  const socket = connect({ host: hostOf(url), port, timeout: PROBE_MS });
+  return new Promise<boolean>((resolve) => {
+    socket.once("connect", () => resolve(true));
+    for (const event of ["error", "timeout"]) socket.on(event, () => resolve(false));
+  }).finally(() => socket.destroy());
 }

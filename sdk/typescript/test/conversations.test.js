@@ -103,6 +103,70 @@ test("with a node", async (t) => {
     assert.deepEqual([...new Set((await repeat(getTask)).map(replicaOf))], ["b"]);
   });
 
+  await t.test("a context that the program passes on to another agent goes to that agent", async (t) => {
+    const { post, servers } = await replicas(t, (_id, _request, response) => response.end(), String);
+    for (const id of "abab")
+      assert.equal(replicaOf(await post(servers[id].url, rpc("SendMessage", { message: { contextId: "c" } }))), id);
+  });
+
+  await t.test("a message for an unknown task stays at the URL that the program has", async (t) => {
+    const { post, servers } = await replicas(t, (_id, _request, response) => response.end());
+    const responses = await repeat(() => post(servers.a.url, rpc("SendMessage", { message: { taskId: "old" } })));
+    assert.deepEqual([...new Set(responses.map(replicaOf))], ["a"]);
+  });
+
+  await t.test("a late answer confirms no question of the renewed session", async (t) => {
+    const answers = [];
+    let sessions = 0;
+    const { post, call, headers } = await session(t, async (_id, request, response) => {
+      const message = await json(request);
+      if (message.method === "initialize") response.setHeader("mcp-session-id", `s${++sessions}`);
+      else if (request.headers["mcp-session-id"] === "s1") return response.writeHead(404).end();
+      if (!message.method) answers.push(message);
+      if (message.method !== "tools/call") return response.end('{"result":{}}');
+      const event = Buffer.from(`id: 1\r\ndata: ${JSON.stringify(rpc("elicitation/create", "é", 0))}\r\n\r\n`);
+      response.writeHead(200, EVENTS);
+      for (const byte of event) await nextTick(response.write(Buffer.of(byte)));
+      response.end();
+    });
+    const question = JSON.parse((await (await call()).text()).split("data:")[1]);
+    assert.equal(question.params, "é");
+    await post("/", { jsonrpc: "2.0", id: 0, result: "late" }, headers);
+    await post("/", { jsonrpc: "2.0", id: question.id, result: "meant" }, headers);
+    assert.deepEqual(answers, [{ jsonrpc: "2.0", id: 0, result: "meant" }]);
+  });
+
+  await t.test("a call with numbered events is resumed, and fails once its session is gone", async (t) => {
+    let isGone = false;
+    const { directory, call, headers } = await session(t, async (_id, request, response) => {
+      if (isGone) return response.writeHead(404).end();
+      if (request.method === "GET") return response.writeHead(200, EVENTS).end('data: {"id":1,"result":{}}\n\n');
+      if ((await json(request)).method === "initialize") return response.setHeader("mcp-session-id", "s").end("{}");
+      response.writeHead(200, EVENTS).write("id: e1\ndata:\n\n", () => response.socket.end());
+    });
+    await assert.rejects((await call()).text(), /broke off/);
+    const resume = async () => {
+      const more = { accept: "text/event-stream", "last-event-id": "e1" };
+      const response = await directory.fetch("/", { headers: { ...headers, ...more } });
+      return JSON.parse((await response.text()).split("data:")[1]);
+    };
+    assert.deepEqual(await resume(), { id: 1, result: {} });
+    isGone = true;
+    const { id, error } = await resume();
+    assert.deepEqual([id, error.code], [1, -32_603]);
+  });
+
+  await t.test("a session that was renewed at a stateless server is renewed again after a rollback", async (t) => {
+    let current = "first";
+    const { call } = await session(t, async (_id, request, response) => {
+      const asked = request.headers["mcp-session-id"];
+      if ((await json(request)).method === "initialize") current && response.setHeader("mcp-session-id", current);
+      else if (asked !== current) return response.writeHead(asked ? 404 : 400).end("Missing session ID");
+      response.end('{"result":{}}');
+    });
+    for (current of [undefined, "third"]) assert.equal((await call()).status, 200);
+  });
+
   await t.test("a message to one agent's URL never goes to another agent of the directory", async (t) => {
     const { post, servers } = await replicas(t, (_id, _request, response) => response.end(), String);
     const responses = await repeat(() => post(servers.a.url, rpc("SendMessage", { message: {} })));

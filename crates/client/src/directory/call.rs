@@ -10,7 +10,7 @@ use tower::BoxError;
 use tower::util::MapFutureLayer;
 
 use super::avoidance::Failure;
-use super::outcome::{blames_instance, is_unreached};
+use super::outcome::{blames_instance, is_error, is_unreached};
 use super::view::{OpenCall, View};
 use super::{Directory, Strategy};
 use crate::error::Error;
@@ -93,7 +93,7 @@ struct Attempt<'a> {
     instance: Arc<ServiceObject>,
     began: Duration,
     outcome: Outcome,
-    _open: Option<OpenCall>,
+    open: Option<OpenCall>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -105,6 +105,7 @@ enum Outcome {
 
 impl Attempt<'_> {
     fn end<T: 'static, E: std::error::Error + 'static>(mut self, result: &Result<T, E>) -> Outcome {
+        self.open.iter().for_each(|call| call.note_answer(is_error(result)));
         self.outcome = match result {
             Err(error) if is_unreached(error) => Outcome::Unreached,
             _ if blames_instance(result) => Outcome::Failed,
@@ -231,8 +232,8 @@ impl Directory {
     }
 
     fn attempt(&self, view: Arc<View>, instance: Arc<ServiceObject>) -> Attempt<'_> {
-        let _open = view.open_call(&instance.id);
-        Attempt { directory: self, view, instance, began: self.started.elapsed(), outcome: Outcome::Failed, _open }
+        let open = view.open_call(&instance.id);
+        Attempt { directory: self, view, instance, began: self.started.elapsed(), outcome: Outcome::Failed, open }
     }
 }
 

@@ -25,6 +25,13 @@ pub fn is_unreached(error: &(dyn Error + 'static)) -> bool {
     })
 }
 
+/// Whether the call has not done its work, whoever is to blame.
+pub(super) fn is_error<T: Any, E>(result: &Result<T, E>) -> bool {
+    let Ok(answer) = result else { return true };
+    let status = (answer as &dyn Any).downcast_ref().map(reqwest::Response::status);
+    status.is_some_and(|status| status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS)
+}
+
 /// Whether the instance hung, dropped the connection, or said that it is unavailable.
 pub(super) fn blames_instance<T: Any, E: Error + 'static>(result: &Result<T, E>) -> bool {
     // A proxy before a broken instance answers 502 or 504.

@@ -39,24 +39,23 @@ impl DirectoryBuilder {
         let file = self.file(&json!(task));
         let task = task.to_owned();
         self.spawn(file, |builder, file, age, sender| async move {
-            if let Some(best) = builder.until_matched(&task, file.as_ref(), &sender).await {
-                builder.follow(Followed::Provider(best)).keep_current(file, age, sender).await;
-            }
+            let best = builder.until_matched(&task, file.as_ref(), &sender).await;
+            builder.follow(Followed::Provider(best)).keep_current(file, age, sender).await;
         })
     }
 
-    /// None if a node refuses the search, which is the caller's mistake.
+    /// Goes on after a refusal too, because the token may not be valid yet.
     async fn until_matched(
         &self,
         task: &str,
         file: Option<&Arc<CacheFile>>,
         sender: &watch::Sender<State>,
-    ) -> Option<BestMatch> {
+    ) -> BestMatch {
         let mut pause = SEARCH_PAUSE_MIN;
         let mut logged = String::new();
         loop {
             let error = match self.best_match(task, file).await {
-                Ok(best) => return Some(best),
+                Ok(best) => return best,
                 Err(error) => error,
             };
             let nobody_fits = error.code() == Some(NOBODY_FITS);
@@ -66,7 +65,7 @@ impl DirectoryBuilder {
             if reason != logged {
                 match may_change {
                     true => tracing::warn!(task, error = reason, "a directory is empty until an agent fits its task"),
-                    false => tracing::error!(task, error = reason, "a directory was refused, and stays empty"),
+                    false => tracing::error!(task, error = reason, "a directory was refused, and keeps trying"),
                 }
                 logged = reason;
                 sender.send_modify(|state| {
@@ -74,9 +73,6 @@ impl DirectoryBuilder {
                     state.is_ready = nobody_fits;
                     state.error = Some(Arc::new(error));
                 });
-            }
-            if !may_change {
-                return None;
             }
             tokio::time::sleep(wait).await;
             pause = (pause * 2).min(SEARCH_PAUSE_MAX);

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rollcall_api::address::has_unusable_address;
@@ -26,8 +26,7 @@ pub enum Strategy {
 pub(super) struct Entry {
     pub(super) service: Arc<ServiceObject>,
     pub(super) failure: Arc<LastFailure>,
-    /// The calls that it has not answered yet.
-    open_calls: Arc<AtomicUsize>,
+    calls: Arc<Calls>,
     /// The lowest is the best, in the order of [`selection::selectable`].
     pub(super) tier: Tier,
     is_usable: bool,
@@ -46,18 +45,32 @@ impl Entry {
         let failure = same.map(|before| Arc::clone(&before.failure)).unwrap_or_default();
         let is_doubtful = service.suspect || service.stale == Some(true);
         let tier = Tier { is_doubtful, has_worse_status: service.status != Status::Active };
-        let open_calls = before.map(|before| Arc::clone(&before.open_calls)).unwrap_or_default();
+        let calls = before.map(|before| Arc::clone(&before.calls)).unwrap_or_default();
         let is_usable = !has_unusable_address(&service.url);
-        Self { is_usable, service: Arc::new(service), failure, open_calls, tier }
+        Self { is_usable, service: Arc::new(service), failure, calls, tier }
     }
 }
 
+#[derive(Debug, Default)]
+struct Calls {
+    /// Those that the instance has not answered yet.
+    open: AtomicUsize,
+    /// An instance that fails at once has the fewest open calls, and must not get those of the others.
+    was_last_an_error: AtomicBool,
+}
+
 /// Counts as an unanswered call until it is dropped.
-pub(super) struct OpenCall(Arc<AtomicUsize>);
+pub(super) struct OpenCall(Arc<Calls>);
+
+impl OpenCall {
+    pub(super) fn note_answer(&self, is_error: bool) {
+        self.0.was_last_an_error.store(is_error, Ordering::Relaxed);
+    }
+}
 
 impl Drop for OpenCall {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.0.open.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -157,13 +170,17 @@ impl View {
         let count = self.candidates.len();
         let start = rounds.hash_one(turn.checked_div(count)?) as usize % count;
         let next = (start + turn % count) % count;
-        let open_calls = |index: usize| self.offered[self.candidates[index]].open_calls.load(Ordering::Relaxed);
-        let own = open_calls(next);
+        let calls = |index: usize| &self.offered[self.candidates[index]].calls;
+        let own = calls(next).open.load(Ordering::Relaxed);
         if own == 0 {
             return Some(self.candidate(next));
         }
         // Read once, because other calls begin and end meanwhile.
-        let all: Vec<_> = (0..count).map(open_calls).collect();
+        let open = |calls: &Arc<Calls>| match calls.was_last_an_error.load(Ordering::Relaxed) {
+            true => usize::MAX,
+            false => calls.open.load(Ordering::Relaxed),
+        };
+        let all: Vec<_> = (0..count).map(calls).map(open).collect();
         let fewest = all.iter().min().filter(|fewest| **fewest < own);
         let least_busy: Vec<_> = (0..count).filter(|index| Some(&all[*index]) == fewest).collect();
         let chosen = if least_busy.is_empty() { next } else { least_busy[rand::random_range(0..least_busy.len())] };
@@ -172,9 +189,9 @@ impl View {
 
     /// None for an unknown id.
     pub(super) fn open_call(&self, id: &str) -> Option<OpenCall> {
-        let open_calls = Arc::clone(&self.entry(id)?.open_calls);
-        open_calls.fetch_add(1, Ordering::Relaxed);
-        Some(OpenCall(open_calls))
+        let calls = Arc::clone(&self.entry(id)?.calls);
+        calls.open.fetch_add(1, Ordering::Relaxed);
+        Some(OpenCall(calls))
     }
 
     /// Picks one of the instances with the lowest load.

@@ -124,8 +124,8 @@ class _Sender:
     async def pause(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251
 
-    def response(self, status: int, body: bytes) -> requests.Response:
-        headers = {"Content-Type": "application/json"} if body else {}
+    def response(self, status: int, body: bytes, content_type: str = "application/json") -> requests.Response:
+        headers = {"Content-Type": content_type} if body else {}
         raw = HTTPResponse(io.BytesIO(body), headers, status, preload_content=False)
         return self._pool.build_response(self._request, raw)
 
@@ -200,8 +200,9 @@ def _connecting_for(route: Route) -> Generator[None]:
 def _outgoing(route: Route, request: requests.PreparedRequest) -> requests.PreparedRequest:
     copy = request.copy()
     copy.url = str(route.target)
+    copy.body = route.new_body or copy.body
     if route.request.is_own:
-        copy.method, copy.body = route.request.method, route.request.body
+        copy.method = route.request.method
         copy.headers = CaseInsensitiveDict(route.request.headers)
     for name, value in route.headers.items():
         if value is None:

@@ -104,8 +104,8 @@ class _AsyncSender:
     async def pause(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    def response(self, status: int, body: bytes) -> Any:
-        headers = {"Content-Type": "application/json"} if body else {}
+    def response(self, status: int, body: bytes, content_type: str = "application/json") -> Any:
+        headers = {"Content-Type": content_type} if body else {}
         return self._library.Response(status, headers=headers, stream=self._library.ByteStream(body))
 
     def unreachable(self, reason: str) -> Exception:
@@ -166,7 +166,7 @@ def _outgoing(route: Route, request: httpx2.Request) -> Any:
             headers[name] = value
     timeouts = dict(request.extensions.get("timeout", {}))
     timeouts["connect"] = route.connect_timeout(timeouts.get("connect"))
-    source = library.ByteStream(outgoing.body) if outgoing.is_own else request.stream
+    source = library.ByteStream(route.new_body) if route.new_body else request.stream
     body = _stream_class(_RequestBody, library)(route, source)
     extensions = {**request.extensions, "timeout": timeouts}
     return library.Request(outgoing.method, str(route.target), headers=headers, stream=body, extensions=extensions)

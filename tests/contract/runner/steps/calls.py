@@ -14,7 +14,7 @@ from .table import step
 NAME, TASK = "counter", "count words"
 IDS = r"([a-z](?: [a-z])*)"
 BEHAVIOURS = (
-    r"works|hangs|needs \d+ s|answers \d+|dies within its stream|drops the connection|refuses connections"
+    r"works|hangs|needs [\d.]+ s|answers \d+|dies within its stream|drops the connection|refuses connections"
     r"|drops packets"
 )
 
@@ -138,6 +138,15 @@ async def _spare(world: World, id: str) -> None:
         outcomes = Counter(await _call(client, 2 * CALLS, at_once=4))
         assert outcomes.keys() == world.replicas.keys(), f"got {outcomes}"
         assert outcomes[id] < outcomes.total() / 10, f"got {outcomes}"
+
+    await world.each("call", check)
+
+
+@step(r"([a-z]) gets about half of concurrent calls")
+async def _keep_share(world: World, id: str) -> None:
+    async def check(client: Client) -> None:
+        outcomes = Counter(await _call(client, CALLS, at_once=4))
+        assert outcomes[id] > outcomes.total() * 0.4, f"got {outcomes}"
 
     await world.each("call", check)
 

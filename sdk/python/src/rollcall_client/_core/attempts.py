@@ -10,7 +10,7 @@ from typing import Self, TypeVar, get_args
 
 from ..errors import NobodyFitsError
 from ..service import Service
-from .failures import is_broken, is_unreached, unavailable_status
+from .failures import is_broken, is_unreached, status_of, unavailable_status
 from .mirror import Mirror
 from .selection import Strategy, server_of
 
@@ -117,6 +117,7 @@ class Attempts:
     def answered(self, result: R) -> R:
         """Learns from the result of an attempt, and returns it."""
         self.may_have_arrived = True
+        self._mirror.balancer.note_answer(self.service, status_of(result) >= 500 or status_of(result) == 429)
         if status := unavailable_status(result):
             self._avoid(f"status {status}")
         elif self.can_end_avoidance:
@@ -126,6 +127,8 @@ class Attempts:
     def interrupted(self, error: BaseException) -> None:
         """Learns from an error that goes to the program."""
         self.end_work()
+        if isinstance(error, Exception):
+            self._mirror.balancer.note_answer(self.service, is_error=True)
         if self.awaits_answer if isinstance(error, asyncio.CancelledError) else is_broken(error):
             self._avoid(type(error).__name__)
 

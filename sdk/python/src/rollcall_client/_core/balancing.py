@@ -8,6 +8,7 @@ from weakref import WeakKeyDictionary
 
 from ..service import Service
 from . import fork
+from .recent import Recent
 from .selection import Strategy
 
 
@@ -24,6 +25,8 @@ class Balancer:
     def __init__(self) -> None:
         # A call that the program has dropped leaves by itself. A forked child has none of its parent's calls.
         self._unanswered = fork.PerProcess[WeakKeyDictionary[object, str]](WeakKeyDictionary)
+        self._has_erred: Recent[bool] = Recent()
+        """The instances whose last answer was an error."""
         self._round_size = 0
         self._turns_left = 0
         self._round_start = 0
@@ -38,6 +41,13 @@ class Balancer:
         with fork.lock:
             self._unanswered.get().pop(call, None)
 
+    def note_answer(self, service: Service, is_error: bool) -> None:
+        """An instance that fails at once has the fewest unanswered calls, and must not get those of the others."""
+        if is_error:
+            self._has_erred.put(service.id, True)
+        else:
+            self._has_erred.forget(service.id)
+
     def choose(self, services: Sequence[Service]) -> Service:
         """Returns one of the instances. There must be at least one."""
         with fork.lock:
@@ -49,6 +59,7 @@ class Balancer:
             unanswered = Counter(self._unanswered.get().values())
         if unanswered[in_turn.id] == 0:
             return in_turn
+        services = [service for service in services if service is in_turn or not self._has_erred.get(service.id)]
         fewest = min(unanswered[service.id] for service in services)
         if unanswered[in_turn.id] == fewest:
             return in_turn

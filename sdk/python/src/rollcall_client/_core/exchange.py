@@ -1,11 +1,15 @@
 """Takes one request of the program to an instance, by any HTTP library."""
 
+from time import monotonic
 from typing import Any, Protocol
 
 from ..errors import NobodyFitsError
 from .mcp import McpRequest
 from .routing import Route, Router
 from .wire import POLL_PAUSE, Outgoing, Wire
+
+START_WAIT = 1.5
+"""How long a request waits for the directory's first attempt to fill itself. Its own timeout does not run yet."""
 
 
 class Sender(Wire, Protocol):
@@ -42,8 +46,9 @@ async def exchange(router: Router, request: Outgoing, sender: Sender) -> Any:
 
 async def _route(router: Router, step: McpRequest, wire: Wire) -> Route | NobodyFitsError | None:
     """An empty directory is a result here, because it must fail a request in the same way as a broken instance."""
+    deadline = monotonic() + START_WAIT
     while True:
-        was_starting = router.is_starting
+        was_starting = router.is_starting and monotonic() < deadline
         try:
             return router.route(step)
         except NobodyFitsError as error:

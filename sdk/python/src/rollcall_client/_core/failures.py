@@ -104,13 +104,19 @@ def is_broken(error: BaseException) -> bool:
     )
 
 
-def unavailable_status(response: object) -> int | None:
-    """The status of a response, or of an error that stands for one, if it is one of `UNAVAILABLE`."""
+def status_of(response: object) -> int:
+    """The status of a response, or of an error that stands for one. 0 for anything else."""
     # It may be any result of the program, whose attributes can raise anything.
     with suppress(Exception):
         status = getattr(response, "status_code", None) or getattr(response, "status", None)
-        return status if status in UNAVAILABLE else None
-    return None
+        return status if isinstance(status, int) else 0
+    return 0
+
+
+def unavailable_status(response: object) -> int | None:
+    """The status, if it is one of `UNAVAILABLE`."""
+    status = status_of(response)
+    return status if status in UNAVAILABLE else None
 
 
 def _is_named(error: BaseException, names: Container[str]) -> bool:

@@ -8,10 +8,11 @@ from contextlib import suppress
 TEXT_BYTES_MAX = 1024
 """Far more than an id or a URL needs. Longer texts are skipped."""
 
-TOKENS_MAX = 1 << 16
-"""Covers any document of 64 KiB, and bounds the work for a larger one. A long text is only one token."""
+DEPTH_MAX = 4
+"""No id and no URL of an interface lies deeper. Of deeper members, only the brackets are counted."""
 
-_TOKEN = re.compile(rb'["{}\[\]:,]')
+_TOKEN = re.compile(rb'[^"{}\[\]:,]*+(.)', re.DOTALL)
+_DEEP_TOKEN = re.compile(rb'(?:[^"{}\[\]]++|"(?:[^"\\\n]++|\\.)*+")*+(.)', re.DOTALL)
 _WITHIN_TEXT = re.compile(rb'(?:[^"\\\n]++|\\.)*+', re.DOTALL)
 
 
@@ -20,7 +21,8 @@ class JsonTexts:
 
     def __init__(self) -> None:
         self.is_done = False
-        self._tokens = 0
+        self._skipped = 0
+        """How many objects and arrays are open below `DEPTH_MAX`."""
         self._names: list[str | None] = []
         """For each open object, the name of its present member. None stands for an array."""
         self._awaits_name = False
@@ -36,11 +38,11 @@ class JsonTexts:
         position = 0
         while not self.is_done:
             if self._text is None:
-                token = _TOKEN.search(chunk, position)
+                token = (_DEEP_TOKEN if self._skipped else _TOKEN).match(chunk, position)
                 if token is None:
                     return
                 position = token.end()
-                self._take(token[0])
+                self._take(token[1])
                 continue
             within = _WITHIN_TEXT.match(chunk, position)
             assert within is not None, "the pattern matches an empty text"
@@ -52,24 +54,27 @@ class JsonTexts:
             position = end + 1
             text = _decode(self._text)
             self._text = None
+            if self._skipped:
+                continue
             if self._awaits_name:
                 self._names[-1] = text
             elif text:
                 yield tuple(name for name in self._names if name is not None), text
 
     def _take(self, token: bytes) -> None:
-        self._tokens += 1
-        self.is_done = self._tokens > TOKENS_MAX
         if not self._names and token != b"{":
             return
         if token == b'"':
             self._text = b""
             return
+        if self._skipped or (token in b"{[" and len(self._names) == DEPTH_MAX):
+            self._skipped += 1 if token in b"{[" else -1
+            return
         if token in b"{[":
             self._names.append("" if token == b"{" else None)
         elif token in b"}]":
             self._names.pop()
-            self.is_done = self.is_done or not self._names
+            self.is_done = not self._names
         self._awaits_name = token in b"{," and self._names[-1] is not None
 
 

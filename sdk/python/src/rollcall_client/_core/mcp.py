@@ -18,6 +18,7 @@ from ..service import Service
 from . import fork
 from .attempts import Attempts
 from .failures import is_unreached
+from .mcp_questions import QuestionMarker, translate_answer
 from .recent import Recent
 from .urls import Url
 from .wire import POLL_PAUSE, Outgoing, Response, Wire, as_object, is_event_stream, json_object
@@ -47,7 +48,11 @@ STATUSES_FOR_CLIENT = (401, 403, 404, 407)
 """A client logs in after these, or learns that its session has ended."""
 
 OUTCOME = re.compile(rb'"(result|error)"\s*:')
-RESUMABLE = re.compile(rb"[\r\n]id:")
+EVENT_ID = re.compile(rb"[\r\n]id: ?([^\r\n]+)(?=[\r\n])")
+
+TAIL_BYTES = 512
+"""How much of a stream is kept for the next chunk: more than the id of an event has."""
+
 UNKNOWN_SESSION = re.compile(rb"session|not initialized", re.IGNORECASE)
 
 
@@ -56,6 +61,7 @@ class Place(NamedTuple):
 
     service: Service
     id: str
+    renewals: int = 0
 
 
 @dataclass
@@ -82,6 +88,8 @@ class McpMemory:
         self.renews_sessions = renews_sessions
         self.sessions: Recent[Session] = Recent()
         """By the id that the client has."""
+        self.resumable: Recent[tuple[object, Place]] = Recent()
+        """By a session and an event in the stream of a call: the id of that call, and where it runs."""
         self.streams: Recent[tuple[Service, Url | None]] = Recent()
         """The sessions of the transport `sse`, by the URL for their messages: the instance, and the real URL."""
 
@@ -110,6 +118,13 @@ class McpRequest:
         self.reads_body = is_mcp and self._stream is None
         self._is_message = self.reads_body and bool(request.json_rpc) and not request.is_own
         self._is_call = self._is_message and self._method is not None and "id" in request.json_rpc
+        self._resumed = memory.resumable.get(f"{self._session_id} {request.headers.get('Last-Event-ID', '')}")
+        self._call_id = self._resumed[0] if self._resumed else request.json_rpc.get("id")
+        self._is_answer = self._is_message and self._method is None
+        renewals = self._place.renewals if self._place and self._is_answer else 0
+        self.translated_answer = translate_answer(request.json_rpc, renewals) if renewals else None
+        """The body of an answer to a question of a renewed session."""
+        self._marker: QuestionMarker | None = None
         self._stream_tail: bytes | None = None
         """The last bytes of the event stream that answers a call. None for any other response."""
         self._is_resumable = False
@@ -126,6 +141,8 @@ class McpRequest:
     @property
     def headers(self) -> dict[str, str | None]:
         """The headers to replace. None removes one."""
+        if self._place is not None and self.translated_answer:
+            return {SESSION: self._place.id or None, "Content-Length": str(len(self.translated_answer))}
         if self._place is not None:
             return {SESSION: self._place.id or None}
         return {SESSION: self._session_id.partition(ISSUED_BY)[0]} if self._session_id else {}
@@ -158,15 +175,19 @@ class McpRequest:
         is_success = response.status_code < 300
         if self.request.is_own:
             self._place = self._place or (Place(service, issued) if is_success else None)
-        elif self._place is not None and issued and issued == self._place.id:
+        elif self._place is not None and issued and (issued == self._place.id or not is_success):
             response.headers[SESSION] = self._session_id
         elif is_success and issued:
             response.headers[SESSION] = self._keep_session(Place(service, issued))
         if is_success and self.request.method == "DELETE":
             self._memory.sessions.forget(response.headers.get(SESSION, self._session_id))
-        if is_success and self._is_call and is_event_stream(response):
-            self._stream_tail = b"\n\n"
-            response.headers.pop("Content-Length", None)
+        if is_success and is_event_stream(response):
+            if self._is_call or self._resumed:
+                self._stream_tail, self._is_resumable = b"\n\n", bool(self._resumed)
+            if self._place is not None and self._place.renewals:
+                self._marker = QuestionMarker(self._place.renewals)
+            if self._stream_tail or self._marker:
+                response.headers.pop("Content-Length", None)
 
     def give_up_place(self) -> None:
         """Lets the next request renew the session without asking its instance first."""
@@ -178,26 +199,41 @@ class McpRequest:
         if re.search(r"^event: ?endpoint$", events, re.MULTILINE):
             self._memory.streams.put(str(Url.parse(data, self.request.url)), (service, Url.parse(data, target)))
 
-    def received(self, chunk: bytes) -> None:
-        """Notes whether the stream of a call has its outcome, or an id by which the client can ask for the rest."""
+    def received(self, chunk: bytes) -> bytes:
+        """Notes whether the stream of a call has its outcome, or an id by which the client can ask for the rest.
+
+        Returns what the client gets.
+        """
+        chunk = self._marker.feed(chunk) if self._marker else chunk
         if self._stream_tail is not None:
             text = self._stream_tail + chunk
             self.has_outcome = self.has_outcome or bool(OUTCOME.search(text))
-            self._is_resumable = self._is_resumable or bool(RESUMABLE.search(text))
-            self._stream_tail = text[-32:]
+            for event_id in EVENT_ID.findall(text):
+                self._is_resumable = True
+                if self._place is not None:
+                    key = f"{self._session_id} {event_id.decode(errors='replace')}"
+                    self._memory.resumable.put(key, (self._call_id, self._place))
+            self._stream_tail = text[-TAIL_BYTES:]
+        return chunk
 
     def last_event(self, error: Exception | None) -> bytes:
         """What to add to a stream that has broken or ended, so that its call fails at once. Empty for nothing."""
-        if self._stream_tail is None or (error is None and (self.has_outcome or self._is_resumable)):
+        # Only the connection may have broken. The client then asks for the rest, and the call fails if that does.
+        is_resumed = self._is_resumable and not self.has_outcome and (error is None or self._session is not None)
+        if self._stream_tail is None or is_resumed or (error is None and self.has_outcome):
             return b""
         reason = _describe(error) if error else "the instance ended its response without a result"
         # Under another name, the client skips half an event. It would otherwise report that as bad JSON.
         is_within_event = not self._stream_tail.endswith((b"\n\n", b"\r\n\r\n"))
         ending = b"\nevent: broken\n\n" if is_within_event else b"\n"
-        return ending + b"event: message\ndata: " + self._error(reason) + b"\n\n"
+        return ending + self._error_event(reason)
 
     async def deliver(self, send: Send, wire: Wire) -> Any:
         """Sends the request. If a message of MCP fails, answers it in the instance's place."""
+        if self._is_answer and self._place and self._place.renewals and not self.translated_answer:
+            return wire.response(202, b"")
+        if self._resumed:
+            return await self._resume(self._resumed[1], send, wire)
         try:
             response = await self._send_in_session(send, wire)
             is_stream = response.status_code < 400 and is_event_stream(response)
@@ -213,6 +249,23 @@ class McpRequest:
                 return self._failure(wire, _describe(error))
             raise
         return self._without_fatal_status(response, body, wire)
+
+    async def _resume(self, place: Place, send: Send, wire: Wire) -> Any:
+        """Asks for the rest of a call's stream. A client whose attempts fail would leave the call to its timeout."""
+        reason = "its session is gone"
+        try:
+            if place is self._place:
+                response = await send(self)
+                if response.status_code < 400 or response.status_code in (401, 403, 407):
+                    return response
+                await wire.read(response)
+                reason = f"the instance answered with the status {response.status_code}"
+        except wire.fatal_errors as error:
+            reason = _describe(error)
+        return wire.response(200, self._error_event(f"the call cannot be resumed: {reason}"), "text/event-stream")
+
+    def _error_event(self, reason: str) -> bytes:
+        return b"event: message\ndata: " + self._error(reason) + b"\n\n"
 
     def _without_fatal_status(self, response: Response, body: bytes, wire: Wire) -> Any:
         """A bad status ends a client of mcp 1. A handshake needs its status. Later clients send `Mcp-Method`."""
@@ -230,7 +283,7 @@ class McpRequest:
         error = as_object(given)
         if not (isinstance(error.get("code"), int) and isinstance(error.get("message"), str)):
             error = {"code": INTERNAL_ERROR, "message": reason}
-        return json.dumps({"jsonrpc": "2.0", "id": self.request.json_rpc["id"], "error": error}).encode()
+        return json.dumps({"jsonrpc": "2.0", "id": self._call_id, "error": error}).encode()
 
     def _keep_session(self, place: Place) -> str:
         """Returns the id by which the client knows the session."""
@@ -292,7 +345,8 @@ class McpRequest:
         try:
             lost = session.place.service.id
             place = await self._send_own(session.initialize or b"", None, send, wire)
-            session.place = await self._send_own(INITIALIZED, place, send, wire)
+            await self._send_own(INITIALIZED, place, send, wire)
+            session.place = place._replace(renewals=session.place.renewals + 1)
             log.warning("an MCP session of %s is gone with its state, and was renewed at %s", lost, place.service.id)
         finally:
             session.renewing_process = None

@@ -85,8 +85,9 @@ class Router:
         if card_owner := a2a.card_owner(url):
             return Route(self, mirror, mcp, a2a, card_owner, stands_for_all=True)
         if named := _named_instance(mirror, url):
-            is_spread = a2a.is_for_any_replica and not self.was_redirected_to(url)
-            return Route(self, mirror, mcp, a2a, named, stands_for_all=is_spread)
+            return Route(
+                self, mirror, mcp, a2a, named, stands_for_all=a2a.is_for_any_replica or a2a.names_conversation
+            )
         if self._host or url.host == "localhost" or "." in url.host or ":" in url.host:
             return None
         if mirror.is_searching:
@@ -180,6 +181,11 @@ class Route:
         """The headers that the present attempt replaces. None removes one."""
         return {"Host": self.target.host, **self._mcp.headers}
 
+    @property
+    def new_body(self) -> bytes | None:
+        """What to send instead of the program's body."""
+        return self.request.body if self.request.is_own else self._mcp.translated_answer
+
     def connect_timeout(self, given: float | None) -> float | None:
         """How long the present attempt may connect. The last one gets all the time that the program gave."""
         if self._bound is None:
@@ -244,7 +250,7 @@ class Route:
 
     def received(self, chunk: bytes) -> bytes:
         """Learns from a piece of the body, and returns it."""
-        self._mcp.received(chunk)
+        chunk = self._mcp.received(chunk)
         if self._mcp.has_outcome:
             # The program may send its next request before this stream has ended.
             self.attempts.end_work()
@@ -305,14 +311,16 @@ class Route:
         """The instance that has the request's conversation, whatever its status and its failures."""
         if self._bound is not None:
             return None
+        agent = self._named.name if self._named else None
         tried_ids = {service.id for service in tried}
-        holders = (self._mirror.get(id) for id in self._a2a.holders() if id not in tried_ids)
+        holders = (self._mirror.get(id) for id in self._a2a.holders(agent) if id not in tried_ids)
         return next((holder for holder in holders if holder and self._fits(holder)), None)
 
     def _pick_without_conversation(self, tried: Sequence[Service]) -> Service:
         if self._bound is None and self._named is not None and not tried:
             with suppress(NobodyFitsError):
-                serving = None if self._stands_for_all else self._serving_at(self._named)
+                is_spread = self._a2a.is_for_any_replica and not self._router.was_redirected_to(self._url)
+                serving = None if is_spread else self._serving_at(self._named)
                 return serving or self._router.pick(tried, self._fits)
             return self._named
         lost = self._mcp.lost_at and self._mirror.get(self._mcp.lost_at.id)

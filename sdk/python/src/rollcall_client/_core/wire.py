@@ -58,8 +58,8 @@ class Wire(Protocol):
         """Waits."""
         ...
 
-    def response(self, status: int, body: bytes) -> Any:
-        """Makes a response that no instance has sent. Its body is JSON, or empty."""
+    def response(self, status: int, body: bytes, content_type: str = "application/json") -> Any:
+        """Makes a response that no instance has sent."""
         ...
 
     def unreachable(self, reason: str) -> Exception:

@@ -1,0 +1,44 @@
+// Rule 23: keeps the answer to a lost session's question from reaching the session that has replaced it. Each session
+// numbers its questions from the start, so a user's late "yes" could confirm another call's question.
+
+import { asObject, type JsonObject, parseObject } from "./json.js";
+
+const prefixOf = (renewals: number): string => `rollcall-${renewals}-`;
+
+/** Gives an answer the id that the server has chosen. Returns nothing if the question came from an earlier session. */
+export function translateAnswer(answer: JsonObject, renewals: number): JsonObject | undefined {
+  const prefix = prefixOf(renewals);
+  if (typeof answer.id !== "string" || !answer.id.startsWith(prefix)) return undefined;
+  return { ...answer, ...parseObject(Buffer.from(`{"id":${answer.id.slice(prefix.length)}}`)) };
+}
+
+/** Gives the questions in one event stream ids that no earlier session had. Holds back only half an event. */
+export function markQuestions(renewals: number): (chunk: Buffer) => Buffer {
+  // In this encoding, each byte is one character, wherever a chunk ends.
+  let held = "";
+  let tail = "";
+  return (chunk) => {
+    const text = chunk.toString("latin1");
+    const hasEnd = /\n\r?\n/.test(tail + text);
+    tail = (tail + text).slice(-2);
+    held += text;
+    if (!hasEnd) return Buffer.alloc(0);
+    const parts = held.split(/(\r?\n\r?\n)/);
+    held = parts.pop() ?? "";
+    return Buffer.concat(parts.map((part) => mark(Buffer.from(part, "latin1"), prefixOf(renewals))));
+  };
+}
+
+function mark(event: Buffer, prefix: string): Buffer {
+  if (!event.includes('"method"')) return event;
+  const lines = event.toString().split(/\r?\n/);
+  const isData = (line: string): boolean => line.startsWith("data:");
+  const data = lines.filter(isData).map((line) => line.slice("data:".length));
+  const message = parseObject(Buffer.from(data.join("\n")));
+  const params = asObject(message.params);
+  if ("method" in message && "id" in message) message.id = prefix + JSON.stringify(message.id);
+  else if (message.method === "notifications/cancelled" && "requestId" in params)
+    params.requestId = prefix + JSON.stringify(params.requestId);
+  else return event;
+  return Buffer.from([...lines.filter((line) => !isData(line)), `data: ${JSON.stringify(message)}`].join("\n"));
+}
