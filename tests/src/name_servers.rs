@@ -46,7 +46,9 @@ impl NameServers {
         mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
         let [first, second] = Self::ADDRESSES;
         let settings = format!("nameserver {first}\nnameserver {second}\nsearch .\noptions timeout:{timeout_s}\n");
-        for (path, text) in [("/etc/resolv.conf", settings.as_str()), ("/etc/nsswitch.conf", "hosts: files dns\n")] {
+        // With a source after `dns`, as on RHEL, the system's resolver reports a failed lookup as a missing name.
+        let sources = "hosts: files dns files\n";
+        for (path, text) in [("/etc/resolv.conf", settings.as_str()), ("/etc/nsswitch.conf", sources)] {
             let file = tempfile::NamedTempFile::new()?;
             fs::write(&file, text)?;
             mount_bind(file.path(), path)?;

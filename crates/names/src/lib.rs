@@ -15,12 +15,13 @@
 //! vanished. [`Resolver::resolve_for`] is for callers that judge a host, and tells "no such name" from "no answer". Each
 //! use has its own `Resolver`, so the names of tenants neither delay nor evict those of peers.
 //!
-//! Read in this order: `hosts`, this file, `current`, `system`. `connect` tries the addresses of one host, each with a
-//! head start over the next (RFC 8305).
+//! Read in this order: `hosts`, this file, `current`, `system`, `servers`. `connect` tries the addresses of one host,
+//! each with a head start over the next (RFC 8305).
 
 mod connect;
 mod current;
 mod hosts;
+mod servers;
 mod system;
 
 use std::fmt;

@@ -1,0 +1,251 @@
+//! Asks the name servers of `/etc/resolv.conf` directly. The system's resolver tells neither which of them has failed,
+//! nor reliably whether any has: with some sources in `nsswitch.conf`, each failure becomes "no such name".
+
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use tokio::net::UdpSocket;
+use tokio::time::timeout;
+
+use crate::SLOW;
+
+/// The system's resolver ignores further ones.
+const SERVERS_MAX: usize = 3;
+
+/// The limits of DNS, for a name without its final dot.
+const NAME_BYTES_MAX: usize = 253;
+const LABEL_BYTES_MAX: usize = 63;
+
+/// The types of records.
+const IPV4: u16 = 1;
+const IPV6: u16 = 28;
+
+const HEADER_BYTES: usize = 12;
+
+/// What a server says about the addresses of one name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reply {
+    Found,
+    Missing,
+    Fault(ServerFault),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ServerFault {
+    Silent,
+    Answers(&'static str),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct NameServers {
+    addresses: Vec<IpAddr>,
+    search_domains: Vec<String>,
+}
+
+impl NameServers {
+    pub(crate) async fn of_this_machine() -> Self {
+        let read = async |path| tokio::fs::read_to_string(path).await.unwrap_or_default();
+        let mut settings = read("/etc/resolv.conf").await;
+        if let Ok(domains) = std::env::var("LOCALDOMAIN") {
+            settings += &format!("\nsearch {domains}");
+        }
+        Self::parse(&settings, &read("/proc/sys/kernel/hostname").await)
+    }
+
+    /// Has the defaults of the system's resolver: a server on this machine, and the domain of its host name.
+    fn parse(settings: &str, machine: &str) -> Self {
+        let mut addresses = Vec::new();
+        let mut domains: Vec<&str> = machine.trim().split_once('.').map(|(_, domain)| domain).into_iter().collect();
+        for line in settings.lines() {
+            let mut words = line.split(['#', ';']).next().unwrap_or_default().split_whitespace();
+            match words.next() {
+                Some("nameserver") => addresses.extend(words.next().and_then(|word| word.parse::<IpAddr>().ok())),
+                Some("search" | "domain") => domains = words.collect(),
+                _ => {}
+            }
+        }
+        addresses.truncate(SERVERS_MAX);
+        if addresses.is_empty() {
+            addresses.push(Ipv4Addr::LOCALHOST.into());
+        }
+        let domains = domains.into_iter().map(|domain| domain.trim_matches('.')).filter(|domain| !domain.is_empty());
+        Self { addresses, search_domains: domains.map(str::to_owned).collect() }
+    }
+
+    /// Whether the servers say that the host has no address, in any of the search domains.
+    pub(crate) async fn deny(&self, host: &str) -> bool {
+        let names = self.names_for(host);
+        let replies = join_all(names.iter().map(|name| self.first_reply(name))).await;
+        // Many servers refuse a name of one label, which is then meant for the search domains.
+        let is_bare = |name: &str| !name.contains('.') && names.len() > 1;
+        let denies = |(name, reply): (&String, Reply)| match reply {
+            Reply::Found => false,
+            Reply::Missing => true,
+            Reply::Fault(_) => is_bare(name),
+        };
+        names.iter().zip(replies).all(denies)
+    }
+
+    /// The servers that give no usable answer for this host.
+    pub(crate) async fn faults(&self, host: &str) -> Vec<(IpAddr, ServerFault)> {
+        let name = host.trim_end_matches('.');
+        let examine = async |server: &IpAddr| match ask(*server, name, IPV4).await {
+            Reply::Fault(fault) => Some((*server, fault)),
+            Reply::Found | Reply::Missing => None,
+        };
+        join_all(self.addresses.iter().map(examine)).await.into_iter().flatten().collect()
+    }
+
+    /// The names that the system's resolver may try. None for a host that cannot be a name.
+    fn names_for(&self, host: &str) -> Vec<String> {
+        let absolute = host.strip_suffix('.');
+        let domains = self.search_domains.iter().filter(|_| absolute.is_none());
+        let names = domains.map(|domain| format!("{host}.{domain}")).chain([absolute.unwrap_or(host).to_owned()]);
+        names.filter(|name| is_name(name)).collect()
+    }
+
+    /// Asks all servers at once, so that a silent one delays nothing.
+    async fn first_reply(&self, name: &str) -> Reply {
+        let ask_both = async |server: IpAddr| match tokio::join!(ask(server, name, IPV4), ask(server, name, IPV6)) {
+            (Reply::Found, _) | (_, Reply::Found) => Reply::Found,
+            // Some old servers ignore questions about IPv6.
+            (of_ipv4, _) => of_ipv4,
+        };
+        let mut replies: FuturesUnordered<_> = self.addresses.iter().copied().map(ask_both).collect();
+        while let Some(reply) = replies.next().await {
+            if !matches!(reply, Reply::Fault(_)) {
+                return reply;
+            }
+        }
+        Reply::Fault(ServerFault::Silent)
+    }
+}
+
+fn is_name(name: &str) -> bool {
+    let is_label = |label: &str| (1..=LABEL_BYTES_MAX).contains(&label.len());
+    name.len() <= NAME_BYTES_MAX && name.split('.').all(is_label) && name.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+async fn ask(server: IpAddr, name: &str, record_type: u16) -> Reply {
+    // One packet may get lost.
+    for _ in 0..2 {
+        if let Ok(Ok(reply)) = timeout(SLOW, exchange(server, name, record_type)).await {
+            return reply;
+        }
+    }
+    Reply::Fault(ServerFault::Silent)
+}
+
+async fn exchange(server: IpAddr, name: &str, record_type: u16) -> io::Result<Reply> {
+    let any = if server.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).await?;
+    let query = query(name, record_type);
+    socket.connect((server, 53)).await?;
+    socket.send(&query).await?;
+    let mut response = [0; 512];
+    loop {
+        let length = socket.recv(&mut response).await?;
+        if let Some(reply) = read_response(&query, &response[..length]) {
+            return Ok(reply);
+        }
+    }
+}
+
+/// A recursive query with a random ID.
+fn query(name: &str, record_type: u16) -> Vec<u8> {
+    let id = RandomState::new().hash_one(name).to_be_bytes();
+    let mut query = vec![id[0], id[1], 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+    for label in name.split('.') {
+        query.push(label.len() as u8);
+        query.extend(label.bytes());
+    }
+    query.push(0);
+    query.extend(record_type.to_be_bytes());
+    query.extend([0, 1]);
+    query
+}
+
+/// None if the packet is no response to this query.
+fn read_response(query: &[u8], response: &[u8]) -> Option<Reply> {
+    let header = response.get(..HEADER_BYTES).filter(|header| header[..2] == query[..2] && header[2] & 0x80 != 0)?;
+    let is_authoritative = header[2] & 0x04 != 0;
+    let is_truncated = header[2] & 0x02 != 0;
+    let is_recursive = header[3] & 0x80 != 0;
+    let answers = u16::from_be_bytes([header[6], header[7]]);
+    Some(match header[3] & 0x0f {
+        0 if is_truncated || has_address(response.get(query.len()..)?, answers)? => Reply::Found,
+        0 if is_authoritative || is_recursive => Reply::Missing,
+        0 => Reply::Fault(ServerFault::Answers("only with a referral")),
+        2 => Reply::Fault(ServerFault::Answers("SERVFAIL")),
+        3 => Reply::Missing,
+        5 => Reply::Fault(ServerFault::Answers("REFUSED")),
+        _ => Reply::Fault(ServerFault::Answers("with an error")),
+    })
+}
+
+/// Whether one of the first records is an address. They may all be aliases of a name without one.
+fn has_address(mut records: &[u8], count: u16) -> Option<bool> {
+    for _ in 0..count {
+        // A name ends with an empty label, or with a pointer of two bytes.
+        while let length @ 1..=63 = *records.first()? {
+            records = records.get(1 + usize::from(length)..)?;
+        }
+        records = records.get(if *records.first()? == 0 { 1 } else { 2 }..)?;
+        let (head, rest) = records.split_first_chunk::<10>()?;
+        if matches!(u16::from_be_bytes([head[0], head[1]]), IPV4 | IPV6) {
+            return Some(true);
+        }
+        records = rest.get(usize::from(u16::from_be_bytes([head[8], head[9]]))..)?;
+    }
+    Some(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_is_asked_for_in_each_search_domain() {
+        let settings = "domain old\nsearch a.example b.example. # or c\nnameserver 192.0.2.1\nnameserver ::1\n";
+        let servers = NameServers::parse(settings, "machine.corp\n");
+        assert_eq!(servers.addresses, ["192.0.2.1", "::1"].map(|it| it.parse::<IpAddr>().unwrap()));
+        assert_eq!(servers.names_for("db"), ["db.a.example", "db.b.example", "db"]);
+        assert_eq!(servers.names_for("db.x."), ["db.x"]);
+        assert!(servers.names_for("db..x").is_empty());
+        assert_eq!(NameServers::parse("", "machine.corp\n").names_for("db"), ["db.corp", "db"]);
+        assert_eq!(NameServers::parse("search .", "machine.corp\n").names_for("db"), ["db"]);
+    }
+
+    #[test]
+    fn only_a_clear_response_denies_a_name() {
+        let query = query("db.example", IPV4);
+        let alias: &[u8] = &[0xc0, 12, 0, 5, 0, 1, 0, 0, 0, 0, 0, 3, 1, b'x', 0];
+        let address: &[u8] = &[1, b'x', 0, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4, 192, 0, 2, 1];
+        let respond = |flags: [u8; 2], records: &[&[u8]]| {
+            let mut response = [&query[..], &records.concat()].concat();
+            (response[2], response[3], response[7]) = (flags[0], flags[1], records.len() as u8);
+            response
+        };
+        let fault = |code| Some(Reply::Fault(ServerFault::Answers(code)));
+        for (response, expected) in [
+            (respond([0x81, 0x83], &[]), Some(Reply::Missing)),
+            (respond([0x81, 0x80], &[]), Some(Reply::Missing)),
+            (respond([0x81, 0x80], &[alias]), Some(Reply::Missing)),
+            (respond([0x81, 0x80], &[alias, address]), Some(Reply::Found)),
+            (respond([0x83, 0x80], &[]), Some(Reply::Found)),
+            (respond([0x81, 0x00], &[]), fault("only with a referral")),
+            (respond([0x81, 0x82], &[]), fault("SERVFAIL")),
+            (respond([0x01, 0x83], &[]), None),
+        ] {
+            assert_eq!(read_response(&query, &response), expected, "{response:?}");
+        }
+        let whole = respond([0x81, 0x80], &[alias, address]);
+        for length in 0..whole.len() {
+            assert_ne!(read_response(&query, &whole[..length]), Some(Reply::Missing), "cut at {length}");
+        }
+    }
+}
