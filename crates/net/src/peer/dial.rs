@@ -5,6 +5,7 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -38,6 +39,9 @@ const HANDSHAKE_ROUND_TRIPS: u32 = 4;
 
 /// A missing response proves a dead connection only if there was time for this many round trips.
 const SILENT_ROUND_TRIPS: u32 = 2;
+
+/// A refusal ends a connection only if it is this old. The host's name is not looked up more often anyway.
+const REFUSED_AGE_MIN: Duration = Duration::from_secs(1);
 
 /// How much of a refusal's reason is kept.
 const REASON_BYTES_MAX: usize = 1_024;
@@ -95,6 +99,9 @@ enum CallError {
 
 struct Connection {
     patience: Patience,
+    opened_at: Instant,
+    /// Whether later calls open another connection. Those that wait on this one still get their responses.
+    is_retired: AtomicBool,
     /// Locked while a frame is written.
     writer: Arc<tokio::sync::Mutex<Writer>>,
     calls: Arc<Mutex<PendingCalls>>,
@@ -145,11 +152,28 @@ impl Connection {
             }
         });
         let writer = Arc::new(tokio::sync::Mutex::new(writer));
-        Ok(Self { patience: dialer.patience, writer, calls, _end: end.clone().drop_guard(), end })
+        Ok(Self {
+            patience: dialer.patience,
+            opened_at: Instant::now(),
+            is_retired: AtomicBool::new(false),
+            writer,
+            calls,
+            _end: end.clone().drop_guard(),
+            end,
+        })
     }
 
-    fn is_broken(&self) -> bool {
-        self.end.is_cancelled() || self.calls.lock().broken
+    /// A vote takes a new connection. It waits long for a slow disk, so it would wait as long on a dead one.
+    fn can_carry(&self, route: PeerRoute) -> bool {
+        let is_broken = self.end.is_cancelled() || self.calls.lock().broken;
+        !is_broken && !self.is_retired.load(Ordering::Relaxed) && route != PeerRoute::Vote
+    }
+
+    /// A refusal may come from another node that has taken the address. Only a new lookup of the name finds the peer.
+    fn note_response(&self, status: Status) {
+        if matches!(status, Status::Refused | Status::Starting) && self.opened_at.elapsed() >= REFUSED_AGE_MIN {
+            self.is_retired.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Waits until `by` for its turn to write, and then up to `timeout` for the response.
@@ -292,9 +316,9 @@ impl PeerClient {
         slots.entry((address.to_owned(), lane)).or_default().clone()
     }
 
-    async fn connection(&self, address: &str, lane: Lane) -> io::Result<Arc<Connection>> {
-        let mut kept = self.slot(address, lane).lock_owned().await;
-        if let Some(connection) = kept.as_ref().filter(|connection| !connection.is_broken()) {
+    async fn connection(&self, address: &str, route: PeerRoute) -> io::Result<Arc<Connection>> {
+        let mut kept = self.slot(address, Lane::of(route)).lock_owned().await;
+        if let Some(connection) = kept.as_ref().filter(|connection| connection.can_carry(route)) {
             return Ok(connection.clone());
         }
         *kept = None;
@@ -318,14 +342,16 @@ impl Transport for PeerClient {
         timeout: Duration,
         sent: &SentFlag,
     ) -> Result<Bytes, TransportError> {
-        let lane = Lane::of(route);
         let by = Instant::now() + timeout.min(stall_timeout(self.dialer.patience));
-        let connected = tokio::time::timeout_at(by, self.connection(address, lane)).await;
+        let connected = tokio::time::timeout_at(by, self.connection(address, route)).await;
         let connection = connected
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
             .map_err(|source| unreachable_error(address, source))?;
         match connection.call(route, body, (by, timeout), sent).await {
-            Ok((status, body)) => into_result(address, status, body),
+            Ok((status, body)) => {
+                connection.note_response(status);
+                into_result(address, status, body)
+            }
             Err(CallError::NotSent(source)) => Err(unreachable_error(address, source)),
             Err(CallError::Lost(source)) => Err(lost_error(address, source)),
         }
