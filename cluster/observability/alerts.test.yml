@@ -27,6 +27,22 @@ tests:
               description: All nodes are down, unreachable, or refuse Prometheus. No other alert can fire meanwhile.
               runbook: docs/OPERATIONS.md#rollcallsilent
 
+  - name: a disk that hangs, and one that is only slow
+    interval: 15s
+    input_series:
+      - {series: 'rollcall_log_flush_waiting_seconds{job="rollcall", instance="a"}', values: "0 0 15 30 0"}
+      - {series: 'rollcall_log_flush_waiting_seconds{job="rollcall", instance="b"}', values: "2x4"}
+    alert_rule_test:
+      - eval_time: 30s
+        alertname: RollcallDiskHangs
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rollcall, instance: a}
+            exp_annotations:
+              summary: a has waited 15s for a flush of its log
+              description: The node acknowledges no write, and counts towards no quorum. Stop no other node.
+              runbook: docs/OPERATIONS.md#rollcalldiskhangs
+      - {eval_time: 1m, alertname: RollcallDiskHangs, exp_alerts: []}
+
   - name: a cluster that lost its leader
     interval: 15s
     input_series:

@@ -134,6 +134,14 @@ groups:
           description: It has had no contact with a leader that has a quorum. It still answers local reads.
           runbook: docs/OPERATIONS.md#rollcallstale
 
+      - alert: RollcallDiskHangs
+        expr: rollcall_log_flush_waiting_seconds > 10
+        labels: {severity: critical}
+        annotations:
+          summary: "{{$labels.instance}} has waited {{$value | humanizeDuration}} for a flush of its log"
+          description: The node acknowledges no write, and counts towards no quorum. Stop no other node.
+          runbook: docs/OPERATIONS.md#rollcalldiskhangs
+
       - alert: RollcallFlushSlow
         expr: |
           histogram_quantile(0.99,

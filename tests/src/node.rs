@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::api::Api;
-use crate::faults::Namespace;
+use crate::faults::{LogPipe, Namespace};
 use crate::ports::Port;
 use crate::process::{Process, binary_path, limit_open_files};
 use crate::wait::wait_until;
@@ -31,6 +31,7 @@ pub struct Node {
     program: Option<PathBuf>,
     pub(crate) open_files: Option<u64>,
     process: Process,
+    log_pipe: Option<LogPipe>,
 }
 
 impl Node {
@@ -66,12 +67,24 @@ impl Node {
             program: None,
             open_files: None,
             process: Process::default(),
+            log_pipe: None,
         }
     }
 
     #[must_use]
     pub fn with_environment(self, variables: &[(String, String)]) -> Self {
         Self { environment: variables.to_vec(), ..self }
+    }
+
+    /// Sends the log through a pipe, as to a collector.
+    #[must_use]
+    pub fn with_log_pipe(self) -> Self {
+        Self { log_pipe: Some(LogPipe::new(&self.log_path())), ..self }
+    }
+
+    /// Needs [`Self::with_log_pipe`].
+    pub fn set_log_hanging(&self, hangs: bool) {
+        self.log_pipe.as_ref().expect("the log goes through a pipe").set_hanging(hangs);
     }
 
     /// Sets the soft and the hard limit on open files.
@@ -191,7 +204,8 @@ impl Node {
         if let Some(files) = self.open_files {
             limit_open_files(&mut command, files);
         }
-        self.process.start(command, &self.log_path());
+        let log = self.log_pipe.as_ref().map_or_else(|| self.log_path(), |pipe| pipe.path().to_owned());
+        self.process.start(command, &log);
     }
 
     /// See [`Process::exit_status`].

@@ -1,22 +1,24 @@
 //! Logs go to standard error, because standard output is for results.
 
 use std::ffi::OsStr;
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
-use std::sync::Mutex;
 
 use rollcall_server::audit;
 use rollcall_server::config::{LogFormat, LogLevel};
 use rollcall_server::telemetry::Telemetry;
-use tracing::{Level, Subscriber};
+use tracing::{Level, Metadata, Subscriber};
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 
 use crate::audit_file::AuditFile;
+use crate::audit_queue;
 use crate::failure::Failure;
+use crate::streams::{STDERR, STDOUT};
 
 /// Starts logging, and the collection of traces. With an `audit_file`, audit events go to that file instead of the log.
 pub(crate) fn start(
@@ -26,9 +28,15 @@ pub(crate) fn start(
     audit_file: Option<&Path>,
 ) -> Result<(), Failure> {
     let filter = filter(level.as_str());
+    // A level such as `debug` shows these events too, but then they are ordinary lines, for which no change waits.
+    let has_audit_log = audit_file.is_none() && level.as_str().contains(audit::TARGET);
+    if has_audit_log {
+        audit_queue::start(|line| STDERR.write_now(line)).map_err(|source| Failure::Runtime { source })?;
+    }
+    let log = Log { has_audit_log };
     if telemetry.is_none() && audit_file.is_none() {
         // A filter for the whole registry is cheaper than one for each layer.
-        tracing_subscriber::registry().with(filter).with(lines(format)).init();
+        tracing_subscriber::registry().with(filter).with(lines(format, log)).init();
         return Ok(());
     }
     let filter = match audit_file {
@@ -37,7 +45,7 @@ pub(crate) fn start(
     };
     let audit_lines = audit_file.map(audit_lines).transpose()?;
     let spans = telemetry.map(Telemetry::layer);
-    tracing_subscriber::registry().with(spans).with(audit_lines).with(lines(format).with_filter(filter)).init();
+    tracing_subscriber::registry().with(spans).with(audit_lines).with(lines(format, log).with_filter(filter)).init();
     Ok(())
 }
 
@@ -46,23 +54,64 @@ fn audit_lines<S>(path: &Path) -> Result<Box<dyn Layer<S> + Send + Sync>, Failur
 where
     S: Subscriber + for<'span> LookupSpan<'span> + Send + Sync,
 {
-    let writer: Box<dyn io::Write + Send> = match path.as_os_str().as_encoded_bytes() {
-        b"-" => Box::new(io::stdout()),
+    let started = match path.as_os_str().as_encoded_bytes() {
+        b"-" => audit_queue::start(|line| STDOUT.write_now(line)),
         _ => {
             let opened = AuditFile::open(path.to_owned());
-            Box::new(opened.map_err(|source| Failure::WriteFile { path: path.to_owned(), source })?)
+            let mut file = opened.map_err(|source| Failure::WriteFile { path: path.to_owned(), source })?;
+            audit_queue::start(move |line| file.write_all(line))
         }
     };
+    started.map_err(|source| Failure::Runtime { source })?;
     let lines = tracing_subscriber::fmt::layer().json().flatten_event(true).with_current_span(false);
-    let lines = lines.with_span_list(false).with_level(false).with_target(false).with_writer(Mutex::new(writer));
+    let lines =
+        lines.with_span_list(false).with_level(false).with_target(false).with_writer(|| Destination::AuditLog);
     Ok(lines.with_filter(Targets::new().with_target(audit::TARGET, Level::INFO)).boxed())
 }
 
-fn lines<S>(format: LogFormat) -> Box<dyn Layer<S> + Send + Sync>
+/// Takes each event in one write.
+enum Destination {
+    Log,
+    AuditLog,
+}
+
+impl Write for Destination {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Log => STDERR.write(event),
+            Self::AuditLog => audit_queue::write(event),
+        }
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Standard error, which may also be the audit log.
+#[derive(Clone, Copy)]
+struct Log {
+    has_audit_log: bool,
+}
+
+impl MakeWriter<'_> for Log {
+    type Writer = Destination;
+
+    fn make_writer(&self) -> Destination {
+        Destination::Log
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Destination {
+        if self.has_audit_log && event.target() == audit::TARGET { Destination::AuditLog } else { Destination::Log }
+    }
+}
+
+fn lines<S>(format: LogFormat, log: Log) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'span> LookupSpan<'span> + Send + Sync,
 {
-    let lines = tracing_subscriber::fmt::layer().with_writer(io::stderr);
+    let lines = tracing_subscriber::fmt::layer().with_writer(log);
     match format {
         LogFormat::Text => {
             let is_terminal = io::IsTerminal::is_terminal(&io::stderr());

@@ -7,6 +7,7 @@ use rollcall_bench::table::aligned;
 use serde::Serialize;
 
 use crate::failure::Failure;
+use crate::streams::{STDERR, STDOUT};
 
 pub(crate) use rollcall_bench::table::printable;
 
@@ -26,6 +27,10 @@ pub(crate) fn print(text: &str) -> Result<(), Failure> {
 
 /// Prints text on standard output. Returns false if the reader closed the pipe.
 pub(crate) fn print_while_read(text: &str) -> Result<bool, Failure> {
+    if STDOUT.is_queued() {
+        STDOUT.write(text.as_bytes());
+        return Ok(true);
+    }
     let mut stdout = io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
         Ok(()) => Ok(true),
@@ -51,8 +56,7 @@ pub(crate) fn shell_word(text: &str) -> String {
 }
 
 pub(crate) fn write_stderr(text: &str) {
-    // If standard error is closed, there is no place left to report that.
-    let _ = write!(io::stderr(), "{text}");
+    STDERR.write(text.as_bytes());
 }
 
 /// Replaces the progress line, if standard error is a terminal.

@@ -31,6 +31,7 @@ use crate::embeddings::{Embeddings, EmbeddingsConfig};
 use crate::environment;
 use crate::error::Error;
 use crate::groups::GroupCache;
+use crate::hanging_disk;
 use crate::limits::BACKUPS_MAX;
 use crate::member_list::MemberLists;
 use crate::metrics::Counters;
@@ -239,7 +240,8 @@ impl Node {
         let (webhook_client, alert_counters) = (webhook_client.clone(), counters.alerts.clone());
         let member_lists = self.clone().publish_members(replica.clone());
         // Of one type, because tokio generates the code of a task for each type of future.
-        let background_tasks: [BoxFuture<'static, ()>; 10] = [
+        let background_tasks: [BoxFuture<'static, ()>; 11] = [
+            Box::pin(ending.clone().run_until_cancelled_owned(hanging_disk::log(replica.clone())).map(drop)),
             Box::pin(ending.clone().run_until_cancelled_owned(member_lists).map(drop)),
             Box::pin(self.clone().keep_key_sets(replica.clone())),
             Box::pin(self.clone().end_streams_without_leader()),
@@ -349,7 +351,7 @@ impl Node {
     pub fn readiness_for_lookups(&self) -> Vec<Check> {
         self.readiness()
             .into_iter()
-            .filter(|check| !matches!(check.name, "leader" | "leader_calls" | "vote"))
+            .filter(|check| !matches!(check.name, "leader" | "leader_calls" | "vote" | "flush"))
             .collect()
     }
 
@@ -371,7 +373,9 @@ impl Node {
                 replica.registry().read(|state| environment::auth_off(state, self.requires_auth())),
             ]
         });
-        let space = environment::disk_space(data_dir).and_then(environment::low_disk_space);
+        // A disk that hangs may not say how much space it has.
+        let hang = self.0.running.get().and_then(|running| hanging_disk::warning(&running.replica));
+        let space = hang.or_else(|| environment::disk_space(data_dir).and_then(environment::low_disk_space));
         let now =
             space.into_iter().chain(member_warnings.into_iter().flatten().flatten()).chain(self.0.backups.warning());
         let now = now.chain(self.embeddings().and_then(Embeddings::warning)).chain(self.key_warnings());

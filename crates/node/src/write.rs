@@ -1,6 +1,8 @@
 //! Changes of the registry and its settings. Each change names its caller, is checked against the caller's rights,
 //! and goes to the audit log. This happens here, once for all protocols.
 
+use std::slice;
+
 use futures_util::future::{BoxFuture, FutureExt};
 use rollcall_registry::{
     AccessRole, AccessToken, AccessTokenCommand, AccessTokenId, Actor, ClusterSeed, Command, Condition, Defined,
@@ -16,6 +18,7 @@ use rollcall_replica::{
 use zeroize::Zeroizing;
 
 use crate::access::{TOKEN_PREFIX, forbidden};
+use crate::audit::backlog::Admission;
 use crate::audit::{self, AuditRecord, PendingRecord};
 use crate::caller::Caller;
 use crate::error::Error;
@@ -88,19 +91,31 @@ impl Node {
     /// Like [`Self::submit`], but without the caller's name. Only for commands that this node has already checked.
     ///
     /// Boxed, because the compiler would otherwise generate its code again for the callers in other crates.
-    fn submit_unattributed<'a>(&'a self, by: &'a Caller, command: Command) -> BoxFuture<'a, Result<Applied, Error>> {
+    fn submit_unattributed<'a>(
+        &'a self,
+        by: &'a Caller,
+        mut command: Command,
+    ) -> BoxFuture<'a, Result<Applied, Error>> {
         Box::pin(async move {
             let replica = &self.running(by).replica;
             let record = match audit::is_enabled() {
                 true => AuditRecord::for_command(&command, replica.registry().read(State::revision)),
                 false => None,
             };
-            let pending_record = record.map(|record| PendingRecord::new(record, by));
-            let result = replica.submit(command, by.deadline).await;
-            if let Some(pending_record) = pending_record {
-                pending_record.finish(&result);
-            }
-            let applied = result?;
+            let applied = match record {
+                Some(record) => {
+                    let admission =
+                        Admission::wait(slice::from_mut(&mut command), replica.registry(), by.deadline).await?;
+                    let pending_record =
+                        (admission != Admission::RenewalOnly).then(|| PendingRecord::new(record, by));
+                    let result = replica.submit(command, by.deadline).await;
+                    let has_line = pending_record.is_some_and(|record| record.finish(&result));
+                    let applied = result?;
+                    admission.finish(has_line, by.deadline).await?;
+                    applied
+                }
+                None => replica.submit(command, by.deadline).await?,
+            };
             by.record_timings(applied.timings);
             Ok(applied)
         })
@@ -109,8 +124,9 @@ impl Node {
     /// Like [`Self::submit`], for several commands of one request. They share one log entry if they fit into it.
     pub(crate) async fn submit_all(&self, by: &Caller, commands: Vec<Command>) -> Result<Vec<Applied>, Error> {
         let replica = &self.running(by).replica;
-        let commands: Vec<_> =
+        let mut commands: Vec<_> =
             commands.into_iter().map(|command| self.authorize(by, command)).collect::<Result<_, _>>()?;
+        let admission = Admission::wait(&mut commands, replica.registry(), by.deadline).await?;
         let record = |command: &Command, before: Revision| {
             AuditRecord::for_command(command, before).map(|record| PendingRecord::new(record, by))
         };
@@ -122,10 +138,9 @@ impl Node {
             false => Vec::new(),
         };
         let results = replica.submit_all(commands, by.deadline).await;
+        let mut has_lines = false;
         for (pending_record, result) in pending_records.into_iter().zip(&results) {
-            if let Some(pending_record) = pending_record {
-                pending_record.finish(result);
-            }
+            has_lines |= pending_record.is_some_and(|record| record.finish(result));
         }
         let errors = results.iter().filter_map(|result| result.as_ref().err());
         let error = errors.max_by_key(|error| error.may_have_been_applied()).copied();
@@ -135,6 +150,7 @@ impl Node {
             // Some commands were applied and others were not. The client must not think that nothing was changed.
             Some(_) => Err(SubmitError::Unknown.into()),
             None => {
+                admission.finish(has_lines, by.deadline).await?;
                 if let Some(last) = applied.last() {
                     by.record_timings(last.timings);
                 }
@@ -511,6 +527,8 @@ impl Node {
         {
             pending_record.end(result.is_ok().then(|| replica.registry().read(State::revision)));
         }
+        // The operator gets the report in any case, because a change of the members may be what mends this node.
+        let _ = Admission::Change.finish(is_audited && result.is_ok(), by.deadline).await;
         match &mut result {
             Ok(report) => report.warnings.iter_mut().for_each(|text| *text = self.with_names(text)),
             Err(OperateError::Refused { reason: text, .. } | OperateError::Unknown { shortage: Some(text) }) => {

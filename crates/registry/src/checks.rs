@@ -209,7 +209,7 @@ impl Check {
     }
 
     /// Whether a result changes the check. Outputs often contain a time, so that of a repeated pass is ignored.
-    pub(crate) fn is_changed_by(&self, state: CheckState, output: &str) -> bool {
+    pub fn is_changed_by(&self, state: CheckState, output: &str) -> bool {
         self.state != state || state != CheckState::Passing && *self.output != *output
     }
 }

@@ -174,8 +174,9 @@ impl Core {
         Duration::from_millis(4 * self.options.election_timeout_ms_max)
     }
 
-    pub(crate) fn last_contacting_leader(&self) -> Option<NodeId> {
-        self.leader_contact.lock().map(|contact| contact.leader.node_id)
+    /// The last leader that has contacted this node, and when.
+    pub(crate) fn last_leader_contact(&self) -> Option<(NodeId, Instant)> {
+        self.leader_contact.lock().map(|contact| (contact.leader.node_id, contact.at))
     }
 
     pub(crate) fn heard_within(&self, leader: LeaderId, period: Duration) -> bool {

@@ -50,6 +50,7 @@ pub mod logic {
 }
 
 pub use failure::{Failure, StartError};
+pub use leader::hanging_disk::HangingDisk;
 pub use membership::autopilot::{Autopilot, AutopilotFinding, AutopilotReport, KeptBecause};
 pub use membership::join_secret::JoinSecret;
 pub use membership::operation::{Newcomer, Objection, OperateError, Operation, OperationOptions, OperationReport};

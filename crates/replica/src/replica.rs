@@ -29,6 +29,7 @@ use crate::integrity::comparison::{self, Comparisons};
 use crate::integrity::quarantine;
 use crate::leader::callers::Callers;
 use crate::leader::election::Election;
+use crate::leader::hanging_disk::{self, HangingDisk};
 use crate::leader::link::{self, Link};
 use crate::leader::outage::{self, Availability};
 use crate::leader::{backoff, expiry, takeover, transfer};
@@ -245,7 +246,9 @@ impl Replica {
             watched(Box::pin(membership::presence::drive(core.clone()))),
             watched(Box::pin(membership::detect_removal(core.clone()))),
             watched(Box::pin(takeover::drive(core.clone()))),
+            watched(Box::pin(takeover::stand_when_lease_ends(core.clone()))),
             watched(Box::pin(link::drive(core.clone()))),
+            watched(Box::pin(hanging_disk::drive(core.clone()))),
             watched(Box::pin(quarantine::drive(core.clone()))),
             watched(Box::pin(comparison::drive(core.clone()))),
             watched(Box::pin(wall_clocks::drive(core.clone()))),
@@ -374,6 +377,11 @@ impl Replica {
         self.core.comparisons.warning()
     }
 
+    /// Never waits, not even while that disk blocks the member's own thread.
+    pub fn hanging_disk(&self) -> Option<HangingDisk> {
+        hanging_disk::find(&self.core)
+    }
+
     pub fn meters(&self) -> &Meters {
         &self.core.meters
     }
@@ -403,7 +411,8 @@ impl Replica {
         let members = self.has_caught_up().then(|| self.core.metrics().committed_membership_config);
         let succession = members.and_then(|members| succession::unfinished(members.membership(), self.core.node_id));
         let vote = succession.map(|detail| Check { name: "vote", ok: false, detail });
-        checks.into_iter().chain(link::failed_check(&self.core)).chain(vote).collect()
+        let flush = self.hanging_disk().map(|hang| Check { name: "flush", ok: false, detail: hang.to_string() });
+        flush.into_iter().chain(checks).chain(link::failed_check(&self.core)).chain(vote).collect()
     }
 
     /// Whether this node follows the log, so that it can do its share of the cluster's work. It needs no vote for that.

@@ -42,6 +42,7 @@ pub mod settings;
 pub mod telemetry;
 
 pub use config::{Checks, Config, ConfigError, Settings};
+pub use metrics::count_dropped_log_lines;
 pub use probe::Probe;
 pub use protocols::soorma::run_schema_worker_if_asked;
 pub use rollcall_net::tls;

@@ -14,16 +14,20 @@
 pub mod call_log;
 pub mod disk;
 mod fleet;
+mod host_names;
 pub mod injector;
 pub mod load;
+mod log_pipe;
 pub mod network;
 mod testbed;
 pub mod watchers;
 
 pub use call_log::{CallLog, Totals};
 pub use disk::{Disk, Flush, Libraries, SmallDisk};
+pub use host_names::HostNames;
 pub use injector::{Fault, FaultCounts, FaultInjector};
 pub use load::{Load, Pace};
+pub use log_pipe::LogPipe;
 pub use network::{Link, Namespace, Network};
 pub use testbed::{Run, Testbed, with_testbed};
 pub use watchers::Watchers;

@@ -6,7 +6,7 @@ use std::process::Output;
 use std::time::{Duration, Instant};
 
 use reqwest::Method;
-use rollcall_tests::faults::{Flush, Link, Network, Testbed, with_testbed};
+use rollcall_tests::faults::{Flush, HostNames, Link, Network, Testbed, with_testbed};
 use rollcall_tests::{Missing, Node, pace, rollcall, skip, wait_for, wait_until};
 use serde_json::{Value, json};
 
@@ -215,6 +215,80 @@ fn p18_writes_go_on_while_the_disk_of_the_leader_hangs() {
         testbed.disks[faulty].set_flush(Flush::Works);
         testbed.cluster.ready().await;
         testbed.cluster.assert_equal_digests().await;
+    });
+}
+
+#[test]
+fn leader_whose_flush_does_not_return_hands_over_and_counts_for_no_guard() {
+    with_network(async |testbed| {
+        let faulty = testbed.cluster.leader().await;
+        let (node, healthy) = (&testbed.cluster.nodes[faulty], others(&testbed, faulty));
+        let id = status(node).await["node_id"].clone();
+        // After a slow flush, the next one runs on its own thread. So the node goes on leading and answering.
+        testbed.disks[faulty].set_flush(Flush::Slow { delay_ms: 3 });
+        node.api.register("before", TTL_MS).await;
+        testbed.disks[faulty].set_flush(Flush::Hangs);
+        assert_writes_work(healthy).await;
+        wait_until("another node leads, and the log names the disk", REACTION, || async {
+            let leader = healthy[0].api.status().await?["leader_id"].clone();
+            (leader.is_u64() && leader != id && node.log().contains("its disk hangs")).then_some(())
+        })
+        .await;
+
+        assert!(!node.api.is_ready().await);
+        let metrics = node.api.request(Method::GET, "/metrics").send().await.expect("an answer");
+        let metrics = metrics.text().await.expect("text");
+        let waiting = metrics.lines().find_map(|line| line.strip_prefix("rollcall_log_flush_waiting_seconds "));
+        assert!(waiting.expect("the metric").parse::<f64>().expect("a number") >= 3.0);
+        assert_doctor_blames(&testbed, faulty, "its disk hangs").await;
+        let shown = String::from_utf8(run(healthy[0], &["status"]).await.stdout).expect("text");
+        assert!(shown.contains("counts towards no quorum, because its disk hangs"), "{shown}");
+        for command in [&["upgrade", "--check"], &["remove", &name(healthy[1])]] {
+            let output = run(healthy[0], command).await;
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert!(!output.status.success() && said.contains(&name(node)), "{command:?}: {said}");
+        }
+
+        testbed.disks[faulty].set_flush(Flush::Works);
+        testbed.cluster.ready().await;
+        testbed.cluster.assert_equal_digests().await;
+    });
+}
+
+#[test]
+fn doctor_names_a_disk_that_hangs_after_a_fast_flush() {
+    with_network(async |testbed| {
+        let faulty = testbed.cluster.follower().await;
+        testbed.disks[faulty].set_flush(Flush::Hangs);
+        assert_writes_work(others(&testbed, faulty)).await;
+        assert_doctor_blames(&testbed, faulty, "its disk hangs").await;
+        testbed.disks[faulty].set_flush(Flush::Works);
+    });
+}
+
+#[test]
+fn nodes_that_restart_at_each_others_addresses_find_each_other() {
+    let network = match Network::new(3, 1) {
+        Ok(network) => network,
+        Err(error) => return skip("network faults", Missing::Root(error.to_string())),
+    };
+    let names = HostNames::enter(&network).expect("whoever may create a network may also mount a file");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(async {
+        let by_name = |mut node| {
+            names.advertise(&mut node);
+            node
+        };
+        let mut testbed = Testbed::new(3, Ok(network), by_name).await;
+        testbed.cluster.nodes.iter_mut().for_each(Node::kill9);
+        names.shift(1);
+        testbed.cluster.nodes.iter_mut().for_each(Node::start);
+        // Meanwhile, each node calls the wrong peers also by their own numbers, so they keep these connections.
+        wait_for(Duration::from_secs(8)).await;
+        names.shift(0);
+        for node in &testbed.cluster.nodes {
+            node.ready(REACTION).await;
+        }
     });
 }
 

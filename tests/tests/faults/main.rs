@@ -10,6 +10,7 @@ mod half_failures;
 mod name_servers;
 mod schemas;
 mod storms;
+mod unread_logs;
 
 /// How many minutes a test with a longer variant may take, if `ROLLCALL_SOAK_MINUTES` is set.
 fn soak_minutes() -> Option<u32> {

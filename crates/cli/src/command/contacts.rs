@@ -89,14 +89,31 @@ pub(super) fn reported(cluster: &Cluster, error: &PeerError) -> String {
     cluster.with_names(&text)
 }
 
+/// What the node itself says if its disk hangs.
+pub(super) fn hanging_disk(cluster: &Cluster, node: u64) -> Option<&str> {
+    let member = cluster.members.iter().find(|member| member.node_id == node)?;
+    let warning = member.warnings.iter().flatten().find(|warning| warning.name == "disk_hangs")?;
+    Some(&warning.detail)
+}
+
 /// Says that a node does not answer, and why.
 pub(super) fn silence(cluster: &Cluster, node: u64) -> String {
+    if let Some(hang) = hanging_disk(cluster, node) {
+        return format!("{} counts towards no quorum, because {hang}", label(cluster, node));
+    }
     let why = cluster.last_error(node).map(|error| format!("; {}", reported(cluster, error)));
     format!("{} does not answer{}", label(cluster, node), why.unwrap_or_default())
 }
 
 /// What brings back a node that does not answer.
 pub(super) fn advice(cluster: &Cluster, node: u64) -> String {
+    if hanging_disk(cluster, node).is_some() {
+        return format!(
+            "check its disk, and the log of its kernel; the node goes on when the flush returns; if it does not, start \
+             an empty node on another disk, and then `rollcall cluster replace {} PEER_ADDRESS`",
+            argument(cluster, node)
+        );
+    }
     // Nodes before version 0.3 name no cause.
     match cluster.last_error(node).map_or(PeerCause::Down, |error| error.cause) {
         PeerCause::Down | PeerCause::Network if cluster.leader_id == Some(node) => format!(

@@ -63,6 +63,7 @@ use crate::failure::Failure;
 use crate::logging;
 use crate::orphans;
 use crate::output;
+use crate::streams;
 
 /// The feature level of this program.
 const FEATURE_LEVEL: u64 = rollcall_server::offline::FEATURE_LEVEL.0;
@@ -75,6 +76,7 @@ pub(crate) fn run(cli: Cli) -> Result<u8, Failure> {
     }
     orphans::reap_all().map_err(|source| Failure::Runtime { source })?;
     let Cli { mut global, command } = cli;
+    stop_waiting_for_readers(&command).map_err(|source| Failure::Runtime { source })?;
     if !command.is_local() {
         client_config::complete(&mut global)?;
     }
@@ -128,6 +130,19 @@ pub(crate) fn run(cli: Cli) -> Result<u8, Failure> {
         Command::Audit(args) => audit::run(&global, &args).map(done),
         Command::Bench(args) => block_on(bench::run(&global, args.work)),
     }
+}
+
+fn stop_waiting_for_readers(command: &Command) -> std::io::Result<()> {
+    if !command.keeps_running() && !matches!(command, Command::Serve(_) | Command::Dev(_)) {
+        return Ok(());
+    }
+    streams::STDERR.stop_waiting()?;
+    streams::queue_panics();
+    // What these print must not get lost: a token and the audit log, events, and rendered files.
+    if matches!(command, Command::Serve(_) | Command::Watch(_) | Command::Template(_)) {
+        return Ok(());
+    }
+    streams::STDOUT.stop_waiting()
 }
 
 /// Runs a command on the main thread only. Child processes need that, because they die with the thread that started them.

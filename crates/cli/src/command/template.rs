@@ -1,7 +1,7 @@
 //! `rollcall template`: configuration files from the registry.
 
 use std::future::pending;
-use std::io::{self, Write};
+use std::io;
 use std::pin::pin;
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -55,8 +55,7 @@ struct Program;
 
 impl Host for Program {
     fn tell(&self, line: &str) {
-        // Without standard error, there is no other place for it.
-        let _ = writeln!(io::stderr(), "{}", output::printable(line));
+        output::write_stderr(&format!("{}\n", output::printable(line)));
     }
 
     fn start(&self, command: &mut Command) -> io::Result<Child> {

@@ -214,7 +214,7 @@ fn to_response(answered: Result<Bytes, PeerRefusal>) -> (Status, Bytes) {
         Err(refusal) => refusal,
     };
     let status = match &refusal {
-        PeerRefusal::Misdirected(_) | PeerRefusal::Malformed(_) => Status::Refused,
+        PeerRefusal::Misdirected(_) | PeerRefusal::Malformed(_) | PeerRefusal::HangingDisk(_) => Status::Refused,
         PeerRefusal::Unavailable(_) => Status::Unavailable,
     };
     (status, Bytes::from(refusal.to_string()))

@@ -10,6 +10,7 @@ use rollcall_replica::meter::Counts;
 use rollcall_replica::{Follower, Meters, Observation, Replica};
 
 use super::encode::{NS_PER_SECOND, Writer};
+use crate::audit::backlog;
 use crate::environment;
 use crate::node::Node;
 use crate::time::wall;
@@ -41,7 +42,8 @@ impl Collector for Collected {
         let help = "Issuers whose keys this node could not fetch the last time, including jwt_jwks_url.";
         writer.gauge("issuers_failing", help, None, self.0.key_warnings().len() as f64)?;
         self.backups(&mut writer)?;
-        self.disk(&mut writer, replica)
+        // The questions about such a disk might hang too, and with them the metric that shows it.
+        if replica.hanging_disk().is_some() { Ok(()) } else { self.disk(&mut writer, replica) }
     }
 }
 
@@ -145,6 +147,10 @@ fn work(writer: &mut Writer<'_>, replica: &Replica, observed: &Observation) -> f
     ] {
         writer.counter(name, help, None, counter.get() as f64)?;
     }
+    let help = "For how long the flush of the log that is under way has been waiting for the disk. 0 if none is.";
+    writer.gauge("log_flush_waiting", help, Some(Unit::Seconds), observed.disk_wait.as_secs_f64())?;
+    let help = "Size of the lines that wait for the audit log's reader or disk.";
+    writer.gauge("audit_backlog", help, Some(Unit::Bytes), backlog::bytes() as f64)?;
     let waiting = observed.waiting_requests as f64;
     writer.gauge("queue_requests", "Writes that wait in the queue.", None, waiting)?;
     let help = "Memory of the writes that wait or are in progress. The node refuses more than 128 MiB.";

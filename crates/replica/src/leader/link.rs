@@ -24,8 +24,8 @@ use crate::leader::takeover;
 use crate::membership::{operate, quorum};
 use crate::peer::activity::Activity;
 use crate::peer::message::InfoResponse;
-use crate::peer::network::with_sources;
-use crate::peer::{PeerRoute, probe};
+use crate::peer::network::{CallError, with_sources};
+use crate::peer::{PeerRoute, TransportError, probe};
 use crate::replica::Check;
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
@@ -187,7 +187,11 @@ async fn test(core: &Core, leader: NodeId, with_probe: bool, timeout: Duration) 
     let small = core.network.call::<_, InfoResponse>(leader, &address, PeerRoute::Info, (), timeout);
     let large = async { if with_probe { probe::ask(core, leader, timeout).await } else { Ok(None) } };
     let (small, large) = tokio::join!(small, large);
-    small.map_err(|error| with_sources(&error))?;
+    // A leader whose disk hangs refuses the small call. Its link works, and it hands over by itself if that helps.
+    let is_refused = matches!(small, Err(CallError::Transport(TransportError::Refused { .. })));
+    if !(is_refused && matches!(large, Ok(Some(_)))) {
+        small.map_err(|error| with_sources(&error))?;
+    }
     let leader = large.map_err(|lost| lost.to_string())?;
     Ok(leader.is_some_and(|leader| leader.has_uncommitted || leader.last_log_id > core.log_end.last()))
 }

@@ -1,8 +1,9 @@
-//! Starts an election as soon as the leader's process has ended, before its lease runs out.
+//! Starts an election as soon as the leader's process has ended, or else when its lease has run out. openraft would
+//! wait a whole election timeout after the lease.
 //!
 //! When a process ends, its connections close, and the other nodes notice at once. If then nothing listens at the
-//! leader's address, its lease protects no leader, and this node stands for election. In every other case, the
-//! election timeout decides.
+//! leader's address, its lease protects no leader, and this node stands for election. If an attempt fails,
+//! the election timeout decides.
 //!
 //! Several nodes may notice at once. A second candidate would take votes away from the first. So each node asks the
 //! others how far their logs reach. They stand in that order, and the node with the longest log is first.
@@ -42,12 +43,54 @@ pub(crate) async fn drive(core: Arc<Core>) {
         loop {
             core.contact_lost.notified().await;
             // Another candidate may have made openraft forget the leader.
-            if let Some(leader) = core.leader_to_ask().or_else(|| core.last_contacting_leader()) {
+            if let Some(leader) = core.leader_to_ask().or_else(|| Some(core.last_leader_contact()?.0)) {
                 take_over(&core, leader).await;
             }
         }
     };
     core.stop.run_until_cancelled(watching).await;
+}
+
+/// Asks for pre-votes once for each silence of a leader. A leader stops sending when its lease ends, so a longer wait
+/// could not save it.
+pub(crate) async fn stand_when_lease_ends(core: Arc<Core>) {
+    // The other voters may have heard the leader one append later, and refuse until their lease ends too.
+    let silence_max =
+        Duration::from_millis(core.options.election_timeout_ms_max + core.options.heartbeat_interval_ms);
+    let watching = async {
+        core.comparisons.first_round.cancelled().await;
+        let mut handled = None;
+        loop {
+            let contact = core.last_leader_contact().filter(|contact| Some(*contact) != handled);
+            let Some((leader, heard_at)) = contact else {
+                tokio::time::sleep(silence_max).await;
+                continue;
+            };
+            tokio::time::sleep_until(heard_at + silence_max).await;
+            if core.last_leader_contact() == contact {
+                handled = contact;
+                ask_in_turn(&core, leader).await;
+            }
+        }
+    };
+    core.stop.run_until_cancelled(watching).await;
+}
+
+/// openraft sends no pre-vote if this node leads, or has heard a leader meanwhile.
+async fn ask_in_turn(core: &Core, leader: NodeId) {
+    if core.leader_to_ask() != Some(leader) {
+        return;
+    }
+    let Some(better) = better_candidates(core, leader).await else { return };
+    let timeout = core.patience().wait(VOTE_TIMEOUT, VOTE_ROUND_TRIPS);
+    let is_decided = has_new_leader(core, leader, better.iter().map(|_| timeout).sum()).await;
+    // A vote for a candidate makes openraft forget the leader. That election must get its time.
+    if !is_decided
+        && core.leader_to_ask() == Some(leader)
+        && let Err(error) = core.raft.trigger().elect(true).await
+    {
+        tracing::debug!(%error, "cannot stand for election");
+    }
 }
 
 async fn take_over(core: &Core, leader: NodeId) {

@@ -37,8 +37,8 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::core::{Core, Raft, wall_time};
 use crate::integrity::comparison;
-use crate::leader::transfer;
 use crate::leader::transfer::TransferOutcome;
+use crate::leader::{hanging_disk, transfer};
 use crate::membership::autopilot::AutopilotReport;
 use crate::membership::upgrade::cluster_feature_level;
 use crate::membership::vetting::Vetting;
@@ -344,7 +344,7 @@ pub struct MemberStatus {
     pub peer_address: String,
     /// The member that this one replaces once it has caught up.
     pub replaces: Option<NodeId>,
-    /// Whether it has just answered this node.
+    /// Whether it has just answered this node. One whose disk hangs does not, even to itself.
     pub reachable: bool,
     /// None if the member is unreachable.
     pub applied_index: Option<u64>,
@@ -402,7 +402,7 @@ pub(crate) async fn status(core: &Core) -> ClusterStatus {
         let voter = is_voter(id);
         async move {
             let info = if *id == core.node_id {
-                Some(InfoResponse { applied_index, ..info(core) })
+                hanging_disk::find(core).is_none().then(|| InfoResponse { applied_index, ..info(core) })
             } else {
                 ask_info(core, *id, member, timeout).await
             };

@@ -7,6 +7,7 @@ use rollcall_storage::{Member, NodeId};
 use tokio::time::Instant;
 
 use crate::core::{Core, Metrics};
+use crate::leader::hanging_disk;
 use crate::membership::operate::nodes;
 use crate::membership::{ask_info, info_timeout};
 
@@ -14,12 +15,16 @@ pub(crate) fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// The members that answer now. Leaves half of the time until `deadline` for the operation itself.
+/// The members that answer now, and whose disks do not hang. Leaves half of the time until `deadline` for the operation
+/// itself.
 pub(crate) async fn answering(core: &Core, deadline: Instant) -> BTreeSet<NodeId> {
     let timeout = info_timeout(core).min(deadline.saturating_duration_since(Instant::now()) / 2);
     let asked = nodes(&core.metrics()).into_iter().map(|(id, member)| async move {
         let member = Member { peer_address: core.network.address_of(id, &member.peer_address), ..member };
-        let answers = id == core.node_id || ask_info(core, id, &member, timeout).await.is_some();
+        let answers = match id == core.node_id {
+            true => hanging_disk::find(core).is_none(),
+            false => ask_info(core, id, &member, timeout).await.is_some(),
+        };
         answers.then_some(id)
     });
     join_all(asked).await.into_iter().flatten().collect()

@@ -176,6 +176,11 @@ impl Replica {
             .map(|(_, error)| with_occupant(core, error))
             .collect();
         errors.extend(join_all(own).await.into_iter().map(|error| (error.to, error)));
+        if let Some(hang) = self.hanging_disk() {
+            let node = core.node_id;
+            errors
+                .insert(node, ContactError { from: node, to: node, cause: Cause::Refused, detail: hang.to_string() });
+        }
         (status, errors)
     }
 

@@ -75,6 +75,8 @@ pub struct Observation {
     pub definition_bytes: usize,
     /// Changes that this node has applied since its start.
     pub tally: Tally,
+    /// For how long the flush that is under way has been waiting for the disk.
+    pub disk_wait: Duration,
     pub waiting_requests: usize,
     pub waiting_bytes: usize,
     /// The largest difference between this node's wall clock and a peer's, in ms. None before the first measurement.
@@ -142,6 +144,7 @@ pub(crate) fn observe(core: &Core) -> Observation {
         definitions,
         definition_bytes,
         tally,
+        disk_wait: core.log_end.disk_wait(),
         waiting_requests,
         waiting_bytes,
         clock_offset_ms: core.wall_clocks.farthest(),

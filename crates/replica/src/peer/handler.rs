@@ -18,7 +18,7 @@ use tracing::Instrument;
 
 use crate::core::Core;
 use crate::integrity::{comparison, quarantine};
-use crate::leader::callers;
+use crate::leader::{callers, hanging_disk};
 use crate::membership;
 use crate::membership::founding::Standing;
 use crate::membership::{admission, announce, operate};
@@ -81,7 +81,7 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
         }
         PeerRoute::Info => {
             callers::note_call(core, open::<()>(core, &body)?.from);
-            answer(&membership::info(core))
+            hanging_disk::find(core).map_or_else(|| answer(&membership::info(core)), |hang| Err(hang.into()))
         }
         PeerRoute::Founding => {
             let () = decode(&body)?;

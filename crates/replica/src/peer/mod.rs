@@ -235,4 +235,6 @@ pub enum PeerRefusal {
     /// This node is stopping or broken.
     #[error("{0}")]
     Unavailable(String),
+    #[error(transparent)]
+    HangingDisk(#[from] crate::HangingDisk),
 }

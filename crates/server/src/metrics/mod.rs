@@ -5,13 +5,22 @@ mod description;
 mod process;
 mod tls;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use rollcall_net::tls::Tls;
 
 pub(crate) use description::Description;
+
+/// The log belongs to the process, and outlives a node.
+static LOG_LINES_DROPPED: LazyLock<Counter> = LazyLock::new(Counter::default);
+
+/// For the program that writes the log.
+pub fn count_dropped_log_lines(lines: u64) {
+    LOG_LINES_DROPPED.inc_by(lines);
+}
 
 /// Collects all metrics of a node during its start.
 #[derive(Default)]
@@ -24,6 +33,8 @@ impl Metrics {
         metrics.0.register_collector(Box::new(process::ProcessCollector));
         metrics.rollcall().register_collector(Box::new(tls::TlsCollector(tls)));
         metrics.rollcall().register_collector(Box::new(description));
+        let help = "Lines that this node has dropped, because its log was not read in time";
+        metrics.rollcall().register("log_lines_dropped", help, LOG_LINES_DROPPED.clone());
         metrics
     }
 

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use rocksdb::{ColumnFamily, DB, DBCompressionType, Options, ReadOptions};
+use tokio::time::Instant;
 
 use super::VoteFlush;
 use super::tail::Tail;
@@ -78,6 +79,9 @@ pub(super) struct LogStatus {
     pub(super) last: Option<LogId>,
     pub(super) vote: Option<Vote>,
     pub(super) vote_flush: Option<VoteFlush>,
+    /// When the flush and the write began that are under way.
+    pub(super) flush_began_at: Option<Instant>,
+    pub(super) write_began_at: Option<Instant>,
     pub(super) committed: Option<LogId>,
     /// How many processes have started on this log.
     pub(super) starts: u64,
@@ -132,7 +136,18 @@ pub(super) fn recover(db: &DB) -> Result<LogStatus, LogOpenError> {
     let starts = meta(db, "count of starts", STARTS, Kind::Starts)?.unwrap_or(0);
     let first = purged.map_or(0, |purged| purged.index + 1);
     let tail = Tail::new(TAIL_BYTES_MAX);
-    let mut status = LogStatus { first, purged, last: purged, vote, vote_flush: None, committed, starts, tail };
+    let mut status = LogStatus {
+        first,
+        purged,
+        last: purged,
+        vote,
+        vote_flush: None,
+        flush_began_at: None,
+        write_began_at: None,
+        committed,
+        starts,
+        tail,
+    };
 
     let mut read_options = ReadOptions::default();
     read_options.fill_cache(false);

@@ -29,7 +29,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
-use rocksdb::{Direction, IteratorMode, ReadOptions, WriteBatch};
+use rocksdb::{ReadOptions, WriteBatch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -118,6 +118,13 @@ impl LogEnd {
     pub fn vote_flush(&self) -> Option<VoteFlush> {
         self.0.lock().vote_flush
     }
+
+    /// For how long a flush or a write has been waiting for the disk. Zero if none is under way. Never waits itself.
+    pub fn disk_wait(&self) -> Duration {
+        let status = self.0.lock();
+        let began_at = status.flush_began_at.into_iter().chain(status.write_began_at).min();
+        began_at.map_or(Duration::ZERO, |began_at| began_at.elapsed())
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -148,11 +155,11 @@ struct FlushWal(Arc<Shared>);
 
 impl Flush for FlushWal {
     fn flush(&mut self) -> io::Result<()> {
-        self.0.db.sync().map_err(io::Error::other)
+        self.0.timed(|status| &mut status.flush_began_at, Database::sync).map_err(io::Error::other)
     }
 
     fn record_flush(&mut self) -> io::Result<()> {
-        self.0.db.record_flush().map_err(io::Error::other)
+        self.0.timed(|status| &mut status.flush_began_at, Database::record_flush).map_err(io::Error::other)
     }
 }
 
@@ -257,7 +264,15 @@ impl Shared {
 
     fn write(&self, attempted: &'static str, batch: WriteBatch) -> Result<(), StoreFailure> {
         self.health.check()?;
-        self.health.guard(attempted, self.db.write(batch))
+        self.health.guard(attempted, self.timed(|status| &mut status.write_began_at, |db| db.write(batch)))
+    }
+
+    /// Lets other threads see that this one waits for the disk, and since when.
+    fn timed<T>(&self, began_at: fn(&mut LogStatus) -> &mut Option<Instant>, work: impl FnOnce(&Database) -> T) -> T {
+        *began_at(&mut self.status.lock()) = Some(Instant::now());
+        let result = work(&self.db);
+        *began_at(&mut self.status.lock()) = None;
+        result
     }
 
     fn put_meta(&self, attempted: &'static str, key: &[u8], record: Vec<u8>) -> Result<(), StoreFailure> {
@@ -309,18 +324,20 @@ impl Shared {
         options.fill_cache(false);
         options.set_iterate_lower_bound(start.to_be_bytes());
         options.set_iterate_upper_bound(end.to_be_bytes());
-        let mode = IteratorMode::From(&start.to_be_bytes(), Direction::Forward);
-        let mut rows = self.db.iterator_cf_opt(cf(&self.db, LOG), options, mode);
-        // The iterator has a consistent view, so later purges and truncations do not affect it.
+        let mut rows = self.db.raw_iterator_cf_opt(cf(&self.db, LOG), options);
+        // The iterator has a consistent view, so later purges and truncations do not affect it. Only the seek reads from
+        // the disk, for which no other thread may wait.
         drop(status);
+        rows.seek(start.to_be_bytes());
 
         let mut entries = Vec::new();
         let mut bytes = 0;
         for index in start..end {
-            let (key, record) = rows
-                .next()
-                .ok_or(LogReadError::Missing { index })?
-                .map_err(|source| LogReadError::Read { start, end, source })?;
+            if index > start {
+                rows.next();
+            }
+            rows.status().map_err(|source| LogReadError::Read { start, end, source })?;
+            let (key, record) = rows.item().ok_or(LogReadError::Missing { index })?;
             if *key != index.to_be_bytes() {
                 return Err(LogReadError::Missing { index });
             }
@@ -328,7 +345,7 @@ impl Shared {
                 break;
             }
             bytes += record.len();
-            let entry = db::decode_entry(index, &record).map_err(|source| LogReadError::Entry { index, source })?;
+            let entry = db::decode_entry(index, record).map_err(|source| LogReadError::Entry { index, source })?;
             entries.push(entry);
         }
         Ok(entries)

@@ -165,6 +165,8 @@ impl SimulatedLog {
                 last,
                 vote: *vote,
                 vote_flush: None,
+                flush_began_at: None,
+                write_began_at: None,
                 committed: *committed,
                 starts: *starts,
                 tail,
@@ -172,8 +174,9 @@ impl SimulatedLog {
         })?;
         let (queue, requests) = mpsc::channel(REQUESTS_MAX);
         let durations = Arc::new(Histogram::for_durations());
-        tokio::spawn(flush(disk.clone(), requests, durations.clone()));
-        Ok(Self { disk, status: Arc::new(Mutex::new(status)), queue, health, durations })
+        let status = Arc::new(Mutex::new(status));
+        tokio::spawn(flush(disk.clone(), requests, durations.clone(), status.clone()));
+        Ok(Self { disk, status, queue, health, durations })
     }
 
     pub(crate) fn reader(&self) -> SimulatedLogReader {
@@ -211,7 +214,12 @@ impl SimulatedLog {
 }
 
 /// Runs one flush after another. Each serves all waiting writers.
-async fn flush(disk: DiskHandle, mut queue: mpsc::Receiver<FlushRequest>, durations: Arc<Histogram>) {
+async fn flush(
+    disk: DiskHandle,
+    mut queue: mpsc::Receiver<FlushRequest>,
+    durations: Arc<Histogram>,
+    status: Arc<Mutex<LogStatus>>,
+) {
     while let Some(first) = queue.recv().await {
         let mut group = vec![first];
         group.extend(std::iter::from_fn(|| queue.try_recv().ok()));
@@ -219,7 +227,9 @@ async fn flush(disk: DiskHandle, mut queue: mpsc::Receiver<FlushRequest>, durati
         let begun = disk.with(|state| (state.written.clone(), (state.flush_delay)()));
         let flushed = match begun {
             Ok((contents, time)) => {
+                status.lock().flush_began_at = Some(Instant::now());
                 tokio::time::sleep(time).await;
+                status.lock().flush_began_at = None;
                 durations.observe_duration(time);
                 disk.make_durable(contents)
             }

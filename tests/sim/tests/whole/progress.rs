@@ -246,7 +246,47 @@ fn quorum_with_slow_disks_elects() {
 #[test]
 fn fast_disks_delay_no_election() {
     followers_go_on(&[Fault::Kill(0)], Duration::from_millis(100));
-    followers_go_on(&[Fault::Vanish(0)], Duration::from_millis(1_700));
+    followers_go_on(&[Fault::Vanish(0)], Duration::from_millis(1_000));
+}
+
+#[test]
+fn leader_that_is_silent_for_less_than_its_lease_stays() {
+    for seed in 0..SEEDS {
+        simulate(async {
+            let mut scene = Scene::start(3, Random::new(seed)).await;
+            scene.write(&[0], BOUND).await;
+            let term = scene.replica(0).observe().term;
+            scene.inject([Fault::Vanish(0)]).await;
+            until(Duration::from_millis(700)).await;
+            scene.cluster.network.heal();
+            scene.write(&[1], BOUND).await;
+            assert_eq!(scene.replica(1).observe().term, term, "seed {seed}: {}", scene.describe());
+            scene.end(1).await;
+        });
+    }
+}
+
+#[test]
+fn hanging_disk_makes_no_quorum_and_its_leader_hands_over_only_to_one() {
+    for (faults, hands_over) in [(&[][..], true), (&[Fault::Kill(2)], false)] {
+        simulate(async {
+            let mut scene = Scene::start(3, Random::new(1)).await;
+            scene.inject([Fault::FlushMs(0, HANGING_MS)]).await;
+            scene.write(&[1], BOUND).await;
+            scene.inject(faults.iter().copied()).await;
+            until(Duration::from_secs(5)).await;
+            let (hanging, follower) = (scene.replica(0).node_id(), scene.replica(1));
+            assert_eq!(follower.leader() != Some(hanging), hands_over, "{}", scene.describe());
+            assert!(!scene.is_ready(0), "{}", scene.describe());
+            let members = follower.status().await.members;
+            assert!(members.iter().any(|member| member.node_id == hanging && !member.reachable), "{members:?}");
+            let removal = Operation::Remove { node_id: follower.node_id() };
+            assert!(follower.operate(removal, OperationOptions::default(), Instant::now() + BOUND).await.is_err());
+            scene.cluster.set_flush(&scene.names[0], FLUSH);
+            until(Duration::from_millis(HANGING_MS)).await;
+            scene.end(1).await;
+        });
+    }
 }
 
 #[test]

@@ -38,7 +38,8 @@ pub(super) const RULES: &[fn(&Facts) -> Vec<Finding>] = &[
 fn unready_nodes(facts: &Facts) -> Vec<Finding> {
     let failed = |check: &&ReadinessCheck| !check.ok;
     let nodes = facts.nodes.iter().filter_map(|(id, node)| {
-        let check = node.health.checks.iter().find(failed)?;
+        // `disk_hangs` reports that check.
+        let check = node.health.checks.iter().find(failed).filter(|check| check.name != "flush")?;
         Some((*id, check.detail.clone()))
     });
     // Without a leader, no node is ready.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use rollcall_client::api::{Cluster, Member, PeerCause, PeerError};
 
 use super::facts::Facts;
+use crate::command::contacts;
 
 /// A node may answer questions and still take no entries from the leader.
 pub(super) fn is_silent(view: &Cluster, member: &Member) -> bool {
@@ -17,7 +18,12 @@ pub(super) fn is_silent(view: &Cluster, member: &Member) -> bool {
 /// Whether the member answers this machine or any node.
 pub(super) fn runs(facts: &Facts, node: u64) -> bool {
     let mut members = views(facts).flat_map(|view| &view.members);
-    members.any(|member| member.node_id == node && member.reachable)
+    facts.nodes.contains_key(&node) || members.any(|member| member.node_id == node && member.reachable)
+}
+
+/// A status which says that the node's disk hangs. If that disk blocks its peer port, only its own status does.
+pub(super) fn view_of_hanging_disk(facts: &Facts, node: u64) -> Option<&Cluster> {
+    views(facts).find(|view| contacts::hanging_disk(view, node).is_some())
 }
 
 /// Whether the error names no cause at the called node, such as its certificate. A firewall may refuse a connection.

@@ -47,8 +47,9 @@ fn silent_members(facts: &Facts) -> Vec<Finding> {
     let cluster = &facts.cluster;
     let culprit = Culprit::find(facts);
     let is_silent = |member: &&Member| {
-        links::is_silent(cluster, member)
-            && !culprit.as_ref().is_some_and(|culprit| culprit.cannot_call(member.node_id))
+        let seems_silent = culprit.as_ref().is_some_and(|culprit| culprit.cannot_call(member.node_id));
+        (links::is_silent(cluster, member) && !seems_silent)
+            || links::view_of_hanging_disk(facts, member.node_id).is_some()
     };
     let (up, quorum) = (facts.voters().filter(|voter| !is_silent(voter)).count(), facts.quorum());
     let finding = |member: &Member| {
@@ -60,6 +61,10 @@ fn silent_members(facts: &Facts) -> Vec<Finding> {
         };
         let name = if member.role == Role::Voter { "voter_unreachable" } else { "learner_unreachable" };
         let id = member.node_id;
+        if let Some(view) = links::view_of_hanging_disk(facts, id) {
+            let what = format!("{}; {effect}", contacts::silence(view, id));
+            return Finding::new(severity, "disk_hangs", what, contacts::advice(view, id)).at(vec![id]);
+        }
         let mut what = contacts::silence(cluster, id);
         if let Some(culprit) = culprit.as_ref().filter(|culprit| culprit.node == id) {
             what += &format!("; {}", contacts::directions(cluster, id, &culprit.failures));

@@ -31,7 +31,7 @@ export function quorum({ members, leader_id, node_id }) {
 /** The state of a node, as the node that answers sees it. */
 export function health({ node_id, reachable, lag_entries, warnings }, status) {
   if (node_id === status.node_id && status.leader_id === null) return ["degraded", "no leader"];
-  if (!reachable) return ["error", "no answer"];
+  if (!reachable) return ["error", warnings?.some(({ name }) => name === "disk_hangs") ? "disk hangs" : "no answer"];
   if (lag_entries > LAG_MAX) return ["degraded", `${number(lag_entries)} behind`];
   return warnings?.length ? ["degraded", count(warnings.length, "warning")] : ["active", "answers"];
 }
@@ -41,7 +41,7 @@ export const role = (member, status) => (member.node_id === status.leader_id ? "
 const WARNINGS = {
   other_cluster: "Cluster", state_differs: "Data", issuer_keys: "Logins", checks_contradicted: "Checks", checks_without_result: "Checks",
   name_servers: "Name servers",
-  disk_space: "Disk", clock_offset: "Clock", auth_off: "Access", slow_flush: "Disk", filesystem: "File system", open_files: "Open files",
+  disk_space: "Disk", disk_hangs: "Disk", clock_offset: "Clock", auth_off: "Access", slow_flush: "Disk", filesystem: "File system", open_files: "Open files",
   tls_expiry: "Certificate", tls_files: "Certificate", peer_tls_expiry: "Certificate for nodes", peer_tls_files: "Certificate for nodes",
 };
 

@@ -2,6 +2,8 @@
 //! target of its own. A request that changes nothing has no event, and neither has a heartbeat that only renews a
 //! lease.
 
+pub mod backlog;
+
 use rollcall_registry::binding::{Binding, BindingCommand, BindingKey};
 use rollcall_registry::{
     AccessTokenCommand, Command, DefinitionChange, DefinitionKey, FederationCommand, HealthChange, JoinTokenCommand,
@@ -136,8 +138,8 @@ impl AuditRecord {
     }
 
     /// Writes the record if the command changed something, or if its outcome is unknown. `by` is None for changes by
-    /// the node itself.
-    pub(crate) fn finish(self, by: Option<&Caller>, result: &Result<Applied, SubmitError>) {
+    /// the node itself. Returns whether it has.
+    pub(crate) fn finish(self, by: Option<&Caller>, result: &Result<Applied, SubmitError>) -> bool {
         let revision = match result {
             Ok(applied) => match &applied.outcome {
                 Outcome::Registered(registered) => {
@@ -156,12 +158,14 @@ impl AuditRecord {
                 | Outcome::SignatureMode(_) => Some(applied.revision),
                 Outcome::AccessToken(token) => {
                     let record = Self { tenant: tenant_of(&token.reach).cloned(), ..self };
-                    return write(by, record.action, record.tenant.as_ref(), &record.id, Some(applied.revision));
+                    write(by, record.action, record.tenant.as_ref(), &record.id, Some(applied.revision));
+                    return true;
                 }
                 // The node submitted the batch again, but the registry no longer has the outcome of the first
                 // attempt.
                 Outcome::Refused(Refusal::BatchOutdated) => {
-                    return write(by, self.action, self.tenant.as_ref(), &self.id, None);
+                    write(by, self.action, self.tenant.as_ref(), &self.id, None);
+                    return true;
                 }
                 Outcome::Refused(_)
                 | Outcome::Renewed { .. }
@@ -169,13 +173,15 @@ impl AuditRecord {
                 | Outcome::TokenUseRecorded => None,
             },
             Err(error) if error.may_have_been_applied() => {
-                return write(by, self.action, self.tenant.as_ref(), &self.id, None);
+                write(by, self.action, self.tenant.as_ref(), &self.id, None);
+                return true;
             }
             Err(_) => None,
         };
         if revision.is_some() {
             write(by, self.action, self.tenant.as_ref(), &self.id, revision);
         }
+        revision.is_some()
     }
 }
 
@@ -192,10 +198,9 @@ impl<'c> PendingRecord<'c> {
         Self { record: Some(record), by }
     }
 
-    pub(crate) fn finish(mut self, result: &Result<Applied, SubmitError>) {
-        if let Some(record) = self.record.take() {
-            record.finish(Some(self.by), result);
-        }
+    /// Returns whether it has written a line.
+    pub(crate) fn finish(mut self, result: &Result<Applied, SubmitError>) -> bool {
+        self.record.take().is_some_and(|record| record.finish(Some(self.by), result))
     }
 
     /// Writes the record of a change at this revision. Without a revision, the change did not happen.
