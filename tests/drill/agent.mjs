@@ -4,3 +4,4 @@ import { Client } from "../../sdk/typescript/dist/index.js";
 
 const [id, name, url, ttlMs] = process.argv.slice(2);
 await new Client().register({ id, name, url, ttl_ms: Number(ttlMs), visibility: "internal" });
+console.log("registered", id);

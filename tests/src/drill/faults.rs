@@ -18,8 +18,8 @@ use super::issuer::Issuer;
 use super::kinds::try_each;
 use super::record::{Ms, NODES};
 use super::world::{CALLERS, INSTANCES, MACHINES, TOKEN};
-use crate::faults::{Fault as Storm, FaultInjector, Link, Network, Testbed};
-use crate::wait_until;
+use crate::faults::{Fault as Storm, FaultInjector, Flush, HostNames, Link, Network, Testbed};
+use crate::{wait_for, wait_until};
 
 /// The limit of each node. It is low, so that few idle connections reach it.
 pub(super) const OPEN_FILES: u64 = 1_024;
@@ -91,6 +91,9 @@ pub static FAULTS: &[Fault] = &[
     fault("power-loss", Any, 8, &[TakesOut], How::Storm(Storm::PowerLoss)),
     fault("power-loss-of-all", All, 4, &[TakesOut], How::Storm(Storm::PowerLossOfAll)),
     fault("failing-flush", Any, 5, &[NeedsPeers], How::Storm(Storm::FailingFlush)),
+    fault("hanging-flush", Leader, 25, &[TakesOut, HoldsRequests], How::Switch(hang_flush)),
+    fault("unread-logs", NoNode, 25, &[], How::Switch(hang_logs)),
+    fault("exchanged-addresses", All, 8, &[TakesOut, CutsPeers], How::Switch(exchange_addresses)),
     fault("clock-jump", Leader, 5, &[], How::Storm(Storm::ClockJump)),
     fault("no-descriptors", Any, 15, &[HoldsRequests], How::Storm(Storm::NoDescriptors)),
     fault("cut-from-peers", Follower, 32, &[TakesOut, CutsPeers], How::Storm(Storm::Isolate)),
@@ -113,6 +116,7 @@ pub(super) struct Stage {
     pub(super) testbed: Testbed,
     pub(super) injector: FaultInjector,
     pub(super) issuer: Issuer,
+    pub(super) host_names: HostNames,
     pub(super) idle_connections: Vec<TcpStream>,
 }
 
@@ -205,6 +209,33 @@ impl Stage {
         self.idle_connections = clients.buffer_unordered(100).filter_map(std::future::ready).collect().await;
         assert!(!self.idle_connections.is_empty(), "no idle connection was opened");
     }
+}
+
+/// After the flushes of a cloud's volume, a leader goes on leading. A faster disk would freeze it.
+fn hang_flush(stage: &mut Stage, node: usize, on: bool) -> LocalBoxFuture<'_, ()> {
+    Box::pin(async move {
+        let disk = &stage.testbed.disks[node];
+        if on {
+            disk.set_flush(Flush::Slow { delay_ms: 3 });
+            wait_for(Duration::from_secs(1)).await;
+        }
+        disk.set_flush(if on { Flush::Hangs } else { Flush::Works });
+    })
+}
+
+/// Nodes usually share a collector.
+fn hang_logs(stage: &mut Stage, _: usize, on: bool) -> LocalBoxFuture<'_, ()> {
+    Box::pin(async move { stage.testbed.cluster.nodes.iter().for_each(|node| node.set_log_hanging(on)) })
+}
+
+/// All nodes restart, and each name leads to another node until the fault ends.
+fn exchange_addresses(stage: &mut Stage, _: usize, on: bool) -> LocalBoxFuture<'_, ()> {
+    Box::pin(async move {
+        let nodes = &mut stage.testbed.cluster.nodes;
+        nodes.iter_mut().filter(|_| on).for_each(|node| node.kill9());
+        stage.host_names.shift(usize::from(on));
+        nodes.iter_mut().filter(|_| on).for_each(|node| node.start());
+    })
 }
 
 fn cut_instances(stage: &mut Stage, node: usize, on: bool) -> LocalBoxFuture<'_, ()> {

@@ -53,7 +53,10 @@ impl Fleet {
                 let mut record = self.world.record();
                 let port = FIRST_PORT + record.instances.len() as Port;
                 let service = if kind.has_own_service { format!("new{port}") } else { SERVICE.to_owned() };
-                record.instances.insert(port, Instance { kind, service, died: None, gone: None, states: Vec::new() });
+                record.instances.insert(
+                    port,
+                    Instance { kind, service, awaits_answer: false, died: None, gone: None, states: Vec::new() },
+                );
                 port
             };
             let service = self.world.record().instances[&port].service.clone();

@@ -255,14 +255,27 @@ impl Agent {
 
     /// A program that has given up starts again only after the removal, which the judge must see.
     async fn supervise(&self, command: impl Fn() -> Command) {
-        let mut process = Process::default();
+        let (mut process, log) = (Process::default(), self.world.directory.join(format!("{}.log", self.id())));
+        self.set_awaits_answer(true);
+        process.start(command(), &log);
+        // Each of the programs prints such a line once a node has answered it.
+        let is_answer = |line: &str| line.starts_with("registered ") || line.starts_with("copy ");
+        while process.is_running() && !fs::read_to_string(&log).is_ok_and(|text| text.lines().any(is_answer)) {
+            wait_for(millis(200)).await;
+            process.exit_status();
+        }
+        self.set_awaits_answer(false);
         loop {
+            wait_for(millis(ATTEMPT_MS)).await;
             process.exit_status();
             if !process.is_running() && self.is_removed() {
-                process.start(command(), &self.world.directory.join(format!("{}.log", self.id())));
+                process.start(command(), &log);
             }
-            wait_for(millis(ATTEMPT_MS)).await;
         }
+    }
+
+    fn set_awaits_answer(&self, awaits: bool) {
+        self.world.record().instances.entry(self.port).and_modify(|instance| instance.awaits_answer = awaits);
     }
 
     /// Repeats no heartbeat that has failed, and registers again if the lease is lost.

@@ -53,6 +53,8 @@ impl Play {
 pub struct Instance {
     pub kind: &'static Kind,
     pub service: String,
+    /// Whether its agent is a program that has not said yet that it is registered.
+    pub awaits_answer: bool,
     /// When the backend was killed, or began to hang.
     pub died: Option<Ms>,
     /// When its port closed, and its agent had ended.

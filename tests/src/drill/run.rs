@@ -25,7 +25,7 @@ use super::reference::{follow_cluster, notice_stalls};
 use super::verdict::{clock, heading};
 use super::world::{CALLERS, INSTANCES, MACHINES, PROXIES, TOKEN, World, dns_address, millis};
 use super::{KINDS, OBSERVERS, Plan, Scene};
-use crate::faults::{FaultInjector, Network, Testbed};
+use crate::faults::{FaultInjector, HostNames, Network, Testbed};
 use crate::typescript::find_typescript_node;
 use crate::{Missing, Node, python_tool, wait_for};
 
@@ -42,6 +42,7 @@ pub fn run(plan: &Plan, seed: u64, progress: &mut impl Write) -> Result<Record, 
     let node_js = find_typescript_node().ok_or(Missing::Tool("node and tsc"))?;
     Command::new("haproxy").arg("-v").output().map_err(|_| Missing::Tool("haproxy"))?;
     let network = Network::with_machines(NODES, MACHINES, seed).map_err(|error| Missing::Root(error.to_string()))?;
+    let host_names = HostNames::enter(&network).map_err(|error| Missing::Root(error.to_string()))?;
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).expect("the hard limit is allowed");
     let directory = tempfile::Builder::new().prefix("rollcall-drill-").tempdir().expect("a temporary directory");
@@ -51,7 +52,7 @@ pub fn run(plan: &Plan, seed: u64, progress: &mut impl Write) -> Result<Record, 
         builder.worker_threads(1).on_thread_start(move || machine.join()).enable_all().build().expect("a runtime")
     });
     Ok(callers.block_on(async {
-        let stage = set_up(network, directory.path(), seed).await;
+        let stage = set_up(network, host_names, directory.path(), seed).await;
         let world = Arc::new(World {
             nodes: stage.testbed.cluster.nodes.iter().map(Node::client_address).collect(),
             machines: stage.network().machines.iter().map(|machine| machine.address.clone()).collect(),
@@ -77,7 +78,7 @@ pub fn run(plan: &Plan, seed: u64, progress: &mut impl Write) -> Result<Record, 
     }))
 }
 
-async fn set_up(network: Network, directory: &Path, seed: u64) -> Stage {
+async fn set_up(network: Network, host_names: HostNames, directory: &Path, seed: u64) -> Stage {
     let issuer = Issuer::start(&network.namespaces);
     let token_file = directory.join("first.token");
     std::fs::write(&token_file, TOKEN).expect("a writable file");
@@ -94,11 +95,17 @@ async fn set_up(network: Network, directory: &Path, seed: u64) -> Stage {
             node.add_argument(argument);
         }
         node.set_token(TOKEN);
-        node.with_open_files(OPEN_FILES)
+        host_names.advertise(&mut node);
+        node.with_open_files(OPEN_FILES).with_log_pipe()
     })
     .await;
-    let stage =
-        Stage { injector: FaultInjector::new(seed, &[], &testbed), testbed, issuer, idle_connections: Vec::new() };
+    let stage = Stage {
+        injector: FaultInjector::new(seed, &[], &testbed),
+        testbed,
+        issuer,
+        host_names,
+        idle_connections: Vec::new(),
+    };
     stage.configure("/api/issuers/drill", Some(json!({"url": issuer::URL}))).await;
     let rule = json!({"issuer": "drill", "audience": issuer::AUDIENCE, "tenant": "default", "role": "agent"});
     stage.configure("/api/binding-rules/drill", Some(rule)).await;
@@ -209,12 +216,14 @@ impl Drill {
     }
 }
 
-/// The instances of these groups that the cluster does not offer, and the newest callers that have no answer yet.
+/// The instances of these groups that the cluster does not offer, and their agents and the newest callers that have no
+/// answer yet. An agent learns the other nodes only from an answer (P20).
 fn unready<const N: usize>(record: &Record, groups: [&Group; N]) -> Vec<String> {
     let instances = groups.iter().flat_map(|group| &group.ports).map(|port| (port, &record.instances[port]));
-    let instances = instances.filter(|(_, instance)| instance.state() != State::Offered);
+    let instances = instances.filter(|(_, instance)| instance.state() != State::Offered || instance.awaits_answer);
     let callers = record.callers.iter().rev().take(OBSERVERS.len());
     let callers = callers.filter(|caller| caller.looks.iter().all(|look| look.answer.is_err()));
-    let instances = instances.map(|(port, instance)| format!("{} {port} is not offered", instance.kind.name));
+    let instances = instances
+        .map(|(port, instance)| format!("{} {port} is not offered, or its agent has no answer", instance.kind.name));
     instances.chain(callers.map(|caller| format!("{} has no answer", caller.observer.name))).collect()
 }

@@ -55,7 +55,14 @@ mod rules {
         /// Adds an instance. The next two functions change it.
         fn offered(mut self, kind: &str, at: i64) -> Self {
             let kind = KINDS.iter().find(|it| it.name == kind).expect("a kind");
-            let instance = Instance { kind, service: "web".to_owned(), died: None, gone: None, states: Vec::new() };
+            let instance = Instance {
+                kind,
+                service: "web".to_owned(),
+                awaits_answer: false,
+                died: None,
+                gone: None,
+                states: Vec::new(),
+            };
             self.0.instances.insert(self.0.instances.len() as Port, instance);
             self.becomes(State::Offered, at)
         }
