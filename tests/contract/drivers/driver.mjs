@@ -22,6 +22,10 @@ class Driver {
     return { ids, stale: this.#client.stalenessMs !== undefined };
   }
 
+  async find_many({ name, count }) {
+    await Promise.all(Array.from({ length: count }, () => this.#client.find({ name })));
+  }
+
   async register({ id, name, url }) {
     await this.#client.registerOnce({ id, name, url, ttl_ms: 3_600_000 });
   }

@@ -31,6 +31,9 @@ class Driver:
             case "find":
                 ids = [found.id for found in self.client.find(name=order["name"])]
                 return {"ids": ids, "stale": self.client.staleness is not None}
+            case "find_many":
+                with ThreadPoolExecutor(order["count"]) as pool:
+                    list(pool.map(lambda _: self.client.find(name=order["name"]), range(order["count"])))
             case "register":
                 self.client.register_once(order["name"], order["url"], id=order["id"], ttl=3600)
             case "deregister":

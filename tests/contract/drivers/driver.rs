@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 use rollcall_client::api::PickStrategy;
 use rollcall_client::{
@@ -73,6 +74,11 @@ impl Driver {
                 let page = self.client.instances(&filters().into()).await?;
                 let ids: Vec<_> = page.services.iter().map(|found| &found.id).collect();
                 return Ok(json!({"ids": ids, "stale": self.client.staleness().is_some()}));
+            }
+            "find_many" => {
+                let query = filters().into();
+                let lookups = (0..order["count"].as_u64().unwrap_or(1)).map(|_| self.client.instances(&query));
+                try_join_all(lookups).await?;
             }
             "register" => {
                 instance["ttl_ms"] = 3_600_000.into();

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import sys
+import time
 from abc import ABC, abstractmethod
 from pathlib import Path
 from typing import Any
@@ -12,6 +13,9 @@ from .machine import Processes, expect
 Json = dict[str, Any]
 URL = "http://127.0.0.1:9"
 """For the instances that nothing calls."""
+
+LOOKUP_WAIT = 0.3
+"""After so many seconds, a lookup may go to another endpoint too (rule 6)."""
 
 WITHOUT_CACHE_FILE = {"typescript"}
 
@@ -39,6 +43,8 @@ class Client(ABC):
         self.agent_urls: list[str] = []
         self.tasks: list[tuple[str, Json]] = []
         self.session = ""
+        self.had_slow_lookup = False
+        """On a busy machine, any lookup may be slow, and its client is then right to use another endpoint."""
 
     def can(self, order: str) -> bool:
         """Whether this client takes part in steps with that order."""
@@ -79,9 +85,11 @@ class Driver(Client):
         self._process = self._process or await self._processes.start(self.name, self._command, variables)
         assert self._process.stdin
         assert self._process.stdout
+        began = time.monotonic()
         self._process.stdin.write(json.dumps({"do": order, **arguments}).encode() + b"\n")
         line = await self._process.stdout.readline()
         assert line, "the driver has ended"
+        self.had_slow_lookup |= order == "find" and time.monotonic() - began >= LOOKUP_WAIT
         return dict(json.loads(line))
 
 

@@ -64,12 +64,16 @@ async def _switch(world: World, names: str, state: str) -> None:
 async def _forget(world: World) -> None:
     for front in world.fronts.values():
         front.requests.clear()
+    for client in world.clients:
+        client.had_slow_lookup = False
 
 
-@step(rf"{SERVERS} got (?:no {KIND}|nothing)")
-async def _got_none(world: World, names: str, kind: str) -> None:
+@step(rf"{SERVERS} got (?:no {KIND}|nothing)(, unless a lookup was slow)?")
+async def _got_none(world: World, names: str, kind: str, excuse: str) -> None:
+    excused = {client.name for client in world.clients if excuse and client.had_slow_lookup}
     for name in names.split():
-        found = filter(KINDS[kind or "anything"], world.fronts[name].requests)
+        requests = (request for request in world.fronts[name].requests if sender(request) not in excused)
+        found = filter(KINDS[kind or "anything"], requests)
         lines = {f"{sender(request) or request.headers.get('user-agent')}: {request.line}" for request in found}
         assert not lines, f"{name} got {sorted(lines)}"
 

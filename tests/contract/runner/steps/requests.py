@@ -1,5 +1,8 @@
 """Steps that create clients, and let them send single requests."""
 
+import time
+from collections import defaultdict
+
 from ..clients import COMMANDS, URL, WITHOUT_CACHE_FILE, Client, Command, Driver, Json
 from ..front import PORT
 from ..machine import DNS_NAME, MissingError, expect, until
@@ -38,6 +41,7 @@ async def _connect(world: World, who: str, names: str, fixed: str = "", https: s
         if "--auth" in world.home.flags:
             role = "agent" if client.can("keep") else "reader"
             token = (await world.home.ask("POST /api/tokens", {"role": role, "tenant": TENANT}))["token"]
+        client.had_slow_lookup = False
         await client.do("connect", token=token, **settings)
 
     await world.each("connect", connect)
@@ -52,15 +56,17 @@ async def _need_cache_file(world: World) -> None:
 
 @step(rf"new clients that know ([\w ]+)(, fixed)? spread over {SERVERS}, and each stays with its node")
 async def _spread(world: World, names: str, fixed: str, expected: str) -> None:
-    used: dict[str, set[str]] = {}
+    used = defaultdict[str, set[str]](set)
 
     async def look_up(client: Client) -> None:
         for _ in range(3):
             await client.do("find", name=client.name)
+        if client.had_slow_lookup:
+            return
         mark = f"name={client.name}"
         asked = {name for name, front in world.fronts.items() if any(mark in got.line for got in front.requests)}
         assert len(asked) == 1, f"one client asked {asked}"
-        used.setdefault(client.name, set()).update(asked)
+        used[client.name].update(asked)
 
     # Fifty random choices leave out one of three nodes less than once in 100 million times.
     for count in range(1, 51):
@@ -68,9 +74,9 @@ async def _spread(world: World, names: str, fixed: str, expected: str) -> None:
             front.requests.clear()
         await _connect(world, "SDKs", names, fixed)
         await world.each("find", look_up)
-        if count >= 12 and all(nodes == set(expected.split()) for nodes in used.values()):
+        if count >= 12 and all(used[client.name] == set(expected.split()) for client in world.clients):
             return
-    raise AssertionError(f"the clients used {used}")
+    raise AssertionError(f"the clients used {dict(used)}")
 
 
 @step(r"lookup (soon )?finds (?:their (\w+)|nothing|([\w ]+))(, and says that it is stale)?")
@@ -82,6 +88,17 @@ async def _find(world: World, soon: str, own: str, ids: str, is_stale: str) -> N
         expect(is_right and answer["stale"] == bool(is_stale), f"the answer is {answer}")
 
     await world.each("find", lambda client: until(lambda: check(client)) if soon else check(client))
+
+
+@step(r"(\d+) lookups at once succeed(?: within (\d+) s)?")
+async def _find_many(world: World, count: str, seconds: str) -> None:
+    async def check(client: Client) -> None:
+        began = time.monotonic()
+        await client.do("find_many", name="orders", count=int(count))
+        took = time.monotonic() - began
+        assert not seconds or took < int(seconds), f"they took {took:.1f} s"
+
+    await world.each("find_many", check)
 
 
 @step(rf"lookup {FAILURE}")
