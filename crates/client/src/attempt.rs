@@ -205,6 +205,7 @@ impl Attempt<'_> {
         let exchange = Box::pin(async {
             let sent = connecting::send(built, times.deadline).await;
             let response = sent.map_err(|source| transport_failure(url, source))?;
+            self.endpoint.note_response();
             [self.cluster, self.members] = [CLUSTER, MEMBERS].map(|name| response.headers().get(name).cloned());
             A::read(self.client, url, self.request, response).await
         });

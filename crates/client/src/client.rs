@@ -24,6 +24,7 @@ use crate::endpoints::Endpoints;
 use crate::error::{BuildError, Error};
 use crate::fallback::Returning;
 use crate::granting_cluster::GrantingCluster;
+use crate::hedging::Hedging;
 use crate::node_search::NodeSearch;
 use crate::own_writes::OwnWrites;
 use crate::pools::Pools;
@@ -75,6 +76,7 @@ struct Shared {
     waiting_leases: WaitingLeases,
     departures: Departures,
     turns: Turns,
+    hedging: Mutex<Hedging>,
     staleness: Staleness,
     is_probe_due: AtomicBool,
 }
@@ -341,7 +343,7 @@ impl Client {
     /// # Errors
     /// 429 `too_many_backups`; 503 `not_ready`.
     pub async fn backup(&self) -> Result<Backup, Error> {
-        let request = Request::new(Method::GET, &["api", "cluster", "backup"], Repeat::Safe);
+        let request = Request::new(Method::GET, &["api", "cluster", "backup"], Repeat::Safe).without_hedging();
         let (at, response) = self.open(&request).await?;
         Ok(Backup { endpoint: at.to_string(), response })
     }
@@ -402,6 +404,10 @@ impl Client {
 
     pub(crate) fn turns(&self) -> &Turns {
         &self.shared.turns
+    }
+
+    pub(crate) fn hedging(&self) -> MutexGuard<'_, Hedging> {
+        self.shared.hedging.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn watch_silence_max(&self) -> Duration {

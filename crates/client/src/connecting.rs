@@ -2,7 +2,7 @@
 //!
 //! Both look the same at first. So an attempt that has no connection after a while goes on, and the next one begins
 //! beside it (as in RFC 8305). Only the first that connects sends its request. If the request may be repeated and its
-//! answer is overdue, the next one is sent too, and the first answer counts.
+//! answer is overdue, the next one is sent too, and the first answer counts. A lookup goes on sooner: see `hedging`.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -18,12 +18,16 @@ use tower::BoxError;
 use tower::util::MapFutureLayer;
 
 use crate::endpoint::Endpoint;
+use crate::hedging::WAIT_MIN;
 
 /// How long an endpoint may connect before the next one is tried too.
 pub(crate) const ENDPOINT_HEAD_START: Duration = Duration::from_secs(1);
 
 /// The same for the addresses of one name, and for learned endpoints.
 pub(crate) const ADDRESS_HEAD_START: Duration = Duration::from_millis(250);
+
+/// How often a lookup asks again whether it may go on. Other lookups change the answer meanwhile.
+const HEDGE_CHECK: Duration = Duration::from_millis(100);
 
 // The HTTP library has no other way between a request and its connector.
 tokio::task_local! {
@@ -98,6 +102,11 @@ pub(crate) trait Pace {
     fn head_start(&self) -> Duration;
     /// Once an attempt has sent the request. None if it must end first.
     fn patience(&self) -> Option<Duration>;
+    /// Whether the request may go on before these times are over.
+    fn is_hedged(&self) -> bool;
+    /// Whether it does so now, after it has waited for this endpoint since that time. With `has_spare`, an attempt that
+    /// has begun could take it.
+    fn take_extra(&self, endpoint: &Endpoint, since: Instant, has_spare: bool) -> bool;
 }
 
 /// Attempts at one request. Several may connect at a time. While one has sent the request and is not overdue, those
@@ -108,6 +117,10 @@ pub(crate) struct Race<'a, T> {
     /// How many have sent it.
     sent: usize,
     next: Next,
+    /// The last attempt that began or sent the request, and when it did.
+    latest: Option<(Endpoint, Instant)>,
+    /// If a lookup has gone on early: until when the first slow endpoint would have had it alone.
+    early_until: Option<Instant>,
 }
 
 /// When the next attempt is due.
@@ -123,15 +136,26 @@ enum Next {
 
 impl<'a, T> Race<'a, T> {
     pub(crate) fn new() -> Self {
-        Self { attempts: Vec::new(), sent: 0, next: Next::Now }
+        Self { attempts: Vec::new(), sent: 0, next: Next::Now, latest: None, early_until: None }
     }
 
     /// Begins an attempt, unless an earlier one at this endpoint has not ended.
     pub(crate) fn begin(&mut self, endpoint: Endpoint, attempt: impl Future<Output = T> + Send + 'a) {
-        if self.attempts.iter().all(|(known, _)| *known != endpoint) {
+        if !self.waits_for(&endpoint) {
+            self.latest = Some((endpoint.clone(), Instant::now()));
             self.attempts.push((endpoint, Box::pin(attempt)));
             self.next = Next::AfterHeadStart(Instant::now());
         }
+    }
+
+    /// Whether an attempt at this endpoint has not ended.
+    pub(crate) fn waits_for(&self, endpoint: &Endpoint) -> bool {
+        self.attempts.iter().any(|(known, _)| known == endpoint)
+    }
+
+    /// Whether a lookup has gone on early, and the slow endpoint may still answer within its share.
+    pub(crate) fn is_early(&self) -> bool {
+        !self.attempts.is_empty() && self.early_until.is_some_and(|until| Instant::now() < until)
     }
 
     /// How many attempts have not ended.
@@ -168,12 +192,34 @@ impl<'a, T> Race<'a, T> {
                     Next::At(at) | Next::AfterAnswer(Some(at)) => at,
                     Next::AfterHeadStart(begun_at) => begun_at + pace.head_start(),
                 };
-                timer.as_mut().reset(due_at);
+                let Some(wake_at) = self.wake_at(due_at, pace) else {
+                    self.next = Next::Now;
+                    continue;
+                };
+                timer.as_mut().reset(wake_at);
                 std::task::ready!(timer.as_mut().poll(context));
-                self.next = Next::Now;
             }
         })
         .await
+    }
+
+    /// When to look again whether the next attempt is due. None if it is.
+    fn wake_at(&mut self, due_at: Instant, pace: &impl Pace) -> Option<Instant> {
+        let now = Instant::now();
+        if now >= due_at {
+            return None;
+        }
+        let may_hedge = pace.is_hedged() && !matches!(self.next, Next::At(_));
+        let Some((endpoint, since)) = self.latest.as_ref().filter(|_| may_hedge) else { return Some(due_at) };
+        if now < *since + WAIT_MIN {
+            return Some(due_at.min(*since + WAIT_MIN));
+        }
+        let has_spare = self.has_sent() && self.attempts.len() > self.sent;
+        if pace.take_extra(endpoint, *since, has_spare) {
+            self.early_until.get_or_insert(due_at);
+            return None;
+        }
+        Some(due_at.min(now + HEDGE_CHECK))
     }
 
     fn poll_attempts(&mut self, context: &mut Context<'_>, pace: &impl Pace) -> Option<T> {
@@ -184,6 +230,7 @@ impl<'a, T> Race<'a, T> {
             }
             match step(self.attempts[at].1.as_mut(), context) {
                 Step::Sent if !has_sent => {
+                    self.latest = Some((self.attempts[at].0.clone(), Instant::now()));
                     self.attempts.swap(self.sent, at);
                     self.sent += 1;
                     self.next = Next::AfterAnswer(pace.patience().map(|patience| Instant::now() + patience));

@@ -54,7 +54,8 @@ impl Client {
     /// # Errors
     /// If no node responds, or the token may not read.
     pub async fn check_connections(&self) -> Result<ConnectionsResponse, Error> {
-        match self.send(&Request::new(Method::GET, &["api", "cluster", "connections"], Repeat::Safe)).await {
+        let request = Request::new(Method::GET, &["api", "cluster", "connections"], Repeat::Safe).without_hedging();
+        match self.send(&request).await {
             Err(Error::Refused { status: 404, .. }) => Ok(ConnectionsResponse::default()),
             answer => answer,
         }

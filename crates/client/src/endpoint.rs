@@ -11,6 +11,7 @@ use reqwest::header::HeaderValue;
 use tokio::time::Instant;
 
 use crate::error::BuildError;
+use crate::hedging::WAIT_MIN;
 
 /// For so long, an answer stands in for a probe. No other program takes over an address that quickly, and a client that
 /// sends one request after the other pays for no probes.
@@ -50,6 +51,10 @@ struct Inner {
     connections: OnceLock<reqwest::Client>,
     answered_at: Mutex<Option<Instant>>,
     hung_at: Mutex<Option<Instant>>,
+    /// When any response last came from here.
+    heard_at: Mutex<Option<Instant>>,
+    /// When another endpoint last answered a lookup that still waited for this one.
+    overtaken_at: Mutex<Option<Instant>>,
     was_member: AtomicBool,
 }
 
@@ -64,6 +69,8 @@ impl Endpoint {
             connections: OnceLock::new(),
             answered_at: Mutex::default(),
             hung_at: Mutex::default(),
+            heard_at: Mutex::default(),
+            overtaken_at: Mutex::default(),
         }))
     }
 
@@ -134,6 +141,21 @@ impl Endpoint {
     pub(crate) fn hangs(&self) -> bool {
         let hung_at = *self.0.hung_at.lock().unwrap_or_else(PoisonError::into_inner);
         self.is_learned() && hung_at.is_some_and(|at| at.elapsed() < HANG_LASTS)
+    }
+
+    /// Whether it is silent, and a lookup has passed it since this time.
+    pub(crate) fn was_left_behind(&self, since: Instant) -> bool {
+        let heard_at = *self.0.heard_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let overtaken_at = *self.0.overtaken_at.lock().unwrap_or_else(PoisonError::into_inner);
+        overtaken_at.is_some_and(|at| at > since) && heard_at.is_none_or(|at| at.elapsed() >= WAIT_MIN)
+    }
+
+    pub(crate) fn note_response(&self) {
+        *self.0.heard_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    pub(crate) fn note_overtaken(&self) {
+        *self.0.overtaken_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
     pub(crate) fn note_probe(&self, has_hung: bool) {

@@ -22,6 +22,8 @@ pub(crate) struct Endpoints {
     learned: Vec<Endpoint>,
     /// Whether the one that answered last is learned.
     is_on_fallback: bool,
+    /// The fixed endpoint that the client has left only because a lookup was quicker elsewhere.
+    overtaken: Option<Endpoint>,
     members: Option<Members>,
     /// Whether the members or the given addresses have changed since the members' names were looked up.
     has_changed: bool,
@@ -86,6 +88,21 @@ impl Endpoints {
         self.is_on_fallback
     }
 
+    /// The given endpoints to which the client goes back as soon as one is ready.
+    pub(crate) fn awaited(&self) -> Vec<Endpoint> {
+        let is_awaited = |given: &&Endpoint| self.is_on_fallback || self.overtaken.as_ref() == Some(given);
+        self.given.iter().filter(is_awaited).cloned().collect()
+    }
+
+    /// Another endpoint has answered a lookup that still waited for this one. A moment's delay must not cost a client
+    /// with fixed endpoints its node nearby for good.
+    pub(crate) fn note_overtaken(&mut self, endpoint: &Endpoint) {
+        endpoint.note_overtaken();
+        if self.is_fixed && self.awaited().is_empty() {
+            self.overtaken = Some(endpoint.clone());
+        }
+    }
+
     /// Whether a stream at this endpoint should move, because the client has gone back to a given one since.
     pub(crate) fn has_left(&self, endpoint: &Endpoint) -> bool {
         endpoint.is_learned() && !(self.is_on_fallback && self.learned.contains(endpoint))
@@ -101,6 +118,7 @@ impl Endpoints {
         if let Some(at) = list.iter().position(|known| known == endpoint) {
             list.rotate_left(at);
             self.is_on_fallback = endpoint.is_learned();
+            self.overtaken.take_if(|overtaken| overtaken == endpoint);
         }
     }
 

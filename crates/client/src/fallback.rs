@@ -85,9 +85,13 @@ impl Client {
         self.endpoints().is_on_fallback()
     }
 
-    /// On the fallback, makes sure that a task probes the given endpoints. The last one may have ended with its runtime.
+    fn is_away(&self) -> bool {
+        !self.endpoints().awaited().is_empty()
+    }
+
+    /// Makes sure that a task probes the endpoints to go back to. The last one may have ended with its runtime.
     pub(crate) fn keep_returning(&self) {
-        if !self.is_on_fallback() {
+        if !self.is_away() {
             return;
         }
         let mut task = self.returning().0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -98,7 +102,7 @@ impl Client {
                 loop {
                     sleep(RETURN_PAUSE.mul_f64(rand::random_range(0.5..=1.0))).await;
                     let Some(client) = client() else { return };
-                    rounds = if client.is_on_fallback() { rounds + 1 } else { 0 };
+                    rounds = if client.is_away() { rounds + 1 } else { 0 };
                     if rounds > 0 {
                         client.try_given(rounds % ROUNDS_BEFORE_TRIAL == 0).await;
                     }
@@ -126,7 +130,7 @@ impl Client {
                 None => Some(endpoint),
             }
         };
-        let mut probes: FuturesUnordered<_> = self.endpoints().given().into_iter().map(is_back).collect();
+        let mut probes: FuturesUnordered<_> = self.endpoints().awaited().into_iter().map(is_back).collect();
         while let Some(back) = probes.next().await {
             if let Some(endpoint) = back {
                 return self.prefer(&endpoint);

@@ -19,7 +19,7 @@
 //! - Only [`Client::from_env`] and [`Builder::from_env`] read the variables `ROLLCALL_…`.
 //! - The client enforces no rules of the registry. The node decides.
 //! - Only a [`Directory`] has a cache. Its background task ends when the directory is dropped. A client that had to
-//!   fall back on other members has such a task too, which probes the given endpoints.
+//!   fall back on other nodes has such a task too, which probes the given endpoints.
 //!
 //! [`KeepAlive`] keeps an instance registered while the program runs:
 //!
@@ -93,9 +93,9 @@
 //! ```
 //!
 //! The numbers of rules mean those of `docs/reference/client-rules.md`. Read in this order: [`Client`], `endpoints`,
-//! `rounds` (how a request finds a node), `connecting`, `attempt`, `fallback`, `pools`, `staleness`, `own_writes`,
-//! `leases`, [`KeepAlive`], `description`, `granting_cluster`, `shared_heartbeats`, `departures`, [`InstanceWatch`],
-//! [`Directory`], [`Error`]. `released` has the earlier calls whose results lack members.
+//! `rounds` (how a request finds a node), `connecting`, `hedging`, `attempt`, `fallback`, `pools`, `staleness`,
+//! `own_writes`, `leases`, [`KeepAlive`], `description`, `granting_cluster`, `shared_heartbeats`, `departures`,
+//! [`InstanceWatch`], [`Directory`], [`Error`]. `released` has the earlier calls whose results lack members.
 
 mod attempt;
 mod backup;
@@ -115,6 +115,7 @@ mod error;
 mod fallback;
 mod federation;
 mod granting_cluster;
+mod hedging;
 mod keep_alive;
 mod lease_state;
 mod leases;

@@ -55,6 +55,7 @@ pub(crate) struct Request {
     /// Fails unless a body is what a node answers to this request.
     pub(crate) check_body: fn(&[u8]) -> serde_json::Result<()>,
     reach: Reach,
+    is_hedged: bool,
 }
 
 /// Which endpoints may get a request.
@@ -87,6 +88,7 @@ impl Request {
             resumes_in: None,
             check_body: |_| Ok(()),
             reach: Reach::All,
+            is_hedged: true,
         }
     }
 
@@ -112,6 +114,11 @@ impl Request {
     /// For reads that take the first answer, even a stale one.
     pub(crate) fn without_comparison(self) -> Self {
         Self { is_compared: false, ..self }
+    }
+
+    /// For reads that cost a node much, and take long for that reason.
+    pub(crate) fn without_hedging(self) -> Self {
+        Self { is_hedged: false, ..self }
     }
 
     pub(crate) fn not_behind(self, floor: Option<Shown>) -> Self {
@@ -146,6 +153,13 @@ impl Request {
 
     pub(crate) fn is_probe(&self) -> bool {
         self.path == ["readyz"]
+    }
+
+    /// Whether it is a lookup, which goes to the next endpoint long before the last one has used its share. A read that
+    /// takes even a stale answer is none, because a node that is cut off would often be the quickest.
+    pub(crate) fn is_hedged(&self) -> bool {
+        let is_for_any_node = self.is_compared && matches!(self.reach, Reach::All);
+        self.is_hedged && is_for_any_node && !self.is_probe() && !self.wants_events()
     }
 
     pub(crate) fn wants_events(&self) -> bool {

@@ -144,6 +144,18 @@ impl Pace for Round<'_> {
         let share_max = if self.request.wants_events() { WATCH_SHARE_MAX } else { Duration::MAX };
         (self.request.repeat == Repeat::Safe).then(|| self.share().min(share_max))
     }
+
+    fn is_hedged(&self) -> bool {
+        self.request.is_hedged()
+    }
+
+    fn take_extra(&self, endpoint: &Endpoint, since: Instant, has_spare: bool) -> bool {
+        if !has_spare && self.rest().is_empty() {
+            return false;
+        }
+        // Another lookup may have paid to find out that the node is silent, and that the next one answers.
+        endpoint.was_left_behind(since) || self.client.hedging().take_extra(since, Instant::now())
+    }
 }
 
 impl Client {
@@ -284,6 +296,12 @@ impl Client {
                 let failure = match reply.result {
                     Err(failure) if may_succeed_elsewhere(&failure) => failure,
                     _ => {
+                        if request.is_hedged() {
+                            self.hedging().note_answer(reply.took, Instant::now());
+                        }
+                        if let Some(slow) = first.as_ref().filter(|first| race.is_early() && race.waits_for(first)) {
+                            self.endpoints().note_overtaken(slow);
+                        }
                         // A late answer of the first endpoint must not undo a move that another request has made.
                         if first.as_ref() != Some(&reply.at) {
                             self.prefer(&reply.at);
@@ -292,6 +310,10 @@ impl Client {
                     }
                 };
                 reached_any |= !failure.unsent && !failure.is_foreign;
+                // The next attempt follows at once, and is an extra request too.
+                if race.is_early() && !failure.unsent {
+                    self.hedging().count_extra(Instant::now());
+                }
                 let (weight, error) = (Weight::of(&reply.at, &failure), failure.error);
                 is_behind |= error.code() == Some(REVISION_NOT_REACHED);
                 if request.repeat == Repeat::IfNotApplied && error.may_have_been_applied() {
@@ -302,7 +324,11 @@ impl Client {
                 tracing::debug!(%error, "trying the next endpoint");
                 failures.add(weight, error);
             }
-            if is_behind && let Some(write) = own_write.take() {
+            // The slow node may be the only one that has the write.
+            if is_behind
+                && !race.is_early()
+                && let Some(write) = own_write.take()
+            {
                 self.own_writes().forget(write);
                 continue;
             }

@@ -18,6 +18,7 @@ use crate::endpoints::Endpoints;
 use crate::environment::Environment;
 use crate::error::BuildError;
 use crate::fallback::Returning;
+use crate::hedging::Hedging;
 use crate::node_search::{self, NodeSearch};
 use crate::own_writes::OwnWrites;
 use crate::pools::Pools;
@@ -251,6 +252,7 @@ impl Builder {
             waiting_leases: WaitingLeases::default(),
             departures: Departures::default(),
             turns: Turns::default(),
+            hedging: Mutex::new(Hedging::new(tokio::time::Instant::now())),
             staleness: Staleness::new(self.on_staleness),
             is_probe_due: self.probes.into(),
         };
