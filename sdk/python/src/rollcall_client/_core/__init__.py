@@ -10,6 +10,7 @@ The numbers of rules mean those of `docs/reference/client-rules.md`.
 | `sender`, `fallback` | decide whether a response is an answer; probe learned and given endpoints |
 | `nodes` | finds a node that can answer: other nodes, pauses, deadlines |
 | `race`, `tasks` | try further nodes while one is slow; end the attempts that lost |
+| `hedging` | decides when a lookup goes to a further node |
 | `staleness`, `comparison` | notice a stale node; find a better one |
 | `calls` | one function for each call of the HTTP API |
 | `lease`, `registrar`, `leases` | keep instances registered |

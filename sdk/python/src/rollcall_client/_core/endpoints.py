@@ -49,6 +49,10 @@ class Endpoint:
         """Whether a list of members has ever named it. It is then a node's own address, and not that of a proxy."""
         self.hung_at = -math.inf
         """When its last probe ended, if that waited in vain."""
+        self.heard_at = -math.inf
+        """When any response last came from here."""
+        self.overtaken_at = -math.inf
+        """When another endpoint last answered a lookup that still waited for this one."""
         self._answered_at = -math.inf
 
     def __str__(self) -> str:
@@ -101,6 +105,8 @@ class Endpoints:
         self._learned: list[Endpoint] = []
         self.is_on_fallback = False
         """Whether the endpoint that answered last is a learned one."""
+        self._overtaken: Endpoint | None = None
+        """The fixed endpoint that the client has left only because a lookup was quicker elsewhere."""
         self._members: _Members | None = None
         self._has_changed = False
         """Whether the members or the given addresses have changed since the members' names were looked up."""
@@ -122,6 +128,11 @@ class Endpoints:
             return None if self._is_fixed else "none"
         return f"{self._members.cluster}-{self._members.index}"
 
+    @property
+    def awaited(self) -> list[Endpoint]:
+        """The given endpoints to which the client goes back as soon as one is ready."""
+        return [each for each in self.given if self.is_on_fallback or each is self._overtaken]
+
     def in_order(self) -> list[Endpoint]:
         """On the fallback the given endpoints come last: they have failed, and probes notice when they are back."""
         learned = [each for each in self._learned if not any(map(each.stands_for, self.given))]
@@ -142,6 +153,15 @@ class Endpoints:
         elif self.is_on_fallback and not endpoint.is_learned:
             log.info("trying the given endpoint %s again", endpoint)
         self.is_on_fallback = endpoint.is_learned
+        if endpoint is self._overtaken:
+            self._overtaken = None
+
+    def note_overtaken(self, endpoint: Endpoint) -> None:
+        """Another endpoint has answered a lookup that still waited for this one."""
+        endpoint.overtaken_at = monotonic()
+        # A moment's delay must not cost a client with fixed endpoints its node nearby for good.
+        if self._is_fixed and not self.awaited:
+            self._overtaken = endpoint
 
     def avoid(self, endpoint: Endpoint) -> None:
         """Lets the next requests begin at another endpoint of the same kind."""

@@ -57,8 +57,8 @@ class Fallback:
             await discard([self._returning])
 
     def keep_returning(self) -> None:
-        """On the fallback, makes sure that a task probes the given endpoints."""
-        if self._endpoints.is_on_fallback and (self._returning is None or self._returning.done()):
+        """Makes sure that a task probes the endpoints to go back to."""
+        if self._endpoints.awaited and (self._returning is None or self._returning.done()):
             self._returning = asyncio.create_task(self._return())
 
     async def probe(self, endpoint: Endpoint, deadline: float) -> Answer:
@@ -115,12 +115,12 @@ class Fallback:
 
     async def _return(self) -> None:
         rounds = 0
-        while self._endpoints.is_on_fallback:
+        while self._endpoints.awaited:
             await asyncio.sleep(RETURN_PAUSE * random.uniform(0.5, 1))
             rounds += 1
             is_trial = rounds % ROUNDS_BEFORE_TRIAL == 0
-            back = await _first(self._if_back(endpoint, is_trial) for endpoint in self._endpoints.given)
-            if back is not None and self._endpoints.is_on_fallback:
+            back = await _first(self._if_back(endpoint, is_trial) for endpoint in self._endpoints.awaited)
+            if back is not None and self._endpoints.awaited:
                 self._endpoints.prefer(back)
 
     async def _if_back(self, endpoint: Endpoint, is_trial: bool) -> Endpoint | None:

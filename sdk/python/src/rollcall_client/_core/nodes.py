@@ -19,6 +19,7 @@ from .answers import NOT_FROM_NODE
 from .comparison import Comparison
 from .endpoints import MEMBERS_HEADER, Endpoint, Endpoints
 from .fallback import PROBE_TIME, Fallback
+from .hedging import Hedging
 from .own_writes import REVISION_NOT_REACHED, REVISION_WAIT, OwnWrite
 from .pools import Pools
 from .race import SHORT_HEAD_START, Race, Round
@@ -113,6 +114,7 @@ class Nodes:
         self.token = self._sender.token
         self._own_writes = self._sender.own_writes
         self._turns = Turns()
+        self._hedging = Hedging()
         self._comparison = Comparison(self.endpoints)
         self.staleness = Staleness()
 
@@ -245,7 +247,8 @@ class Nodes:
         asked = replace(request, node_timeout=REVISION_WAIT) if request.awaits_revision else request
         while (answer := await self._round(asked, own_write, timeout, deadline, race, failures)) is None:
             asked = request
-            if own_write is not None and failures.behind:
+            # The slow node may be the only one that has the write.
+            if own_write is not None and failures.behind and not race.is_early:
                 self._own_writes.forget(own_write)
                 own_write = None
                 continue
@@ -257,6 +260,8 @@ class Nodes:
                 raise failures.error(timeout)
             race.pause(min(pause * random.uniform(0.5, 1), max(left, PAUSE_MIN) / 2))
             pause = min(pause * 2, PAUSE_MAX)
+        if race.is_early and race.waits_for(first):
+            self.endpoints.note_overtaken(first)
         # A late answer of the first node must not undo a move that another request has made.
         if answer.endpoint is not first:
             self.endpoints.prefer(answer.endpoint)
@@ -273,7 +278,7 @@ class Nodes:
     ) -> Answer | None:
         """Tries each endpoint once. Slow attempts go on in the next round."""
         failures.begin_round()
-        this_round = Round(self.endpoints, request, deadline)
+        this_round = Round(self.endpoints, self._hedging, request, deadline)
         while True:
             while ended := await race.next(this_round):
                 endpoint, attempt = ended
@@ -282,6 +287,9 @@ class Nodes:
                 except AttemptError as error:
                     log.debug("%s %s failed at %s: %s", request.method, request.path, endpoint, error)
                     failures.add(endpoint, error)
+                    # The next attempt follows at once, and is an extra request too.
+                    if race.is_early and error.reached:
+                        self._hedging.count_extra()
                     self._comparison.forget(endpoint)
                     if not (request.can_repeat or error.not_applied):
                         self.avoid(endpoint)
@@ -290,7 +298,22 @@ class Nodes:
                 return None
             # A node could not answer a later attempt in time. So a known outcome would become unknown.
             if deadline - monotonic() > (min(RESPONSE_TIME, timeout / 10) if failures.reasons else 0):
-                race.enter(entered, partial(self._attempt, entered, request, own_write, deadline, timeout))
+                race.enter(entered, partial(self._attempt_in_race, entered, request, own_write, deadline, timeout))
+
+    async def _attempt_in_race(
+        self,
+        endpoint: Endpoint,
+        request: Request,
+        own_write: OwnWrite | None,
+        deadline: float,
+        share: float,
+        gate: Gate,
+    ) -> Answer:
+        began = monotonic()
+        answer = await self._attempt(endpoint, request, own_write, deadline, share, gate)
+        if request.is_hedged:
+            self._hedging.note_answer(monotonic() - began)
+        return answer
 
     async def _attempt(
         self,

@@ -1,7 +1,8 @@
 """Waits for a slow node without waiting for one that is gone (rules 6 and 8).
 
 Both look alike. So after a head start the client also connects to the next, and the first connection that is ready
-gets the request. If the request may be repeated and its answer is overdue, the next one gets it too.
+gets the request. If the request may be repeated and its answer is overdue, the next one gets it too. A lookup goes
+on sooner: see `hedging`.
 """
 
 import asyncio
@@ -12,6 +13,7 @@ from time import monotonic
 from typing import Any
 
 from .endpoints import Endpoint, Endpoints
+from .hedging import WAIT_MIN, Hedging
 from .request import Request
 from .staleness import Answer
 from .tasks import discard
@@ -26,12 +28,17 @@ SHORT_HEAD_START = 0.25
 WATCH_SHARE_MAX = 2.0
 """A watch notices a frozen node after 10 s, may ask it once more, and must have left it after 15 s (P19)."""
 
+HEDGE_CHECK = 0.1
+"""How often a lookup asks again whether it may go on. Other lookups change the answer meanwhile."""
+
 
 class Round:
     """One attempt at each endpoint. The endpoints can change meanwhile, as when a name has more addresses."""
 
-    def __init__(self, endpoints: Endpoints, request: Request, deadline: float) -> None:
+    def __init__(self, endpoints: Endpoints, hedging: Hedging, request: Request, deadline: float) -> None:
+        self.is_hedged = request.is_hedged
         self._endpoints = endpoints
+        self._hedging = hedging
         self._request = request
         self._deadline = deadline
         self._begun: list[Endpoint] = []
@@ -61,6 +68,10 @@ class Round:
         wait = self._request.wait if self._begun_at + self._request.wait < self._deadline else 0.0
         return wait + self._share(wait)
 
+    def take_extra(self, endpoint: Endpoint, since: float, has_spare: bool) -> bool:
+        """Whether a lookup goes on now. With `has_spare`, an attempt that has begun could take it."""
+        return (has_spare or bool(self._rest())) and self._hedging.take_extra(endpoint, since)
+
     def _rest(self) -> list[Endpoint]:
         endpoints = self._endpoints.given if self._request.is_for_given_node else self._endpoints.in_order()
         return [endpoint for endpoint in endpoints if endpoint not in self._begun]
@@ -76,6 +87,7 @@ class Round:
 
 @dataclass(frozen=True)
 class _Entry:
+    endpoint: Endpoint
     task: asyncio.Task[Answer]
     connected: asyncio.Future[None]
     may_send: asyncio.Event
@@ -90,6 +102,15 @@ class Race:
         """The attempt that has sent the request and is not overdue. No other may send it meanwhile."""
         self._due_at: float | None = -math.inf
         """When the next attempt is due. None for the end of the last one's head start."""
+        self._latest: tuple[Endpoint, float] | None = None
+        """The last attempt that began or sent the request, and when it did. None during a pause."""
+        self._early_until: float | None = None
+        """If a lookup has gone on early: until when the first slow endpoint would have had it alone."""
+
+    @property
+    def is_early(self) -> bool:
+        """Whether a lookup has gone on early, and the slow endpoint may still answer within its share."""
+        return bool(self._entries) and self._early_until is not None and monotonic() < self._early_until
 
     @property
     def is_empty(self) -> bool:
@@ -101,9 +122,13 @@ class Race:
         """Whether only attempts are left that will probably never get a connection."""
         return all(endpoint.hangs for endpoint in self._entries)
 
+    def waits_for(self, endpoint: Endpoint) -> bool:
+        """Whether an attempt at this endpoint has not ended."""
+        return endpoint in self._entries
+
     def enter(self, endpoint: Endpoint, attempt: Callable[[Gate], Coroutine[Any, Any, Answer]]) -> None:
         """Begins an attempt, unless that of an earlier round has not ended."""
-        if endpoint in self._entries:
+        if self.waits_for(endpoint):
             return
         connected: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         may_send = asyncio.Event()
@@ -113,12 +138,14 @@ class Race:
                 connected.set_result(None)
             await may_send.wait()
 
-        self._entries[endpoint] = _Entry(asyncio.create_task(attempt(gate)), connected, may_send)
+        self._entries[endpoint] = _Entry(endpoint, asyncio.create_task(attempt(gate)), connected, may_send)
         self._due_at = None
+        self._latest = endpoint, monotonic()
 
     def pause(self, seconds: float) -> None:
         """Delays the next attempt. Those that have begun go on."""
         self._due_at = monotonic() + seconds
+        self._latest = None
 
     async def next(self, this_round: Round) -> tuple[Endpoint, asyncio.Task[Answer]] | None:
         """Returns the next attempt that ends. None if another attempt is due."""
@@ -129,16 +156,31 @@ class Race:
             if ready := next((each for each in unsent if each.connected.done()), None):
                 ready.may_send.set()
                 self._awaited, self._due_at, unsent = ready, monotonic() + this_round.patience(), []
+                self._latest = ready.endpoint, monotonic()
+            wait = self._time_to_wait(this_round)
             if self._due_at is None:
                 # The head start gets shorter if a name turns out to have more addresses.
-                wait = min(this_round.head_start_ends_at() - monotonic(), SHORT_HEAD_START)
-            else:
-                wait = self._due_at - monotonic()
+                wait = min(wait, SHORT_HEAD_START)
             if wait <= 0:
                 self._awaited, self._due_at = None, -math.inf
                 return None
             await _wait([*(each.task for each in self._entries.values()), *(each.connected for each in unsent)], wait)
         return ended
+
+    def _time_to_wait(self, this_round: Round) -> float:
+        """How long until it must look again whether the next attempt is due. Not positive if it is."""
+        now = monotonic()
+        due_at = this_round.head_start_ends_at() if self._due_at is None else self._due_at
+        if due_at <= now or not this_round.is_hedged or self._latest is None:
+            return due_at - now
+        endpoint, since = self._latest
+        if now < since + WAIT_MIN:
+            return min(due_at, since + WAIT_MIN) - now
+        has_spare = self._awaited is not None and not all(each.may_send.is_set() for each in self._entries.values())
+        if this_round.take_extra(endpoint, since, has_spare):
+            self._early_until = self._early_until or due_at
+            return 0.0
+        return min(due_at - now, HEDGE_CHECK)
 
     def _take_ended(self) -> tuple[Endpoint, asyncio.Task[Answer]] | None:
         for endpoint, entry in self._entries.items():

@@ -19,6 +19,9 @@ ABOUT_ONE_NODE = re.compile(
 FOR_GIVEN_NODE = re.compile(r"/(api/cluster/digest|metrics|livez|readyz|healthz?)(\?|$)")
 """The answers to these do not say which node they are about."""
 
+HEDGED = re.compile(r"(/ns/[^/]+)?/api/")
+"""The routes of other protocols have long polls that the client does not recognise."""
+
 USER_AGENT = f"rollcall-client-python/{__version__}"
 
 
@@ -60,6 +63,11 @@ class Request:
         return self.is_read and not ABOUT_ONE_NODE.match(self.path)
 
     @property
+    def is_hedged(self) -> bool:
+        """Whether it goes to the next endpoint long before the last one has used its share."""
+        return self.is_lookup and not self.is_stream and HEDGED.match(self.path) is not None and not self._is_poll
+
+    @property
     def is_for_given_node(self) -> bool:
         """Whether the program asks about a node that it has named."""
         return self is not PROBE and FOR_GIVEN_NODE.match(self.path) is not None
@@ -67,7 +75,7 @@ class Request:
     @property
     def wait(self) -> float:
         """How long a long poll asks the node to hold it, in seconds."""
-        wait_ms = dict((*parse_qsl(self.path.partition("?")[2]), *self.params)).get("wait_ms", "")
+        wait_ms = self._query.get("wait_ms", "")
         return int(wait_ms) / 1000 if wait_ms.isdecimal() else 0.0
 
     @property
@@ -75,6 +83,14 @@ class Request:
         """Whether a node that is behind lets it wait."""
         names = ("min_revision", "after_revision", "cursor")
         return "Last-Event-ID" in self.headers or any(name in names for name, _ in self.params)
+
+    @property
+    def _is_poll(self) -> bool:
+        return "after_revision" in self._query or "wait_ms" in self._query
+
+    @property
+    def _query(self) -> dict[str, str]:
+        return dict((*parse_qsl(self.path.partition("?")[2]), *self.params))
 
 
 PROBE = Request("GET", "/readyz", can_repeat=True, members=("ready",))

@@ -149,9 +149,9 @@ class Sender:
 
         async def exchange(token: str | None) -> Answer:
             built = self._build(attempt, token)
-            return Answer.read(
-                endpoint, await self._pools.exchange(endpoint, built, budget, attempt.request.is_stream)
-            )
+            response = await self._pools.exchange(endpoint, built, budget, attempt.request.is_stream)
+            endpoint.heard_at = monotonic()
+            return Answer.read(endpoint, response)
 
         token = await self.token.current(budget.deadline - monotonic())
         answer = await exchange(token)
