@@ -15,6 +15,10 @@ export class Endpoint {
   readonly rank: number;
   answeredAt: number = -Infinity;
   hungAt: number = -Infinity;
+  /** When any response last came from here. */
+  heardAt: number = -Infinity;
+  /** When another endpoint last answered a lookup that still waited for this one. */
+  overtakenAt: number = -Infinity;
 
   constructor(url: URL, address: string, isGiven: boolean, place = 0) {
     this.url = url;

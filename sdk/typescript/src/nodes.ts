@@ -5,6 +5,7 @@ import { addAbortSignal } from "node:stream";
 import { text } from "node:stream/consumers";
 import { type Endpoint, Endpoints } from "./endpoints.js";
 import { asError, type Problem, RefusedError } from "./errors.js";
+import { Hedging } from "./hedging.js";
 import { ConnectionError, Connections, type Outgoing } from "./http.js";
 import type { Settings } from "./settings.js";
 import { now, Scope, sleep } from "./time.js";
@@ -39,6 +40,8 @@ export interface NodeRequest extends RequestOptions {
   expects: string;
   /** A write that must not arrive twice. */
   isOnce?: boolean;
+  /** A lookup, which goes to the next endpoint long before the last one has used its share. */
+  isHedged?: boolean;
 }
 
 export interface Attempt {
@@ -83,10 +86,13 @@ export class Nodes {
   readonly endpoints: Endpoints;
   /** Aborts when the client is closed. */
   readonly closing: AbortSignal;
+  readonly hedging: Hedging = new Hedging();
   hasEverAnswered = false;
   readonly #connections: Connections;
   #memberAcceptsToken = false;
   #isReturning = false;
+  /** The fixed endpoint that the client has left only because a lookup was quicker elsewhere. */
+  #overtaken: Endpoint | undefined;
   /** Since when probes have found no current node of the client's cluster. */
   #outageSince: number | undefined;
 
@@ -154,18 +160,33 @@ export class Nodes {
     this.endpoints.moveTo(endpoint);
   }
 
+  /** Another endpoint has answered a lookup that still waited for this one. */
+  noteOvertaken(endpoint: Endpoint): void {
+    endpoint.overtakenAt = now();
+    // A moment's delay must not cost a client with fixed endpoints its node nearby for good.
+    if (this.settings.isFixed) this.#overtaken ??= endpoint;
+  }
+
   #stayAt(endpoint: Endpoint): void {
     this.endpoints.current = endpoint;
-    if (!endpoint.isGiven && !this.#isReturning) void this.#returnToGiven();
+    if (endpoint === this.#overtaken) this.#overtaken = undefined;
+    if (this.#isAway() && !this.#isReturning) void this.#returnToGiven();
+  }
+
+  #isAway(): boolean {
+    return !this.closing.aborted && (!this.endpoints.current?.isGiven || !!this.#overtaken);
   }
 
   async #returnToGiven(): Promise<void> {
     const { endpoints, closing } = this;
-    const isAway = (): boolean => !closing.aborted && !endpoints.current?.isGiven;
+    const isAway = (): boolean => this.#isAway();
     this.#isReturning = true;
     while (await sleep(RETURN_EVERY_MS, closing, false).then(isAway)) {
       const given = (await endpoints.inOrder(closing)).filter((endpoint) => endpoint.isGiven);
-      for (const { endpoint, cluster } of (await this.#probeAll(given)).filter(isCurrent)) {
+      // A name may have lost that address.
+      this.#overtaken = given.find((endpoint) => endpoint === this.#overtaken);
+      const awaited = endpoints.current?.isGiven ? given.filter((endpoint) => endpoint === this.#overtaken) : given;
+      for (const { endpoint, cluster } of (await this.#probeAll(awaited)).filter(isCurrent)) {
         const isAllowed = cluster === endpoints.cluster || !endpoints.isOfMember(endpoint);
         if (cluster && (isAllowed || (await this.#mayFollow(endpoint))) && isAway()) this.moveTo(endpoint);
       }
@@ -221,6 +242,7 @@ export class Nodes {
       body: JSON.stringify(request.body),
       ...attempt,
     });
+    endpoint.heardAt = now();
     const head = readHead(endpoint, response);
     const isStream = head.status === 200 && response.headers["content-type"]?.startsWith("text/event-stream");
     if (expects === "events" && isStream) {

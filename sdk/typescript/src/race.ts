@@ -2,6 +2,7 @@
 
 import type { Endpoint } from "./endpoints.js";
 import { UnavailableError } from "./errors.js";
+import { WAIT_MS_MIN } from "./hedging.js";
 import { ConnectionError } from "./http.js";
 import { type Answer, NoAnswer, type NodeRequest, type Nodes, TRUST_MS } from "./nodes.js";
 import { backoff, now, Scope, sleep } from "./time.js";
@@ -9,6 +10,9 @@ import type { Turns } from "./turns.js";
 
 const CONNECT_MS = 1_000;
 const PAUSE_MS_MAX = 1_000;
+
+/** How often a lookup asks again whether it may go on. Other lookups change the answer meanwhile. */
+const HEDGE_CHECK_MS = 100;
 
 /** For so long after a learned endpoint has hung, the client hardly waits for it. */
 const HUNG_MS = 60_000;
@@ -19,6 +23,8 @@ const ADVICE_ON_AUTHORITY = "; if the cluster has its own certificate authority,
 interface Lane {
   /** Whether the request is on its way to the node. */
   isSent: boolean;
+  /** When its first attempt began, or else when it last sent the request. */
+  waitingSince: number;
   failure?: NoAnswer;
 }
 
@@ -35,6 +41,8 @@ export class Race {
   readonly #lanes = new Map<Endpoint, Lane>();
   /** The only lane that may send a write that must not arrive twice. */
   #writer: Lane | undefined;
+  /** The first endpoint from which a lookup has gone on early, until that attempt fails. */
+  #slow: Endpoint | undefined;
   #hasTriedAll = false;
   #mayHaveBeenApplied = false;
   #result: { answer: Answer } | { error: unknown } | undefined;
@@ -72,27 +80,45 @@ export class Race {
 
   /** Returns when the next endpoint should be tried too. */
   async #begin(endpoint: Endpoint, remaining: number): Promise<void> {
-    const lane: Lane = { isSent: false };
+    const lane: Lane = { isSent: false, waitingSince: now() };
     const shareMs = Math.min((this.#deadline - now()) / remaining, this.#request.patienceMs ?? Infinity);
     const turn = new Scope([this.#scope.signal], remaining === 1 ? CONNECT_MS : shareMs);
     this.#lanes.set(endpoint, lane);
     void this.#persist(endpoint, lane, turn);
+    if (this.#request.isHedged && remaining > 1) void this.#hedge(endpoint, lane, turn);
     await sleep(hasHung(endpoint) ? TRUST_MS : CONNECT_MS, turn.signal);
     if (lane.isSent) await sleep(shareMs, turn.signal);
     turn.abort();
+  }
+
+  /** Ends an endpoint's turn as soon as the lookup may send an extra request. */
+  async #hedge(endpoint: Endpoint, lane: Lane, turn: Scope): Promise<void> {
+    while (!turn.signal.aborted) {
+      const leftMs = lane.waitingSince + WAIT_MS_MIN - now();
+      if (leftMs <= 0 && this.#nodes.hedging.takeExtra(endpoint, lane.waitingSince)) {
+        this.#slow ??= endpoint;
+        return turn.abort();
+      }
+      await sleep(leftMs > 0 ? leftMs : HEDGE_CHECK_MS, turn.signal);
+    }
   }
 
   async #persist(endpoint: Endpoint, lane: Lane, turn: Scope): Promise<void> {
     const { signal } = this.#scope;
     for (let failures = 0; !signal.aborted; failures++) {
       try {
+        const beganAt = now();
         const answer = await this.#attempt(endpoint, lane);
         if (signal.aborted) answer.events?.destroy();
+        else if (this.#request.isHedged) this.#noteAnswer(endpoint, now() - beganAt);
         this.#finish({ answer });
       } catch (error) {
         if (signal.aborted) return;
         if (!(error instanceof NoAnswer)) return this.#finish({ error });
         this.#mayHaveBeenApplied ||= lane.isSent && error.mayHaveBeenApplied;
+        if (this.#slow === endpoint) this.#slow = undefined;
+        // Another attempt follows, and is an extra request too.
+        if (this.#slow && lane.isSent) this.#nodes.hedging.countExtra();
         lane.isSent = false;
         lane.failure = error;
         if (this.#writer === lane) this.#writer = undefined;
@@ -103,6 +129,11 @@ export class Race {
       turn.abort();
       await sleep(backoff(failures, PAUSE_MS_MAX), signal);
     }
+  }
+
+  #noteAnswer(endpoint: Endpoint, tookMs: number): void {
+    this.#nodes.hedging.noteAnswer(tookMs);
+    if (this.#slow && this.#slow !== endpoint) this.#nodes.noteOvertaken(this.#slow);
   }
 
   async #attempt(endpoint: Endpoint, lane: Lane): Promise<Answer> {
@@ -116,6 +147,7 @@ export class Race {
     }
     const onSent = (): void => {
       lane.isSent = true;
+      lane.waitingSince = now();
     };
     return await this.#nodes.ask(endpoint, this.#request, { signal, deadline: this.#deadline, onSent });
   }

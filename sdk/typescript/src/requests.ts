@@ -1,6 +1,7 @@
 // Rules 5 and 9: reads that are neither stale nor older than the client's own writes.
 
 import { explainOldNodes, registrationRequest } from "./described.js";
+import type { Endpoint } from "./endpoints.js";
 import { hasCode, UnavailableError } from "./errors.js";
 import { type Answer, type Head, isStale, type NodeRequest, type Nodes, type RequestOptions } from "./nodes.js";
 import { hasUnspecifiedHost, ownHost, withHost } from "./own-host.js";
@@ -28,6 +29,8 @@ export class Requests {
   #lastWrite: Head | undefined;
   #comparison: Promise<boolean> | undefined;
   #compareAgainAt = 0;
+  /** The best node of the last comparison that found only stale ones. */
+  #newestStale: Endpoint | undefined;
 
   constructor(nodes: Nodes) {
     this.nodes = nodes;
@@ -65,12 +68,17 @@ export class Requests {
 
   /** As `read`, but also asks again if the node lacks the client's last write. */
   async lookUp(request: NodeRequest): Promise<Answer> {
-    const answer = await this.#readCurrent(request);
+    const beganAt = now();
+    const firstAsked = this.nodes.endpoints.current;
+    const answer = await this.#readCurrent({ ...request, isHedged: true });
     const own = this.#lastWrite;
     if (!own || !this.#isBehind(answer)) return orThrow(answer);
     const path = `${request.path}&min_revision=${own.revision}&epoch=${own.epoch ?? 0}`;
+    // A slow node that this lookup has passed may be the only one that has the write.
+    const slowNodeMs = firstAsked && firstAsked.overtakenAt > beganAt ? this.nodes.settings.timeoutMs / 2 : 0;
+    const timeoutMs = Math.max(OWN_WRITE_MS, slowNodeMs);
     try {
-      return await this.read({ ...request, path, isUrgent: true, timeoutMs: OWN_WRITE_MS, patienceMs: 250 });
+      return await this.read({ ...request, path, isUrgent: true, timeoutMs, patienceMs: 250 });
     } catch (error) {
       if (!(error instanceof UnavailableError || hasCode(error, "revision_compacted"))) throw error;
       if (this.#lastWrite === own) this.#lastWrite = undefined;
@@ -80,7 +88,7 @@ export class Requests {
 
   /** Moves the client and its watches to a better node than this one. Returns whether there is any. */
   async leaveStale(stale: Head): Promise<boolean> {
-    if (now() < this.#compareAgainAt) return false;
+    if (now() < this.#compareAgainAt && stale.endpoint === this.#newestStale) return false;
     this.#comparison ??= this.#compare(stale).finally(() => {
       this.#comparison = undefined;
     });
@@ -113,7 +121,8 @@ export class Requests {
     const answer = await this.#send(request);
     if (!isStale(answer) || !(await this.leaveStale(answer))) return answer;
     answer.events?.destroy();
-    return await this.#send(request);
+    // The stale node may be quicker than the better one.
+    return await this.#send({ ...request, isHedged: false });
   }
 
   #isBehind({ cluster, epoch, revision = Infinity }: Head): boolean {
@@ -136,7 +145,10 @@ export class Requests {
       }),
     );
     scope.abort();
-    if (isStale(best)) this.#compareAgainAt = now() + COMPARE_EVERY_MS;
+    if (isStale(best)) {
+      this.#compareAgainAt = now() + COMPARE_EVERY_MS;
+      this.#newestStale = best.endpoint;
+    }
     if (best !== stale) this.nodes.moveTo(best.endpoint);
     return best !== stale;
   }
