@@ -88,7 +88,15 @@ async fn run_sends_heartbeats_while_its_output_is_unread() {
     pipe.set_hanging(true);
     let (mut process, mut command) = (Process::default(), rollcall());
     command.args(["run", "--endpoint", &cluster.endpoints(), "--id", "web", "--name", "web", "--ttl-ms", "3000"]);
-    command.args(["--url", "http://web", "--stop-pause", "0s", "--", "sleep", "infinity"]);
+    command.args([
+        "--url",
+        &format!("http://{}", cluster.nodes[0].client_address()),
+        "--stop-pause",
+        "0s",
+        "--",
+        "sleep",
+        "infinity",
+    ]);
     process.start(command, pipe.path());
     wait_until("three heartbeats", DEADLINE, || async {
         api.metric("rollcall_renewals_total").await.filter(|renewals| *renewals >= 3)

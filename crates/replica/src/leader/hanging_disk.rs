@@ -6,8 +6,12 @@
 //! After a fast flush, the next one runs on the replica's own thread. If that one hangs, the member is silent like a
 //! frozen one, and the others elect a leader by themselves.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+
+use rollcall_storage::NodeId;
+use tokio::time::Instant;
 
 use crate::core::Core;
 use crate::leader::transfer;
@@ -23,34 +27,47 @@ const INTERVAL: Duration = Duration::from_millis(250);
 #[error("its disk hangs: a flush of the log has not returned for {} s", .0.as_secs())]
 pub struct HangingDisk(Duration);
 
+fn flush_time_max(core: &Core) -> Duration {
+    core.patience().wait(FLUSH_TIME_MAX, FLUSH_ROUND_TRIPS)
+}
+
 pub(crate) fn find(core: &Core) -> Option<HangingDisk> {
     let waited = core.log_end.disk_wait();
-    (waited >= core.patience().wait(FLUSH_TIME_MAX, FLUSH_ROUND_TRIPS)).then_some(HangingDisk(waited))
+    (waited >= flush_time_max(core)).then_some(HangingDisk(waited))
 }
 
 pub(crate) async fn drive(core: Arc<Core>) {
+    let time_max = flush_time_max(&core);
     let watching = async {
+        // A follower answers an append only after its flush. One that was late just now would lead no better.
+        let mut late_at = BTreeMap::new();
         loop {
             tokio::time::sleep(INTERVAL).await;
-            if find(&core).is_some() && core.is_confirmed_leader() {
-                hand_over(&core).await;
+            if core.log_end.disk_wait() < INTERVAL || core.leader_time().is_none() {
+                continue;
+            }
+            let mut flushing = operate::voters(&core.metrics());
+            flushing.remove(&core.node_id);
+            let late = flushing.iter().filter(|id| !core.answered_within(**id, time_max / 2));
+            late_at.extend(late.map(|id| (*id, Instant::now())));
+            late_at.retain(|_, at: &mut Instant| at.elapsed() < time_max);
+            flushing.retain(|id| !late_at.contains_key(id));
+            if find(&core).is_some() && quorum::shortage_of_any(&core.metrics(), &flushing).is_none() {
+                hand_over(&core, &flushing).await;
             }
         }
     };
     core.stop.run_until_cancelled(watching).await;
 }
 
-/// Does nothing unless the other voters can commit without this one.
-async fn hand_over(core: &Core) {
-    let metrics = core.metrics();
-    // A follower answers an append only after its flush.
-    let mut flushing = operate::voters(&metrics);
-    flushing.retain(|id| *id != core.node_id && core.answered_within(*id, core.quorum_lease()));
-    if quorum::shortage_of_any(&metrics, &flushing).is_some() {
+async fn hand_over(core: &Core, flushing: &BTreeSet<NodeId>) {
+    // A voter that has just ended is not late yet.
+    let deadline = operate::change_deadline(core);
+    if quorum::shortage_of_any(&core.metrics(), &quorum::answering(core, deadline).await).is_some() {
         return;
     }
-    let Some(successor) = transfer::best_successor(core, &flushing).await else { return };
+    let Some(successor) = transfer::best_successor(core, flushing).await else { return };
     tracing::warn!(successor, "this leader hands over, because its disk hangs");
-    transfer::transfer_to(core, successor, operate::change_deadline(core)).await;
+    transfer::transfer_to(core, successor, deadline).await;
     transfer::pause_before_retry(core).await;
 }

@@ -278,6 +278,10 @@ fn hanging_disk_makes_no_quorum_and_its_leader_hands_over_only_to_one() {
             let (hanging, follower) = (scene.replica(0).node_id(), scene.replica(1));
             assert_eq!(follower.leader() != Some(hanging), hands_over, "{}", scene.describe());
             assert!(!scene.is_ready(0), "{}", scene.describe());
+            if hands_over {
+                assert!(scene.keeps_leader(&[1, 2], BOUND).await, "{}", scene.describe());
+                assert!(scene.is_ready(1) && scene.is_ready(2), "{}", scene.describe());
+            }
             let members = follower.status().await.members;
             assert!(members.iter().any(|member| member.node_id == hanging && !member.reachable), "{members:?}");
             let removal = Operation::Remove { node_id: follower.node_id() };
@@ -297,7 +301,6 @@ fn p18_leader_gives_way_if_writes_cannot_pass() {
     for fault in [LinkFault::LosesLarge, LinkFault::DoesNotOpen] {
         followers_go_on(&[Fault::Link(1, 0, fault), Fault::Link(2, 0, fault)], BOUND);
     }
-    followers_go_on(&[Fault::FlushMs(0, HANGING_MS)], BOUND);
 }
 
 #[test]
