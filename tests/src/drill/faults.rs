@@ -234,7 +234,10 @@ fn exchange_addresses(stage: &mut Stage, _: usize, on: bool) -> LocalBoxFuture<'
         let nodes = &mut stage.testbed.cluster.nodes;
         nodes.iter_mut().filter(|_| on).for_each(|node| node.kill9());
         stage.host_names.shift(usize::from(on));
-        nodes.iter_mut().filter(|_| on).for_each(|node| node.start());
+        for node in nodes.iter_mut().filter(|_| on) {
+            stage.host_names.join_all(node);
+            node.start();
+        }
     })
 }
 

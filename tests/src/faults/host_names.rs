@@ -9,6 +9,8 @@ use tempfile::NamedTempFile;
 use super::network::Network;
 use crate::Node;
 
+const PEER_PORT: u16 = 7901;
+
 /// An `/etc/hosts` that only the thread that made it and its child processes see.
 #[derive(Debug)]
 pub struct HostNames {
@@ -33,9 +35,15 @@ impl HostNames {
     /// Lets the other nodes call this one by its name.
     pub fn advertise(&self, node: &mut Node) {
         let peer_address = node.peer_address();
-        let (address, port) = peer_address.split_once(':').expect("an IPv4 address and a port");
+        let (address, _) = peer_address.split_once(':').expect("an IPv4 address and a port");
         let number = self.addresses.iter().position(|known| known == address).expect("a node of this network");
-        node.add_argument(&format!("--peer-advertise=peer-{number}.example:{port}"));
+        node.add_argument(&format!("--peer-advertise=peer-{number}.example:{PEER_PORT}"));
+    }
+
+    /// Gives the node all names as its `join`, as the chart does. A node without a leader asks who is at each of them.
+    pub fn join_all(&self, node: &mut Node) {
+        let names = (0..self.addresses.len()).map(|number| format!("peer-{number}.example:{PEER_PORT}"));
+        node.set_join(&names.collect::<Vec<_>>().join(","));
     }
 
     /// Gives each name the address of the node that comes so many places later. To its callers, that is the same as

@@ -282,7 +282,10 @@ fn nodes_that_restart_at_each_others_addresses_find_each_other() {
         let mut testbed = Testbed::new(3, Ok(network), by_name).await;
         testbed.cluster.nodes.iter_mut().for_each(Node::kill9);
         names.shift(1);
-        testbed.cluster.nodes.iter_mut().for_each(Node::start);
+        for node in &mut testbed.cluster.nodes {
+            names.join_all(node);
+            node.start();
+        }
         // Meanwhile, each node calls the wrong peers also by their own numbers, so they keep these connections.
         wait_for(Duration::from_secs(8)).await;
         names.shift(0);
