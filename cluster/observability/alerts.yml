@@ -142,6 +142,14 @@ groups:
           description: The node acknowledges no write, and counts towards no quorum. Stop no other node.
           runbook: docs/OPERATIONS.md#rollcalldiskhangs
 
+      - alert: RollcallAuditHangs
+        expr: rollcall_audit_waiting_seconds > 10
+        labels: {severity: critical}
+        annotations:
+          summary: "{{$labels.instance}} has waited {{$value | humanizeDuration}} for its audit log"
+          description: Changes at this node fail. Lookups and heartbeats go on.
+          runbook: docs/OPERATIONS.md#rollcallaudithangs
+
       - alert: RollcallFlushSlow
         expr: |
           histogram_quantile(0.99,

@@ -18,9 +18,10 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    lines: VecDeque<Box<[u8]>>,
+    lines: VecDeque<Arc<[u8]>>,
     bytes: usize,
-    is_writing: bool,
+    /// The line that the thread is writing.
+    current: Option<Arc<[u8]>>,
 }
 
 impl LineQueue {
@@ -41,7 +42,7 @@ impl LineQueue {
         let mut state = self.state();
         state.bytes += line.len();
         state.lines.push_back(line.into());
-        if !state.is_writing {
+        if state.current.is_none() {
             self.0.has_lines.notify_one();
         }
     }
@@ -61,17 +62,23 @@ impl LineQueue {
     /// Waits until all lines are written. False at the deadline.
     pub(crate) fn flush(&self, deadline: Instant) -> bool {
         let timeout = deadline.saturating_duration_since(Instant::now());
-        let is_busy = |state: &mut State| state.is_writing || !state.lines.is_empty();
+        let is_busy = |state: &mut State| state.current.is_some() || !state.lines.is_empty();
         let waited = self.0.is_idle.wait_timeout_while(self.state(), timeout, is_busy);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         !is_busy(&mut state)
     }
 
-    fn next(&self) -> (Box<[u8]>, bool) {
+    /// The lines that may not have arrived.
+    pub(crate) fn unwritten(&self) -> Vec<Arc<[u8]>> {
+        let state = self.state();
+        state.current.iter().chain(&state.lines).cloned().collect()
+    }
+
+    fn next(&self) -> (Arc<[u8]>, bool) {
         let mut state = self.state();
         loop {
             let line = state.pop();
-            state.is_writing = line.is_some();
+            state.current.clone_from(&line);
             if let Some(line) = line {
                 return (line, state.lines.is_empty());
             }
@@ -87,7 +94,7 @@ impl LineQueue {
 }
 
 impl State {
-    fn pop(&mut self) -> Option<Box<[u8]>> {
+    fn pop(&mut self) -> Option<Arc<[u8]>> {
         self.lines.pop_front().inspect(|line| self.bytes -= line.len())
     }
 }

@@ -39,6 +39,12 @@ pub(crate) fn print_while_read(text: &str) -> Result<bool, Failure> {
     }
 }
 
+/// As [`print_while_read`], but the command can handle a signal while it waits for the reader.
+pub(crate) async fn print_while_read_async(text: String) -> Result<bool, Failure> {
+    let printed = tokio::task::spawn_blocking(move || print_while_read(&text)).await;
+    printed.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))
+}
+
 /// Prints a line on standard error that is not part of the result.
 pub(crate) fn note(text: &str) {
     write_stderr(&format!("rollcall: {text}\n"));

@@ -140,7 +140,7 @@ pub(crate) fn finish(last_message: &str) {
 
 /// A pipe keeps its content after this process has ended, so its reader gets the last lines whenever it goes on.
 #[cfg(target_os = "linux")]
-fn enlarge_pipes() {
+pub(crate) fn enlarge_pipes() {
     // This fails for any other kind of file.
     let _ = rustix::pipe::fcntl_setpipe_size(io::stdout(), PIPE_BYTES_MAX);
     let _ = rustix::pipe::fcntl_setpipe_size(io::stderr(), PIPE_BYTES_MAX);
@@ -148,4 +148,4 @@ fn enlarge_pipes() {
 
 /// Other systems cannot do that.
 #[cfg(not(target_os = "linux"))]
-fn enlarge_pipes() {}
+pub(crate) fn enlarge_pipes() {}

@@ -155,7 +155,12 @@ impl<'a, T> Race<'a, T> {
 
     /// Whether a lookup has gone on early, and the slow endpoint may still answer within its share.
     pub(crate) fn is_early(&self) -> bool {
-        !self.attempts.is_empty() && self.early_until.is_some_and(|until| Instant::now() < until)
+        self.early_until().is_some()
+    }
+
+    /// The end of that share.
+    pub(crate) fn early_until(&self) -> Option<Instant> {
+        self.early_until.filter(|until| !self.attempts.is_empty() && Instant::now() < *until)
     }
 
     /// How many attempts have not ended.

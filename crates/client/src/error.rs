@@ -276,7 +276,12 @@ impl Error {
     pub(crate) fn after_unknown_outcome(mut self, outcome_unknown: bool) -> Self {
         if outcome_unknown {
             match &mut self {
-                Self::Refused { status: 500.., problem } => problem.outcome = Some(WriteOutcome::Unknown),
+                Self::Refused { status: 500.., problem } => {
+                    problem.outcome = Some(WriteOutcome::Unknown);
+                    // The node speaks only of the attempt that it has got.
+                    problem.detail =
+                        problem.detail.replace("nothing was changed", "an earlier attempt may have been applied");
+                }
                 Self::Unreachable { may_have_been_applied, .. } | Self::Timeout { may_have_been_applied, .. } => {
                     *may_have_been_applied = true;
                 }

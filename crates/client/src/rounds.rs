@@ -296,6 +296,9 @@ impl Client {
                 let failure = match reply.result {
                     Err(failure) if may_succeed_elsewhere(&failure) => failure,
                     _ => {
+                        let times = Times { response: left(), node: left(), deadline };
+                        let attempt = |next| self.attempt::<A>(next, request, own_write, times);
+                        let reply = outwait_stale(reply, &mut race, &mut round, attempt).await;
                         if request.is_hedged() {
                             self.hedging().note_answer(reply.took, Instant::now());
                         }
@@ -362,6 +365,31 @@ impl Client {
         let replies = join_all(asked).await;
         replies.iter().all(|reply| reply.result.as_ref().is_err_and(|failure| needs_new_settings(&failure.error)))
     }
+}
+
+/// A stale node must not win a lookup by being quicker than a slow one, which still gets its share.
+async fn outwait_stale<'a, A: ResponseKind, F: Future<Output = Reply<A>> + Send + 'a>(
+    reply: Reply<A>,
+    race: &mut Race<'a, Reply<A>>,
+    round: &mut Round<'_>,
+    attempt: impl Fn(Endpoint) -> F,
+) -> Reply<A> {
+    let stale = reply.shown().filter(|shown| shown.is_stale());
+    let Some((stale, until)) = stale.zip(race.early_until()) else { return reply };
+    let current = async {
+        while race.unfinished() > 0 {
+            match race.next(&*round).await {
+                Some(other) if other.shown().is_some_and(|shown| shown.is_current_for(&stale)) => return Some(other),
+                Some(_) => {}
+                None => match round.begin_next() {
+                    Some(next) => race.begin(next.clone(), attempt(next)),
+                    None => race.pause(PAUSE_MAX),
+                },
+            }
+        }
+        None
+    };
+    tokio::time::timeout_at(until, current).await.ok().flatten().unwrap_or(reply)
 }
 
 /// Whether another endpoint may answer a request that failed like this.

@@ -26,10 +26,14 @@ const IPV6: u16 = 28;
 
 const HEADER_BYTES: usize = 12;
 
+const REFUSED: Reply = Reply::Fault(ServerFault::Answers("REFUSED"));
+
 /// What a server says about the addresses of one name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reply {
     Found,
+    /// The name exists, but has no address of the type that was asked for.
+    Empty,
     Missing,
     Fault(ServerFault),
 }
@@ -80,14 +84,7 @@ impl NameServers {
     pub(crate) async fn deny(&self, host: &str) -> bool {
         let names = self.names_for(host);
         let replies = join_all(names.iter().map(|name| self.first_reply(name))).await;
-        // Many servers refuse a name of one label, which is then meant for the search domains.
-        let is_bare = |name: &str| !name.contains('.') && names.len() > 1;
-        let denies = |(name, reply): (&String, Reply)| match reply {
-            Reply::Found => false,
-            Reply::Missing => true,
-            Reply::Fault(_) => is_bare(name),
-        };
-        names.iter().zip(replies).all(denies)
+        is_denied(host, &names.into_iter().zip(replies).collect::<Vec<_>>())
     }
 
     /// The servers that give no usable answer for this host.
@@ -95,7 +92,7 @@ impl NameServers {
         let name = host.trim_end_matches('.');
         let examine = async |server: &IpAddr| match ask(*server, name, IPV4).await {
             Reply::Fault(fault) => Some((*server, fault)),
-            Reply::Found | Reply::Missing => None,
+            Reply::Found | Reply::Empty | Reply::Missing => None,
         };
         join_all(self.addresses.iter().map(examine)).await.into_iter().flatten().collect()
     }
@@ -112,17 +109,41 @@ impl NameServers {
     async fn first_reply(&self, name: &str) -> Reply {
         let ask_both = async |server: IpAddr| match tokio::join!(ask(server, name, IPV4), ask(server, name, IPV6)) {
             (Reply::Found, _) | (_, Reply::Found) => Reply::Found,
-            // Some old servers ignore questions about IPv6.
+            (Reply::Empty, of_ipv6) => of_ipv6,
             (of_ipv4, _) => of_ipv4,
         };
         let mut replies: FuturesUnordered<_> = self.addresses.iter().copied().map(ask_both).collect();
+        // A refusal counts only if all servers refuse.
+        let mut fault = REFUSED;
         while let Some(reply) = replies.next().await {
-            if !matches!(reply, Reply::Fault(_)) {
-                return reply;
+            match reply {
+                REFUSED => {}
+                Reply::Fault(_) => fault = reply,
+                _ => return reply,
             }
         }
-        Reply::Fault(ServerFault::Silent)
+        fault
     }
+}
+
+/// Whether the replies for all names of a host say that it has no address.
+fn is_denied(host: &str, replies: &[(String, Reply)]) -> bool {
+    let denies = |(name, reply): &(String, Reply)| match reply {
+        Reply::Found => false,
+        Reply::Empty | Reply::Missing => true,
+        // Many servers do not answer for a name of one label, which is meant for the search domains.
+        Reply::Fault(_) if !name.contains('.') => replies.len() > 1,
+        // A search domain that no server serves any more must not keep every full name alive.
+        Reply::Fault(_) => *reply == REFUSED && host.contains('.') && name != host.trim_end_matches('.'),
+    };
+    replies.iter().all(denies)
+}
+
+/// Whether the system's resolver asks no server at all. Then its own word is all that there is.
+pub(crate) async fn are_unused() -> bool {
+    let settings = tokio::fs::read_to_string("/etc/nsswitch.conf").await.unwrap_or_default();
+    let sources = settings.lines().find_map(|line| line.trim().strip_prefix("hosts:")?.split('#').next());
+    sources.is_some_and(|sources| sources.split_whitespace().all(|source| matches!(source, "files" | "myhostname")))
 }
 
 fn is_name(name: &str) -> bool {
@@ -178,11 +199,11 @@ fn read_response(query: &[u8], response: &[u8]) -> Option<Reply> {
     let answers = u16::from_be_bytes([header[6], header[7]]);
     Some(match header[3] & 0x0f {
         0 if is_truncated || has_address(response.get(query.len()..)?, answers)? => Reply::Found,
-        0 if is_authoritative || is_recursive => Reply::Missing,
+        0 if is_authoritative || is_recursive => Reply::Empty,
         0 => Reply::Fault(ServerFault::Answers("only with a referral")),
         2 => Reply::Fault(ServerFault::Answers("SERVFAIL")),
         3 => Reply::Missing,
-        5 => Reply::Fault(ServerFault::Answers("REFUSED")),
+        5 => REFUSED,
         _ => Reply::Fault(ServerFault::Answers("with an error")),
     })
 }
@@ -221,6 +242,23 @@ mod tests {
     }
 
     #[test]
+    fn host_is_gone_only_if_each_name_that_may_be_its_own_is() {
+        let (gone, failed) = (Reply::Missing, Reply::Fault(ServerFault::Silent));
+        for (host, in_domain, as_written, expected) in [
+            ("db", gone, Reply::Empty, true),
+            ("db", gone, failed, true),
+            ("db", REFUSED, gone, false),
+            ("db", gone, Reply::Found, false),
+            ("db.x", REFUSED, gone, true),
+            ("db.x", failed, gone, false),
+            ("db.x", gone, REFUSED, false),
+        ] {
+            let replies = [(format!("{host}.corp"), in_domain), (host.to_owned(), as_written)];
+            assert_eq!(is_denied(host, &replies), expected, "{replies:?}");
+        }
+    }
+
+    #[test]
     fn only_a_clear_response_denies_a_name() {
         let query = query("db.example", IPV4);
         let alias: &[u8] = &[0xc0, 12, 0, 5, 0, 1, 0, 0, 0, 0, 0, 3, 1, b'x', 0];
@@ -233,8 +271,8 @@ mod tests {
         let fault = |code| Some(Reply::Fault(ServerFault::Answers(code)));
         for (response, expected) in [
             (respond([0x81, 0x83], &[]), Some(Reply::Missing)),
-            (respond([0x81, 0x80], &[]), Some(Reply::Missing)),
-            (respond([0x81, 0x80], &[alias]), Some(Reply::Missing)),
+            (respond([0x81, 0x80], &[]), Some(Reply::Empty)),
+            (respond([0x81, 0x80], &[alias]), Some(Reply::Empty)),
             (respond([0x81, 0x80], &[alias, address]), Some(Reply::Found)),
             (respond([0x83, 0x80], &[]), Some(Reply::Found)),
             (respond([0x81, 0x00], &[]), fault("only with a referral")),
@@ -245,7 +283,7 @@ mod tests {
         }
         let whole = respond([0x81, 0x80], &[alias, address]);
         for length in 0..whole.len() {
-            assert_ne!(read_response(&query, &whole[..length]), Some(Reply::Missing), "cut at {length}");
+            assert_ne!(read_response(&query, &whole[..length]), Some(Reply::Empty), "cut at {length}");
         }
     }
 }

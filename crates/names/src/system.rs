@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::net::lookup_host;
 
 use crate::SLOW;
-use crate::servers::{NameServers, ServerFault};
+use crate::servers::{self, NameServers, ServerFault};
 
 /// For so long after a lookup had trouble, [`name_server_trouble`] looks for the cause.
 const SUSPECT_FOR: Duration = Duration::from_secs(120);
@@ -34,7 +34,7 @@ async fn ask_system(host: &str) -> (io::Result<Vec<SocketAddr>>, bool) {
         Ok(found) => (Ok(found.collect()), is_slow),
         // This process lacks something, such as a file descriptor.
         Err(error) if error.raw_os_error().is_some() => (Err(error), is_slow),
-        Err(error) if NameServers::of_this_machine().await.deny(host).await => {
+        Err(error) if servers::are_unused().await || NameServers::of_this_machine().await.deny(host).await => {
             (Err(io::Error::new(ErrorKind::NotFound, error)), is_slow)
         }
         Err(error) => (Err(io::Error::other(error)), true),

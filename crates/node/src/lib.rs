@@ -17,7 +17,7 @@
 //! Read in this order: `error`, `access`, `caller`, `node`, `view` and `pick`, `read`, [`relevance`], `changes`,
 //! `history` and `cache`, `groups` and `service_names`, `write` and `leases`, `audit`, `quotas` and `tenants`, `watch`,
 //! `answers`, `scopes`. Then `checks`, `alerts`, `members`, `clusters` (for the protocol between clusters), `backups`,
-//! `down`, `hosts` and `filter_orders`, `embeddings`, `environment`, `hanging_disk` and `metrics`.
+//! `down`, `hosts` and `filter_orders`, `embeddings`, `environment`, `hangs` and `metrics`.
 
 mod access;
 mod alerts;
@@ -37,7 +37,7 @@ mod environment;
 mod error;
 mod filter_orders;
 mod groups;
-mod hanging_disk;
+mod hangs;
 mod health;
 mod history;
 pub mod hosts;

@@ -31,7 +31,7 @@ use crate::embeddings::{Embeddings, EmbeddingsConfig};
 use crate::environment;
 use crate::error::Error;
 use crate::groups::GroupCache;
-use crate::hanging_disk;
+use crate::hangs;
 use crate::limits::BACKUPS_MAX;
 use crate::member_list::MemberLists;
 use crate::metrics::Counters;
@@ -241,7 +241,7 @@ impl Node {
         let member_lists = self.clone().publish_members(replica.clone());
         // Of one type, because tokio generates the code of a task for each type of future.
         let background_tasks: [BoxFuture<'static, ()>; 11] = [
-            Box::pin(ending.clone().run_until_cancelled_owned(hanging_disk::log(replica.clone())).map(drop)),
+            Box::pin(ending.clone().run_until_cancelled_owned(hangs::log(replica.clone())).map(drop)),
             Box::pin(ending.clone().run_until_cancelled_owned(member_lists).map(drop)),
             Box::pin(self.clone().keep_key_sets(replica.clone())),
             Box::pin(self.clone().end_streams_without_leader()),
@@ -374,11 +374,14 @@ impl Node {
             ]
         });
         // A disk that hangs may not say how much space it has.
-        let hang = self.0.running.get().and_then(|running| hanging_disk::warning(&running.replica));
+        let hang = self.0.running.get().and_then(|running| hangs::of_disk(&running.replica));
         let space = hang.or_else(|| environment::disk_space(data_dir).and_then(environment::low_disk_space));
         let now =
             space.into_iter().chain(member_warnings.into_iter().flatten().flatten()).chain(self.0.backups.warning());
-        let now = now.chain(self.embeddings().and_then(Embeddings::warning)).chain(self.key_warnings());
+        let now = now
+            .chain(self.embeddings().and_then(Embeddings::warning))
+            .chain(self.key_warnings())
+            .chain(hangs::of_audit_log());
         let now = now.chain(self.0.running.get().into_iter().flat_map(|running| running.checker.warnings()));
         let certificates = self.0.certificates.get().map(Tls::warnings);
         let certificates = certificates.into_iter().flatten();

@@ -4,7 +4,7 @@ import type { Endpoint } from "./endpoints.js";
 import { UnavailableError } from "./errors.js";
 import { WAIT_MS_MIN } from "./hedging.js";
 import { ConnectionError } from "./http.js";
-import { type Answer, NoAnswer, type NodeRequest, type Nodes, TRUST_MS } from "./nodes.js";
+import { type Answer, isStale, NoAnswer, type NodeRequest, type Nodes, TRUST_MS } from "./nodes.js";
 import { backoff, now, Scope, sleep } from "./time.js";
 import type { Turns } from "./turns.js";
 
@@ -43,6 +43,8 @@ export class Race {
   #writer: Lane | undefined;
   /** The first endpoint from which a lookup has gone on early, until that attempt fails. */
   #slow: Endpoint | undefined;
+  /** The end of that endpoint's share. */
+  #slowUntil = 0;
   #hasTriedAll = false;
   #mayHaveBeenApplied = false;
   #result: { answer: Answer } | { error: unknown } | undefined;
@@ -85,18 +87,18 @@ export class Race {
     const turn = new Scope([this.#scope.signal], remaining === 1 ? CONNECT_MS : shareMs);
     this.#lanes.set(endpoint, lane);
     void this.#persist(endpoint, lane, turn);
-    if (this.#request.isHedged && remaining > 1) void this.#hedge(endpoint, lane, turn);
+    if (this.#request.isHedged && remaining > 1) void this.#hedge(endpoint, lane, turn, now() + shareMs);
     await sleep(hasHung(endpoint) ? TRUST_MS : CONNECT_MS, turn.signal);
     if (lane.isSent) await sleep(shareMs, turn.signal);
     turn.abort();
   }
 
   /** Ends an endpoint's turn as soon as the lookup may send an extra request. */
-  async #hedge(endpoint: Endpoint, lane: Lane, turn: Scope): Promise<void> {
+  async #hedge(endpoint: Endpoint, lane: Lane, turn: Scope, shareEnd: number): Promise<void> {
     while (!turn.signal.aborted) {
       const leftMs = lane.waitingSince + WAIT_MS_MIN - now();
       if (leftMs <= 0 && this.#nodes.hedging.takeExtra(endpoint, lane.waitingSince)) {
-        this.#slow ??= endpoint;
+        if (!this.#slow) [this.#slow, this.#slowUntil] = [endpoint, shareEnd];
         return turn.abort();
       }
       await sleep(leftMs > 0 ? leftMs : HEDGE_CHECK_MS, turn.signal);
@@ -109,8 +111,10 @@ export class Race {
       try {
         const beganAt = now();
         const answer = await this.#attempt(endpoint, lane);
+        const tookMs = now() - beganAt;
+        if (isStale(answer)) await this.#outwaitSlow(endpoint, turn);
         if (signal.aborted) answer.events?.destroy();
-        else if (this.#request.isHedged) this.#noteAnswer(endpoint, now() - beganAt);
+        else if (this.#request.isHedged) this.#noteAnswer(endpoint, tookMs);
         this.#finish({ answer });
       } catch (error) {
         if (signal.aborted) return;
@@ -128,6 +132,15 @@ export class Race {
       }
       turn.abort();
       await sleep(backoff(failures, PAUSE_MS_MAX), signal);
+    }
+  }
+
+  /** A stale node must not win a lookup by being quicker than a slow one, which still gets its share. */
+  async #outwaitSlow(stale: Endpoint, turn: Scope): Promise<void> {
+    const { signal } = this.#scope;
+    while (this.#slow && this.#slow !== stale && now() < this.#slowUntil && !signal.aborted) {
+      turn.abort();
+      await sleep(HEDGE_CHECK_MS, signal);
     }
   }
 

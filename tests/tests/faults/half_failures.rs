@@ -241,6 +241,10 @@ fn leader_whose_flush_does_not_return_hands_over_and_counts_for_no_guard() {
         let waiting = metrics.lines().find_map(|line| line.strip_prefix("rollcall_log_flush_waiting_seconds "));
         assert!(waiting.expect("the metric").parse::<f64>().expect("a number") >= 3.0);
         assert_doctor_blames(&testbed, faulty, "its disk hangs").await;
+        wait_until("the former leader knows that it has handed over", REACTION, || async {
+            (node.api.metric("rollcall_raft_is_leader").await? == 0).then_some(())
+        })
+        .await;
         let shown = String::from_utf8(run(healthy[0], &["status"]).await.stdout).expect("text");
         assert!(shown.contains("counts towards no quorum, because its disk hangs"), "{shown}");
         for command in [&["upgrade", "--check"], &["remove", &name(healthy[1])]] {
@@ -262,6 +266,19 @@ fn doctor_names_a_disk_that_hangs_after_a_fast_flush() {
         testbed.disks[faulty].set_flush(Flush::Hangs);
         assert_writes_work(others(&testbed, faulty)).await;
         assert_doctor_blames(&testbed, faulty, "its disk hangs").await;
+        testbed.disks[faulty].set_flush(Flush::Works);
+    });
+}
+
+#[test]
+fn idle_cluster_notices_a_disk_that_hangs() {
+    with_network(async |testbed| {
+        let faulty = testbed.cluster.leader().await;
+        testbed.cluster.catch_up().await;
+        wait_for(Duration::from_secs(2)).await;
+        testbed.disks[faulty].set_flush(Flush::Hangs);
+        assert_doctor_blames(&testbed, faulty, "its disk hangs").await;
+        assert!(!run(others(&testbed, faulty)[0], &["upgrade", "--check"]).await.status.success());
         testbed.disks[faulty].set_flush(Flush::Works);
     });
 }

@@ -114,7 +114,7 @@ async fn only_changes_wait_for_the_audit_log_which_loses_no_line() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let log = directory.path().join("audit");
     let pipe = LogPipe::new(&log);
-    let cluster = Cluster::start_with(1, &[&format!("--audit-file={}", pipe.path().display())]).await;
+    let mut cluster = Cluster::start_with(1, &[&format!("--audit-file={}", pipe.path().display())]).await;
     let api = &cluster.nodes[0].api;
     api.register("old", TTL_MS).await;
     pipe.set_hanging(true);
@@ -128,10 +128,16 @@ async fn only_changes_wait_for_the_audit_log_which_loses_no_line() {
     let hasty = api.request(Method::POST, "/api/services/register").json(&body).header("x-request-timeout-ms", "300");
     let refusal = api.send(hasty).await.expect("an answer");
     assert_eq!((refusal.status, &refusal.body["outcome"]), (503, &json!("not_applied")), "{}", refusal.body);
+    assert!(refusal.body.to_string().contains("audit log"), "{}", refusal.body);
     assert_eq!(api.ids("").await.expect("a list"), ["old"]);
 
+    wait_until("the node warns", DEADLINE, || async {
+        let warnings = api.get("/readyz?verbose").await.body["warnings"].to_string();
+        (warnings.contains("audit_hangs") && cluster.nodes[0].log().contains("audit_hangs")).then_some(())
+    })
+    .await;
     let resume = async {
-        assert!(api.metric("rollcall_audit_backlog_bytes").await > Some(0));
+        api.get("/livez").await;
         pipe.set_hanging(false);
     };
     tokio::join!(api.register("new", TTL_MS), resume);
@@ -140,4 +146,11 @@ async fn only_changes_wait_for_the_audit_log_which_loses_no_line() {
     let records: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).expect("a record")).collect();
     assert_eq!(records.iter().filter(|record| record["action"] == "update").count(), 3, "{text}");
     assert_eq!(records.last().expect("a record")["id"], "new", "{text}");
+
+    pipe.set_hanging(true);
+    api.post("/api/services/new/heartbeat", &json!({"status": "degraded"})).await.ok();
+    let node = &mut cluster.nodes[0];
+    node.term();
+    assert!(node.wait_for_exit(DEADLINE).await.success());
+    assert!(node.log().contains(r#""action":"update","tenant":"default","id":"new""#), "{}", node.log_tail());
 }

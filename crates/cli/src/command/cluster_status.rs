@@ -57,7 +57,11 @@ async fn watch(global: &Global) -> Result<(), Failure> {
         };
         let replaces = global.output == Format::Table && std::io::stdout().is_terminal();
         let text = if replaces { format!("{CLEAR}{text}") } else { text };
-        if !output::print_while_read(&text)? {
+        let is_read = tokio::select! {
+            is_read = output::print_while_read_async(text) => is_read?,
+            _ = signals.next() => false,
+        };
+        if !is_read {
             return Ok(());
         }
         tokio::select! {

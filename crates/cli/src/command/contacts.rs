@@ -108,10 +108,16 @@ pub(super) fn silence(cluster: &Cluster, node: u64) -> String {
 /// What brings back a node that does not answer.
 pub(super) fn advice(cluster: &Cluster, node: u64) -> String {
     if hanging_disk(cluster, node).is_some() {
+        let voters = || cluster.members.iter().filter(|member| member.role == Role::Voter);
+        let others = voters().filter(|voter| voter.reachable && voter.node_id != node).count();
+        let otherwise = match others > voters().count() / 2 {
+            true => {
+                format!("`rollcall cluster replace {} PEER_ADDRESS`, with an empty node", argument(cluster, node))
+            }
+            false => "bring back the other voters, or restore a backup on another disk".to_owned(),
+        };
         return format!(
-            "check its disk, and the log of its kernel; the node goes on when the flush returns; if it does not, start \
-             an empty node on another disk, and then `rollcall cluster replace {} PEER_ADDRESS`",
-            argument(cluster, node)
+            "check its disk and its kernel's log; it goes on when the flush returns; if it does not: {otherwise}"
         );
     }
     // Nodes before version 0.3 name no cause.

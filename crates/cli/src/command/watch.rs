@@ -34,7 +34,7 @@ async fn print_events(client: &Client, query: &WatchQuery, format: Format) -> Re
             Format::Json => json_line(&event, watch.resume_point())?.map(|value| value.to_string()),
         };
         if let Some(line) = line
-            && !output::print_while_read(&(line + "\n"))?
+            && !output::print_while_read_async(line + "\n").await?
         {
             break;
         }

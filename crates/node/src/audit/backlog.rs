@@ -11,17 +11,22 @@ use rollcall_replica::{StateHandle, SubmitError};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+use crate::error::Error;
+
 /// More than 100,000 lines. Only heartbeats that report something new can queue so many (P11).
 const BYTES_MAX: u64 = 32 << 20;
 
 /// A writer that works needs far less, so a heartbeat's line is usually written before its answer too.
 const HEARTBEAT_WAIT: Duration = Duration::from_millis(100);
 
-const OVERLOADED: SubmitError = SubmitError::Overloaded { retry_after_ms: 1_000 };
+const OVERLOADED: Error = Error::Overloaded("lines that wait for its audit log");
 
 /// The size of all lines so far.
 static QUEUED: Mutex<u64> = Mutex::new(0);
 static WRITTEN: LazyLock<watch::Sender<u64>> = LazyLock::new(watch::Sender::default);
+
+/// When the writer began with the line that it has now.
+static BEGAN_AT: Mutex<Option<std::time::Instant>> = Mutex::new(None);
 
 /// Counts a line of this size, which `queue` must hand to the writer. So the count has the order of the queue.
 pub fn note_queued(bytes: usize, queue: impl FnOnce()) {
@@ -30,12 +35,21 @@ pub fn note_queued(bytes: usize, queue: impl FnOnce()) {
     queue();
 }
 
-pub fn note_written(bytes: usize) {
+/// Counts a line of this size, which `write` must write.
+pub fn note_written(bytes: usize, write: impl FnOnce()) {
+    *BEGAN_AT.lock() = Some(std::time::Instant::now());
+    write();
+    *BEGAN_AT.lock() = None;
     WRITTEN.send_modify(|written| *written += bytes as u64);
 }
 
+/// For how long the writer has been waiting with one line.
+pub(crate) fn waited() -> Duration {
+    BEGAN_AT.lock().map_or(Duration::ZERO, |began_at| began_at.elapsed())
+}
+
 /// The size of the lines that are not written yet.
-pub fn bytes() -> u64 {
+fn bytes() -> u64 {
     let written = *WRITTEN.borrow();
     *QUEUED.lock() - written
 }
@@ -63,7 +77,7 @@ impl Admission {
         commands: &mut [Command],
         registry: &StateHandle,
         deadline: Instant,
-    ) -> Result<Self, SubmitError> {
+    ) -> Result<Self, Error> {
         let backlog = bytes();
         let is_full = backlog > BYTES_MAX;
         if !registry.read(|state| commands.iter().all(|command| is_heartbeat(command, state, is_full))) {
@@ -81,11 +95,11 @@ impl Admission {
     }
 
     /// Waits until the client may get its answer. `has_lines` says whether its commands have caused any.
-    pub(crate) async fn finish(self, has_lines: bool, deadline: Instant) -> Result<(), SubmitError> {
+    pub(crate) async fn finish(self, has_lines: bool, deadline: Instant) -> Result<(), Error> {
         match self {
             Self::RenewalOnly => Err(OVERLOADED),
             // The line would be lost with this process, so the client must not count on the change.
-            Self::Change if has_lines && !is_written_by(deadline).await => Err(SubmitError::Unknown),
+            Self::Change if has_lines && !is_written_by(deadline).await => Err(SubmitError::Unknown.into()),
             Self::Heartbeat { is_writer_behind: false } if has_lines => {
                 is_written_by(deadline.min(Instant::now() + HEARTBEAT_WAIT)).await;
                 Ok(())

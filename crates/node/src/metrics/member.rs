@@ -149,8 +149,8 @@ fn work(writer: &mut Writer<'_>, replica: &Replica, observed: &Observation) -> f
     }
     let help = "For how long the flush of the log that is under way has been waiting for the disk. 0 if none is.";
     writer.gauge("log_flush_waiting", help, Some(Unit::Seconds), observed.disk_wait.as_secs_f64())?;
-    let help = "Size of the lines that wait for the audit log's reader or disk.";
-    writer.gauge("audit_backlog", help, Some(Unit::Bytes), backlog::bytes() as f64)?;
+    let help = "For how long a line has been waiting for the audit log's reader or disk. 0 if none is.";
+    writer.gauge("audit_waiting", help, Some(Unit::Seconds), backlog::waited().as_secs_f64())?;
     let waiting = observed.waiting_requests as f64;
     writer.gauge("queue_requests", "Writes that wait in the queue.", None, waiting)?;
     let help = "Memory of the writes that wait or are in progress. The node refuses more than 128 MiB.";

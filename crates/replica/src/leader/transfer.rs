@@ -13,10 +13,12 @@ use rollcall_storage::NodeId;
 use tokio::time::{Instant, timeout_at};
 
 use crate::core::Core;
+use crate::leader::hanging_disk;
 use crate::membership::info_timeout;
 use crate::membership::operate::{acknowledged, index, lag, nodes, voters};
 use crate::membership::operation::{Objection, OperateError, OperationOptions, OperationReport, refused};
 use crate::membership::quorum::majority;
+use crate::peer::message::InfoResponse;
 use crate::peer::raft_message::{TransferRequest, TransferResponse};
 use crate::peer::{PeerRoute, probe};
 
@@ -147,7 +149,17 @@ async fn elect(core: &Core, successor: NodeId) -> TransferOutcome {
             }
         }
     };
-    if timeout_at(until, taken).await.is_ok() { TransferOutcome::Done } else { TransferOutcome::NotTakenOver }
+    if timeout_at(until, taken).await.is_ok() || says_it_leads(core, successor, &address).await {
+        TransferOutcome::Done
+    } else {
+        TransferOutcome::NotTakenOver
+    }
+}
+
+/// A node whose disk hangs cannot store its vote, and so never learns of the next leader by itself.
+async fn says_it_leads(core: &Core, successor: NodeId, address: &str) -> bool {
+    let asked = core.network.call::<_, InfoResponse>(successor, address, PeerRoute::Info, (), info_timeout(core));
+    hanging_disk::find(core).is_some() && asked.await.is_ok_and(|info| info.autopilot.is_some())
 }
 
 /// Waits until `find` returns a node. A new leader has not heard from its followers yet, but does so within an election

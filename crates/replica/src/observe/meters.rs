@@ -8,6 +8,7 @@ use rollcall_storage::NodeId;
 use rollcall_storage::meter::{COUNT_BOUNDS, Counter, Histogram};
 
 use crate::core::Core;
+use crate::leader::hanging_disk;
 use crate::membership::upgrade::cluster_feature_level;
 
 #[derive(Debug)]
@@ -102,7 +103,10 @@ pub(crate) fn observe(core: &Core) -> Observation {
     let last_log_index = metrics.last_log_index.unwrap_or(0);
     let period = Duration::from_millis(core.options.election_timeout_ms_max);
     let others = membership.nodes().map(|(id, _)| *id).filter(|id| *id != core.node_id);
-    let followers = metrics.replication.as_ref().filter(|_| metrics.state.is_leader()).map(|replication| {
+    // A leader whose disk hangs cannot store its successor's term, so only the loss of its quorum shows that it has one.
+    let is_leader =
+        metrics.state.is_leader() && (hanging_disk::find(core).is_none() || core.current_leader().is_some());
+    let followers = metrics.replication.as_ref().filter(|_| is_leader).map(|replication| {
         let voters: Vec<NodeId> = membership.voter_ids().collect();
         let follower = |node_id| {
             let matched = replication.get(&node_id).and_then(Option::as_ref).map_or(0, |log_id| log_id.index());
@@ -124,7 +128,7 @@ pub(crate) fn observe(core: &Core) -> Observation {
     });
     let (waiting_requests, waiting_bytes) = core.queue.waiting();
     Observation {
-        is_leader: metrics.state.is_leader(),
+        is_leader,
         leader: core.leader_of(metrics.current_term),
         term: metrics.current_term,
         last_log_index,

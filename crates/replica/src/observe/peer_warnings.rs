@@ -11,6 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::core::Core;
 use crate::integrity::known_commit::LacksCommit;
+use crate::leader::hanging_disk;
 use crate::membership::autopilot;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -38,6 +39,11 @@ pub(crate) async fn drive(core: Arc<Core>) {
         tokio::select! {
             () = core.stop.cancelled() => return,
             _ = ticks.tick() => {}
+        }
+        // Its own disk is the cause of all that this node would report.
+        if hanging_disk::find(&core).is_some() {
+            last_led_at = Instant::now();
+            continue;
         }
         match core.leadership() {
             Some(leadership) => {

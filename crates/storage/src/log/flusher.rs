@@ -5,8 +5,11 @@
 //! - After a fast flush, it runs as a task of the writer's runtime. That saves two thread switches, which take longer
 //!   than the flush. The task first yields to other tasks that are ready, such as replication to the followers.
 //! - After a slow flush, it runs on a thread of its own, so that it does not block the runtime.
+//!
+//! That thread also flushes an idle log now and then. Otherwise nobody would notice that its disk hangs.
 
 use std::io;
+use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -30,6 +33,9 @@ pub(super) const FAST_FLUSH_MAX: Duration = Duration::from_millis(1);
 /// a node with work, the next write comes much sooner.
 const RECORD_AFTER: Duration = Duration::from_millis(100);
 
+/// How long a log may go without a flush.
+const IDLE_MAX: Duration = Duration::from_secs(2);
+
 /// A slower flush causes a warning. Every write waits for it, and an election for several.
 const SLOW_FLUSH: Duration = Duration::from_millis(100);
 
@@ -39,6 +45,11 @@ const WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// Makes all earlier writes durable.
 pub(crate) trait Flush: Send + 'static {
     fn flush(&mut self) -> io::Result<()>;
+
+    /// Writes something without a meaning and flushes it, to find out whether the disk still works.
+    fn probe(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Records in the WAL how far it was flushed. Called only if no further write follows, because that write would
     /// record it.
@@ -74,6 +85,8 @@ struct FlushWorker {
     warnings: WarningLimiter,
     /// The duration of the last flush.
     took: Option<Duration>,
+    /// When the last flush ended.
+    flushed_at: Instant,
     /// When the last flush ended, unless it failed or was recorded.
     unrecorded_since: Option<Instant>,
     /// Whether a task waits to record the last flush.
@@ -91,6 +104,7 @@ impl Flusher {
             durations: durations.clone(),
             warnings: WarningLimiter::default(),
             took: None,
+            flushed_at: Instant::now(),
             unrecorded_since: None,
             has_recorder: false,
         };
@@ -98,7 +112,13 @@ impl Flusher {
         let (to_thread, workers) = std::sync::mpsc::channel::<Box<FlushWorker>>();
         let idle_worker = idle.clone();
         let thread = std::thread::Builder::new().name("log-flush".to_owned()).spawn(move || {
-            workers.into_iter().for_each(|worker| run_on_thread(worker, &idle_worker));
+            loop {
+                match workers.recv_timeout(IDLE_MAX) {
+                    Ok(worker) => run_on_thread(worker, &idle_worker),
+                    Err(RecvTimeoutError::Timeout) => probe_if_idle(&idle_worker),
+                    Err(RecvTimeoutError::Disconnected) => return,
+                }
+            }
         })?;
         Ok(Self { queue, idle, to_thread: Some(Arc::new(to_thread)), thread: Some(thread), health, durations })
     }
@@ -170,6 +190,7 @@ impl FlushWorker {
         let result = self.health.check().and_then(|()| self.health.guard("flush the log", self.flush.flush()));
         let took = begun.elapsed();
         self.took = Some(took);
+        self.flushed_at = begun + took;
         self.durations.observe_duration(took);
         if let Some(slow) = self.warnings.count_slow(took, Instant::now()) {
             let ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
@@ -236,6 +257,16 @@ fn run_on_thread(mut worker: Box<FlushWorker>, idle: &IdleWorker) {
             Some(more) => worker = more,
             None => return,
         }
+    }
+}
+
+/// The metrics leave this flush out, because no write has waited for it.
+fn probe_if_idle(idle: &IdleWorker) {
+    let Some(mut worker) = idle.lock().take_if(|worker| worker.flushed_at.elapsed() >= IDLE_MAX) else { return };
+    // `health` records a failure, which ends the node.
+    let _ = worker.health.check().and_then(|()| worker.health.guard("flush the log", worker.flush.probe()));
+    if let Some(worker) = worker.go_idle(idle) {
+        run_on_thread(worker, idle);
     }
 }
 

@@ -158,6 +158,11 @@ impl Flush for FlushWal {
         self.0.timed(|status| &mut status.flush_began_at, Database::sync).map_err(io::Error::other)
     }
 
+    fn probe(&mut self) -> io::Result<()> {
+        let probe = |db: &Database| db.write(WriteBatch::default()).and_then(|()| db.flush());
+        self.0.timed(|status| &mut status.flush_began_at, probe).map_err(io::Error::other)
+    }
+
     fn record_flush(&mut self) -> io::Result<()> {
         self.0.timed(|status| &mut status.flush_began_at, Database::record_flush).map_err(io::Error::other)
     }

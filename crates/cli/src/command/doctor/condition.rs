@@ -59,6 +59,7 @@ fn remedy(warning: &str) -> (Severity, &'static str) {
         "disk_space" => {
             (Severity::Critical, "free some space, or set lower `log_entries_kept` and `snapshot_entries`")
         }
+        "audit_hangs" => (Severity::Critical, "repair the disk of `audit_file`, or the reader of the node's output"),
         "filesystem" => (Severity::Critical, "set `data_dir` to a directory on a disk or a mounted volume"),
         "auth_off" => (Severity::Critical, "set `auth = true` at this node, and restart it"),
         "tls_files" | "peer_tls_files" => {

@@ -279,11 +279,15 @@ class Nodes:
         """Tries each endpoint once. Slow attempts go on in the next round."""
         failures.begin_round()
         this_round = Round(self.endpoints, self._hedging, request, deadline)
+
+        def enter(endpoint: Endpoint) -> None:
+            race.enter(endpoint, partial(self._attempt_in_race, endpoint, request, own_write, deadline, timeout))
+
         while True:
             while ended := await race.next(this_round):
                 endpoint, attempt = ended
                 try:
-                    return attempt.result()
+                    return await race.outwait_stale(attempt.result(), this_round, enter)
                 except AttemptError as error:
                     log.debug("%s %s failed at %s: %s", request.method, request.path, endpoint, error)
                     failures.add(endpoint, error)
@@ -298,7 +302,7 @@ class Nodes:
                 return None
             # A node could not answer a later attempt in time. So a known outcome would become unknown.
             if deadline - monotonic() > (min(RESPONSE_TIME, timeout / 10) if failures.reasons else 0):
-                race.enter(entered, partial(self._attempt_in_race, entered, request, own_write, deadline, timeout))
+                enter(entered)
 
     async def _attempt_in_race(
         self,

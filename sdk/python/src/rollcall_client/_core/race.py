@@ -8,6 +8,7 @@ on sooner: see `hedging`.
 import asyncio
 import math
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
 from typing import Any
@@ -166,6 +167,22 @@ class Race:
                 return None
             await _wait([*(each.task for each in self._entries.values()), *(each.connected for each in unsent)], wait)
         return ended
+
+    async def outwait_stale(self, answer: Answer, this_round: Round, enter: Callable[[Endpoint], None]) -> Answer:
+        """A stale node must not win a lookup by being quicker than a slow one, which still gets its share."""
+        if answer.stale_since is None or self._early_until is None or not self.is_early:
+            return answer
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._early_until - monotonic()):
+                while self._entries:
+                    if ended := await self.next(this_round):
+                        if ended[1].exception() is None and ended[1].result().is_current_for(answer):
+                            return ended[1].result()
+                    elif endpoint := this_round.begin_next():
+                        enter(endpoint)
+                    else:
+                        self.pause(HEDGE_CHECK)
+        return answer
 
     def _time_to_wait(self, this_round: Round) -> float:
         """How long until it must look again whether the next attempt is due. Not positive if it is."""

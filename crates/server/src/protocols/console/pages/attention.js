@@ -5,7 +5,7 @@ import { BAD, CONDITIONS, DAY_MS, LAG_MAX, LOCKS, Problem, STATUSES, ago, capita
 const MAINTENANCE_MS_MAX = 7 * DAY_MS;
 const QUOTA_SHARE_MAX = 0.9;
 /** Nodes shows the other warnings too, which a cluster can have for ever. */
-const URGENT = ["disk_hangs", "state_differs", "disk_space", "clock_offset", "tls_expiry", "tls_files", "peer_tls_expiry", "peer_tls_files"];
+const URGENT = ["disk_hangs", "audit_hangs", "state_differs", "disk_space", "clock_offset", "tls_expiry", "tls_files", "peer_tls_expiry", "peer_tls_files"];
 
 /** What changes rarely, if the user may read it. */
 export async function readOthers() {
