@@ -129,8 +129,8 @@ pub(super) async fn livez(State(node): State<Node>) -> Result<Response, Failure>
 /// A node is ready if it can call a leader, has caught up, can write to its disk, and was not asked to stop. The successor
 /// of a voter must also have taken its vote. Warnings do not make a node unready: `disk_space`, `clock_offset`,
 /// `auth_off`, `tls_expiry`, `tls_files`, `peer_tls_expiry`, `peer_tls_files`, `backup`, `embeddings`, `other_cluster`,
-/// `state_differs`, `issuer_keys`, `checks_contradicted`, `checks_without_result`, `name_servers`, and from its start
-/// `slow_flush`, `filesystem`, `open_files`.
+/// `state_differs`, `issuer_keys`, `checks_contradicted`, `checks_without_result`, `name_servers`, `disk_hangs`,
+/// `audit_hangs`, and from its start `slow_flush`, `filesystem`, `open_files`.
 #[utoipa::path(
     get, path = "/readyz", tag = "health", operation_id = "readyz",
     params(
