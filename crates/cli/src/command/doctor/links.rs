@@ -17,8 +17,8 @@ pub(super) fn is_silent(view: &Cluster, member: &Member) -> bool {
 
 /// Whether the member answers this machine or any node.
 pub(super) fn runs(facts: &Facts, node: u64) -> bool {
-    let mut members = views(facts).flat_map(|view| &view.members);
-    facts.nodes.contains_key(&node) || members.any(|member| member.node_id == node && member.reachable)
+    let is_reachable = |member: &Member| member.node_id == node && member.reachable;
+    views(facts).any(|view| view.node_id == node || view.members.iter().any(is_reachable))
 }
 
 /// A status which says that the node's disk hangs. If that disk blocks its peer port, only its own status does.
