@@ -353,11 +353,12 @@ fn http_layer_names_no_protocol() {
 /// Commands that send requests to a cluster use only the HTTP API.
 #[test]
 fn client_commands_do_not_use_the_server_crate() {
-    let local = ["serve", "supervisor", "dev", "config", "offline", "restore_choice", "tls", "token_reset"];
+    let local =
+        ["serve", "audit_queue", "supervisor", "dev", "config", "offline", "restore_choice", "tls", "token_reset"];
     let mut faults = Vec::new();
     for (path, source) in sources("crates/cli/src") {
         let stem = Path::new(&path).file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
-        let is_shared = ["main", "args", "lib", "mod", "failure", "logging", "version"].contains(&stem);
+        let is_shared = ["main", "args", "lib", "mod", "failure", "logging", "streams", "version"].contains(&stem);
         // `cluster init` writes the settings of nodes.
         let is_local = local.contains(&stem) || path.contains("/cluster_init/");
         if names_word(&source, "rollcall_server") && !is_local && !is_shared {

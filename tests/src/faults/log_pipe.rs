@@ -36,10 +36,11 @@ impl LogPipe {
         let collector = Arc::new(Mutex::new(Collector { pipe, log, hangs: false }));
         let watched = Arc::downgrade(&collector);
         thread::spawn(move || {
-            while let Some(collector) = watched.upgrade() {
+            until(|| {
+                let Some(collector) = watched.upgrade() else { return true };
                 collector.lock().expect("no panic while locked").collect();
-                thread::sleep(POLL_PAUSE);
-            }
+                false
+            });
         });
         Self { path, collector }
     }
@@ -72,5 +73,12 @@ impl Collector {
             bytes.retain(|byte| *byte != 0);
             self.log.write_all(&bytes).expect("a writable file");
         }
+    }
+}
+
+/// Has no deadline, because a collector runs as long as its program.
+fn until(mut has_ended: impl FnMut() -> bool) {
+    while !has_ended() {
+        thread::sleep(POLL_PAUSE);
     }
 }
