@@ -114,7 +114,7 @@ pub(super) fn advice(cluster: &Cluster, node: u64) -> String {
             true => {
                 format!("`rollcall cluster replace {} PEER_ADDRESS`, with an empty node", argument(cluster, node))
             }
-            false => "bring back the other voters, or restore a backup on another disk".to_owned(),
+            false => "restore a backup on other disks, unless a majority can work without it".to_owned(),
         };
         return format!(
             "check its disk and its kernel's log; it goes on when the flush returns; if it does not: {otherwise}"
