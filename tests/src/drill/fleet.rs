@@ -55,7 +55,15 @@ impl Fleet {
                 let service = if kind.has_own_service { format!("new{port}") } else { SERVICE.to_owned() };
                 record.instances.insert(
                     port,
-                    Instance { kind, service, awaits_answer: false, died: None, gone: None, states: Vec::new() },
+                    Instance {
+                        kind,
+                        service,
+                        awaits_answer: false,
+                        knew_one_node_until: None,
+                        died: None,
+                        gone: None,
+                        states: Vec::new(),
+                    },
                 );
                 port
             };

@@ -264,6 +264,8 @@ impl Judge<'_> {
             || (matches!(harm, Harm::Removed | Harm::NoWarning | Harm::NoAnswer)
                 && scene.faults().all(|fault| fault.has(Effect::TakesOut)));
         let is_loss = by_cluster.is_some() && matches!(harm, Harm::Hidden | Harm::Removed);
+        // Agents also start during a fault, and P20 begins with an agent's first answer.
+        let knew_one_node = port.and_then(|port| self.record.instances[&port].knew_one_node_until) > Some(at);
         let standing = if (is_pair_of_nodes || scene.has(Effect::LosesPackets)) && !still_holds {
             Standing::Counted("two faulty nodes")
         } else if harm == Harm::Hidden
@@ -271,6 +273,8 @@ impl Judge<'_> {
             && by_cluster.is_some_and(|kind| kind.checker == Checker::Nodes)
         {
             Standing::Counted("checks are off")
+        } else if is_loss && knew_one_node && scene.outer.target != Target::NoNode {
+            Standing::Counted("the agent's only node had never answered")
         } else if is_loss && overlap(&self.stalls, &(at - STARVED_WITHIN_MS..at)) >= STARVED_MS {
             Standing::Counted("the drill was starved")
         } else {

@@ -151,8 +151,8 @@ impl Agent {
     }
 
     async fn keep_alive(self, given: fn(usize) -> Given, token: String) {
-        self.supervise(|| {
-            let mut command = self.world.rollcall(given(self.first));
+        self.supervise(given(self.first), |given| {
+            let mut command = self.world.rollcall(given);
             command.args(["register", "--keep-alive", "--visibility", "internal", "--ttl-ms", &TTL_MS.to_string()]);
             command.args(["--id", &self.id(), "--name", &self.service, "--url", &self.url()]);
             command.env("ROLLCALL_TOKEN", &token);
@@ -163,8 +163,8 @@ impl Agent {
 
     /// The backend is not a process, so a program that does nothing stands for it.
     async fn run(self) {
-        self.supervise(|| {
-            let mut command = self.world.rollcall(Given::Only(self.first));
+        self.supervise(Given::Only(self.first), |given| {
+            let mut command = self.world.rollcall(given);
             command.args(["run", "--id", &self.id(), "--name", &self.service, "--url", &self.url()]);
             command.args(["--visibility", "internal", "--", "sleep", "infinity"]);
             command
@@ -173,8 +173,8 @@ impl Agent {
     }
 
     async fn script(self, script: &str, given: fn(usize) -> Given) {
-        self.supervise(|| {
-            let mut command = self.world.script(script, given(self.first));
+        self.supervise(given(self.first), |given| {
+            let mut command = self.world.script(script, given);
             command.args([self.id(), self.service.clone(), self.url(), TTL_MS.to_string()]);
             command
         })
@@ -186,8 +186,8 @@ impl Agent {
         let file = self.world.directory.join(format!("{}.json", self.id()));
         let service = json!({"service": self.consul_service(self.http_check())});
         fs::write(&file, service.to_string()).expect("a writable file");
-        self.supervise(|| {
-            let mut command = self.world.rollcall(Given::Only(self.first));
+        self.supervise(Given::Only(self.first), |given| {
+            let mut command = self.world.rollcall(given);
             command.args(["sync", "files", "--source", &self.id(), "--keep", &format!("{TTL_MS}ms")]).arg(&file);
             command
         })
@@ -254,28 +254,32 @@ impl Agent {
     }
 
     /// A program that has given up starts again only after the removal, which the judge must see.
-    async fn supervise(&self, command: impl Fn() -> Command) {
+    async fn supervise(&self, given: Given, command: impl Fn(Given) -> Command) {
         let (mut process, log) = (Process::default(), self.world.directory.join(format!("{}.log", self.id())));
-        self.set_awaits_answer(true);
-        process.start(command(), &log);
+        self.set_awaits_answer(true, given);
+        process.start(command(given), &log);
         // Each of the programs prints such a line once a node has answered it.
         let is_answer = |line: &str| line.starts_with("registered ") || line.starts_with("copy ");
         while process.is_running() && !fs::read_to_string(&log).is_ok_and(|text| text.lines().any(is_answer)) {
             wait_for(millis(200)).await;
             process.exit_status();
         }
-        self.set_awaits_answer(false);
+        self.set_awaits_answer(false, given);
         loop {
             wait_for(millis(ATTEMPT_MS)).await;
             process.exit_status();
             if !process.is_running() && self.is_removed() {
-                process.start(command(), &log);
+                process.start(command(given), &log);
             }
         }
     }
 
-    fn set_awaits_answer(&self, awaits: bool) {
-        self.world.record().instances.entry(self.port).and_modify(|instance| instance.awaits_answer = awaits);
+    fn set_awaits_answer(&self, awaits: bool, given: Given) {
+        let until = if awaits { Ms::MAX } else { self.world.now() };
+        self.world.record().instances.entry(self.port).and_modify(|instance| {
+            instance.awaits_answer = awaits;
+            instance.knew_one_node_until = matches!(given, Given::Only(_)).then_some(until);
+        });
     }
 
     /// Repeats no heartbeat that has failed, and registers again if the lease is lost.

@@ -59,6 +59,7 @@ mod rules {
                 kind,
                 service: "web".to_owned(),
                 awaits_answer: false,
+                knew_one_node_until: None,
                 died: None,
                 gone: None,
                 states: Vec::new(),
@@ -75,6 +76,11 @@ mod rules {
         fn dies(mut self, at: i64) -> Self {
             let instance = self.0.instances.values_mut().next_back().expect("an instance");
             (instance.died, instance.gone) = (Some(at * 1_000), Some(at * 1_000));
+            self
+        }
+
+        fn knew_one_node_until(mut self, at: i64) -> Self {
+            self.0.instances.values_mut().next_back().expect("an instance").knew_one_node_until = Some(at * 1_000);
             self
         }
 
@@ -140,6 +146,13 @@ mod rules {
     /// A live instance leaves, and is back at once.
     fn loss(scene: &str, nodes: &[usize], kind: &str, state: State) -> Case {
         case(scene, nodes).offered(kind, 0).becomes(state, 110).becomes(State::Offered, 110)
+    }
+
+    #[test]
+    fn p20_begins_with_the_first_answer() {
+        let removed = || loss("cut-from-all", &[0], "Python SDK, one address", State::Removed);
+        removed().knew_one_node_until(131).counts(Harm::Removed, "the agent's only node had never answered");
+        removed().knew_one_node_until(99).violates(&[Harm::Removed]);
     }
 
     #[test]
