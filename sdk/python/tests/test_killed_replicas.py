@@ -75,9 +75,9 @@ def pid_in(answer: object) -> str:
 
 
 class Calls(list[str]):
-    """Kills a replica after 10 calls, and expects 30 more."""
+    """Kills a replica after 10 calls, and expects 100 more."""
 
-    COUNT = 40
+    COUNT = 110
 
     def note(self, answer: object) -> None:
         self.append(pid_in(answer))
