@@ -5,6 +5,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use domain::base::iana::{Rcode, Rtype};
+use domain::base::{Message, MessageBuilder, Name};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -15,16 +17,6 @@ use crate::SLOW;
 
 /// The system's resolver ignores further ones.
 const SERVERS_MAX: usize = 3;
-
-/// The limits of DNS, for a name without its final dot.
-const NAME_BYTES_MAX: usize = 253;
-const LABEL_BYTES_MAX: usize = 63;
-
-/// The types of records.
-const IPV4: u16 = 1;
-const IPV6: u16 = 28;
-
-const HEADER_BYTES: usize = 12;
 
 const REFUSED: Reply = Reply::Fault(ServerFault::Answers("REFUSED"));
 
@@ -90,7 +82,7 @@ impl NameServers {
     /// The servers that give no usable answer for this host.
     pub(crate) async fn faults(&self, host: &str) -> Vec<(IpAddr, ServerFault)> {
         let name = host.trim_end_matches('.');
-        let examine = async |server: &IpAddr| match ask(*server, name, IPV4).await {
+        let examine = async |server: &IpAddr| match ask(*server, name, Rtype::A).await {
             Reply::Fault(fault) => Some((*server, fault)),
             Reply::Found | Reply::Empty | Reply::Missing => None,
         };
@@ -102,16 +94,17 @@ impl NameServers {
         let absolute = host.strip_suffix('.');
         let domains = self.search_domains.iter().filter(|_| absolute.is_none());
         let names = domains.map(|domain| format!("{host}.{domain}")).chain([absolute.unwrap_or(host).to_owned()]);
-        names.filter(|name| is_name(name)).collect()
+        names.filter(|name| Name::vec_from_str(name).is_ok()).collect()
     }
 
     /// Asks all servers at once, so that a silent one delays nothing.
     async fn first_reply(&self, name: &str) -> Reply {
-        let ask_both = async |server: IpAddr| match tokio::join!(ask(server, name, IPV4), ask(server, name, IPV6)) {
-            (Reply::Found, _) | (_, Reply::Found) => Reply::Found,
-            (Reply::Empty, of_ipv6) => of_ipv6,
-            (of_ipv4, _) => of_ipv4,
-        };
+        let ask_both =
+            async |server: IpAddr| match tokio::join!(ask(server, name, Rtype::A), ask(server, name, Rtype::AAAA)) {
+                (Reply::Found, _) | (_, Reply::Found) => Reply::Found,
+                (Reply::Empty, of_ipv6) => of_ipv6,
+                (of_ipv4, _) => of_ipv4,
+            };
         let mut replies: FuturesUnordered<_> = self.addresses.iter().copied().map(ask_both).collect();
         // A refusal counts only if all servers refuse.
         let mut fault = REFUSED;
@@ -146,12 +139,7 @@ pub(crate) async fn are_unused() -> bool {
     sources.is_some_and(|sources| sources.split_whitespace().all(|source| matches!(source, "files" | "myhostname")))
 }
 
-fn is_name(name: &str) -> bool {
-    let is_label = |label: &str| (1..=LABEL_BYTES_MAX).contains(&label.len());
-    name.len() <= NAME_BYTES_MAX && name.split('.').all(is_label) && name.bytes().all(|byte| byte.is_ascii_graphic())
-}
-
-async fn ask(server: IpAddr, name: &str, record_type: u16) -> Reply {
+async fn ask(server: IpAddr, name: &str, record_type: Rtype) -> Reply {
     // One packet may get lost.
     for _ in 0..2 {
         if let Ok(Ok(reply)) = timeout(SLOW, exchange(server, name, record_type)).await {
@@ -161,12 +149,12 @@ async fn ask(server: IpAddr, name: &str, record_type: u16) -> Reply {
     Reply::Fault(ServerFault::Silent)
 }
 
-async fn exchange(server: IpAddr, name: &str, record_type: u16) -> io::Result<Reply> {
+async fn exchange(server: IpAddr, name: &str, record_type: Rtype) -> io::Result<Reply> {
     let any = if server.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await?;
-    let query = query(name, record_type);
+    let query = query(name, record_type).ok_or(io::ErrorKind::InvalidInput)?;
     socket.connect((server, 53)).await?;
-    socket.send(&query).await?;
+    socket.send(query.as_slice()).await?;
     let mut response = [0; 512];
     loop {
         let length = socket.recv(&mut response).await?;
@@ -176,53 +164,38 @@ async fn exchange(server: IpAddr, name: &str, record_type: u16) -> io::Result<Re
     }
 }
 
-/// A recursive query with a random ID.
-fn query(name: &str, record_type: u16) -> Vec<u8> {
-    let id = RandomState::new().hash_one(name).to_be_bytes();
-    let mut query = vec![id[0], id[1], 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-    for label in name.split('.') {
-        query.push(label.len() as u8);
-        query.extend(label.bytes());
-    }
-    query.push(0);
-    query.extend(record_type.to_be_bytes());
-    query.extend([0, 1]);
-    query
+/// A recursive query with a random ID. None if `name` is no name.
+fn query(name: &str, record_type: Rtype) -> Option<Message<Vec<u8>>> {
+    let mut query = MessageBuilder::new_vec().question();
+    query.header_mut().set_id(RandomState::new().hash_one(name) as u16);
+    query.header_mut().set_rd(true);
+    query.push((Name::vec_from_str(name).ok()?, record_type)).ok()?;
+    Some(query.into_message())
 }
 
 /// None if the packet is no response to this query.
-fn read_response(query: &[u8], response: &[u8]) -> Option<Reply> {
-    let header = response.get(..HEADER_BYTES).filter(|header| header[..2] == query[..2] && header[2] & 0x80 != 0)?;
-    let is_authoritative = header[2] & 0x04 != 0;
-    let is_truncated = header[2] & 0x02 != 0;
-    let is_recursive = header[3] & 0x80 != 0;
-    let answers = u16::from_be_bytes([header[6], header[7]]);
-    Some(match header[3] & 0x0f {
-        0 if is_truncated || has_address(response.get(query.len()..)?, answers)? => Reply::Found,
-        0 if is_authoritative || is_recursive => Reply::Empty,
-        0 => Reply::Fault(ServerFault::Answers("only with a referral")),
-        2 => Reply::Fault(ServerFault::Answers("SERVFAIL")),
-        3 => Reply::Missing,
-        5 => REFUSED,
+fn read_response(query: &Message<Vec<u8>>, packet: &[u8]) -> Option<Reply> {
+    let response = Message::from_octets(packet).ok()?;
+    let header = response.header();
+    // A server that refuses a query need not repeat the question.
+    if !header.qr() || header.id() != query.header().id() {
+        return None;
+    }
+    Some(match header.rcode() {
+        Rcode::NOERROR if header.tc() || has_address(&response)? => Reply::Found,
+        Rcode::NOERROR if header.aa() || header.ra() => Reply::Empty,
+        Rcode::NOERROR => Reply::Fault(ServerFault::Answers("only with a referral")),
+        Rcode::SERVFAIL => Reply::Fault(ServerFault::Answers("SERVFAIL")),
+        Rcode::NXDOMAIN => Reply::Missing,
+        Rcode::REFUSED => REFUSED,
         _ => Reply::Fault(ServerFault::Answers("with an error")),
     })
 }
 
-/// Whether one of the first records is an address. They may all be aliases of a name without one.
-fn has_address(mut records: &[u8], count: u16) -> Option<bool> {
-    for _ in 0..count {
-        // A name ends with an empty label, or with a pointer of two bytes.
-        while let length @ 1..=63 = *records.first()? {
-            records = records.get(1 + usize::from(length)..)?;
-        }
-        records = records.get(if *records.first()? == 0 { 1 } else { 2 }..)?;
-        let (head, rest) = records.split_first_chunk::<10>()?;
-        if matches!(u16::from_be_bytes([head[0], head[1]]), IPV4 | IPV6) {
-            return Some(true);
-        }
-        records = rest.get(usize::from(u16::from_be_bytes([head[8], head[9]]))..)?;
-    }
-    Some(false)
+/// Whether one of the answers is an address. They may all be aliases of a name without one.
+fn has_address(response: &Message<&[u8]>) -> Option<bool> {
+    let records = response.answer().ok()?.collect::<Result<Vec<_>, _>>().ok()?;
+    Some(records.iter().any(|record| matches!(record.rtype(), Rtype::A | Rtype::AAAA)))
 }
 
 #[cfg(test)]
@@ -260,11 +233,11 @@ mod tests {
 
     #[test]
     fn only_a_clear_response_denies_a_name() {
-        let query = query("db.example", IPV4);
+        let query = query("db.example", Rtype::A).unwrap();
         let alias: &[u8] = &[0xc0, 12, 0, 5, 0, 1, 0, 0, 0, 0, 0, 3, 1, b'x', 0];
         let address: &[u8] = &[1, b'x', 0, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4, 192, 0, 2, 1];
         let respond = |flags: [u8; 2], records: &[&[u8]]| {
-            let mut response = [&query[..], &records.concat()].concat();
+            let mut response = [query.as_slice(), &records.concat()].concat();
             (response[2], response[3], response[7]) = (flags[0], flags[1], records.len() as u8);
             response
         };
