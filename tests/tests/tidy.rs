@@ -358,7 +358,7 @@ fn client_commands_do_not_use_the_server_crate() {
     let mut faults = Vec::new();
     for (path, source) in sources("crates/cli/src") {
         let stem = Path::new(&path).file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
-        let is_shared = ["main", "args", "lib", "mod", "failure", "logging", "streams", "version"].contains(&stem);
+        let is_shared = ["main", "args", "lib", "mod", "failure", "logging", "version"].contains(&stem);
         // `cluster init` writes the settings of nodes.
         let is_local = local.contains(&stem) || path.contains("/cluster_init/");
         if names_word(&source, "rollcall_server") && !is_local && !is_shared {

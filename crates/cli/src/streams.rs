@@ -37,13 +37,14 @@ pub(crate) struct Stream {
     name: &'static str,
     with_file: WithFile,
     queue: OnceLock<LineQueue>,
+    count_dropped: OnceLock<fn(u64)>,
     /// The dropped lines that the log has not mentioned yet.
     untold: AtomicU64,
 }
 
 impl Stream {
     const fn new(name: &'static str, with_file: WithFile) -> Self {
-        Self { name, with_file, queue: OnceLock::new(), untold: AtomicU64::new(0) }
+        Self { name, with_file, queue: OnceLock::new(), count_dropped: OnceLock::new(), untold: AtomicU64::new(0) }
     }
 
     /// From now on, [`Self::write`] returns at once. The program must call [`finish`] before it ends.
@@ -58,6 +59,11 @@ impl Stream {
         })?;
         assert!(self.queue.set(queue).is_ok(), "a program runs one command");
         Ok(())
+    }
+
+    /// Tells `count` of each number of lines that this stream drops.
+    pub(crate) fn report_dropped_lines(&self, count: fn(u64)) {
+        self.count_dropped.get_or_init(|| count);
     }
 
     pub(crate) fn is_queued(&self) -> bool {
@@ -91,7 +97,7 @@ impl Stream {
     fn note_dropped(&self, lines: u64) {
         if lines > 0 {
             self.untold.fetch_add(lines, Ordering::Relaxed);
-            rollcall_server::count_dropped_log_lines(lines);
+            self.count_dropped.get().inspect(|count| count(lines));
         }
     }
 

@@ -152,5 +152,7 @@ async fn only_changes_wait_for_the_audit_log_which_loses_no_line() {
     let node = &mut cluster.nodes[0];
     node.term();
     assert!(node.wait_for_exit(DEADLINE).await.success());
-    assert!(node.log().contains(r#""action":"update","tenant":"default","id":"new""#), "{}", node.log_tail());
+    assert!(node.log().contains("audit-unwritten.jsonl"), "{}", node.log_tail());
+    let kept = fs::read_to_string(node.data_dir().join("audit-unwritten.jsonl")).expect("the last lines");
+    assert!(kept.contains(r#""action":"update","tenant":"default","id":"new""#), "{kept}");
 }

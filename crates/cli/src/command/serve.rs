@@ -17,10 +17,9 @@ use tokio::signal::unix::Signal;
 use crate::args::unknown_variables;
 use crate::failure::Failure;
 use crate::files::write_secret;
-use crate::logging;
-use crate::output;
 use crate::process::{self, Signals};
 use crate::supervisor::{self, Watchdog};
+use crate::{audit_queue, logging, output, streams};
 
 /// How long the process waits at its end for blocking work that the server left behind.
 const RUNTIME_TIMEOUT: Duration = Duration::from_secs(5);
@@ -145,6 +144,10 @@ pub(super) fn run(settings: Settings) -> Result<(), Failure> {
         // The node can work without traces.
         Err(error) => (None, Some(error)),
     };
+    streams::STDERR.report_dropped_lines(rollcall_server::count_dropped_log_lines);
+    if let Some(data_dir) = &config.data_dir {
+        audit_queue::keep_unwritten_lines_in(data_dir);
+    }
     logging::start(config.log_format, &config.log_level, telemetry.as_ref(), config.audit_file.as_deref())?;
     if let Some(error) = telemetry_error {
         tracing::warn!(error = &error as &dyn std::error::Error, "no traces are collected");
