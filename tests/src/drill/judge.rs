@@ -265,7 +265,8 @@ impl Judge<'_> {
                 && scene.faults().all(|fault| fault.has(Effect::TakesOut)));
         let is_loss = by_cluster.is_some() && matches!(harm, Harm::Hidden | Harm::Removed);
         // Agents also start during a fault, and P20 begins with an agent's first answer.
-        let knew_one_node = port.and_then(|port| self.record.instances[&port].knew_one_node_until) > Some(at);
+        let only_node = port.and_then(|port| self.record.instances[&port].knew_one_node_until);
+        let knew_only_a_faulty_node = only_node.is_some_and(|(node, until)| until > at && nodes.contains(&node));
         let standing = if (is_pair_of_nodes || scene.has(Effect::LosesPackets)) && !still_holds {
             Standing::Counted("two faulty nodes")
         } else if harm == Harm::Hidden
@@ -273,7 +274,7 @@ impl Judge<'_> {
             && by_cluster.is_some_and(|kind| kind.checker == Checker::Nodes)
         {
             Standing::Counted("checks are off")
-        } else if is_loss && knew_one_node && scene.outer.target != Target::NoNode {
+        } else if is_loss && harm == Harm::Removed && knew_only_a_faulty_node {
             Standing::Counted("the agent's only node had never answered")
         } else if is_loss && overlap(&self.stalls, &(at - STARVED_WITHIN_MS..at)) >= STARVED_MS {
             Standing::Counted("the drill was starved")

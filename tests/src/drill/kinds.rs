@@ -278,7 +278,7 @@ impl Agent {
         let until = if awaits { Ms::MAX } else { self.world.now() };
         self.world.record().instances.entry(self.port).and_modify(|instance| {
             instance.awaits_answer = awaits;
-            instance.knew_one_node_until = matches!(given, Given::Only(_)).then_some(until);
+            instance.knew_one_node_until = if let Given::Only(node) = given { Some((node, until)) } else { None };
         });
     }
 

@@ -55,8 +55,8 @@ pub struct Instance {
     pub service: String,
     /// Whether its agent is a program that has not said yet that it is registered.
     pub awaits_answer: bool,
-    /// When its agent had its first answer, if it was given only one address.
-    pub knew_one_node_until: Option<Ms>,
+    /// If its agent was given only one address: that node, and when the agent had its first answer.
+    pub knew_one_node_until: Option<(usize, Ms)>,
     /// When the backend was killed, or began to hang.
     pub died: Option<Ms>,
     /// When its port closed, and its agent had ended.

@@ -79,8 +79,9 @@ mod rules {
             self
         }
 
-        fn knew_one_node_until(mut self, at: i64) -> Self {
-            self.0.instances.values_mut().next_back().expect("an instance").knew_one_node_until = Some(at * 1_000);
+        fn knew_one_node_until(mut self, node: usize, at: i64) -> Self {
+            self.0.instances.values_mut().next_back().expect("an instance").knew_one_node_until =
+                Some((node, at * 1_000));
             self
         }
 
@@ -151,8 +152,11 @@ mod rules {
     #[test]
     fn p20_begins_with_the_first_answer() {
         let removed = || loss("cut-from-all", &[0], "Python SDK, one address", State::Removed);
-        removed().knew_one_node_until(131).counts(Harm::Removed, "the agent's only node had never answered");
-        removed().knew_one_node_until(99).violates(&[Harm::Removed]);
+        removed().knew_one_node_until(0, 131).counts(Harm::Removed, "the agent's only node had never answered");
+        removed().knew_one_node_until(0, 99).violates(&[Harm::Removed]);
+        removed().knew_one_node_until(1, 131).violates(&[Harm::Removed]);
+        let hidden = loss("cut-from-all", &[0], "Python SDK, one address", State::Hidden);
+        hidden.knew_one_node_until(0, 131).violates(&[Harm::Hidden]);
     }
 
     #[test]
