@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -17,6 +18,8 @@ const POLL_PAUSE: Duration = Duration::from_millis(10);
 pub struct LogPipe {
     path: PathBuf,
     collector: Arc<Mutex<Collector>>,
+    /// The thread ends when this is dropped.
+    _running: SyncSender<()>,
 }
 
 #[derive(Debug)]
@@ -34,15 +37,14 @@ impl LogPipe {
         let pipe = File::options().read(true).write(true).custom_flags(non_blocking).open(&path).expect("the pipe");
         let log = File::options().create(true).append(true).open(log).expect("a log file");
         let collector = Arc::new(Mutex::new(Collector { pipe, log, hangs: false }));
-        let watched = Arc::downgrade(&collector);
+        let watched = Arc::clone(&collector);
+        let (running, ended) = mpsc::sync_channel(0);
         thread::spawn(move || {
-            until(|| {
-                let Some(collector) = watched.upgrade() else { return true };
-                collector.lock().expect("no panic while locked").collect();
-                false
-            });
+            while ended.recv_timeout(POLL_PAUSE) == Err(RecvTimeoutError::Timeout) {
+                watched.lock().expect("no panic while locked").collect();
+            }
         });
-        Self { path, collector }
+        Self { path, collector, _running: running }
     }
 
     /// Where a program writes.
@@ -73,12 +75,5 @@ impl Collector {
             bytes.retain(|byte| *byte != 0);
             self.log.write_all(&bytes).expect("a writable file");
         }
-    }
-}
-
-/// Has no deadline, because a collector runs as long as its program.
-fn until(mut has_ended: impl FnMut() -> bool) {
-    while !has_ended() {
-        thread::sleep(POLL_PAUSE);
     }
 }

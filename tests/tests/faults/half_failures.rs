@@ -54,6 +54,17 @@ async fn status(node: &Node) -> Value {
     node.api.status().await.expect("a status")
 }
 
+/// The names of its nodes are the last thing that a new cluster writes by itself.
+async fn wait_until_idle(testbed: &Testbed) {
+    wait_until("the log has all names", DEADLINE, || async {
+        let status = status(&testbed.cluster.nodes[0]).await;
+        let is_named = |member: &Value| member["name"].as_str().is_some_and(|name| name.starts_with('n'));
+        status["members"].as_array()?.iter().all(is_named).then_some(())
+    })
+    .await;
+    testbed.cluster.catch_up().await;
+}
+
 /// Whether the node acknowledges a registration, which needs several packets.
 async fn takes_write(node: &Node, timeout: Duration) -> bool {
     let metadata = json!({ "a": "a".repeat(1_000), "b": "b".repeat(1_000), "c": "c".repeat(1_000) });
@@ -274,8 +285,7 @@ fn doctor_names_a_disk_that_hangs_after_a_fast_flush() {
 fn idle_cluster_notices_a_disk_that_hangs() {
     with_network(async |testbed| {
         let faulty = testbed.cluster.leader().await;
-        testbed.cluster.catch_up().await;
-        wait_for(Duration::from_secs(2)).await;
+        wait_until_idle(&testbed).await;
         testbed.disks[faulty].set_flush(Flush::Hangs);
         assert_doctor_blames(&testbed, faulty, "its disk hangs").await;
         assert!(!run(others(&testbed, faulty)[0], &["upgrade", "--check"]).await.status.success());
@@ -289,7 +299,7 @@ fn nodes_that_restart_at_each_others_addresses_find_each_other() {
         Ok(network) => network,
         Err(error) => return skip("network faults", Missing::Root(error.to_string())),
     };
-    let names = HostNames::enter(&network).expect("whoever may create a network may also mount a file");
+    let names = HostNames::enter(&network).expect("the right to create a network includes mounts");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let by_name = |mut node| {
@@ -322,13 +332,7 @@ fn p18_follower_that_cannot_call_is_not_ready_in_an_idle_cluster() {
     with_network(async |testbed| {
         let faulty = testbed.cluster.follower().await;
         let (node, healthy) = (&testbed.cluster.nodes[faulty], others(&testbed, faulty));
-        wait_until("the log has all names", DEADLINE, || async {
-            let status = status(healthy[0]).await;
-            let is_named = |member: &Value| member["name"].as_str().is_some_and(|name| name.starts_with('n'));
-            status["members"].as_array()?.iter().all(is_named).then_some(())
-        })
-        .await;
-        testbed.cluster.catch_up().await;
+        wait_until_idle(&testbed).await;
         let before = status(healthy[0]).await;
 
         block_calls(&testbed, faulty);

@@ -25,7 +25,7 @@ pub fn is_unreached(error: &(dyn Error + 'static)) -> bool {
     })
 }
 
-/// Whether the call has not done its work, whoever is to blame.
+/// Whether the call has not done its work, for any reason.
 pub(super) fn is_error<T: Any, E>(result: &Result<T, E>) -> bool {
     let Ok(answer) = result else { return true };
     let status = (answer as &dyn Any).downcast_ref().map(reqwest::Response::status);
