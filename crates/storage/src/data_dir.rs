@@ -13,7 +13,7 @@
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -48,6 +48,8 @@ const REMOVED: &str = "removed";
 const EARLY_FILES: [&str; 6] = [LOCK, IDENTITY_TMP, UNFINISHED, UNFINISHED_TMP, FOUNDING, FOUNDING_TMP];
 /// Some file systems create this directory in their root.
 const LOST_AND_FOUND: &str = "lost+found";
+
+const LOG_LINE_BEGINNING: &[u8; 14] = b"{\"timestamp\":\"";
 
 /// A cluster's id: random, and displayed as a UUID.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -543,12 +545,27 @@ fn check_unused(path: &Path, is_unfinished: bool) -> Result<(), DataDirError> {
         // A crash before the identity was written leaves these directories empty.
         let unused = [LOG, STATE, SNAPSHOTS].iter().any(|own| name == *own)
             && (is_unfinished || fs::read_dir(file.path()).map_err(read)?.next().is_none());
-        if !expected && !unused {
+        let is_store = [LOG, STATE, SNAPSHOTS].iter().any(|own| name == *own);
+        if !expected && !unused && (is_store || !is_own_log(&file.path())) {
             let found = name.to_string_lossy().into_owned();
             return Err(DataDirError::Foreign { path: path.to_owned(), found });
         }
     }
     Ok(())
+}
+
+/// Whether a file is an audit log, or a directory has nothing else. A node opens that log before it has an identity, under
+/// any name, and the log outlives a lost state.
+fn is_own_log(path: &Path) -> bool {
+    let Ok(found) = fs::symlink_metadata(path) else { return false };
+    if found.is_dir() {
+        let files: Vec<_> = fs::read_dir(path).into_iter().flatten().collect();
+        let is_log = |file: &fs::DirEntry| file.file_type().is_ok_and(|it| !it.is_dir()) && is_own_log(&file.path());
+        return !files.is_empty() && files.iter().all(|file| file.as_ref().is_ok_and(is_log));
+    }
+    let mut beginning = [0; LOG_LINE_BEGINNING.len()];
+    let mut is_log = || File::open(path).and_then(|mut file| file.read_exact(&mut beginning)).is_ok();
+    found.is_file() && (found.len() == 0 || is_log() && beginning == *LOG_LINE_BEGINNING)
 }
 
 fn read_record<T: DeserializeOwned>(path: &Path, name: &str, kind: Kind) -> Result<Option<T>, DataDirError> {
