@@ -1,7 +1,7 @@
-import { randomUUID } from "node:crypto";
 import { Directory } from "./directory.js";
 import { hasCode, RollcallError, UnavailableError } from "./errors.js";
 import { type Filters, toQuery } from "./filters.js";
+import { newId, withFittingId } from "./ids.js";
 import { Nodes, STALE_MS } from "./nodes.js";
 import { type RegisterOptions, Registration } from "./registration.js";
 import { Requests } from "./requests.js";
@@ -94,7 +94,10 @@ export class Client {
 
   /** Registers an instance that something else keeps alive, and returns it. The SDK sends no heartbeats for it. */
   async registerOnce(description: AgentDescription, { signal }: CallOptions = {}): Promise<Instance> {
-    const answer = await this.#requests.register({ ...description, id: description.id ?? randomUUID() }, { signal });
+    const register = (id: string) => this.#requests.register({ ...description, id }, { signal });
+    const answer = await (description.id == null
+      ? withFittingId(newId(description.name), register)
+      : register(description.id));
     return (answer.body as { service: Instance }).service;
   }
 

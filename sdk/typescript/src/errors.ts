@@ -29,6 +29,7 @@ export interface Problem {
   outcome?: "not_applied" | "unknown";
   retry_after_ms?: number;
   quota?: { quota: string };
+  errors?: { field: string }[];
 }
 
 /** A node refused the request, or no instance fits. */
@@ -42,6 +43,8 @@ export class RefusedError extends RollcallError {
   readonly retryAfterMs: number | undefined;
   /** With the code `quota_exceeded`, the quota's name, such as `bytes` or `requests_per_second`. */
   readonly quota: string | undefined;
+  /** The members of the request that are not valid. */
+  readonly fields: readonly string[];
 
   constructor(problem: Problem) {
     super(`${problem.code}: ${problem.detail}`);
@@ -50,6 +53,7 @@ export class RefusedError extends RollcallError {
     this.requestId = problem.request_id;
     this.retryAfterMs = problem.retry_after_ms ?? undefined;
     this.quota = problem.quota?.quota;
+    this.fields = Array.isArray(problem.errors) ? problem.errors.map((fault) => fault?.field) : [];
   }
 }
 

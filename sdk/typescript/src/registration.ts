@@ -1,8 +1,8 @@
 // Rules 10, 11, 19 and 20: one instance, from its registration to its stop or crash.
 
-import { randomUUID } from "node:crypto";
 import { registrationRequest } from "./described.js";
 import { asError, hasCode, RefusedError } from "./errors.js";
+import { newId, withFittingId } from "./ids.js";
 import type { Requests } from "./requests.js";
 import { backoff, now, Scope, sleep, within } from "./time.js";
 import type { AgentDescription, Instance, Metadata, Status } from "./types.js";
@@ -51,7 +51,8 @@ interface Lease {
 
 /** Keeps one instance registered, and the process alive, until it is closed. */
 export class Registration {
-  readonly id: string;
+  #id: string;
+  readonly #hasOwnId: boolean;
   readonly #requests: Requests;
   readonly #description: AgentDescription;
   readonly #onState: RegisterOptions["onState"];
@@ -87,12 +88,18 @@ export class Registration {
   constructor(requests: Requests, description: AgentDescription, onState: RegisterOptions["onState"]) {
     // Wrong tools or a wrong card then fail in the program's call, not in the background.
     registrationRequest(description);
-    this.id = description.id ?? randomUUID();
+    this.#id = description.id ?? newId(description.name);
+    this.#hasOwnId = description.id != null;
     this.#requests = requests;
-    this.#description = { ...toJson(description), id: this.id, ttl_ms: description.ttl_ms ?? TTL_MS };
+    this.#description = { ...toJson(description), ttl_ms: description.ttl_ms ?? TTL_MS };
     this.#status = description.status ?? "active";
     this.#url = description.url;
     this.#onState = onState;
+  }
+
+  /** A generated id changes at the first registration if it is too long for the cluster. */
+  get id(): string {
+    return this.#id;
   }
 
   get state(): LeaseState {
@@ -253,8 +260,11 @@ export class Registration {
   }
 
   async #register(): Promise<void> {
-    const description = { ...this.#description, status: this.#status };
-    const { body, cluster } = await this.#requests.register(description, { signal: this.#life.signal });
+    const register = (id: string) => {
+      this.#id = id;
+      return this.#requests.register({ ...this.#description, id, status: this.#status }, { signal: this.#life.signal });
+    };
+    const { body, cluster } = await (this.#hasOwnId ? register(this.#id) : withFittingId(this.#id, register));
     const { lease, service } = body as { lease: Lease; service: Instance };
     this.#lease = { ...lease, cluster };
     this.#url = service.url;

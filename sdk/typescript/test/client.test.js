@@ -7,6 +7,18 @@ import { connect, node, reservePort, serve, until } from "./support.js";
 const url = "http://127.0.0.1:9";
 const ids = (instances) => instances.map(({ id }) => id);
 
+test("a generated id has the service's name if that fits", async (t) => {
+  const client = connect(t, await node(t, undefined, ["--name-bytes-max", "36"]));
+  const long = "n".repeat(30);
+  assert.match((await client.register({ name: "web", url })).id, /^web-[0-9a-f]{12}$/);
+  assert.match((await client.registerOnce({ name: "web", url })).id, /^web-[0-9a-f]{12}$/);
+  for (const more of [{}, { tools: [] }]) {
+    const kept = await client.register({ name: long, url, ...more });
+    assert.equal(kept.id.length, 36);
+    assert.ok(ids(await client.find({ name: long })).includes(kept.id));
+  }
+});
+
 test("with a node", async (t) => {
   const endpoint = await node(t);
 

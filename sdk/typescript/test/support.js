@@ -76,11 +76,11 @@ export async function run(test, command, options) {
 }
 
 /** Starts a cluster of one node, and returns its endpoint. */
-export async function node(test, endpoint) {
+export async function node(test, endpoint, flags = []) {
   assert.ok(ROLLCALL, "ROLLCALL_BIN must name the program `rollcall`");
   endpoint ??= `127.0.0.1:${await reservePort()}`;
   const addresses = ["--listen", endpoint, "--peer-listen", `127.0.0.1:${await reservePort()}`];
-  start(test, [ROLLCALL, "serve", "--bootstrap", ...addresses, "--data-dir", join(scratch(test), "data")]);
+  start(test, [ROLLCALL, "serve", "--bootstrap", ...addresses, ...flags, "--data-dir", join(scratch(test), "data")]);
   const isReady = async () => (await fetch(`http://${endpoint}/readyz`).catch(() => ({}))).ok;
   await until("the node is ready", isReady);
   return endpoint;
