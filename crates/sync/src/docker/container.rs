@@ -27,6 +27,16 @@ const STOP_TIMEOUT_S: i64 = 10;
 /// The engine sends SIGKILL a moment after the timeout. The container must not be offered in between.
 const KILL_DELAY_S: i64 = 1;
 
+/// A shell ends with these after SIGINT and SIGTERM.
+const ORDERLY_EXIT_CODES: [i64; 3] = [0, 130, 143];
+
+/// The end of a container's run.
+#[derive(Clone, Copy)]
+pub(super) struct Exit {
+    pub(super) code: i64,
+    pub(super) at: Timestamp,
+}
+
 /// The parts of an inspection that matter. The environment is not among them.
 pub(super) struct Container {
     state: ContainerState,
@@ -85,12 +95,28 @@ impl Container {
         }
     }
 
-    fn is_running(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.state.running == Some(true) && self.state.restarting != Some(true)
     }
 
     fn started_at(&self) -> Timestamp {
         self.state.started_at.as_ref().and_then(|time| time.parse().ok()).unwrap_or(Timestamp::MIN)
+    }
+
+    /// None while it runs.
+    pub(super) fn exit(&self) -> Option<Exit> {
+        let at = self.state.finished_at.as_ref().and_then(|time| time.parse().ok()).unwrap_or(Timestamp::MIN);
+        self.state.exit_code.filter(|_| !self.is_running()).map(|code| Exit { code, at })
+    }
+
+    /// How its program has failed. None if it has ended well, or after its stop signal.
+    pub(super) fn crash(&self, Exit { code, .. }: Exit, signals: Option<&Signals>) -> Option<String> {
+        let stop = signals.and_then(|signals| signals.get(&self.stop_signal));
+        if ORDERLY_EXIT_CODES.contains(&code) || stop.is_some_and(|time| self.started_at() <= *time) {
+            return None;
+        }
+        let memory = if self.state.oom_killed == Some(true) { ", out of memory" } else { "" };
+        Some(format!("exit code {code}{memory}"))
     }
 
     /// None if it has ended.
@@ -270,6 +296,10 @@ impl Running<'_> {
         (own, protocol): (u16, &str),
         notes: &mut Vec<String>,
     ) -> Result<(Host, u16), String> {
+        // A container that has ended has no address, and nothing will call it.
+        if self.details.crash.is_some() {
+            return Ok((Host::Name(self.listed.name.clone()), own));
+        }
         let network = keys.get("network").or(self.options.network.as_deref());
         match (&self.options.host_address, self.container.networks.contains_key("host")) {
             (None, true) => Err("it uses the host's network, which needs --host-address".to_owned()),
@@ -311,8 +341,7 @@ mod tests {
     fn port_on_one_address_is_not_registered_at_another_of_the_machine() {
         let text = r#"{"NetworkSettings": {"Ports": {"80/tcp": [{"HostIp": "192.0.2.1", "HostPort": "8080"}]}}}"#;
         let container = &Container::new(serde_json::from_str(text).unwrap());
-        let (name, labels, keys) = (String::new(), [].into(), Keys::new(String::new(), []));
-        let listed = &Listed { name, labels, keys, is_chosen: true, inspected: None, failure: None };
+        let listed = &Listed::new("", [].into(), true);
         // Beside loopback, the first is the only address that every machine can bind.
         for (given, expected, count) in
             [(Host::Ip([0; 4].into()), "192.0.2.1", 0), (Host::Name("nat".into()), "nat", 1)]

@@ -1,6 +1,7 @@
 //! Requests to a Docker engine, in the engine's own version of the API.
 
 use std::cell::Cell;
+use std::collections::HashMap;
 use std::future::ready;
 use std::net::UdpSocket;
 
@@ -15,7 +16,7 @@ use jiff::Timestamp;
 use rollcall_client::api::{Address, Host};
 use tokio::time::Instant;
 
-use super::container::Container;
+use super::container::{Container, Exit};
 use crate::error::{Error, causes};
 use crate::platform::in_time;
 
@@ -27,6 +28,8 @@ pub(super) struct Event {
     pub(super) container: String,
     /// The signal that it got, and when.
     pub(super) signal: Option<(i32, Timestamp)>,
+    /// Set if it has ended. It comes with its name and its labels, because it may be removed at once.
+    pub(super) exit: Option<(Exit, HashMap<String, String>)>,
 }
 
 pub(super) struct Engine {
@@ -159,5 +162,7 @@ fn event(message: EventMessage) -> Option<Event> {
     let mut attributes = actor.attributes.unwrap_or_default();
     let signal = attributes.get("signal").filter(|_| action == "kill").and_then(|signal| signal.parse().ok());
     let container = if action.ends_with("connect") { attributes.remove("container") } else { actor.id };
-    Some(Event { container: container?, signal: signal.zip(time) })
+    let code = attributes.get("exitCode").filter(|_| action == "die").and_then(|code| code.parse().ok());
+    let exit = code.zip(time).map(|(code, at)| (Exit { code, at }, attributes));
+    Some(Event { container: container?, signal: signal.zip(time), exit })
 }

@@ -129,6 +129,7 @@ impl Files {
                         |Cause { summary, private }| if self.shares_output { summary + &private } else { summary },
                     ),
                     is_starting: is_unchecked && status != Status::Active,
+                    crash: None,
                 };
                 snapshot.add(id, Original { template, url, zone: None, status, is_unchecked, details });
             }

@@ -247,7 +247,8 @@ impl<'p> Parts<'p> {
         let (machine, zone) = beside.map(|it| (it.machine.clone(), it.zone.clone())).unwrap_or_default();
         // A slice does not say whether a pod has ever been ready.
         let is_starting = status == Status::Error;
-        let details = Details { machine, pod: None, reason: reason("its pods are", status), is_starting };
+        let details =
+            Details { machine, pod: None, reason: reason("its pods are", status), is_starting, crash: None };
         Some((Replica { id, host: host.clone(), port: port.try_into().ok()?, zone, status }, details))
     }
 }

@@ -4,6 +4,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use jiff::Timestamp;
 use rollcall_agents::Transport;
 use rollcall_check::ProbeHeaders;
 use rollcall_client::api::{Kind, Registration, Status};
@@ -85,6 +86,20 @@ pub(crate) struct Details {
     pub(crate) reason: Option<String>,
     /// Whether it may only be starting. That raises no alert for a while, unless the copy was offered before.
     pub(crate) is_starting: bool,
+    /// How its program has failed.
+    pub(crate) crash: Option<String>,
+}
+
+/// A program has failed. Its copies say so before they are removed, so that this does not pass for an orderly stop.
+#[derive(Debug)]
+pub(crate) struct Crash {
+    /// Of the ids of its copies.
+    pub(crate) beginning: String,
+    /// Tells it from the next crash.
+    pub(crate) at: Timestamp,
+    pub(crate) details: Details,
+    /// What to register if it has no copy.
+    pub(crate) failed_start: BTreeMap<String, Rc<Original>>,
 }
 
 /// Copies that stay registered although their definition is faulty. A typing error must not remove what runs.
@@ -111,6 +126,7 @@ pub struct Snapshot {
     pub(crate) identity: Option<String>,
     pub(crate) originals: BTreeMap<String, Rc<Original>>,
     pub(crate) spared: Vec<Spared>,
+    pub(crate) crashes: Vec<Crash>,
     /// A dry run fails for them.
     pub(crate) broken_files: Vec<String>,
     /// The operator is told those that the last snapshot did not have.

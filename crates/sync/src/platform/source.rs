@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use jiff::Timestamp;
+use rollcall_client::api::Status;
 use tokio::sync::watch;
 
 use super::agents::Agents;
 use super::siblings::Siblings;
-use super::snapshot::{Snapshot, Spared};
+use super::snapshot::{Crash, Snapshot, Spared};
 use super::workload::Workload;
 use crate::error::Error;
 use crate::marks::{copy_id, short_copy_id};
@@ -30,6 +32,8 @@ pub(super) struct Originals<'o> {
     dependents: BTreeMap<String, BTreeSet<String>>,
     /// By the beginning of their ids.
     siblings: BTreeMap<String, Siblings>,
+    /// The last crash that copies have shown, by the beginning of their ids.
+    reported_crashes: BTreeMap<String, Timestamp>,
 }
 
 impl<'o> Originals<'o> {
@@ -45,6 +49,7 @@ impl<'o> Originals<'o> {
             listing,
             dependents: BTreeMap::new(),
             siblings: BTreeMap::new(),
+            reported_crashes: BTreeMap::new(),
         }
     }
 
@@ -69,6 +74,24 @@ impl<'o> Originals<'o> {
         if !self.listing.entries.contains_key(id) {
             self.listing.entries.insert(id.to_owned(), Entry { instance, copied_from: None });
             self.listing.doubtful.extend(is_doubtful.then(|| id.to_owned()));
+        }
+    }
+
+    /// Keeps the copies of a program that has failed until they show that.
+    fn report_crash(&mut self, Crash { beginning, at, details, failed_start }: &Crash, there: &Entries<Workload>) {
+        let own = copy_id(self.origin, beginning);
+        let copies: Vec<_> = there.range(own.clone()..).take_while(|(id, _)| id.starts_with(&own)).collect();
+        if copies.iter().any(|(_, copy)| copy.instance.has_crashed()) {
+            self.reported_crashes.insert(beginning.clone(), *at);
+        }
+        if self.reported_crashes.get(beginning) == Some(at) {
+            return;
+        }
+        for (id, copy) in &copies {
+            self.keep(id, copy.instance.with_details(Status::Error, details), false);
+        }
+        for (id, original) in failed_start.iter().filter(|_| copies.is_empty()) {
+            self.keep(&short_copy_id(self.origin, id), Workload::new(original, None, None, self.keep), false);
         }
     }
 
@@ -167,6 +190,8 @@ impl Source<Workload> for Originals<'_> {
         self.siblings = faulty.collect();
         self.dependents.retain(|file, _| current.broken_files.contains(file));
         current.spared.iter().for_each(|spared| self.spare(spared, there));
+        self.reported_crashes.retain(|beginning, _| current.crashes.iter().any(|it| it.beginning == *beginning));
+        current.crashes.iter().for_each(|crash| self.report_crash(crash, there));
         &self.listing
     }
 

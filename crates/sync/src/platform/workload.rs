@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use rollcall_agents::Transport;
+use rollcall_client::api::stop::CRASHED;
 use rollcall_client::api::{Address, Instance, Registration, Status, copy_keys};
 use serde_json::{Map, Value};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -25,7 +26,7 @@ use crate::state::short;
 const DIGEST: &str = "rollcall-digest";
 
 /// The keys of the [`Details`] in the metadata.
-const DETAILS: [&str; 4] = [copy_keys::MACHINE, copy_keys::POD, copy_keys::REASON, copy_keys::STARTING];
+const DETAILS: [&str; 5] = [copy_keys::MACHINE, copy_keys::POD, copy_keys::REASON, copy_keys::STARTING, CRASHED];
 
 /// An instance that is not ready by then raises an alert.
 const START_TIME_MAX: SignedDuration = SignedDuration::from_mins(5);
@@ -87,10 +88,14 @@ impl Workload {
         let since = before.filter(|it| it.status != Status::Maintenance).map_or(Some(now), |it| it.starting_since);
         let may_start = details.is_starting && status == Status::Error;
         self.starting_since = since.filter(|since| may_start && now.duration_since(*since) < START_TIME_MAX);
-        let [machine, pod, reason] = [&details.machine, &details.pod, &details.reason]
+        let [machine, pod, reason, crash] = [&details.machine, &details.pod, &details.reason, &details.crash]
             .map(|it| it.as_deref().filter(|it| !it.is_empty()).map(short));
         (self.status, self.details) =
-            (status, Details { machine, pod, reason, is_starting: self.starting_since.is_some() });
+            (status, Details { machine, pod, reason, is_starting: self.starting_since.is_some(), crash });
+    }
+
+    pub(super) fn has_crashed(&self) -> bool {
+        self.details.crash.is_some()
     }
 
     pub(super) fn definition_of_pod(&self) -> Option<&Registration> {
@@ -119,8 +124,8 @@ impl Workload {
 
     fn changed_details(&self, before: Option<&Self>) -> Map<String, Value> {
         let values = |it: &Self| {
-            let Details { machine, pod, reason, .. } = it.details.clone();
-            [machine, pod, reason, it.starting_since.map(|since| format!("{since:.0}"))]
+            let Details { machine, pod, reason, crash, .. } = it.details.clone();
+            [machine, pod, reason, it.starting_since.map(|since| format!("{since:.0}")), crash]
         };
         let all = DETAILS.into_iter().zip(values(self)).zip(before.map(values).unwrap_or_default());
         let changed = all.filter(|((_, now), before)| now != before);
@@ -212,10 +217,10 @@ impl Form for WorkloadForm<'_> {
         let text = |key| service.metadata.get(key).and_then(Value::as_str);
         self.check_platform(text(PLATFORM).unwrap_or_default())?;
         let mut digests = text(DIGEST).unwrap_or_default().split('-').map(|hex| u64::from_str_radix(hex, 16).ok());
-        let [machine, pod, reason, starting] =
+        let [machine, pod, reason, starting, crash] =
             DETAILS.map(|key| text(key).filter(|it| !it.is_empty()).map(str::to_owned));
         Ok(Some(Workload {
-            details: Details { machine, pod, reason, is_starting: starting.is_some() },
+            details: Details { machine, pod, reason, is_starting: starting.is_some(), crash },
             starting_since: starting.and_then(|since| since.parse().ok()),
             service: service.name.clone(),
             address: address(&service.url),
