@@ -154,7 +154,7 @@ start_agents() {
 }
 
 # Prints the ids of the registered instances that the given flags select, one on each line.
-registered() { "$bin" discover --timeout 2s "$@" 2>/dev/null | awk 'NR > 1 && $2 != "of" { print $1 }'; }
+registered() { "$bin" discover --timeout 2s "$@" 2>/dev/null | awk 'NR > 1 && $2 != "of" { print $NF }'; }
 
 # Whether each given node lists exactly the agents in `agent_ids`, which have the tag `demo`.
 all_present() {

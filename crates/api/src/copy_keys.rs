@@ -13,5 +13,6 @@ pub const POD: &str = "rollcall-pod";
 /// Why it is not active.
 pub const REASON: &str = "rollcall-reason";
 
-/// Since when it has awaited its first success, in RFC 3339. Meanwhile its `error` raises no alert.
+/// Since when it has awaited its first success, in RFC 3339. Meanwhile its `error` raises no alert. A client of Eureka
+/// that is `STARTING` has this key too, with the text `true`.
 pub const STARTING: &str = "rollcall-starting";

@@ -1,4 +1,4 @@
-//! Services that have lost their last offered instance by a failure.
+//! Services that have served, and have no instance that works.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -10,7 +10,8 @@ pub struct DownService {
     pub name: String,
     /// RFC 3339, by the leader's clock.
     pub since: String,
-    /// How its last instance failed: `expiry`, `check`, `crash`, or `report` if it reported the status `error`.
+    /// How its last instance failed: `expiry`, `check`, `crash`, `report` if it reported the status `error`, or
+    /// `start` if it did not begin to work.
     pub cause: String,
     /// The same for people. It continues a sentence about the instance: `crashed: exit code 1`.
     pub detail: String,
@@ -35,6 +36,9 @@ pub struct DownServices {
 #[non_exhaustive]
 pub struct Dismissed {
     pub name: String,
-    /// False if the service was not down.
+    /// False if the service was not down, and none of its instances had a problem.
     pub dismissed: bool,
+    /// How many instances had a problem, whose alerts end.
+    #[serde(default)]
+    pub instances: u64,
 }

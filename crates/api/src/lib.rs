@@ -51,6 +51,7 @@ pub mod selection;
 pub mod service;
 pub mod signature;
 pub mod stop;
+mod tenant_trouble;
 pub mod watch;
 
 pub use access_token::{
@@ -94,7 +95,7 @@ pub use member_list::MemberList;
 pub use operator::{
     HealthInfo, InstanceOrder, OrderAuthor, OrderList, OrderOutcome, OrderRequest, Orders, OrdersEntry, Verdict,
 };
-pub use order_filter::{FilterOrder, FilterOrderOutcome, FilterOrderRequest, OrderFilter};
+pub use order_filter::{FilterOrder, FilterOrderOutcome, FilterOrderRequest, OrderFilter, OtherTenant};
 pub use problem::{Fault, Problem, ReadinessCheck, WriteOutcome};
 pub use protection::{ProtectionRequest, ProtectionResponse, ProtectionRule};
 pub use quota::{QuotaExceeded, QuotaKind, QuotaLimits, QuotaResponse, QuotaUsage, TenantInfo, TenantsResponse};
@@ -122,6 +123,7 @@ pub use signature::{
     OwnerKeyInfo, OwnerKeysResponse, PutOwnerKeyRequest, RemoveOwnerKeyResponse, ServiceSignatureResponse,
     SetSignaturesRequest, SignatureMode, SignaturesResponse,
 };
+pub use tenant_trouble::{TenantTrouble, TenantsTrouble};
 pub use watch::{InstanceSnapshot, InstanceUpdate, Reached, ResumePoint, SocketMessage, UpdateType, WsRequest};
 
 /// The default port for clients.
@@ -129,6 +131,9 @@ pub const CLIENT_PORT: u16 = 7900;
 
 /// The default port for traffic between nodes.
 pub const PEER_PORT: u16 = 7901;
+
+/// A token counts as in use for this long after a request with it, so that the token of a weekly job counts too.
+pub const TOKEN_IN_USE_MS: u64 = 7 * 86_400_000;
 
 /// Stands for the literal that a `non_exhaustive` struct cannot have: `build!(Registration { name, url, weight: Some(2) })`.
 /// All other fields have their defaults.

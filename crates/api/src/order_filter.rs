@@ -55,7 +55,23 @@ pub struct FilterOrderOutcome {
     pub out_of_service: u64,
     /// The first 100 services of those instances that have no offered instance now.
     pub hidden_services: Vec<String>,
+    /// The first 100 other tenants with instances that match, if the filter has a host and the caller may operate all
+    /// tenants. The order does not cover them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_tenants: Vec<OtherTenant>,
     pub revision: u64,
+}
+
+/// What another tenant has on a host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct OtherTenant {
+    pub tenant: String,
+    pub instances: u64,
+    /// How many of them have an order.
+    pub out_of_service: u64,
+    /// The first 100 services of these instances.
+    pub services: Vec<String>,
 }
 
 /// Maintenance for the present and future instances that match a filter.

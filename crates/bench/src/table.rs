@@ -29,7 +29,12 @@ pub fn aligned(rows: &[Vec<String>]) -> String {
 
 /// Replaces control characters, because names and values from other programs must not control the terminal.
 pub fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
+    text.chars().map(|c| if c.is_control() || is_layout_control(c) { '\u{fffd}' } else { c }).collect()
+}
+
+/// Whether a character can reverse or break the rest of its line. Scripts from right to left need none of these.
+pub fn is_layout_control(c: char) -> bool {
+    matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]
@@ -42,5 +47,6 @@ mod tests {
         let rows = [["ID", "NAME"], ["übersetzer", "a"], ["翻訳", "b"], ["e\u{301}", "c\u{1b}[2J"]].map(row);
         let expected = "ID          NAME\nübersetzer  a\n翻訳        b\ne\u{301}           c\u{fffd}[2J\n";
         assert_eq!(aligned(&rows), expected);
+        assert_eq!(printable("a\u{202e}b שלום"), "a\u{fffd}b שלום");
     }
 }

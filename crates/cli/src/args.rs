@@ -20,6 +20,7 @@ mod run;
 mod sign;
 pub(crate) mod sync;
 pub(crate) mod template;
+mod times;
 mod tls;
 mod token;
 mod upgrade;
@@ -191,6 +192,8 @@ pub(crate) enum Command {
     /// List the services, first those that are down, and count their instances by status
     #[command(visible_aliases = ["list", "ls"])]
     Services(Box<Services>),
+    /// List all tenants, first those with a service that is down; needs a token for all tenants
+    Tenants,
     /// List the instances that match filters, or search by task
     Discover(Box<Discover>),
     /// Choose one instance among those that match filters
@@ -204,7 +207,7 @@ pub(crate) enum Command {
     Maintenance(Maintenance),
     /// Let instances finish their work, and give them no new work
     Drain(Drain),
-    /// Stop reporting that a service is down
+    /// End all alerts of a service, and stop reporting that it is down
     Dismiss {
         /// Names of the services
         #[arg(value_name = "NAME", required = true)]
@@ -468,13 +471,14 @@ pub(crate) struct Discover {
     pub(crate) task: Option<String>,
     #[command(flatten)]
     pub(crate) filters: FilterFlags,
-    /// Maximum number of results, 1 to 1,000 [default: 50]
+    /// Maximum number of results, 1 to 1,000 [default: 1,000 in a table without --task or --sort, and else 50]
     #[arg(long, help_heading = "Paging")]
     limit: Option<u32>,
     /// Cursor that the previous page printed at its end
     #[arg(long, help_heading = "Paging")]
     cursor: Option<String>,
-    /// Order of the results: by id, the best rank first, or as they were registered [default: id]
+    /// Order of the results: by id, the best rank first, or as they were registered [default: id, but a table is by
+    /// service and URL]
     #[arg(long, value_enum, help_heading = "Paging")]
     sort: Option<SortOrder>,
     #[command(flatten)]

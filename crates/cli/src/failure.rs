@@ -58,7 +58,7 @@ pub(crate) enum Failure {
     NotRegistered {
         action: String,
         #[source]
-        source: Box<ClientError>,
+        source: Option<Box<ClientError>>,
         /// What became of the instance, a line for each fact.
         notes: Vec<String>,
     },

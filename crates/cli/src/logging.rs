@@ -18,6 +18,7 @@ use tracing_subscriber::{EnvFilter, Layer};
 use crate::audit_file::AuditFile;
 use crate::audit_queue;
 use crate::failure::Failure;
+use crate::output::escape_layout;
 use crate::streams::{STDERR, STDOUT};
 
 /// Starts logging, and the collection of traces. With an `audit_file`, audit events go to that file instead of the log.
@@ -77,9 +78,11 @@ enum Destination {
 
 impl Write for Destination {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(event);
+        let line = escape_layout(&text);
         match self {
-            Self::Log => STDERR.write(event),
-            Self::AuditLog => audit_queue::write(event),
+            Self::Log => STDERR.write(line.as_bytes()),
+            Self::AuditLog => audit_queue::write(line.as_bytes()),
         }
         Ok(event.len())
     }

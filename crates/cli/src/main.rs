@@ -42,6 +42,6 @@ fn main() -> std::process::ExitCode {
         Err(_) => (PANIC_CODE, String::new()),
     };
     audit_queue::finish();
-    streams::finish(&last_message);
+    streams::finish(&output::escape_layout(&last_message));
     code.into()
 }

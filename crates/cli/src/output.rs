@@ -1,9 +1,10 @@
 //! Prints results on standard output, as a table for people or as JSON for programs. Notes go to standard error.
 
+use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use rollcall_bench::table::aligned;
+use rollcall_bench::table::{aligned, is_layout_control};
 use serde::Serialize;
 
 use crate::failure::Failure;
@@ -62,7 +63,16 @@ pub(crate) fn shell_word(text: &str) -> String {
 }
 
 pub(crate) fn write_stderr(text: &str) {
-    STDERR.write(text.as_bytes());
+    STDERR.write(escape_layout(text).as_bytes());
+}
+
+/// Writes the characters that could reverse a line as escapes. These are valid in JSON, so nothing is lost.
+pub(crate) fn escape_layout(text: &str) -> Cow<'_, str> {
+    if text.is_ascii() || !text.contains(is_layout_control) {
+        return text.into();
+    }
+    let escape = |c: char| if is_layout_control(c) { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
+    text.chars().map(escape).collect()
 }
 
 /// Replaces the progress line, if standard error is a terminal.
@@ -120,7 +130,8 @@ pub(crate) fn show<T: Serialize>(format: Format, value: &T, table: impl FnOnce(&
 }
 
 pub(crate) fn json<T: Serialize>(value: &T) -> Result<String, Failure> {
-    serde_json::to_string_pretty(value).map_err(|source| Failure::Render { source })
+    let text = serde_json::to_string_pretty(value).map_err(|source| Failure::Render { source })?;
+    Ok(escape_layout(&text).into_owned())
 }
 
 pub(crate) struct Table {

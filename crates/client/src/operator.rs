@@ -114,7 +114,7 @@ impl Client {
         self.send(&Request::new(Method::DELETE, &path, Repeat::Safe).json(request)?).await
     }
 
-    /// Dismisses the failure of a service, which then no longer counts as down.
+    /// Ends the alerts of a service and of its instances. It then no longer counts as down.
     ///
     /// # Errors
     /// 409 `feature_level_too_low` until an upgrade from 0.4 is finished; 404 `no_such_route` from older nodes.

@@ -3,6 +3,7 @@
 use reqwest::Method;
 use rollcall_api::{
     CallerRights, ChangeMinutesResponse, CheckHistory, DownServices, GroupsResponse, History, TenantsResponse,
+    TenantsTrouble,
 };
 use serde::de::DeserializeOwned;
 
@@ -98,7 +99,7 @@ impl Client {
         self.send(&request.query(self.on_hosts(query.parameters()))).await
     }
 
-    /// Returns the services that have lost their last offered instance by a failure. That instance must match the filters.
+    /// Returns the services that have served, and have no instance that works. The last instance must match the filters.
     ///
     /// # Errors
     /// 400 for a malformed filter; 404 `no_such_route` from nodes up to version 0.4; 503 or 504 if the requested
@@ -167,6 +168,14 @@ impl Client {
     pub async fn tenants(&self, after: Option<&str>) -> Result<TenantsResponse, Error> {
         let after = after.map(|after| ("after", after.to_owned())).into_iter().collect();
         self.send(&Request::new(Method::GET, &["api", "tenants"], Repeat::Safe).query(after)).await
+    }
+
+    /// Returns the tenants that have a service that is down, or an instance that is not well.
+    ///
+    /// # Errors
+    /// 403 unless the token is for all tenants; 404 `no_such_route` from nodes up to version 0.5.
+    pub async fn tenants_trouble(&self) -> Result<TenantsTrouble, Error> {
+        self.send(&Request::new(Method::GET, &["api", "tenants", "trouble"], Repeat::Safe)).await
     }
 
     /// Returns what this client may do.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rollcall_net::connections::ClientConnection;
-use rollcall_registry::{AccessRole, Actor, Filter, Grant, Names, ServiceName, TenantId, Viewer, WriteScope};
+use rollcall_registry::{AccessRole, Actor, Filter, Grant, Names, Reach, ServiceName, TenantId, Viewer, WriteScope};
 use rollcall_replica::BatchTimings;
 use tokio::time::Instant;
 
@@ -110,6 +110,15 @@ impl Caller {
     /// A search for instances of the caller's tenant. It finds only instances that the caller may see.
     pub fn search(&self, filter: Filter) -> Search {
         Search::new(self.tenant.clone(), Filter { viewer: self.viewer.clone(), ..filter })
+    }
+
+    /// The same caller in another tenant. None unless its rights are for all tenants.
+    pub(crate) fn in_tenant(&self, tenant: &TenantId) -> Option<Self> {
+        self.reaches_all_tenants().then(|| Self { tenant: tenant.clone(), ..self.clone() })
+    }
+
+    pub(crate) fn reaches_all_tenants(&self) -> bool {
+        self.principal().is_none_or(|principal| principal.reach == Reach::All)
     }
 
     pub(crate) fn request_id(&self) -> &str {

@@ -4,9 +4,11 @@ use std::cmp::Reverse;
 
 use rollcall_api::copy_keys::REASON;
 use rollcall_registry::{
-    Cause, CheckState, Down, Filter, Instance, ServiceName, SettingChange, Status, Verdict, WallTime,
+    Cause, CheckState, Down, FeatureLevel, Filter, Instance, ServiceName, SettingChange, Status, Verdict, Viewer,
+    WallTime,
 };
 
+use crate::Address;
 use crate::caller::Caller;
 use crate::error::Error;
 use crate::node::Node;
@@ -14,6 +16,25 @@ use crate::view::View;
 
 /// How much of a client's text or of a check's output an alert quotes.
 const QUOTE_BYTES_MAX: usize = 300;
+
+const SERVICE_DISMISSALS_LEVEL: FeatureLevel = FeatureLevel(10);
+
+/// What a dismissal has ended.
+#[derive(Clone, Copy, Debug)]
+pub struct Dismissal {
+    pub was_down: bool,
+    /// How many instances had a problem.
+    pub instances: u64,
+}
+
+/// The host and port of an instance. The rest of its URL is long, and may have a password.
+pub(crate) fn shown_address(instance: &Instance) -> String {
+    match Address::parse(instance.registration().url) {
+        Some(Address { host, port: Some(port), .. }) => format!("{host}:{port}"),
+        Some(Address { host, .. }) => host.to_string(),
+        None => quote(instance.registration().url),
+    }
+}
 
 /// One short line, whatever a client has sent.
 fn quote(text: &str) -> String {
@@ -47,9 +68,11 @@ pub(crate) fn with_reason(what: &str, instance: &Instance) -> String {
 /// How the last instance of a service failed. It continues a sentence about that instance.
 pub fn describe_failure(down: &Down) -> String {
     match down.cause {
+        Cause::Expiry if down.has_lost_token => "expired: its token has ended, or was revoked".to_owned(),
         Cause::Expiry => "expired: nothing renewed its lease".to_owned(),
         Cause::Crash => with_reason("crashed", &down.instance),
         Cause::Check => with_reason("failed", &down.instance),
+        Cause::Start => with_reason("did not begin to work within a minute", &down.instance),
         Cause::Report => with_reason("reported an error", &down.instance),
     }
 }
@@ -68,7 +91,7 @@ impl View<'_> {
             return Vec::new();
         }
         let (search, now) = (self.by.search(Filter { statuses: Status::ALL.to_vec(), ..filter }), self.wall_now());
-        let all = self.state.downs_of(&self.by.tenant);
+        let all = self.state.downs_of(&self.by.tenant, now).into_iter();
         let mut found: Vec<_> =
             all.filter(|down| down.lasts(now) && search.filter().matches(&down.instance)).collect();
         found.sort_unstable_by_key(|down| Reverse(down.revision));
@@ -77,13 +100,25 @@ impl View<'_> {
 }
 
 impl Node {
-    /// Lets a service no longer count as down, until it fails again. Returns whether it did.
-    pub async fn dismiss(&self, by: &Caller, service: ServiceName) -> Result<bool, Error> {
+    /// Ends the alerts of a service and of its instances, and lets it no longer count as down until it fails again.
+    pub async fn dismiss(&self, by: &Caller, service: ServiceName) -> Result<Dismissal, Error> {
         by.check_service(Some(&service))?;
         self.wait_for_latest(by).await?;
         let named = Filter { names: vec![service.as_str().into()], ..Filter::default() };
-        let Some(down) = self.read(by, |view| view.down_services(named)).pop() else { return Ok(false) };
-        self.submit_setting(by, SettingChange::Dismiss { service, failure: down.revision }).await.map(|_| true)
+        let down = self.read(by, |view| view.down_services(named)).pop();
+        let dismissal =
+            Dismissal { was_down: down.is_some(), instances: self.count_alerts(by, service.as_str()).await };
+        let change = match (self.require_level(by, SERVICE_DISMISSALS_LEVEL), down) {
+            // The leader may know alerts that this node's history no longer shows. But a caller must not end what it
+            // cannot see.
+            (Ok(()), down) if down.is_some() || dismissal.instances > 0 || by.viewer == Viewer::All => {
+                SettingChange::DismissService(service)
+            }
+            (Err(_), Some(down)) => SettingChange::Dismiss { service, failure: down.revision },
+            (Err(error), None) if dismissal.instances > 0 => return Err(error),
+            _ => return Ok(dismissal),
+        };
+        self.submit_setting(by, change).await.map(|_| dismissal)
     }
 }
 
@@ -95,8 +130,15 @@ mod tests {
     #[test]
     fn registry_reads_the_marks_that_clients_write() {
         assert_eq!(
-            [marks::STARTING, marks::STOPPING, marks::CRASHED, marks::MACHINE],
-            [copy_keys::STARTING, stop::STOPPING, stop::CRASHED, copy_keys::MACHINE]
+            [marks::STARTING, marks::STOPPING, marks::CRASHED, marks::MACHINE, marks::REASON, marks::COPIED_FROM],
+            [
+                copy_keys::STARTING,
+                stop::STOPPING,
+                stop::CRASHED,
+                copy_keys::MACHINE,
+                copy_keys::REASON,
+                copy_keys::COPIED_FROM
+            ]
         );
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rollcall_registry::{
     ClientOrder, Command, FeatureLevel, Filter, FilterOrder, HealthChange, Instance, OrderFilter, OrderKind, Outcome,
-    Refusal, Revision, SettingChange, Status, Subject, Viewer, marks, plain_host,
+    Refusal, Revision, SettingChange, Status, Subject, TenantId, Viewer, marks, plain_host,
 };
 use rollcall_replica::SubmitError;
 use tokio::time::Instant;
@@ -36,6 +36,16 @@ pub struct Coverage {
     pub out_of_service: u64,
     /// Their first services that have no offered instance.
     pub hidden_services: Vec<String>,
+}
+
+/// The instances of another tenant that a filter matches.
+#[derive(Clone, Debug)]
+pub struct Neighbour {
+    pub tenant: TenantId,
+    pub instances: u64,
+    /// Those that have any order.
+    pub out_of_service: u64,
+    pub services: Vec<String>,
 }
 
 impl Node {
@@ -170,6 +180,30 @@ impl Node {
         }
         coverage.hidden_services.truncate(NAMED_MAX);
         coverage
+    }
+
+    /// An order belongs to one tenant, but a host may serve several. Empty unless the caller may operate all of them.
+    pub async fn neighbours(&self, by: &Caller, filter: &OrderFilter) -> Vec<Neighbour> {
+        let mut neighbours = Vec::new();
+        if filter.host.is_none() {
+            return neighbours;
+        }
+        let others = self.tenants_where(by, |_, tenant| *tenant != by.tenant).await;
+        for caller in others.iter().filter_map(|tenant| by.in_tenant(tenant)) {
+            let found = self.matching(&caller, filter).await;
+            let services = count_by_service(&found, |_| true).await.into_keys().take(NAMED_MAX);
+            neighbours.extend((!found.is_empty()).then(|| Neighbour {
+                tenant: caller.tenant,
+                instances: found.len() as u64,
+                out_of_service: found.iter().filter(|it| !it.rare.orders().is_empty()).count() as u64,
+                services: services.map(str::to_owned).collect(),
+            }));
+            if neighbours.len() == NAMED_MAX {
+                break;
+            }
+            pause().await;
+        }
+        neighbours
     }
 
     async fn check_others_serve(&self, by: &Caller, found: &[Arc<Instance>]) -> Result<(), Error> {

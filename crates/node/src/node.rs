@@ -20,7 +20,7 @@ use crate::access::{
     self, Auth, FirstToken, Gate, Identity, JwtConfig, JwtConfigError, Load, Need, RequiredReach, StreamGuards,
     TokenTasks, forbidden,
 };
-use crate::alerts::{self, Deliveries, WebhookClient};
+use crate::alerts::{self, AlertSource, Deliveries, WebhookClient};
 use crate::answers::AnswerCache;
 use crate::backups::{BackupConfig, Backups};
 use crate::caller::{Caller, RequestContext, TENANT_DEFAULT};
@@ -55,6 +55,8 @@ pub struct NodeConfig {
     pub data_dir: PathBuf,
     /// For people.
     pub cluster_name: Option<String>,
+    /// For links to the console.
+    pub has_client_tls: bool,
     /// Every tenant is allowed if this is empty.
     pub tenants: Vec<TenantId>,
     /// Whether requests need a token.
@@ -81,6 +83,7 @@ impl Default for NodeConfig {
         Self {
             data_dir: PathBuf::new(),
             cluster_name: None,
+            has_client_tls: false,
             tenants: Vec::new(),
             auth: false,
             jwt: None,
@@ -248,7 +251,14 @@ impl Node {
             Box::pin(self.clone().keep_text_indexes(replica.clone())),
             Box::pin(self.clone().keep_catalogs(replica.clone())),
             Box::pin(backups.run(replica.clone(), permits, config.data_dir.clone(), draining.clone())),
-            Box::pin(alerts::run(replica, webhook_client, alert_counters, deliveries, draining.clone())),
+            Box::pin(alerts::run(
+                replica,
+                config.clone(),
+                webhook_client,
+                alert_counters,
+                deliveries,
+                draining.clone(),
+            )),
             Box::pin(access::run_token_tasks(token_tasks, ending.clone())),
             Box::pin(checker.clone().guard_leases(ending.clone())),
             Box::pin(checker.run(draining.clone())),
@@ -299,6 +309,10 @@ impl Node {
 
     pub(crate) fn own_member_lists(&self) -> &MemberLists {
         &self.0.member_lists
+    }
+
+    pub(crate) fn alert_source(&self, by: &Caller) -> AlertSource {
+        AlertSource::new(&self.running(by).replica, &self.0.config)
     }
 
     pub fn cluster_name(&self) -> Option<&str> {

@@ -29,7 +29,7 @@ impl Default for RoundRobin {
 
 impl RoundRobin {
     pub(crate) fn next(&self, search: &Search, task: &str) -> u64 {
-        let query = (search.tenant(), search.filter(), task);
+        let query = (search.tenant(), search.filter(), &search.query.ranking.requester, task);
         let query = serde_json::to_vec(&query).expect("a filter has no failing serializer");
         self.0[(xxh3_64(&query) % COUNTERS as u64) as usize].fetch_add(1, Ordering::Relaxed)
     }
@@ -238,6 +238,30 @@ mod tests {
             *drawn.entry(picked.view.instance.id().to_owned()).or_insert(0) += 1;
         }
         assert_eq!(drawn.into_iter().collect::<Vec<_>>(), [("a".into(), 10), ("b".into(), 20), ("d".into(), 40)]);
+    }
+
+    #[test]
+    fn calls_are_spread_over_the_nearest_instances() {
+        let mut state = state();
+        let commands = ["x", "y"].map(|id| {
+            let (id, name) = (InstanceId::parse(id).unwrap(), ServiceName::parse("web").unwrap());
+            let mut registration = Registration::new(id, name, "http://a", 10_000);
+            registration.extras.zone = Some("near".into());
+            Command::register(tenant(), registration.pack(), Condition::None)
+        });
+        let (stamp, wall) = (ClusterTime(0), WallTime(0));
+        state.apply(Term(1), &Proposal { stamp, wall, commands: commands.into(), once: Vec::new() });
+        let picks = |state: &State, strategy: fn(u64) -> PickStrategy| {
+            let mut query = query();
+            query.ranking.requester.zone = Some("near".into());
+            let pick = |n| own(state).choose(query.clone(), &[], 0, strategy(n)).unwrap().picked.view.instance;
+            (0..300).map(|n| pick(n).id().to_owned()).collect::<std::collections::BTreeSet<_>>()
+        };
+        for strategy in [PickStrategy::Weighted, PickStrategy::RoundRobin, PickStrategy::LeastLoaded] {
+            assert!(picks(&state, strategy).iter().eq(["x", "y"]));
+        }
+        ["x", "y"].into_iter().for_each(|id| heartbeat(&mut state, id, Status::Error));
+        assert!(picks(&state, PickStrategy::Weighted).iter().eq(["a", "b", "d"]));
     }
 
     #[test]

@@ -276,9 +276,9 @@ impl Node {
         name: &TargetName,
     ) -> Result<Option<Result<u16, WebhookError>>, Error> {
         self.wait_for_latest(by).await?;
-        let (target, epoch) = self.read(by, |view| (view.target(name).cloned(), view.epoch()));
+        let target = self.read(by, |view| view.target(name).cloned());
         let target: AlertTarget = target.ok_or(Error::UnknownAlertTarget)?;
-        let body = message::test_body(target.form, &by.tenant, epoch.0, wall());
+        let body = message::test_body(target.form, &by.tenant, &self.alert_source(by), wall());
         // The caller must get an answer although the target hangs.
         let timeout = by.deadline.saturating_duration_since(Instant::now()) / 2;
         Ok(tokio::time::timeout(timeout, self.webhook_client().post(&by.tenant, &target, body)).await.ok())

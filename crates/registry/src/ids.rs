@@ -245,6 +245,10 @@ impl PrincipalId {
     pub(crate) fn for_token(id: AccessTokenId) -> Self {
         Self(format!("token:{id}").into())
     }
+
+    pub(crate) fn token_id(&self) -> Option<AccessTokenId> {
+        self.0.strip_prefix("token:")?.parse().ok()
+    }
 }
 
 macro_rules! number {

@@ -123,8 +123,9 @@ pub use registration::{Kind, PackedRegistration, Protocol, Registration, Registr
 pub use scopes::{AccessMode, Names, Scopes};
 pub use state::{
     Admission, DOWN_MS_MAX, Down, DownEnd, EndedBy, JoinToken, JoinTokenCommand, JoinTokenId, JoinTokenRefusal,
-    Lookup, Machine, NODE_ADDRESS_BYTES_MAX, Options, OwnerKey, PeerChange, PinnedKey, SignatureCommand,
-    SignatureKey, SignatureMode, SignatureRefusal, SignatureRow, Signing, State, StatusStart, check_reported_size,
+    Lookup, Machine, NODE_ADDRESS_BYTES_MAX, Options, OwnerKey, PeerChange, PinnedKey, ServiceDismissal,
+    SignatureCommand, SignatureKey, SignatureMode, SignatureRefusal, SignatureRow, Signing, State, StatusStart,
+    check_reported_size,
 };
 pub use tally::{MARGIN_PARTS, Tally};
 pub use tenant_setting::{SettingChange, SettingContent, SettingKey, SettingOutcome, TenantSetting};

@@ -126,7 +126,7 @@ impl Location {
     }
 
     /// The proximity of an instance in thousandths.
-    fn proximity(&self, registration: &RegistrationView<'_>) -> u32 {
+    pub(crate) fn proximity(&self, registration: &RegistrationView<'_>) -> u32 {
         let extras = registration.extras;
         let same = |own: Option<&str>, other: Option<&str>| Some(own? == other?);
         let region = same(self.region.as_deref(), extras.region);

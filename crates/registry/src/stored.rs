@@ -132,6 +132,7 @@ impl Command {
             ) if scopes.has_later_names() || scopes.verbs.contains(&Verb::Backup) => 7,
             Self::AccessToken(_) => 3,
             Self::ChangeSetting { change, by, .. } => match change {
+                SettingChange::DismissService(_) => 10,
                 SettingChange::GiveFilterOrder { .. }
                 | SettingChange::LiftFilterOrder(_)
                 | SettingChange::CoverMachine(_)
@@ -399,6 +400,11 @@ mod tests {
     }
 
     #[test]
+    fn p13_dismissal_of_a_whole_service_needs_level_10() {
+        assert_eq!(samples::service_dismissal().feature_level(), FeatureLevel(10));
+    }
+
+    #[test]
     fn p13_every_command_has_one_form_and_every_form_is_one_command() {
         let commands = samples::commands();
         let stored: Vec<_> = commands.iter().map(bytes).collect();
@@ -464,6 +470,7 @@ mod tests {
                 "0901740e01016801017301025e31",
                 "0901740f016d",
                 "09017410017307",
+                "090174110173",
             ]
         );
         for (command, stored) in commands.iter().zip(&stored) {

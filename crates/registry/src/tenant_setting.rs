@@ -287,6 +287,8 @@ pub enum SettingChange {
         service: ServiceName,
         failure: Revision,
     },
+    /// The service no longer counts as down, and the present problems of its instances cause no more alerts.
+    DismissService(ServiceName),
 }
 
 impl SettingChange {
@@ -330,7 +332,8 @@ impl SettingChange {
             Self::GiveFilterOrder { .. }
             | Self::LiftFilterOrder(_)
             | Self::CoverMachine(_)
-            | Self::Dismiss { .. } => 1_024,
+            | Self::Dismiss { .. }
+            | Self::DismissService(_) => 1_024,
             Self::EndProtection | Self::Access(_) => 0,
             Self::Target { name, target } => {
                 let text = |target: &AlertTarget| target.url.len() + target.secret.expose().len();

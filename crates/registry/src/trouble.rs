@@ -1,7 +1,7 @@
 //! Tells the failure of an instance from its start and from its orderly stop.
 
 use crate::health::Verdict;
-use crate::history::{Change, ChangeKind};
+use crate::history::{Change, ChangeKind, History};
 use crate::ids::WallTime;
 use crate::instance::Instance;
 use crate::registration::Status;
@@ -13,6 +13,8 @@ pub mod marks {
     pub const STOPPING: &str = "rollcall-stopping";
     pub const CRASHED: &str = "rollcall-crashed";
     pub const MACHINE: &str = "rollcall-machine";
+    pub const REASON: &str = "rollcall-reason";
+    pub const COPIED_FROM: &str = "rollcall-copied-from";
 }
 
 /// For so long after its registration, an instance may fail checks that it has never passed.
@@ -21,6 +23,9 @@ pub(crate) const START_MS_MAX: u64 = 60_000;
 /// A client without words for its start and its stop registers again with an error at both, as Eureka's do. It reports
 /// its health every 30 s, and lets its last requests run as long before it deregisters.
 const REGISTERED_ERROR_MS: u64 = 45_000;
+
+/// An instance that deregisters within this time after it has reported an error was stopping.
+pub(crate) const LAST_REPORT_MS: u64 = 10_000;
 
 /// How many versions of an instance to read in search of its start: two reports for each second of it.
 const VERSIONS_MAX: usize = 128;
@@ -33,6 +38,22 @@ pub enum Cause {
     Crash,
     /// It reports `error`. That is also how the checks of `sync` and of Eureka's clients arrive.
     Report,
+    /// It has not begun to work in the time for its start.
+    Start,
+}
+
+/// What an instance does for its service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Duty {
+    Serving,
+    /// It should serve, but has failed or has not begun yet.
+    Failing,
+    /// An operator or the program itself has taken it out of service.
+    Excused,
+}
+
+pub(crate) fn later(time: WallTime, ms: u64) -> WallTime {
+    WallTime(time.0.saturating_add(ms))
 }
 
 impl Instance {
@@ -51,6 +72,28 @@ impl Instance {
         matches!(self.status(), Status::Active | Status::Degraded) && !self.is_stopping()
     }
 
+    pub(crate) fn duty(&self) -> Duty {
+        let is_paused = self.reported_status == Status::Maintenance && !self.is_marked_as_starting();
+        if self.serves() {
+            Duty::Serving
+        } else if is_paused || self.is_stopping() || !self.rare.orders().is_empty() {
+            Duty::Excused
+        } else {
+            Duty::Failing
+        }
+    }
+
+    fn is_marked_as_starting(&self) -> bool {
+        self.metadata_text(marks::STARTING).is_some()
+    }
+
+    /// `rollcall run` registers such an instance once it has waited the minute for its program.
+    fn reports_overdue_start(&self) -> bool {
+        self.reported_status == Status::Error
+            && self.registration().metadata.get(marks::REASON).is_some()
+            && self.metadata_text(marks::COPIED_FROM).is_none()
+    }
+
     /// A named check can also pass with a warning.
     fn has_passed_checks(&self) -> bool {
         self.rare.worst_result().is_some_and(|worst| worst.verdict != Verdict::Error)
@@ -61,21 +104,49 @@ impl Instance {
 impl State {
     /// If what is wrong with an instance may be a part of its start or its stop: until when that is no trouble.
     pub fn grace_ends_at(&self, instance: &Instance) -> Option<WallTime> {
-        self.start_ends_at(instance).or_else(|| self.registered_error_counts_at(instance))
+        self.history().start_ends_at(instance).or_else(|| self.history().registered_error_counts_at(instance))
+    }
+}
+
+impl History {
+    /// What is wrong with a [failing](Duty::Failing) instance, and from when that counts if its service has no other.
+    pub(crate) fn trouble_of(&self, instance: &Instance, now: WallTime) -> (Cause, WallTime) {
+        // A dead instance that is still registered must not turn a restart of its replacement into an outage. One that
+        // is alive may be the next to stop.
+        let is_alive = instance.known_status() == Status::Error && !instance.shows_no_sign_of_life();
+        let earliest = later(now, if is_alive { LAST_REPORT_MS } else { START_MS_MAX });
+        if instance.crash().is_some() {
+            (Cause::Crash, earliest)
+        } else if instance.is_lapsed() {
+            (Cause::Expiry, earliest)
+        } else if instance.reports_overdue_start() {
+            (Cause::Start, now)
+        } else if instance.is_marked_as_starting() {
+            (Cause::Start, later(now, START_MS_MAX))
+        } else if let Some(end) = self.start_ends_at(instance) {
+            (Cause::Start, end.max(earliest))
+        } else if let Some(end) = self.registered_error_counts_at(instance) {
+            (Cause::Report, later(end, START_MS_MAX - REGISTERED_ERROR_MS).max(earliest))
+        } else if matches!(instance.reported_status, Status::Active | Status::Degraded) {
+            (Cause::Check, earliest)
+        } else {
+            (Cause::Report, earliest)
+        }
     }
 
     /// If an instance's error came with a registration: from when that is a failure. An error in a heartbeat is one at
     /// once, because clients that send those have marks for their start and their stop.
     pub(crate) fn registered_error_counts_at(&self, instance: &Instance) -> Option<WallTime> {
-        if instance.is_lapsed() || instance.reported_status != Status::Error || instance.crash().is_some() {
+        let is_certain = instance.is_lapsed() || instance.crash().is_some() || instance.reports_overdue_start();
+        if is_certain || instance.reported_status != Status::Error {
             return None;
         }
         let mut version = instance;
         for _ in 0..VERSIONS_MAX {
-            match self.history().origin_of(version)? {
+            match self.origin_of(version)? {
                 (_, Some(before)) if before.reported_status == Status::Error => version = before,
                 (_, Some(before)) if before.lease == version.lease => return None,
-                (registered_at, _) => return Some(WallTime(registered_at.0.saturating_add(REGISTERED_ERROR_MS))),
+                (registered_at, _) => return Some(later(registered_at, REGISTERED_ERROR_MS)),
             }
         }
         None
@@ -91,9 +162,9 @@ impl State {
         }
         let mut version = instance;
         for _ in 0..VERSIONS_MAX {
-            match self.history().origin_of(version).filter(|_| !version.has_passed_checks())? {
+            match self.origin_of(version).filter(|_| !version.has_passed_checks())? {
                 (_, Some(before)) if before.lease == instance.lease => version = before,
-                (registered_at, _) => return Some(WallTime(registered_at.0.saturating_add(START_MS_MAX))),
+                (registered_at, _) => return Some(later(registered_at, START_MS_MAX)),
             }
         }
         None
@@ -103,33 +174,39 @@ impl State {
     pub(crate) fn is_start(&self, change: &Change<'_>) -> bool {
         change.after.and_then(|after| self.start_ends_at(after)).is_some_and(|end| change.wall < end)
     }
+
+    /// Whether an instance was offered only until the first result of its check.
+    pub(crate) fn fails_first_check(&self, change: &Change<'_>) -> bool {
+        change.before.zip(change.after).is_some_and(|(before, after)| before.lease == after.lease)
+            && self.is_start(change)
+    }
 }
 
 impl Change<'_> {
-    /// Whether a program has crashed before it could serve.
-    pub(crate) fn is_failed_start(&self) -> bool {
-        self.after.is_some_and(|after| after.crash().is_some() && after.known_status() == Status::Error)
-            && !self.before.is_some_and(|before| before.serves() || before.crash().is_some())
-    }
-
-    /// The failure by which an instance has ceased to serve, or does not begin to: at its start, or when its last order
-    /// ends.
-    pub(crate) fn failure(&self) -> Option<Cause> {
-        if self.is_failed_start() {
+    /// How an instance was lost that did not serve: it has crashed or expired, usually during its start.
+    pub(crate) fn lost_start(&self) -> Option<Cause> {
+        let has_crashed = self.after.is_some_and(|it| it.crash().is_some() && it.known_status() == Status::Error);
+        if has_crashed && !self.before.is_some_and(|before| before.serves() || before.crash().is_some()) {
             return Some(Cause::Crash);
         }
+        let has_expired = self.after.map_or(self.kind == ChangeKind::Expired, |after| after.is_lapsed());
+        self.before.filter(|it| has_expired && it.duty() == Duty::Failing && !it.is_lapsed()).map(|_| Cause::Expiry)
+    }
+
+    /// The failure by which an instance has ceased to serve, or does not begin to when its last order ends.
+    pub(crate) fn failure(&self) -> Option<Cause> {
         let is_released = self.after.is_some_and(|after| after.rare.orders().is_empty() && !after.is_stopping());
-        let before = self.before.filter(|it| it.serves() || is_released && !it.rare.orders().is_empty())?;
+        self.before.filter(|it| it.serves() || is_released && !it.rare.orders().is_empty())?;
         let Some(after) = self.after else { return (self.kind == ChangeKind::Expired).then_some(Cause::Expiry) };
         if after.is_lapsed() {
             return Some(Cause::Expiry);
         }
-        if after.known_status() != Status::Error || before.registration().name != after.registration().name {
+        if after.known_status() != Status::Error {
             return None;
         }
         match after.reported_status {
             _ if after.crash().is_some() => Some(Cause::Crash),
-            Status::Error => after.metadata_text(marks::STARTING).is_none().then_some(Cause::Report),
+            Status::Error => (!after.is_marked_as_starting()).then_some(Cause::Report),
             _ => Some(Cause::Check),
         }
     }

@@ -470,6 +470,7 @@ fn node_config(config: &Config, files: FileBudget) -> NodeConfig {
     NodeConfig {
         data_dir: config.data_dir(),
         cluster_name: config.cluster_name.clone(),
+        has_client_tls: config.tls_cert.is_some(),
         tenants: config.tenants.clone(),
         auth: config.auth,
         jwt: Some(config.jwt()).filter(JwtConfig::has_keys),

@@ -5,7 +5,7 @@ use clap::Command;
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Run a cluster", &["dev", "serve", "status", "doctor", "cluster", "config", "bench"]),
     ("Register instances", &["run", "register", "heartbeat", "deregister"]),
-    ("Find instances", &["services", "discover", "get", "pick", "watch", "history"]),
+    ("Find instances", &["services", "tenants", "discover", "get", "pick", "watch", "history"]),
     (
         "Manage health and traffic",
         &["maintenance", "drain", "dismiss", "checks", "alerts", "protection", "ranking", "trust"],

@@ -224,7 +224,7 @@ pub(crate) struct Pick {
     #[command(flatten)]
     pub(crate) filters: FilterFlags,
     /// How to choose: rank, weighted, round_robin or least_loaded [default: rank; with --task, equal replicas take
-    /// turns]
+    /// turns]. With a location, the last three choose among the nearest instances
     #[arg(long, help_heading = "Choice")]
     pub(crate) strategy: Option<PickStrategy>,
     /// Instance that must not be picked. Repeat it for each one. With --task, only a replica takes its place

@@ -32,7 +32,11 @@ pub(super) async fn run(global: &Global, command: &Cluster) -> Result<(), Failur
         Cluster::JoinToken(args) => join_token::run(global, &client(global)?, args).await,
         Cluster::Wait(args) => {
             let client = client(global)?;
-            let mut waited = wait(&client, args, global.timeout.unwrap_or(WAIT_TIMEOUT_DEFAULT)).await;
+            let mut progress = members::Progress::new(global.output);
+            let show =
+                |missing: &str| progress.update(&format!("still waiting: {}", output::printable(missing)), None);
+            let mut waited = wait(&client, args, global.timeout.unwrap_or(WAIT_TIMEOUT_DEFAULT), show).await;
+            progress.end();
             if let Err(Failure::NotReady { missing, .. }) = &mut waited {
                 missing.extend(no_members(global, &client).await);
             }
@@ -47,7 +51,13 @@ pub(super) async fn run(global: &Global, command: &Cluster) -> Result<(), Failur
     }
 }
 
-pub(super) async fn wait(client: &Client, wanted: &Wait, timeout: Duration) -> Result<(), Failure> {
+/// `show` gets what the cluster still lacks, after each look.
+pub(super) async fn wait(
+    client: &Client,
+    wanted: &Wait,
+    timeout: Duration,
+    mut show: impl FnMut(&str),
+) -> Result<(), Failure> {
     let deadline = Instant::now() + timeout;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
@@ -64,6 +74,7 @@ pub(super) async fn wait(client: &Client, wanted: &Wait, timeout: Duration) -> R
         if left.is_zero() {
             return Err(Failure::NotReady { timeout_ms: timeout.as_millis(), missing });
         }
+        show(&missing);
         tokio::time::sleep(POLL_PAUSE.min(left)).await;
     }
 }
@@ -78,7 +89,10 @@ async fn no_members(global: &Global, client: &Client) -> Option<String> {
         global.endpoints().map(String::as_str).partition(|endpoint| contacts::is_member(&cluster, endpoint));
     (!members.is_empty() && !others.is_empty()).then(|| {
         let others = others.join(", ");
-        format!("; no member is at {others}: take a node that has left out of --endpoint or client.toml")
+        format!(
+            "; no member is at {others}: if that node is new, see in its log why it has not joined, and if it has left, \
+             take it out of --endpoint or client.toml"
+        )
     })
 }
 

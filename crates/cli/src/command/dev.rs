@@ -157,7 +157,7 @@ async fn announce(global: &Global, ready: &Ready) -> Result<(), Failure> {
     let client =
         Client::builder().endpoints(&ready.endpoints).build().map_err(|source| Failure::Endpoints { source })?;
     let wanted = Wait { ready: true, voters: Some(ready.nodes), ..Wait::default() };
-    cluster::wait(&client, &wanted, global.timeout.unwrap_or(READY_TIMEOUT)).await?;
+    cluster::wait(&client, &wanted, global.timeout.unwrap_or(READY_TIMEOUT), |_| ()).await?;
     output::show(global.output, ready, |ready| {
         let endpoints = ready.endpoints.join(",");
         let nodes = if ready.nodes == 1 { "node" } else { "nodes" };

@@ -15,6 +15,8 @@ use rollcall_signature::statement::SIGNATURE;
 use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::readable_id::Ids;
+
 /// As long as the nodes wait for the first passed check before they raise an alert.
 const PATIENCE: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -27,11 +29,17 @@ pub(super) struct FailedStart {
     /// None if the registration cannot be changed.
     document: Option<Value>,
     held: Option<(String, LeaseGrant)>,
+    ids: Ids,
 }
 
 impl FailedStart {
-    pub(super) fn new(client: &Client, document: &Value) -> Self {
-        Self { client: client.with_timeout(TIMEOUT.min(client.timeout())), document: in_error(document), held: None }
+    pub(super) fn new(client: &Client, document: &Value, ids: Ids) -> Self {
+        Self {
+            client: client.with_timeout(TIMEOUT.min(client.timeout())),
+            document: in_error(document),
+            held: None,
+            ids,
+        }
     }
 
     pub(super) fn id(&self) -> Option<&str> {
@@ -87,7 +95,8 @@ impl FailedStart {
         self.held = None;
         let Some(mut document) = self.document.clone() else { return Ok(()) };
         document["metadata"][key] = text.into();
-        let registered = self.client.register_instance_if(&document, Condition::Absent).await?;
+        let register = async |document: &Value| self.client.register_instance_if(document, Condition::Absent).await;
+        let registered = self.ids.register(&document, register).await?;
         self.held = Some((registered.registration_id, registered.lease));
         Ok(())
     }

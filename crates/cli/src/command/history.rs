@@ -55,15 +55,15 @@ fn status(HistoryEntry { service: instance, update_type, timestamp, .. }: &Histo
 }
 
 fn describe(history: &History) -> String {
-    let mut table = Table::new(&["TIME", "CHANGE", "NAME", "ID", "URL", "STATUS", "CAUSE"]);
+    let mut table = Table::new(&["TIME", "CHANGE", "NAME", "URL", "ID", "STATUS", "CAUSE"]);
     for change in &history.changes {
         let instance = &change.service;
         table.row(vec![
             change.timestamp.clone(),
             change.update_type.as_str().to_owned(),
             instance.name.clone(),
-            instance.id.clone(),
             instance.url.clone(),
+            instance.id.clone(),
             status(change),
             get::cause_of_change(change).unwrap_or_default(),
         ]);

@@ -424,8 +424,8 @@ fn missing(status: &Cluster, goal: Goal) -> Option<(String, Option<u64>)> {
     }
 }
 
-/// Shows how far a node has caught up.
-struct Progress {
+/// Shows what a wait still lacks, such as how far a node has caught up.
+pub(super) struct Progress {
     /// Whether each line replaces the previous one.
     replaces: bool,
     started: Instant,
@@ -435,12 +435,12 @@ struct Progress {
 }
 
 impl Progress {
-    fn new(format: Format) -> Self {
+    pub(super) fn new(format: Format) -> Self {
         let replaces = std::io::stderr().is_terminal() && format == Format::Table;
         Self { replaces, started: Instant::now(), printed_at: None, first: None }
     }
 
-    fn update(&mut self, what: &str, behind: Option<u64>) {
+    pub(super) fn update(&mut self, what: &str, behind: Option<u64>) {
         let now = Instant::now();
         let mut line = what.to_owned();
         if let Some(behind) = behind {
@@ -462,7 +462,7 @@ impl Progress {
         }
     }
 
-    fn end(&self) {
+    pub(super) fn end(&self) {
         if self.replaces && self.printed_at.is_some() {
             output::progress("");
         }
@@ -472,8 +472,13 @@ impl Progress {
 fn describe(change: &ClusterChange, before: &Cluster, named: &NamedChange) -> String {
     let answer = &named.change;
     let at = |newcomer: &Newcomer| format!("the node at {}", newcomer.peer_address);
+    let nodes: Vec<_> = named.node.iter().cloned().chain(before.nodes()).collect();
+    let by_name = |id: u64| match nodes.iter().find(|node| node.node_id == id && node_name::is_name(&node.name)) {
+        Some(node) => format!("{} (node {id})", node.name),
+        None => format!("node {id}"),
+    };
     let node = match (answer.node_id, &answer.newcomer) {
-        (Some(id), _) => format!("node {id}"),
+        (Some(id), _) => by_name(id),
         (None, Some(newcomer)) => at(newcomer),
         (None, None) => "the node".to_owned(),
     };
@@ -482,7 +487,7 @@ fn describe(change: &ClusterChange, before: &Cluster, named: &NamedChange) -> St
         ClusterChange::Promote { .. } => format!("{node} votes"),
         ClusterChange::Demote { .. } => format!("{node} is a learner"),
         ClusterChange::Remove { .. } => format!("{node} was removed"),
-        ClusterChange::Replace { node_id, .. } => format!("{node} takes the place of node {node_id}"),
+        ClusterChange::Replace { node_id, .. } => format!("{node} takes the place of {}", by_name(*node_id)),
         ClusterChange::Relocate { to, .. } => format!("{node} is reached at {}", to.peer_address),
         ClusterChange::Transfer(_) => format!("{node} leads"),
     };
@@ -514,7 +519,6 @@ fn describe(change: &ClusterChange, before: &Cluster, named: &NamedChange) -> St
         ("quorum", compared(quorum(answer.quorum, voters), quorum_before)),
     ]);
     // Scripts read the numbers above, so the names have a line of their own.
-    let nodes: Vec<_> = named.node.iter().cloned().chain(before.nodes()).collect();
     let all = answer.voters.iter().chain(&answer.learners);
     let known: Vec<_> = all.filter_map(|id| node_name::number_and_name(&nodes, *id)).collect();
     fields.extend((!known.is_empty()).then(|| ("names", listed(&known))));

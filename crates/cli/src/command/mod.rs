@@ -28,6 +28,7 @@ mod offline;
 mod operator;
 mod orders;
 mod owner_key;
+mod readable_id;
 mod register;
 mod restore_choice;
 mod run;
@@ -39,6 +40,7 @@ mod sign;
 mod sync;
 mod sync_status;
 mod template;
+mod tenants;
 mod tls;
 mod token;
 mod token_reset;
@@ -108,6 +110,7 @@ pub(crate) fn run(cli: Cli) -> Result<u8, Failure> {
         Command::Pick(args) => block_on(operator::pick(&global, *args)).map(done),
         Command::Maintenance(args) => block_on(orders::maintenance(&global, args)).map(done),
         Command::Drain(args) => block_on(orders::drain(&global, args)).map(done),
+        Command::Tenants => block_on(tenants::run(&global)).map(done),
         Command::Dismiss { names } => block_on(services::dismiss(&global, &names)).map(done),
         Command::History(args) => block_on(history::run(&global, *args)).map(done),
         Command::Trust(args) => block_on(operator::trust(&global, args)).map(done),
@@ -209,6 +212,10 @@ fn builder(global: &Global, tenant: Option<&str>) -> Result<Builder, Failure> {
     }
     if let Some(token) = &global.bearer {
         builder = builder.token_source(token.clone());
+    }
+    if tenant == Some("*") {
+        let what = "this command works in one tenant, so --tenant cannot be `*`; `rollcall tenants` lists them all";
+        return Err(Failure::Usage { what: what.to_owned() });
     }
     if let Some(tenant) = tenant {
         builder = builder.tenant(tenant);

@@ -30,6 +30,9 @@ pub(super) struct Summary {
     epoch: u64,
     revision: u64,
     cluster_time_ms: u64,
+    /// RFC 3339, by the leader's clock. Heartbeats are writes, so this is when the backup of a cluster in use was made.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_write_at: Option<String>,
     applied_index: u64,
     instances: u64,
     bytes: u64,
@@ -46,6 +49,8 @@ impl From<BackupSummary> for Summary {
             epoch: state.epoch.0,
             revision: state.revision.0,
             cluster_time_ms: state.cluster_time.0,
+            last_write_at: (i64::try_from(state.wall.0).ok().filter(|ms| *ms > 0))
+                .and_then(|ms| Some(format!("{:.0}", jiff::Timestamp::from_millisecond(ms).ok()?))),
             applied_index: state.applied_index,
             instances,
             bytes,
@@ -56,11 +61,15 @@ impl From<BackupSummary> for Summary {
 
 impl Summary {
     pub(super) fn fields(&self) -> Vec<(&'static str, String)> {
+        let unwritten = || "before the first write".to_owned();
         vec![
             ("cluster", format!("{}, epoch {}", self.cluster_id, self.epoch)),
             ("taken from", format!("node {}, version {}", self.node_id, self.version)),
             ("revision", format!("{}, log index {}", self.revision, self.applied_index)),
-            ("cluster time", format!("{} ms", self.cluster_time_ms)),
+            (
+                "made",
+                self.last_write_at.as_ref().map_or_else(unwritten, |at| format!("after its last write, at {at}")),
+            ),
             ("instances", self.instances.to_string()),
             ("size", output::bytes(self.bytes)),
             ("digest", self.digest.clone()),

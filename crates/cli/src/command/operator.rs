@@ -1,9 +1,9 @@
 //! `rollcall trust | ranking | checks | protection | alerts | tenant | pick`.
 
 use rollcall_api::{
-    AccessMode, AlertTargetRequest, AlertTargetsResponse, CheckScope, ChecksRequest, ChecksSetting, PickedInstance,
-    ProtectionRequest, ProtectionResponse, QuotaResponse, RankInfo, RankingResponse, RemoveAlertTargetResponse,
-    SetAlertTargetResponse, TestAlertResponse, TrustsResponse,
+    AccessMode, AlertTargetInfo, AlertTargetRequest, AlertTargetsResponse, CheckScope, ChecksRequest, ChecksSetting,
+    PickedInstance, ProtectionRequest, ProtectionResponse, QuotaResponse, RankInfo, RankingResponse,
+    RemoveAlertTargetResponse, SetAlertTargetResponse, TestAlertResponse, TrustsResponse,
 };
 use rollcall_client::PickQuery;
 use rollcall_text_file as text_file;
@@ -231,7 +231,7 @@ fn alert_table(answer: &AlertTargetsResponse) -> String {
     if answer.targets.is_empty() {
         return "there are no targets for alerts\n".to_owned();
     }
-    let mut table = Table::new(&["NAME", "FORMAT", "INTERVAL", "SENT UP TO", "URL"]);
+    let mut table = Table::new(&["NAME", "FORMAT", "INTERVAL", "SENT UP TO", "URL", "STATE"]);
     for target in &answer.targets {
         table.row(vec![
             target.name.clone(),
@@ -239,9 +239,21 @@ fn alert_table(answer: &AlertTargetsResponse) -> String {
             format!("{} ms", target.interval_ms),
             target.told_revision.to_string(),
             target.url.clone(),
+            delivery(target),
         ]);
     }
     table.render()
+}
+
+fn delivery(AlertTargetInfo { waiting, last_success_at, last_error, .. }: &AlertTargetInfo) -> String {
+    // These times have one format, in which their order is that of their texts.
+    let failure = last_error.as_ref().filter(|error| last_success_at.as_ref().is_none_or(|at| *at < error.at));
+    match (waiting, failure, last_success_at) {
+        (None, ..) => "unknown, because no leader answers".to_owned(),
+        (Some(waiting), Some(error), _) => format!("fails, with {waiting} waiting: {}", error.detail),
+        (_, None, Some(_)) => "works".to_owned(),
+        (_, None, None) => "no alert yet".to_owned(),
+    }
 }
 
 pub(super) async fn pick(global: &Global, mut args: Pick) -> Result<(), Failure> {

@@ -1,6 +1,8 @@
 //! `rollcall maintenance | drain`, for one id or for the instances that match a filter.
 
-use rollcall_api::{FilterOrderOutcome, FilterOrderRequest, OrderFilter, OrderList, OrderOutcome, Orders, build};
+use rollcall_api::{
+    FilterOrderOutcome, FilterOrderRequest, OrderFilter, OrderList, OrderOutcome, Orders, OtherTenant, build,
+};
 use rollcall_client::{Client, Consistency, Order, with_sources};
 
 use super::{attempt, client};
@@ -45,10 +47,31 @@ async fn give(global: &Global, kind: Order, args: OrderArgs) -> Result<(), Failu
         let later = if kind == Order::Maintenance { ", and all that register later" } else { "" };
         format!("{what} is ordered{before}; it affects {}{later}\n{}", instances(answer), hidden(answer))
     })?;
-    if answer.instances == 0 {
+    let verb = if kind == Order::Maintenance { "maintenance on" } else { "drain" };
+    let in_service = |other: &OtherTenant| other.instances - other.out_of_service;
+    warn_of_other_tenants(&answer, in_service, "in service", &format!("{verb}{}", filter_flags(&request.filter)));
+    if answer.instances == 0 && answer.other_tenants.is_empty() {
         output::warn("no registered instance matches; `rollcall discover` shows how names and hosts are spelled");
     }
     Ok(())
+}
+
+/// An order belongs to one tenant, but the operator is about to restart a whole machine, or has done so.
+fn warn_of_other_tenants(
+    answer: &FilterOrderOutcome,
+    count: impl Fn(&OtherTenant) -> u64,
+    state: &str,
+    command: &str,
+) {
+    for other in answer.other_tenants.iter().filter(|other| count(other) > 0) {
+        let OtherTenant { tenant, instances, services, .. } = other;
+        output::warn(&format!(
+            "the tenant {tenant} has {} on this host too, and {} of {instances} instances are still {state}: run \
+             `rollcall --tenant {tenant} {command}`",
+            services.join(", "),
+            count(other),
+        ));
+    }
 }
 
 async fn give_for_id(global: &Global, kind: Order, id: &str, reason: Option<&str>) -> Result<(), Failure> {
@@ -78,7 +101,7 @@ fn looks_generated(id: &str) -> bool {
     }
     let is_hex =
         |text: &str, digits: usize| text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    // Both a UUID and an id of the Python SDK end with 12 digits. A signed registration gets a hash that covers its time.
+    // Both a UUID and an id such as `web-3dfad556fa65` end with 12 digits. A signed registration gets a hash that covers its time.
     id.rsplit_once('-').is_some_and(|(_, end)| is_hex(end, 12)) || is_hex(id, 32)
 }
 
@@ -96,6 +119,9 @@ async fn lift(global: &Global, kind: Order, target: OrderTarget) -> Result<(), F
         };
         format!("{what} {}; it matches {}{others}\n{}", lifted(answer.changed), instances(answer), hidden(answer))
     })?;
+    let verb = if kind == Order::Maintenance { "maintenance off" } else { "drain --off" };
+    let command = format!("{verb}{}", filter_flags(&request.filter));
+    warn_of_other_tenants(&answer, |other| other.out_of_service, "out of service", &command);
     if kind == Order::Maintenance && !answer.changed {
         note_filter_orders(&client).await;
     }
@@ -123,10 +149,14 @@ async fn lift_for_id(global: &Global, kind: Order, id: &str) -> Result<(), Failu
 }
 
 pub(super) fn lift_command(filter: &OrderFilter) -> String {
+    format!("rollcall maintenance off{}", filter_flags(filter))
+}
+
+fn filter_flags(filter: &OrderFilter) -> String {
     let flags = [("host", &filter.host), ("name", &filter.name), ("version", &filter.version)];
     let flags =
         flags.into_iter().filter_map(|(flag, value)| Some(format!(" --{flag} {}", shell_word(value.as_deref()?))));
-    format!("rollcall maintenance off{}", flags.collect::<String>())
+    flags.collect()
 }
 
 fn word(kind: Order) -> &'static str {

@@ -8,6 +8,7 @@ use rollcall_text_file as text_file;
 use serde_json::{Map, Value};
 use tokio::sync::oneshot;
 
+use super::readable_id::Ids;
 use super::wrapper::{Stop, Wrapper};
 use super::{attempt, sign};
 use crate::args::{Global, Register, RegistrationFields};
@@ -54,7 +55,7 @@ pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> 
     if args.command.is_empty() {
         return keep_alive(&client, &document, global.output, &mut Signals::new()?).await.map(|()| 0);
     }
-    let wrapper = Wrapper { client, format: global.output, stop: Stop::AtOnce, agent: None };
+    let wrapper = Wrapper { client, format: global.output, stop: Stop::AtOnce, ids: Ids::Usual, agent: None };
     wrapper.run(&args.command, &document, async { document.clone() }).await
 }
 

@@ -14,6 +14,7 @@ use serde_json::Value;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::readable_id::Ids;
 use super::run_agent::RunningAgent;
 use super::wrapper::{Stop, Wrapper};
 use super::{register, sign};
@@ -63,7 +64,8 @@ pub(super) async fn run(global: &Global, args: Run) -> Result<u8, Failure> {
         taken = Some(address);
     }
     let stop = Stop::AfterPause(args.stop_pause.unwrap_or(Reporter::STOP_PAUSE));
-    let wrapper = Wrapper { client: client.clone(), format: global.output, stop, agent };
+    let ids = if is_agent || args.key.sign_key.is_none() { Ids::Readable } else { Ids::Usual };
+    let wrapper = Wrapper { client: client.clone(), format: global.output, stop, ids, agent };
     let ready = async {
         let mut document = document.clone();
         if let Some(address) = taken {

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use rollcall_api::{DownService, GroupsResponse, ServiceGroup, StatusCounts};
-use rollcall_client::{Client, Consistency, Filters, GroupsQuery, with_sources};
+use rollcall_client::{ChangesQuery, Client, Consistency, Filters, GroupsQuery, with_sources};
 use serde::Serialize;
 
-use super::{attempt, client, client_for_filters, get};
+use super::{attempt, client, client_for_filters, get, tenants};
 use crate::args::{Global, Services};
 use crate::failure::{Failure, is_unknown_to_node};
 use crate::output::{self, Format, Table};
@@ -27,6 +27,9 @@ struct Overview {
 type Hidden = HashMap<String, String>;
 
 pub(super) async fn run(global: &Global, args: Services) -> Result<(), Failure> {
+    if global.tenant.as_deref() == Some("*") {
+        return tenants::run(global).await;
+    }
     let (client, consistency) = (client_for_filters(global, &args.filters)?, Consistency::from(&args.freshness));
     let query =
         GroupsQuery { filters: args.filters.into(), limit: Some(PAGE_MAX), consistency, ..GroupsQuery::default() };
@@ -43,12 +46,21 @@ pub(super) async fn run(global: &Global, args: Services) -> Result<(), Failure> 
     // The list of orders can be long.
     let needs_orders = global.output == Format::Table && down.is_some() && all.groups.iter().any(is_in_maintenance);
     let hidden = if needs_orders { hidden(&client, consistency).await } else { Hidden::new() };
-    output::show(global.output, &Overview { registered: all, down }, |overview| describe(overview, &hidden))
+    let is_empty = all.groups.is_empty() && down.as_ref().is_none_or(Vec::is_empty);
+    output::show(global.output, &Overview { registered: all, down }, |overview| describe(overview, &hidden))?;
+    if is_empty {
+        tenants::note_if_empty(global).await;
+    }
+    Ok(())
 }
 
 /// Whether no instance is offered, and some are in maintenance.
-pub(super) fn is_in_maintenance(ServiceGroup { statuses, .. }: &ServiceGroup) -> bool {
-    statuses.active == 0 && statuses.degraded == 0 && statuses.maintenance > 0
+fn is_in_maintenance(group: &ServiceGroup) -> bool {
+    !is_offered(group) && group.statuses.maintenance > 0
+}
+
+pub(super) fn is_offered(ServiceGroup { statuses, .. }: &ServiceGroup) -> bool {
+    statuses.active + statuses.degraded > 0
 }
 
 async fn down(client: &Client, query: &GroupsQuery, groups: &[ServiceGroup]) -> Option<Vec<DownService>> {
@@ -91,7 +103,10 @@ fn describe(Overview { registered, down }: &Overview, hidden: &Hidden) -> String
         let problem = hidden.get(&group.name).map(|filter| format!("hidden by the maintenance of {filter}"));
         rows.push((&group.name, Some(group), problem));
     }
-    rows.sort_by_key(|(.., problem)| problem.is_none());
+    rows.sort_by_key(|(_, group, problem)| (problem.is_none(), problem.is_none() && group.is_some_and(is_offered)));
+    for (.., problem) in rows.iter_mut().filter(|(_, group, _)| !group.is_some_and(is_offered)) {
+        problem.get_or_insert_with(|| "no instance is offered".to_owned());
+    }
     let mut head = vec!["NAME", "INSTANCES", "ACTIVE", "DEGRADED", "MAINTENANCE", "ERROR", "OFFLINE", "SUSPECT"];
     head.extend(rows.iter().any(|(.., problem)| problem.is_some()).then_some("PROBLEM"));
     let (mut table, count) = (Table::new(&head), rows.len());
@@ -114,9 +129,27 @@ pub(super) async fn dismiss(global: &Global, names: &[String]) -> Result<(), Fai
     for name in names {
         let answer = attempt(format!("dismiss `{name}`"), client.dismiss(name).await)?;
         output::show(global.output, &answer, |answer| {
-            let outcome = if answer.dismissed { "no longer counts as down" } else { "was not down" };
+            let outcome = match (answer.dismissed, answer.instances) {
+                (false, _) => "was not down, and none of its instances has an alert".to_owned(),
+                (true, 0) => "no longer counts as down".to_owned(),
+                (true, 1) => "no longer counts as down, and the alert of 1 instance ends".to_owned(),
+                (true, count) => format!("no longer counts as down, and the alerts of {count} instances end"),
+            };
             format!("{} {outcome}\n", output::printable(&answer.name))
         })?;
+        if !answer.dismissed {
+            note_if_instance(&client, name).await;
+        }
     }
     Ok(())
+}
+
+/// Alerts also have the id of their instance, so people try that.
+async fn note_if_instance(client: &Client, id: &str) {
+    let query = ChangesQuery { id: Some(id.to_owned()), limit: Some(1), ..ChangesQuery::default() };
+    let Ok(history) = get::for_details(client).history(&query).await else { return };
+    if let Some(service) = history.changes.first().map(|change| &change.service.name).filter(|name| *name != id) {
+        let command = format!("rollcall dismiss {}", output::shell_word(service));
+        output::warn(&format!("this is the id of an instance; `{command}` ends the alerts of its whole service"));
+    }
 }

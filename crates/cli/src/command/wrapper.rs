@@ -20,6 +20,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::failed_start::FailedStart;
+use super::readable_id::Ids;
 use super::register::announce;
 use super::run_agent::RunningAgent;
 use super::{attempt, crash};
@@ -38,6 +39,7 @@ pub(super) struct Wrapper {
     pub(super) client: Client,
     pub(super) format: Format,
     pub(super) stop: Stop,
+    pub(super) ids: Ids,
     /// If the program is registered with its tools or its card.
     pub(super) agent: Option<RunningAgent>,
 }
@@ -105,7 +107,7 @@ impl Wrapper {
         let started = Program::start(words);
         if let (Err(Failure::Spawn { source, .. }), Stop::AfterPause(_)) = (&started, self.stop) {
             let cause = format!("cannot start: {source}");
-            FailedStart::new(&self.client, document).end(Some(&cause), Instant::now()).await;
+            FailedStart::new(&self.client, document, self.ids).end(Some(&cause), Instant::now()).await;
         }
         let (mut program, link) = (started?, Link::default());
         let registration = async {
@@ -140,7 +142,7 @@ impl Wrapper {
         document: &Value,
         ready: impl Future<Output = Value>,
     ) -> Result<(), Failure> {
-        let mut start = FailedStart::new(&self.client, document);
+        let mut start = FailedStart::new(&self.client, document, self.ids);
         let Some(presence) = self.register(link, &mut start, ready).await? else {
             start.end(link.crash.get().map(String::as_str), *link.ran_until.get_or_init(Instant::now)).await;
             return Ok(());
@@ -182,14 +184,19 @@ impl Wrapper {
         if let Some(id) = start.id() {
             document["id"] = id.into();
         }
-        let stopping = link.reaches(Stage::Stopping);
-        let Some(answer) = answer else {
-            return attempt("register", self.client.keep_alive_unless(&document, stopping).await);
-        };
-        if document["name"].is_null() {
-            document["name"] = answer.name.into();
+        if let Some(answer) = answer.as_ref().filter(|_| document["name"].is_null()) {
+            document["name"] = answer.name.clone().into();
         }
-        attempt("register", self.client.keep_agent_alive_unless(&document, answer.description, stopping).await)
+        let register = async |document: &Value| {
+            let stopping = link.reaches(Stage::Stopping);
+            match &answer {
+                None => self.client.keep_alive_unless(document, stopping).await,
+                Some(answer) => {
+                    self.client.keep_agent_alive_unless(document, answer.description.clone(), stopping).await
+                }
+            }
+        };
+        attempt("register", self.ids.register(&document, register).await)
     }
 }
 

@@ -78,9 +78,10 @@ fn backup_file_is_complete_or_absent() {
     fs::write(&config, "data_dir = \"d\"\nbootstrap = true\n").expect("a file");
     assert!(self::findings(&node, &["--config", text(&config)]).contains("bootstrap_lasts"));
     let fields: Vec<_> = out.lines().map(|line| line.split("  ").next().expect("a field")).collect();
-    let expected = ["backup", "cluster", "taken from", "revision", "cluster time", "instances", "size", "digest"];
+    let expected = ["backup", "cluster", "taken from", "revision", "made", "instances", "size", "digest"];
     assert_eq!(fields, expected, "{out}");
-    assert!(out.contains("instances     3\n") && out.contains("revision      3, log index "), "{out}");
+    assert!(out.contains("instances   3\n") && out.contains("revision    3, log index "), "{out}");
+    assert!(out.contains("made        after its last write, at 20"), "{out}");
     assert_eq!(names(&files), ["roll.backup"]);
 
     let before = fs::read(&file).expect("the backup");

@@ -272,7 +272,7 @@ fn add_does_not_wait_for_the_vote_of_a_learner() {
     let add = ["cluster", "add", "a:4", "--timeout", "20s", "--endpoint", &stub.endpoint];
     let (code, out, err) = run(&mut rollcall(&add));
     assert_eq!(code, Some(0), "{err}");
-    assert!(out.starts_with("node 3 was added\n") && out.contains("learners  3\n"), "{out}");
+    assert!(out.starts_with("a (node 3) was added\n") && out.contains("learners  3\n"), "{out}");
 }
 
 #[test]
@@ -290,7 +290,10 @@ fn successor_of_a_learner_may_be_a_voter() {
     let replace = ["cluster", "replace", "2", "a:4", "--timeout", "20s", "--endpoint", &stub.endpoint];
     let (code, out, err) = run(&mut rollcall(&replace));
     assert_eq!(code, Some(0), "{err}");
-    assert!(out.starts_with("node 3 takes the place of node 2\n") && out.contains("voters    1, 3\n"), "{out}");
+    assert!(
+        out.starts_with("a (node 3) takes the place of a (node 2)\n") && out.contains("voters    1, 3\n"),
+        "{out}"
+    );
 }
 
 #[test]
@@ -309,7 +312,7 @@ fn replace_completes_after_the_asked_node_has_left() {
     let replace = ["cluster", "replace", "1", "a:4", "--timeout", "20s", "--endpoint", &leaving.endpoint];
     let (code, out, err) = run(&mut rollcall(&replace));
     assert_eq!(code, Some(0), "{err}");
-    assert!(out.starts_with("node 2 takes the place of node 1\n") && out.contains("voters    2\n"), "{out}");
+    assert!(out.starts_with("a (node 2) takes the place of a (node 1)\n") && out.contains("voters    2\n"), "{out}");
 }
 
 #[test]

@@ -160,7 +160,9 @@ fn later_machines_inherit_what_the_others_share() {
     let config = |name: &str| files(dir)[&dir.join(name).join("node.toml")].clone();
     assert!(config("c").0 == 0o600 && !config("c").1.contains("tags_max"));
 
-    assert!(!expect(dir, "cluster init . --set tags_max=7", 0, "./a/node.toml").contains("warning"));
+    let out = expect(dir, "cluster init . --set tags_max=7", 0, "./a/node.toml");
+    assert!(out.contains("Until its restart, a node runs with its old settings"), "{out}");
+    assert!(!["warning", "an empty cluster", "doctor"].iter().any(|untrue| out.contains(untrue)), "{out}");
     expect(dir, "cluster init . --remove a --remove b --remove c --node d", 0, "");
     for line in [r#"["10.0.0.0/16", "10.1.0.0/16"]"#, r#"cluster_name = "007""#, "tags_max = 7", "hush"] {
         assert!(config("d").1.contains(line), "{line}");

@@ -11,8 +11,8 @@ fn discover_prints_a_table_or_json() {
     let stub = Stub::start(|_| (200, discovered(vec![service("web-1")])));
     let (code, out, _) = run(rollcall(&["discover", "--endpoint", &stub.endpoint]).env("RUST_BACKTRACE", "0"));
     assert_eq!(code, Some(0));
-    let expected = "ID     NAME  TYPE     STATUS  URL       CAPABILITIES  LEASE LEFT\n\
-                    web-1  web   service  active  http://a  translate     2.9 s\n\
+    let expected = "NAME  URL       STATUS  TYPE     CAPABILITIES  LEASE LEFT  ID\n\
+                    web   http://a  active  service  translate     2.9 s       web-1\n\
                     1 of 1 at revision 3\n";
     assert_eq!(out, expected);
 

@@ -28,4 +28,5 @@ mod task;
 mod template;
 mod three_nodes;
 mod tls;
+mod trouble;
 mod watch;

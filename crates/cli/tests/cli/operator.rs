@@ -287,7 +287,8 @@ fn alert_targets_are_set_listed_tested_and_removed() {
     assert_eq!(code, Some(0), "{err}");
     assert!(out.ends_with("shown only once:\nmade up\n"), "{out}");
     let (_, listed, _) = say(&["alerts", "list"]);
-    let expected = "NAME   FORMAT  INTERVAL  SENT UP TO  URL\npager  json    0 ms      7           https://a/b\n";
+    let expected = "NAME   FORMAT  INTERVAL  SENT UP TO  URL          STATE\n\
+                    pager  json    0 ms      7           https://a/b  unknown, because no leader answers\n";
     assert_eq!(listed, expected);
     assert_eq!(say(&["alerts", "test", "pager"]).1, "pager accepted a test alert\n");
     let (code, _, err) = say(&["alerts", "test", "bad"]);

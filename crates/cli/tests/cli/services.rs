@@ -68,10 +68,10 @@ fn crash() -> (&'static str, Value) {
 fn services_that_are_down_or_hidden_come_first() {
     let stub = node(vec![groups(&["db", "web"]), down(), orders()]);
     let rows = "PROBLEM mailer 0 0 0 0 0 0 0 down since T: its last instance crashed: exit code 1 \
-                web 1 0 0 1 0 0 0 hidden by the maintenance of host a db 1 0 0 1 0 0 0 3 services";
+                web 1 0 0 1 0 0 0 hidden by the maintenance of host a db 1 0 0 1 0 0 0 no instance is offered 3 services";
     says(&stub, "services", 0, &[rows]);
     says(&stub, "services -o json", 0, &[r#""groups": ["#, r#""down": ["#]);
-    assert!(says(&node(vec![groups(&["db"])]), "services", 0, &["SUSPECT db"]).ends_with("revision 3"));
+    assert!(says(&node(vec![groups(&["db"])]), "services", 0, &["SUSPECT PROBLEM db"]).ends_with("revision 3"));
     let refusing = node(vec![groups(&[]), ("GET /api/down", problem(403, "forbidden"))]);
     says(&refusing, "services", 0, &["which services are down is unknown"]);
 }
@@ -163,7 +163,7 @@ fn history_takes_local_times_and_says_where_it_ends() {
     says(&stub, line, 0, &["it crashed: exit code 1", "reaches back only to 2026-01-02"]);
     stub.until("GET /api/changes?since=2026-01-01T20%3A00%3A00Z&until=2026-01-02T06");
     assert!(!says(&stub, "history --since 12h", 0, &[]).contains("reaches back"));
-    for line in ["history --since 03:00:00", "history --since 1h --until 2h"] {
+    for line in ["history --since 2026", "history --since 1h --until 2h"] {
         says(&stub, line, 2, &[]);
     }
 }

@@ -91,7 +91,7 @@ fn boolean_variable_accepts_usual_words() {
 fn include_federated_is_an_alias_of_federated() {
     let stub = Stub::start(|_| (200, discovered(Vec::new())));
     assert_eq!(run(&mut rollcall(&["discover", "--include-federated", "--endpoint", &stub.endpoint])).0, Some(0));
-    stub.until("GET /api/services?include_federated=true");
+    stub.until("GET /api/services?limit=1000&include_federated=true");
 }
 
 #[test]

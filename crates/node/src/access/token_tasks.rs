@@ -37,8 +37,9 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Entries arrive much more often than tokens are revoked, so the node waits this long between two checks.
 const REVOKE_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
-/// The registry keeps the last use of a token to the hour, so the node can collect uses for a while.
-const RECORD_INTERVAL: Duration = Duration::from_secs(10);
+/// The registry keeps the last use of a token to the hour, so few are due. The first one must be known soon, because
+/// only then do the nodes warn of the token's end.
+const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 

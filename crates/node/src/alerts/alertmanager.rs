@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::condition::InstanceCondition;
 use super::message::Notice;
+use super::source::AlertSource;
 use super::tracker::TRACKED_MAX;
 use crate::time::rfc3339;
 
@@ -47,6 +48,16 @@ impl Labels {
         Self { instance: Box::default(), service: Box::default(), name, severity }
     }
 
+    fn without_cluster(&self, tenant: &TenantId) -> Value {
+        let mut all = json!({"alertname": self.name, "severity": self.severity, "tenant": tenant.as_str()});
+        for (label, value) in [("service", &self.service), ("instance", &self.instance)] {
+            if !value.is_empty() {
+                all[label] = json!(value);
+            }
+        }
+        all
+    }
+
     /// None if the condition needs no alert.
     fn for_instance(instance: &Instance, condition: InstanceCondition) -> Option<Self> {
         let (name, severity) = match condition {
@@ -76,8 +87,9 @@ impl ActiveAlert {
 }
 
 /// The active alerts, and those that ended recently.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct AlertmanagerState {
+    source: AlertSource,
     alerts: BTreeMap<Labels, ActiveAlert>,
     round_began_at: Option<u64>,
     /// The last alert that this round has repeated. None between two rounds.
@@ -85,6 +97,21 @@ pub(super) struct AlertmanagerState {
 }
 
 impl AlertmanagerState {
+    pub(super) fn new(source: AlertSource) -> Self {
+        Self { source, alerts: BTreeMap::new(), round_began_at: None, position: None }
+    }
+
+    /// Ends all alerts under the labels that a leader of 0.5 or earlier has given them, which name no cluster. Returns
+    /// them in batches.
+    pub(super) fn end_under_old_labels(&self, tenant: &TenantId, now: WallTime) -> Vec<Vec<Value>> {
+        let end = |(labels, alert): (&Labels, &ActiveAlert)| {
+            let (at, annotations) = (rfc3339(now), json!({"summary": alert.summary}));
+            json!({"labels": labels.without_cluster(tenant), "annotations": annotations, "startsAt": at, "endsAt": at})
+        };
+        let all: Vec<_> = self.alerts.iter().map(end).collect();
+        all.chunks(REPEAT_BATCH).map(<[Value]>::to_vec).collect()
+    }
+
     /// Applies a notice, and returns the alerts that begin or end by it.
     pub(super) fn apply(&mut self, tenant: &TenantId, notice: &Notice) -> Vec<Value> {
         let at = notice.at();
@@ -93,10 +120,10 @@ impl AlertmanagerState {
         let (labels, ends) = match notice {
             Notice::Instance(alert) => {
                 let now = Labels::for_instance(&alert.instance, alert.now);
-                changed = self.end_others(alert.instance_id(), now.as_ref(), notice);
+                changed = self.end_others(alert.instance.id(), now.as_ref(), notice);
                 // The history no longer has the beginning of this alert. Its labels are probably the current ones.
-                if let Some(before) = Labels::for_instance(&alert.instance, alert.before)
-                    .filter(|_| changed.is_empty() && alert.predecessor.is_none())
+                if let Some(before) =
+                    Labels::for_instance(&alert.instance, alert.before).filter(|_| changed.is_empty())
                     && now.as_ref() != Some(&before)
                 {
                     self.alerts
@@ -185,16 +212,16 @@ impl AlertmanagerState {
     fn render(&self, tenant: &TenantId, alerts: &[Labels], now: WallTime) -> Vec<Value> {
         let each = alerts.iter().filter_map(|labels| Some((labels, self.alerts.get(labels)?)));
         let render = |(labels, alert): (&Labels, &ActiveAlert)| {
-            let Labels { instance, service, name, severity } = labels;
-            let mut all = json!({"alertname": name, "severity": severity, "tenant": tenant.as_str()});
-            for (label, value) in [("service", service), ("instance", instance)] {
-                if !value.is_empty() {
-                    all[label] = json!(value);
-                }
-            }
+            let mut all = labels.without_cluster(tenant);
+            // Two clusters may have the same name.
+            (all["cluster"], all["cluster_id"]) = (json!(self.source.cluster), json!(self.source.cluster_id));
             let ends = alert.ends.filter(|_| alert.is_over(now));
             let starts = rfc3339(ends.unwrap_or(alert.since));
             let mut value = json!({"labels": all, "annotations": {"summary": alert.summary}, "startsAt": starts});
+            let service = Some(&*labels.service).filter(|service| !service.is_empty());
+            if let Some(url) = self.source.console_url(tenant, service) {
+                value["generatorURL"] = url.into();
+            }
             if let Some(ends) = ends {
                 value["endsAt"] = rfc3339(ends).into();
             }
@@ -239,7 +266,7 @@ mod tests {
 
     fn notice(at: u64, name: &str, before: InstanceCondition, now: InstanceCondition) -> Notice {
         let (revision, wall, instance) = (Revision(7), WallTime(at), instance("ocr-1", name));
-        Notice::Instance(tracker::Alert { before, now, revision, wall, instance, predecessor: None })
+        Notice::Instance(tracker::Alert { before, now, revision, wall, instance, ending: None })
     }
 
     /// `ALERT SERVICE begins` or `… ends`.
@@ -254,13 +281,14 @@ mod tests {
 
     #[test]
     fn only_ended_alerts_have_an_end_time() {
-        let mut state = AlertmanagerState::default();
+        let mut state = AlertmanagerState::new(AlertSource::for_test());
         let mut apply = |notice: Notice| state.apply(&tenant(), &notice);
         let begins = apply(notice(1_000, "ocr", Fine, Error));
         let expected = json!([{
             "labels": {"alertname": "RollcallError", "severity": "critical", "tenant": "shop", "service": "ocr",
-                "instance": "ocr-1"},
-            "annotations": {"summary": "ocr-1 of ocr is in error"},
+                "instance": "ocr-1", "cluster": "eu", "cluster_id": "0a1b2c3d"},
+            "generatorURL": "http://n1/?tenant=shop&view=service&name=ocr",
+            "annotations": {"summary": "ocr at 10.0.0.7:80 (ocr-1) is in error"},
             "startsAt": "1970-01-01T00:00:01.000Z",
         }]);
         assert_eq!(Value::from(begins), expected);
@@ -286,8 +314,18 @@ mod tests {
     }
 
     #[test]
+    fn alerts_of_an_older_leader_end_under_their_own_labels() {
+        let mut state = AlertmanagerState::new(AlertSource::for_test());
+        state.apply(&tenant(), &notice(1_000, "ocr", Fine, Error));
+        let ends = state.end_under_old_labels(&tenant(), WallTime(2_000)).concat();
+        let labels = json!({"alertname": "RollcallError", "severity": "critical", "tenant": "shop", "service": "ocr", "instance": "ocr-1"});
+        assert_eq!((&ends[0]["labels"], brief(&ends)), (&labels, vec!["RollcallError ocr ends".to_owned()]));
+        assert_eq!(brief(&state.repeat(&tenant(), 2_000)), ["RollcallError ocr begins"]);
+    }
+
+    #[test]
     fn new_service_name_ends_the_old_alert() {
-        let mut state = AlertmanagerState::default();
+        let mut state = AlertmanagerState::new(AlertSource::for_test());
         state.apply(&tenant(), &notice(1_000, "ocr", Fine, Error));
         assert!(!state.has_old_name(&instance("ocr-1", "ocr"), Error, WallTime(2_000)));
         assert!(state.has_old_name(&instance("ocr-1", "scan"), Error, WallTime(2_000)));
@@ -301,7 +339,7 @@ mod tests {
     #[test]
     fn active_and_ended_alerts_are_repeated() {
         const MINUTE: u64 = 60_000;
-        let mut state = AlertmanagerState::default();
+        let mut state = AlertmanagerState::new(AlertSource::for_test());
         state.apply(&tenant(), &notice(1_000, "ocr", Fine, Error));
         let repeat = |state: &mut AlertmanagerState, now: u64| brief(&state.repeat(&tenant(), now));
         // A new leader repeats it at once, and then each minute.
@@ -320,7 +358,7 @@ mod tests {
 
     #[test]
     fn expired_alert_stays_active_for_a_day() {
-        let mut state = AlertmanagerState::default();
+        let mut state = AlertmanagerState::new(AlertSource::for_test());
         state.apply(&tenant(), &notice(0, "ocr", Fine, Expired));
         assert_eq!(brief(&state.repeat(&tenant(), EXPIRED_ACTIVE_MS - 1)), ["RollcallExpired ocr begins"]);
         assert_eq!(
@@ -332,11 +370,11 @@ mod tests {
 
     #[test]
     fn many_alerts_are_repeated_in_batches() {
-        let mut state = AlertmanagerState::default();
+        let mut state = AlertmanagerState::new(AlertSource::for_test());
         for n in 0..REPEAT_BATCH * 2 + 1 {
             let (revision, wall) = (Revision(1), WallTime(0));
             let alert = tracker::Alert {
-                predecessor: None,
+                ending: None,
                 before: Fine,
                 now: Error,
                 revision,

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use rollcall_registry::{Change, ChangeKind, Instance, InstanceId, Revision, State, Status, WallTime, marks};
+use rollcall_registry::{Change, ChangeKind, Instance, Revision, State, Status, WallTime, marks};
 
-use super::tracker::Alert;
+use super::tracker::{Alert, Ending};
 
 /// The condition of an instance in alerts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,8 +69,10 @@ pub(super) struct ConditionChange {
     /// The instance may be starting or stopping, so its condition is trouble only if it lasts until then. Otherwise 0.
     pub(super) quiet_until: u64,
     pub(super) begins_to_serve: bool,
-    /// Set if the conditions are those of an earlier instance, whose place `instance` has taken.
-    pub(super) predecessor: Option<InstanceId>,
+    /// Whether the instance served until this change.
+    pub(super) has_served: bool,
+    /// Set if no change of the instance has caused this one.
+    pub(super) ending: Option<Ending>,
 }
 
 impl ConditionChange {
@@ -87,8 +89,8 @@ impl ConditionChange {
             }
             None => InstanceCondition::Removed,
         };
-        let begins_to_serve =
-            change.after.is_some_and(|it| it.serves()) && !change.before.is_some_and(|it| it.serves());
+        let has_served = change.before.is_some_and(|it| it.serves());
+        let begins_to_serve = change.after.is_some_and(|it| it.serves()) && !has_served;
         // Later changes no longer show the problem, and the history may have lost its beginning.
         let stops_with_problem = !before.is_harmless() && change.after.is_some_and(|it| it.is_stopping());
         // A new instance may have expired before, and so recover now.
@@ -98,7 +100,22 @@ impl ConditionChange {
         let grace_ends_at = change.after.filter(|_| !now.is_harmless()).and_then(|after| state.grace_ends_at(after));
         let (revision, wall, instance) = (change.revision, change.wall, change.instance().clone());
         let quiet_until = grace_ends_at.map_or(0, |end| end.0);
-        Some(Self { revision, wall, before, now, instance, quiet_until, begins_to_serve, predecessor: None })
+        Some(Self { revision, wall, before, now, instance, quiet_until, begins_to_serve, has_served, ending: None })
+    }
+
+    /// Stands in for the change by which an instance got its problem, if the history no longer has that.
+    pub(super) fn of_existing(instance: &Arc<Instance>, wall: WallTime) -> Self {
+        Self {
+            revision: instance.revision,
+            wall,
+            before: InstanceCondition::Fine,
+            now: InstanceCondition::for_instance(instance),
+            instance: instance.clone(),
+            quiet_until: 0,
+            begins_to_serve: false,
+            has_served: true,
+            ending: None,
+        }
     }
 
     /// The new condition, if very many instances can get it at once: those whose leases expire, and those that return
@@ -112,7 +129,7 @@ impl ConditionChange {
 
     /// `before` is the condition of the last alert.
     pub(super) fn into_alert(self, before: InstanceCondition) -> Alert {
-        let Self { revision, wall, now, instance, predecessor, .. } = self;
-        Alert { before, now, revision, wall, instance, predecessor }
+        let Self { revision, wall, now, instance, ending, .. } = self;
+        Alert { before, now, revision, wall, instance, ending }
     }
 }

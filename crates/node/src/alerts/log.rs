@@ -11,7 +11,7 @@ const LOG_TARGET: &str = "alerts";
 pub(super) fn log(tenant: &TenantId, notice: &Notice) {
     let (kind, summary) = (notice.kind(), notice.summary());
     let (id, revision) = match notice {
-        Notice::Instance(alert) => (Some(alert.instance_id()), Some(alert.revision.0)),
+        Notice::Instance(alert) => (Some(alert.instance.id()), Some(alert.revision.0)),
         _ => (None, None),
     };
     let is_harmless = match notice {

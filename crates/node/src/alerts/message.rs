@@ -3,15 +3,16 @@
 
 use aws_lc_rs::hmac;
 use rollcall_api::{AlertInfo, AlertKind};
-use rollcall_registry::{AlertForm, EndedBy, Revision, TenantId, WallTime};
+use rollcall_registry::{AlertForm, Revision, TenantId, WallTime};
 use serde::Serialize;
 
 use super::alertmanager::AlertmanagerState;
 use super::condition::InstanceCondition;
 use super::services::ServiceAlert;
-use super::tracker::Alert;
+use super::source::AlertSource;
+use super::tracker::{Alert, Ending};
 use crate::api_types::to_api_status;
-use crate::down::with_reason;
+use crate::down::{shown_address, with_reason};
 use crate::time::rfc3339;
 
 /// An event that causes an alert.
@@ -48,14 +49,18 @@ pub(super) struct Info {
     alert: AlertInfo,
     #[serde(skip_serializing_if = "Option::is_none")]
     about: Option<&'static str>,
+    cluster: String,
+    cluster_id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    console_url: Option<String>,
 }
 
 impl Notice {
     /// Identifies the alert, so that the receiver can recognise a repetition.
     fn id(&self, epoch: u64) -> String {
         match self {
-            Self::Instance(Alert { revision, predecessor: Some(id), .. }) => {
-                format!("{epoch}-r{revision}-recovered-{id}")
+            Self::Instance(Alert { revision, now, instance, ending: Some(_), .. }) => {
+                format!("{epoch}-r{revision}-{}-{}", kind(*now), instance.id())
             }
             Self::Service(alert) => format!("{epoch}-s{}-{}", alert.down.revision, alert.kind()),
             Self::Instance(alert) => format!("{epoch}-r{}-{}", alert.revision, kind(alert.now).as_str()),
@@ -93,8 +98,11 @@ impl Notice {
         match self {
             Self::Instance(alert) => {
                 let registration = alert.instance.registration();
+                let ending = alert.ending.as_ref().map(|ending| match ending {
+                    Ending::ReplacedBy(successor) => format!("was replaced by {successor}"),
+                    Ending::Dismissed => "was dismissed by an operator".to_owned(),
+                });
                 let what = match alert.now {
-                    _ if alert.predecessor.is_some() => &format!("was replaced by {}", registration.id),
                     InstanceCondition::Fine => "has recovered",
                     InstanceCondition::Degraded => &with_reason("is degraded", &alert.instance),
                     InstanceCondition::Error => &with_reason("is in error", &alert.instance),
@@ -103,7 +111,8 @@ impl Notice {
                     InstanceCondition::Expired => "sent no heartbeats and was removed",
                     InstanceCondition::Removed => "was deregistered",
                 };
-                format!("{} of {} {what}", alert.instance_id(), registration.name)
+                let (address, what) = (shown_address(&alert.instance), ending.as_deref().unwrap_or(what));
+                format!("{} at {address} ({}) {what}", registration.name, registration.id)
             }
             Self::Service(alert) => alert.summary(),
             Self::ProtectionBegun { suspects, .. } => {
@@ -119,11 +128,21 @@ impl Notice {
         }
     }
 
-    pub(super) fn info(&self, tenant: &TenantId, epoch: u64) -> Info {
-        let alert = self.released_info(tenant, epoch);
-        let Self::Service(ServiceAlert { down, is_over, .. }) = self else { return Info { alert, about: None } };
+    pub(super) fn info(&self, tenant: &TenantId, source: &AlertSource) -> Info {
+        let alert = self.of_service(self.released_info(tenant, source.epoch));
+        Info {
+            about: matches!(self, Self::Service(_)).then_some("service"),
+            cluster: source.cluster.clone(),
+            cluster_id: source.cluster_id.clone(),
+            console_url: source.console_url(tenant, alert.service_name.as_deref()),
+            alert,
+        }
+    }
+
+    fn of_service(&self, alert: AlertInfo) -> AlertInfo {
+        let Self::Service(ServiceAlert { down, is_over, .. }) = self else { return alert };
         // A receiver that knows only instances finds each member, and keeps the service apart from them by its id.
-        let alert = AlertInfo {
+        AlertInfo {
             service_id: Some(format!("service:{}", down.service())),
             service_name: Some(down.service().to_owned()),
             url: Some(down.instance.registration().url.to_owned()),
@@ -133,12 +152,9 @@ impl Notice {
                 rollcall_api::Status::Offline
             }),
             previous: Some(if *is_over { AlertKind::Offline } else { AlertKind::Recovered }),
-            revision: Some(
-                down.end.filter(|end| end.by != EndedBy::Dismissal).map_or(down.revision, |end| end.revision).0,
-            ),
+            revision: Some(down.end.filter(|end| end.is_change()).map_or(down.revision, |end| end.revision).0),
             ..alert
-        };
-        Info { alert, about: Some("service") }
+        }
     }
 
     fn released_info(&self, tenant: &TenantId, epoch: u64) -> AlertInfo {
@@ -153,11 +169,12 @@ impl Notice {
             tenant: text(tenant.as_str()),
             at: rfc3339(self.at()),
             summary: self.summary(),
-            service_id: instance.map(|alert| text(alert.instance_id())),
+            service_id: instance.map(|alert| text(alert.instance.id())),
             service_name: instance.map(|alert| text(alert.instance.registration().name)),
             url: instance.map(|alert| text(alert.instance.registration().url)),
             status: instance.map(|alert| match alert.now {
                 InstanceCondition::Expired | InstanceCondition::Removed => rollcall_api::Status::Offline,
+                _ if alert.ending.is_some() => rollcall_api::Status::Active,
                 _ => to_api_status(alert.instance.status()),
             }),
             previous: instance.map(|alert| kind(alert.before)),
@@ -194,11 +211,11 @@ pub(super) fn body<'a>(form: AlertForm, alerts: impl Iterator<Item = &'a [u8]>) 
 }
 
 /// The body of a test alert.
-pub(crate) fn test_body(form: AlertForm, tenant: &TenantId, epoch: u64, at: WallTime) -> Vec<u8> {
+pub(crate) fn test_body(form: AlertForm, tenant: &TenantId, source: &AlertSource, at: WallTime) -> Vec<u8> {
     let notice = Notice::Test { at };
     let alert = match form {
-        AlertForm::Json => encode_list(&[notice.info(tenant, epoch)]),
-        AlertForm::Alertmanager => encode_list(&AlertmanagerState::default().apply(tenant, &notice)),
+        AlertForm::Json => encode_list(&[notice.info(tenant, source)]),
+        AlertForm::Alertmanager => encode_list(&AlertmanagerState::new(source.clone()).apply(tenant, &notice)),
     };
     body(form, std::iter::once(&*alert))
 }
@@ -243,11 +260,11 @@ mod tests {
             registered_at: WallTime(0),
         };
         let (revision, wall, instance) = (Revision(7), WallTime(1_000), Arc::new(instance));
-        Notice::Instance(Alert { before, now, revision, wall, instance, predecessor: None })
+        Notice::Instance(Alert { before, now, revision, wall, instance, ending: None })
     }
 
     fn encoded(notice: &Notice) -> Value {
-        let alert = encode_list(&[notice.info(&tenant(), 3)]);
+        let alert = encode_list(&[notice.info(&tenant(), &AlertSource::for_test())]);
         serde_json::from_slice(&body(AlertForm::Json, [&*alert].into_iter())).unwrap()
     }
 
@@ -255,8 +272,9 @@ mod tests {
     fn alert_json_describes_the_change() {
         let expected = json!({"alerts": [{
             "id": "3-r7-error", "kind": "error", "tenant": "shop", "at": "1970-01-01T00:00:01.000Z",
-            "summary": "ocr-1 of ocr is in error", "service_id": "ocr-1", "service_name": "ocr",
+            "summary": "ocr at 10.0.0.7:80 (ocr-1) is in error", "service_id": "ocr-1", "service_name": "ocr",
             "url": "http://10.0.0.7", "status": "error", "previous": "degraded", "revision": 7,
+            "cluster": "eu", "cluster_id": "0a1b2c3d", "console_url": "http://n1/?tenant=shop&view=service&name=ocr",
         }]});
         assert_eq!(encoded(&notice(InstanceCondition::Degraded, InstanceCondition::Error)), expected);
         let begun = encoded(&Notice::ProtectionBegun { begun: 2, at: WallTime(0), suspects: 5 });
@@ -272,8 +290,13 @@ mod tests {
         let texts = || alerts.iter().map(Vec::as_slice);
         assert_eq!(body(AlertForm::Json, texts()), br#"{"alerts":[1,2,3]}"#);
         assert_eq!(body(AlertForm::Alertmanager, texts()), b"[1,2,3]");
-        let test_body: Value =
-            serde_json::from_slice(&test_body(AlertForm::Alertmanager, &tenant(), 3, WallTime(0))).unwrap();
+        let test_body: Value = serde_json::from_slice(&test_body(
+            AlertForm::Alertmanager,
+            &tenant(),
+            &AlertSource::for_test(),
+            WallTime(0),
+        ))
+        .unwrap();
         assert_eq!(
             (&test_body[0]["labels"]["alertname"], test_body[0].get("endsAt")),
             (&json!("RollcallTest"), None)

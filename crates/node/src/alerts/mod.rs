@@ -4,7 +4,7 @@
 //! derives from the history which alerts were sent up to there. So a change of leader drops no alert that the history
 //! still has. It repeats the alerts since the last record.
 //!
-//! Read in this order: [`condition`], [`tracker`], [`successors`], [`services`], [`log_limit`], [`message`],
+//! Read in this order: [`condition`], [`tracker`], [`successors`], [`services`], [`log_limit`], [`source`], [`message`],
 //! [`alertmanager`], [`webhook_client`], [`webhook_sender`], [`target_queue`], [`deliveries`], [`problems`].
 
 mod alertmanager;
@@ -15,8 +15,11 @@ mod log_limit;
 pub(crate) mod message;
 mod problems;
 mod services;
+mod source;
 mod successors;
 mod target_queue;
+#[cfg(test)]
+mod tests;
 mod tracker;
 mod webhook_client;
 mod webhook_sender;
@@ -25,8 +28,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rollcall_registry::{
-    AlertProgress, AlertTarget, Command, Down, ProtectionStatus, Revision, SettingChange, State, TargetName,
-    TenantId, WallTime,
+    AlertProgress, AlertTarget, Command, Down, EndedBy, FeatureLevel, ProtectionStatus, Revision, ServiceDismissal,
+    SettingChange, State, TargetName, TenantId, WallTime,
 };
 use rollcall_replica::Replica;
 use tokio::sync::watch;
@@ -42,14 +45,16 @@ use log_limit::LogLimit;
 use message::Notice;
 pub use problems::{Problem, Problems};
 use services::ServiceAlerts;
+pub(crate) use source::AlertSource;
 use target_queue::{TargetQueue, next_protection_phase};
-use tracker::{EXPIRED_MEMORY_MS, Tracker};
+use tracker::{EXPIRED_MEMORY_MS, Ending, Tracker};
 pub(crate) use webhook_client::WebhookClient;
 pub use webhook_client::{AlertUrlError, WebhookError};
 use webhook_sender::NamedTarget;
 
 use crate::history::{HistoryCursor, Progress};
 use crate::metrics::AlertMetrics;
+use crate::node::NodeConfig;
 use crate::time::wall;
 
 /// How often to check timers, the leader and the targets.
@@ -76,6 +81,9 @@ const LOG_INTERVAL_MS: u64 = 60_000;
 /// The previous leader may not have logged its last changes, so the new one logs them again.
 const LOG_OVERLAP_MS: u64 = 3_000;
 
+/// Below this level, the last leader may have been one whose alerts name no cluster.
+const CLUSTER_LABELS_LEVEL: FeatureLevel = FeatureLevel(10);
+
 type Key = (TenantId, TargetName);
 
 /// How often protection has begun, and whether it is in force.
@@ -84,6 +92,7 @@ type ProtectionPhase = (u64, bool);
 /// Runs until `stop`. Sends alerts only while this node leads.
 pub(crate) async fn run(
     replica: Replica,
+    config: NodeConfig,
     webhook_client: WebhookClient,
     metrics: AlertMetrics,
     deliveries: Deliveries,
@@ -102,7 +111,8 @@ pub(crate) async fn run(
             deliveries.clear();
             // The next leader sends the alerts that still wait.
             dispatcher = term.map(|term| {
-                Dispatcher::start(&replica, term, webhook_client.clone(), metrics.clone(), deliveries.clone())
+                let source = AlertSource::new(&replica, &config);
+                Dispatcher::start(&replica, term, source, webhook_client.clone(), metrics.clone(), deliveries.clone())
             });
         }
         if let Some(dispatcher) = &mut dispatcher {
@@ -167,7 +177,7 @@ fn protection_phase(status: &ProtectionStatus) -> ProtectionPhase {
 /// The leader's state for alerts.
 struct Dispatcher {
     term: u64,
-    epoch: u64,
+    source: AlertSource,
     webhook_client: WebhookClient,
     metrics: AlertMetrics,
     deliveries: Deliveries,
@@ -190,21 +200,22 @@ impl Dispatcher {
     fn start(
         replica: &Replica,
         term: u64,
+        source: AlertSource,
         webhook_client: WebhookClient,
         metrics: AlertMetrics,
         deliveries: Deliveries,
     ) -> Self {
-        let (epoch, logged, protection) = replica.registry().read(|state| {
+        let (logged, protection) = replica.registry().read(|state| {
             let since = state.wall().0.saturating_sub(LOG_OVERLAP_MS);
             let changes = state.changes_after(state.oldest_known()).into_iter().flatten().rev();
             let late = changes.take_while(|change| change.wall.0 >= since).count() as u64;
             let protection =
                 state.protection_statuses().map(|(tenant, status)| (tenant.clone(), protection_phase(&status)));
-            (state.epoch().0, Revision(state.revision().0 - late), protection.collect())
+            (Revision(state.revision().0 - late), protection.collect())
         });
         Self {
             term,
-            epoch,
+            source,
             webhook_client,
             metrics,
             deliveries,
@@ -228,6 +239,12 @@ impl Dispatcher {
             let added = self.update_targets(replica);
             self.replay_history(replica, &added, is_first).await;
             self.add_existing_problems(replica).await;
+            if is_first && replica.feature_level() < CLUSTER_LABELS_LEVEL {
+                let now = WallTime(self.clock.now(replica));
+                for ((tenant, _), queue) in &mut self.queues {
+                    queue.relabel(&downs_of(replica, tenant, now), now);
+                }
+            }
             self.push_due(replica);
         }
         while self.process_changes(replica) {
@@ -258,7 +275,7 @@ impl Dispatcher {
             }
             let target = NamedTarget { tenant: key.0.clone(), name: key.1.to_string(), target };
             let (webhook_client, metrics) = (self.webhook_client.clone(), self.metrics.clone());
-            let queue = TargetQueue::start(target, self.epoch, saved, webhook_client, metrics);
+            let queue = TargetQueue::start(target, self.source.clone(), saved, webhook_client, metrics);
             self.queues.insert(key.clone(), queue);
             added.push(key);
         }
@@ -328,8 +345,14 @@ impl Dispatcher {
     /// Queues and logs the alerts that are due, and those about protection.
     fn push_due(&mut self, replica: &Replica) {
         let now = self.clock.now(replica);
+        let is_logged = |dismissal: &&ServiceDismissal| dismissal.revision <= self.logged;
+        let dismissals: Vec<_> =
+            replica.registry().read(|state| state.dismissals().filter(is_logged).cloned().collect());
+        self.log_tracker.dismiss(&dismissals);
         for alert in self.log_tracker.take_due(now, usize::MAX) {
-            log(&alert.instance.tenant, &Notice::Instance(alert.clone()));
+            if alert.ending != Some(Ending::Dismissed) || alert.revision >= self.logged_before {
+                log(&alert.instance.tenant, &Notice::Instance(alert.clone()));
+            }
         }
         for ((tenant, condition), count) in self.log_limit.take_unnamed(now) {
             log_unnamed(&tenant, condition, count);
@@ -340,7 +363,7 @@ impl Dispatcher {
             protections.collect()
         });
         for ((tenant, _), queue) in &mut self.queues {
-            queue.push_due(&downs_of(replica, tenant), now);
+            push_due(replica, tenant, queue, now);
             queue.update_protection(protections.get(tenant).unwrap_or(&ProtectionStatus::default()), now);
         }
         for tenant in self.protection.keys().chain(protections.keys()).cloned().collect::<Vec<_>>() {
@@ -358,12 +381,14 @@ impl Dispatcher {
     }
 
     fn log_down_services(&mut self, replica: &Replica, now: WallTime) {
-        for tenant in replica.registry().read(|state| state.tenants_with_downs().cloned().collect::<Vec<_>>()) {
+        for tenant in
+            replica.registry().read(|state| state.tenants_with_downs().into_iter().cloned().collect::<Vec<_>>())
+        {
             let new = || ServiceAlerts::new(LOG_INTERVAL_MS, self.logged_before, false);
             self.log_services.entry(tenant).or_insert_with(new);
         }
         self.log_services.retain(|tenant, alerts| {
-            let downs = downs_of(replica, tenant);
+            let downs = downs_of(replica, tenant, now);
             for alert in alerts.take_due(&downs, self.logged, now, usize::MAX) {
                 log(tenant, &Notice::Service(alert));
             }
@@ -429,7 +454,7 @@ impl Dispatcher {
     async fn save_positions(&mut self, replica: &Replica, ends: bool) {
         let (now, deadline) = (self.clock.now(replica), Instant::now() + SAVE_TIMEOUT);
         for ((tenant, name), queue) in &mut self.queues {
-            queue.push_due(&downs_of(replica, tenant), now);
+            push_due(replica, tenant, queue, now);
             let Some((position, deliveries)) = queue.unsaved_position(SAVE_CHANGES) else { continue };
             let change = SettingChange::AlertProgress { name: name.clone(), told: position };
             let command = Command::ChangeSetting { tenant: tenant.clone(), change, by: None };
@@ -444,8 +469,24 @@ impl Dispatcher {
     }
 }
 
-fn downs_of(replica: &Replica, tenant: &TenantId) -> Vec<Down> {
-    replica.registry().read(|state| state.downs_of(tenant).collect())
+fn downs_of(replica: &Replica, tenant: &TenantId, now: WallTime) -> Vec<Down> {
+    replica.registry().read(|state| state.downs_of(tenant, now))
+}
+
+fn push_due(replica: &Replica, tenant: &TenantId, queue: &mut TargetQueue, now: u64) {
+    let downs = downs_of(replica, tenant, WallTime(now));
+    queue.push_due(&downs, replica.registry().read(|state| dismissals_of(state, tenant, &downs)), now);
+}
+
+/// The last dismissal of each service. Below feature level 10, only a service's failure shows that it was dismissed.
+fn dismissals_of(state: &State, tenant: &TenantId, downs: &[Down]) -> Vec<ServiceDismissal> {
+    let of_failures = downs.iter().filter_map(|down| {
+        let end = down.end.filter(|end| end.by == EndedBy::Dismissal)?;
+        let (tenant, service, revision) = (tenant.clone(), down.service().into(), Revision(end.revision.0 - 1));
+        Some(ServiceDismissal { tenant, service, revision, at: end.at })
+    });
+    let all = of_failures.chain(state.dismissals_of(tenant).cloned());
+    all.map(|dismissal| (dismissal.service.clone(), dismissal)).collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
 /// Applies a change that a previous leader has already processed.
@@ -463,108 +504,4 @@ fn read_changes(state: &State, after: Revision) -> Option<(Vec<ConditionChange>,
     let progress = cursor
         .advance(state, READ_CHANGES_MAX, |change| changes.extend(ConditionChange::from_registry(state, change)));
     (progress != Progress::Lost).then_some((changes, cursor.revision, state.revision()))
-}
-
-#[cfg(test)]
-mod tests {
-    use rollcall_registry::{
-        AlertForm, AlertSecret, ClusterTime, Condition, InstanceId, Options, Proposal, Registration, ServiceName,
-        Status, Term,
-    };
-
-    use super::*;
-
-    #[test]
-    fn clock_advances_while_stamps_stand_still() {
-        let started_at = Instant::now();
-        let mut clock = Clock { base_ms: 0, base_at: started_at };
-        let mut read = |wall, after_s| clock.read(wall, started_at + Duration::from_secs(after_s));
-        // The stamps are an hour ahead, but each minute still counts.
-        assert_eq!(read(3_600_000, 0), 3_600_000);
-        assert_eq!(read(3_600_000, 60), 3_660_000);
-        assert_eq!(read(3_600_000, 120), 3_720_000);
-        assert_eq!(read(7_200_000, 121), 7_200_000);
-    }
-
-    #[tokio::test]
-    async fn next_leader_sends_alerts_that_were_due_but_unsent() {
-        const INTERVAL_MS: u32 = 60_000;
-        let (tenant, mut state) = (TenantId::parse("t").unwrap(), State::new(Options::default()));
-        let id = |id: &str| InstanceId::parse(id).unwrap();
-        let register = |name: &str| {
-            Command::register(
-                tenant.clone(),
-                Registration::new(id(name), ServiceName::parse("n").unwrap(), "http://a", 600_000).pack(),
-                Condition::None,
-            )
-        };
-        let heartbeat = |status| Command::Heartbeat {
-            tenant: tenant.clone(),
-            id: id("a"),
-            lease: None,
-            status: Some(status),
-            metadata: None,
-            by: None,
-        };
-        for (at, command) in [
-            (0, register("a")),
-            (100_000, heartbeat(Status::Error)),
-            (110_000, heartbeat(Status::Active)),
-            // At this time, the alert about the recovery of `a` is due.
-            (161_000, register("b")),
-            (162_000, register("c")),
-        ] {
-            let (stamp, wall) = (ClusterTime(at), WallTime(at));
-            state.apply(Term(1), &Proposal { stamp, wall, commands: vec![command], once: Vec::new() });
-        }
-        let (changes, ..) = read_changes(&state, Revision(0)).unwrap();
-
-        let receiver = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let target = AlertTarget {
-            url: format!("http://{}/", receiver.local_addr().unwrap()).into(),
-            form: AlertForm::Json,
-            secret: AlertSecret::parse("a secret of some length").unwrap(),
-            interval_ms: INTERVAL_MS,
-        };
-        let target = NamedTarget { tenant: tenant.clone(), name: "pager".to_owned(), target };
-        let saved = AlertProgress { revision: Revision(2), ..AlertProgress::default() };
-        let mut queue = TargetQueue::start(target, 0, saved, WebhookClient::new(&[], 1), AlertMetrics::default());
-        changes[..2].iter().for_each(|change| queue.replay(change));
-        for change in &changes[2..] {
-            queue.process(change);
-            if change.revision == Revision(3) {
-                queue.push_due(&[], 150_000);
-            }
-        }
-        queue.push_due(&[], 162_000);
-
-        let saved = queue.unsaved_position(0).unwrap().0.revision;
-        let mut next = Tracker::new(INTERVAL_MS.into(), EXPIRED_MEMORY_MS);
-        changes.iter().filter(|change| change.revision <= saved).for_each(|change| replay(&mut next, change));
-        let alerts: Vec<_> = next.take_due(162_000, usize::MAX).into_iter().map(|alert| alert.revision).collect();
-        assert_eq!(alerts, [Revision(3)]);
-    }
-
-    #[test]
-    fn protection_phases_are_sent_in_order() {
-        let steps = |mut sent: ProtectionPhase, current: ProtectionPhase| {
-            let mut steps = Vec::new();
-            while let Some((next, begins)) = next_protection_phase(sent, current) {
-                steps.push((next, begins));
-                sent = next;
-                assert!(steps.len() < 5, "{steps:?}");
-            }
-            steps
-        };
-        assert_eq!(steps((0, false), (0, false)), []);
-        assert_eq!(steps((0, false), (1, true)), [((1, true), true)]);
-        assert_eq!(steps((1, true), (1, false)), [((1, false), false)]);
-        // Protection began and ended between two checks.
-        assert_eq!(steps((1, false), (2, false)), [((2, true), true), ((2, false), false)]);
-        assert_eq!(steps((1, true), (3, true)), [((3, true), true)]);
-        // An operator switched protection off, and perhaps on again.
-        assert_eq!(steps((2, true), (0, false)), [((0, false), false)]);
-        assert_eq!(steps((2, false), (0, false)), []);
-        assert_eq!(steps((2, false), (1, true)), [((1, true), true)]);
-    }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use rollcall_api::AlertKind;
 use rollcall_registry::{Cause, Down, DownEnd, EndedBy, Revision, WallTime};
 
-use crate::down::describe_failure;
+use crate::down::{describe_failure, shown_address};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ServiceAlert {
@@ -29,10 +29,12 @@ impl ServiceAlert {
     pub(super) fn summary(&self) -> String {
         let what = match self.down.end.map(|end| end.by) {
             _ if !self.is_over => {
-                &format!("is down: its last instance {} {}", self.down.instance.id(), describe_failure(&self.down))
+                let address = shown_address(&self.down.instance);
+                &format!("is down: its last instance at {address} {}", describe_failure(&self.down))
             }
             Some(EndedBy::Serving) => "serves again",
-            Some(EndedBy::Stop) => "was stopped",
+            Some(EndedBy::Stop | EndedBy::NoRestart) => "was stopped",
+            Some(EndedBy::Order) => "was taken out of service by an order",
             Some(EndedBy::Dismissal) => "was dismissed by an operator",
             None => "has not returned, and is no longer reported",
         };
@@ -66,19 +68,26 @@ impl ServiceAlerts {
         Self { interval_ms, resumes_at: Some(resumes_at), repeats_all, told: BTreeMap::new() }
     }
 
+    /// The alerts that an earlier leader may have sent, before the first comparison.
+    pub(super) fn inherited(&self, downs: &[Down], now: WallTime) -> Vec<ServiceAlert> {
+        let is_open = |down: &&Down| self.resumes_at.is_some_and(|sent| may_be_open(down, sent, now));
+        let alert = |down: &Down| ServiceAlert { down: down.clone(), is_over: false, at: down.since };
+        downs.iter().filter(is_open).map(alert).collect()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.told.is_empty()
     }
 
-    /// In doubt, the receiver gets an alert twice. That of a repeated failure may have waited for its interval, and
-    /// that of a reported error for a deregistration.
+    /// In doubt, the receiver gets an alert twice. That of a repeated failure may have waited for its interval, that
+    /// of a start for its minute, and that of a reported error for a deregistration.
     fn resume(&mut self, downs: &[Down], sent: Revision, now: WallTime) {
-        for down in downs.iter().filter(|down| down.end.map_or(down.lasts(now), |end| end.revision > sent)) {
+        for down in downs.iter().filter(|down| may_be_open(down, sent, now)) {
             // No leader has sent this one, so the receiver must not hear of its end.
             if !down.is_repeated && down.may_be_orderly(down.end.map_or(now, |end| end.at)) {
                 continue;
             }
-            let may_have_waited = down.is_repeated || down.cause == Cause::Report;
+            let may_have_waited = down.is_repeated || down.is_late || down.cause == Cause::Report;
             let is_in_doubt = down.revision > sent || may_have_waited || self.repeats_all;
             self.told.insert(down.service().into(), Told { down: Some(down.clone()), is_in_doubt, next_at: 0 });
         }
@@ -97,12 +106,12 @@ impl ServiceAlerts {
             self.resume(downs, sent, now);
         }
         let mut alerts = Vec::new();
-        let is_processed = |end: DownEnd| end.by == EndedBy::Dismissal || end.revision <= processed;
+        let is_processed = |end: DownEnd| !end.is_change() || end.revision <= processed;
         self.told.retain(|name, told| {
             let last = downs.binary_search_by(|down| down.service().cmp(name)).ok().map(|at| &downs[at]);
             let is_over = last.is_none_or(|last| !last.lasts(now) && last.end.is_none_or(is_processed));
             if let Some(known) = told.down.take_if(|_| is_over && alerts.len() < count_max) {
-                let down = last.cloned().unwrap_or(known);
+                let down = last.filter(|last| last.revision >= known.revision).cloned().unwrap_or(known);
                 alerts.push(ServiceAlert { at: down.end.map_or(now, |end| end.at), down, is_over });
             }
             told.down.is_some() || now.0 < told.next_at
@@ -119,6 +128,11 @@ impl ServiceAlerts {
         }
         alerts
     }
+}
+
+/// Whether a receiver that has got all up to this revision has not heard of an end.
+fn may_be_open(down: &Down, sent: Revision, now: WallTime) -> bool {
+    down.end.map_or(down.lasts(now), |end| end.revision > sent)
 }
 
 #[cfg(test)]
@@ -151,7 +165,7 @@ mod tests {
     }
 
     fn due(alerts: &mut ServiceAlerts, state: &State, now: u64) -> Vec<AlertKind> {
-        let downs: Vec<_> = state.downs_of(&tenant()).collect();
+        let downs = state.downs_of(&tenant(), WallTime(now));
         alerts.take_due(&downs, state.revision(), WallTime(now), usize::MAX).iter().map(ServiceAlert::kind).collect()
     }
 
@@ -202,7 +216,7 @@ mod tests {
         let (mut state, mut alerts) =
             (State::new(Options::default()), ServiceAlerts::new(60_000, Revision(0), false));
         (0..2).for_each(|second| toggle(&mut state, second * 1_000));
-        let downs: Vec<_> = state.downs_of(&tenant()).collect();
+        let downs = state.downs_of(&tenant(), WallTime(1_000));
         assert_eq!(alerts.take_due(&downs, Revision(0), WallTime(1_000), usize::MAX), []);
         toggle(&mut state, 2_000);
         assert_eq!(due(&mut alerts, &state, 2_000), [Recovered]);

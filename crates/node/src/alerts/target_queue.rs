@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use rollcall_registry::{
-    AlertForm, AlertProgress, AlertTarget, Down, Instance, ProtectionStatus, Revision, TenantId, WallTime,
+    AlertForm, AlertProgress, AlertTarget, Down, Instance, ProtectionStatus, Revision, ServiceDismissal, TenantId,
+    WallTime,
 };
 
 use super::alertmanager::{AlertmanagerState, EXPIRED_ACTIVE_MS};
 use super::condition::{ConditionChange, InstanceCondition};
 use super::message::{Notice, encode_list};
 use super::services::ServiceAlerts;
-use super::tracker::{Alert, EXPIRED_MEMORY_MS, Tracker};
+use super::source::AlertSource;
+use super::tracker::{Alert, EXPIRED_MEMORY_MS, Ending, Tracker};
 use super::webhook_client::WebhookClient;
 use super::webhook_sender::{NamedTarget, SendState, WebhookSender};
 use super::{ProtectionPhase, protection_phase};
@@ -37,7 +39,7 @@ pub(super) fn next_protection_phase(
 pub(super) struct TargetQueue {
     pub(super) target: AlertTarget,
     tenant: TenantId,
-    epoch: u64,
+    source: AlertSource,
     tracker: Tracker,
     services: ServiceAlerts,
     /// Set if the target is an Alertmanager.
@@ -60,7 +62,7 @@ pub(super) struct TargetQueue {
 impl TargetQueue {
     pub(super) fn start(
         target: NamedTarget,
-        epoch: u64,
+        source: AlertSource,
         saved: AlertProgress,
         webhook_client: WebhookClient,
         metrics: AlertMetrics,
@@ -75,7 +77,7 @@ impl TargetQueue {
             sender: WebhookSender::start(target, protection, webhook_client, metrics),
             target: alert_target,
             tenant,
-            epoch,
+            source,
             processed: saved.revision,
             settled: saved.revision,
             protection,
@@ -94,7 +96,7 @@ impl TargetQueue {
         let expired_memory_ms = if is_alertmanager { EXPIRED_ACTIVE_MS } else { EXPIRED_MEMORY_MS };
         self.tracker = Tracker::new(self.target.interval_ms.into(), expired_memory_ms);
         self.services = ServiceAlerts::new(self.target.interval_ms.into(), self.saved.revision, is_alertmanager);
-        self.alertmanager = is_alertmanager.then(AlertmanagerState::default);
+        self.alertmanager = is_alertmanager.then(|| AlertmanagerState::new(self.source.clone()));
         self.is_incomplete = is_alertmanager;
     }
 
@@ -110,12 +112,9 @@ impl TargetQueue {
     fn push(&mut self, notice: &Notice, revision: Revision) {
         let alerts = match &mut self.alertmanager {
             Some(alertmanager) => encode_list(&alertmanager.apply(&self.tenant, notice)),
-            None => encode_list(&[notice.info(&self.tenant, self.epoch)]),
+            None => encode_list(&[notice.info(&self.tenant, &self.source)]),
         };
-        // A successor finds nothing to end if Alertmanager was left to do that.
-        if !alerts.is_empty() {
-            self.sender.push(alerts, Some(revision), self.protection);
-        }
+        self.sender.push(alerts, Some(revision), self.protection);
     }
 
     /// Applies a change that a previous leader has already processed. Sends nothing.
@@ -157,17 +156,14 @@ impl TargetQueue {
 
     /// Adds the problem of an instance, if the history does not have its beginning.
     pub(super) fn add_existing(&mut self, instance: &Arc<Instance>, wall: WallTime) {
-        let now = InstanceCondition::for_instance(instance);
-        if !now.is_harmless() && !self.tracker.knows(&instance.key()) && !self.tracker.has_successor(instance) {
-            let (revision, instance) = (instance.revision, instance.clone());
-            self.mark_sent(Alert {
-                before: InstanceCondition::Fine,
-                now,
-                revision,
-                wall,
-                instance,
-                predecessor: None,
-            });
+        if !InstanceCondition::for_instance(instance).is_harmless()
+            && !self.tracker.knows(&instance.key())
+            && !self.tracker.is_settled(instance)
+            // A change that is still to come would cause no alert then.
+            && instance.revision <= self.processed
+            && let Some(alert) = self.tracker.apply(&ConditionChange::of_existing(instance, wall))
+        {
+            self.mark_sent(alert);
         }
     }
 
@@ -181,13 +177,32 @@ impl TargetQueue {
         }
     }
 
+    /// Ends the alerts that an older leader has sent to an Alertmanager. They go on under the present labels. Must be
+    /// called before the first [`Self::push_due`].
+    pub(super) fn relabel(&mut self, downs: &[Down], now: WallTime) {
+        let Some(alertmanager) = &self.alertmanager else { return };
+        let mut of_services = AlertmanagerState::new(self.source.clone());
+        for alert in self.services.inherited(downs, now) {
+            of_services.apply(&self.tenant, &Notice::Service(alert));
+        }
+        for batch in [alertmanager, &of_services].map(|it| it.end_under_old_labels(&self.tenant, now)).concat() {
+            self.sender.push(encode_list(&batch), None, self.protection);
+        }
+    }
+
     /// Queues the alerts that are due, and the repetitions for an Alertmanager.
     ///
     /// The next leader assumes that every alert was sent that was due at the saved position. So while an alert is
     /// overdue or waits, that position stays before all changes that came after the alert was due.
-    pub(super) fn push_due(&mut self, downs: &[Down], now: u64) {
+    pub(super) fn push_due(&mut self, downs: &[Down], mut dismissals: Vec<ServiceDismissal>, now: u64) {
+        dismissals.retain(|dismissal| dismissal.revision <= self.processed);
+        self.tracker.dismiss(&dismissals);
         for alert in self.tracker.take_due(now, self.sender.room()) {
-            self.push(&Notice::Instance(alert), Revision(self.settled.0 + 1));
+            if alert.ending == Some(Ending::Dismissed) && alert.revision < self.saved.revision {
+                self.mark_sent(alert);
+            } else {
+                self.push(&Notice::Instance(alert), Revision(self.settled.0 + 1));
+            }
         }
         let room = self.sender.room();
         let alerts = self.services.take_due(downs, self.processed, WallTime(now), room);

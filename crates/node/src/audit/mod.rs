@@ -247,7 +247,9 @@ fn describe_setting(change: &SettingChange) -> (&'static str, String) {
         }
         SettingChange::LiftFilterOrder(filter) => (describe_maintenance(false), to_api_filter(filter).to_string()),
         SettingChange::CoverMachine(address) => (describe_maintenance(true), format!("host {address}")),
-        SettingChange::Dismiss { service, .. } => ("service.dismiss", service.to_string()),
+        SettingChange::Dismiss { service, .. } | SettingChange::DismissService(service) => {
+            ("service.dismiss", service.to_string())
+        }
         SettingChange::Trust { owner, trust: Some(_) } => ("trust.set", owner.to_string()),
         SettingChange::Trust { owner, trust: None } => ("trust.forget", owner.to_string()),
         SettingChange::Access(mode) => ("access.set", mode.to_string()),

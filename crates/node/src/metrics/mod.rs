@@ -4,6 +4,7 @@ mod encode;
 mod member;
 mod services;
 mod tenants;
+mod tokens;
 
 use std::sync::atomic::AtomicU64;
 
@@ -198,6 +199,7 @@ impl Node {
         if with_tenants {
             registry.register_collector(Box::new(tenants::Collected(self.clone())));
         }
+        registry.register_collector(Box::new(tokens::Collected(self.clone())));
         registry.register_collector(Box::new(member::Collected(self.clone())));
     }
 }

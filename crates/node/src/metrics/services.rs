@@ -47,11 +47,13 @@ impl Shown {
 
     fn down(&self, replica: &Replica) -> Vec<Service> {
         let (cluster_time, mut found) = (replica.cluster_time(), Vec::new());
-        for tenant in replica.read(|state| self.tenants(state.tenants_with_downs())) {
+        for tenant in replica.read(|state| self.tenants(state.tenants_with_downs().into_iter())) {
             replica.read(|state| {
                 let now = state.wall_clock().at(cluster_time.max(state.now()));
-                let shown =
-                    state.downs_of(&tenant).filter(|down| down.lasts(now) && self.viewer.sees(&down.instance));
+                let shown = state
+                    .downs_of(&tenant, now)
+                    .into_iter()
+                    .filter(|down| down.lasts(now) && self.viewer.sees(&down.instance));
                 found.extend(shown.map(|down| (tenant.clone(), down.service().to_owned())));
             });
         }
@@ -111,7 +113,7 @@ impl Collector for Collected {
             None,
             offered,
         )?;
-        let help = "1 for a service that has lost its last offered instance by a failure.";
+        let help = "1 for a service that is down: it has served, and none of its instances works.";
         writer.gauges("service_down", help, None, down.iter().map(|service| (labels(service), 1.0)))?;
         let help = "1 if there are too many services for all to have a series.";
         writer.gauge("service_series_truncated", help, None, f64::from(u8::from(is_cut)))

@@ -17,26 +17,46 @@ impl State {
 }
 
 impl Selection<'_> {
-    /// Chooses one instance. The query gives the ranking.
+    /// Chooses one instance. The query gives the ranking. If it has a location, the strategies that spread calls choose
+    /// among the nearest instances.
     pub fn pick(&self, query: &Query, strategy: PickStrategy) -> Option<(Picked, Option<ForeignOrigin>)> {
         let weighted = self.with_weight();
         let pool = weighted.as_ref().unwrap_or(self);
         let (all, ranker) = (pool.candidates(), self.state.ranker(query));
-        let nth = |n: u64| all.iter_from(n.checked_rem(all.len())?).next();
+        let nearest = (strategy != PickStrategy::Best).then(|| self.nearest(&all, query)).flatten();
+        let count = nearest.as_ref().map_or(all.len(), |nearest| nearest.len() as u64);
+        let nth = |n: u64| {
+            let n = n.checked_rem(count)?;
+            all.iter_from(nearest.as_ref().map_or(n, |nearest| nearest[n as usize])).next()
+        };
+        let among_nearest = |values: Vec<u32>| match &nearest {
+            Some(nearest) => nearest.iter().map(|position| values[*position as usize]).collect(),
+            None => values,
+        };
         let chosen = match strategy {
             PickStrategy::Best => pool.best(&all, query, &ranker),
             PickStrategy::RoundRobin(turn) => nth(turn),
             PickStrategy::LeastLoaded(turn) => {
-                nth(lowest_in_turn(&self.values(&all, |numbers| u32::from(numbers.load)), turn)?)
+                nth(lowest_in_turn(&among_nearest(self.values(&all, |numbers| u32::from(numbers.load))), turn)?)
             }
             PickStrategy::Weighted(random) => {
-                nth(draw(&self.values(&all, |numbers| numbers.weight), random).unwrap_or(random))
+                nth(draw(&among_nearest(self.values(&all, |numbers| numbers.weight)), random).unwrap_or(random))
             }
         };
         let (view, origin) = chosen?.view(self.state);
         let score = ranker.score(&view.instance);
         let candidates = if weighted.is_some() { self.len() } else { all.len() };
         Some((Picked { view, score, candidates }, origin))
+    }
+
+    /// The positions of the candidates with the highest proximity. None if the query has no location.
+    fn nearest(&self, all: &Candidates, query: &Query) -> Option<Vec<u64>> {
+        let requester = Some(&query.ranking.requester).filter(|requester| !requester.is_unknown())?;
+        let (state, foreign) = (self.state, self.state.foreign());
+        let mut proximities = all.own.map(|slot| requester.proximity(&state.instance_at(slot).registration()));
+        proximities.extend(all.copies.map(|slot| requester.proximity(&foreign.instance_at(slot).registration())));
+        let highest = proximities.iter().copied().max()?;
+        Some((0..).zip(proximities).filter(|(_, proximity)| *proximity == highest).map(|(at, _)| at).collect())
     }
 
     /// A value for each candidate, in their order.

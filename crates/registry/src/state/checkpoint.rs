@@ -258,7 +258,7 @@ impl StateLoader {
         }
         self.state.restore_history(self.history)?;
         self.state.restore_status_starts();
-        self.state.note_down_services(self.state.oldest_known());
+        self.state.restore_down_services();
         self.state.restore_contested();
         Ok(self.state)
     }

@@ -63,6 +63,7 @@ impl State {
         assert_eq!(self.leases.len(), leases, "the lease table has extra entries");
         assert_eq!(self.rows, sum, "the digest does not match the instances");
         self.tables.assert_consistent(self);
+        self.down.census().assert_counts(self.entries.iter().flatten().map(|entry| &entry.instance));
         for (name, tenant) in &self.tenants {
             assert!(!tenant.ids.is_empty(), "tenant {name} has no instances");
             let bytes: u64 = tenant.ids.values().map(|slot| instance_bytes(self.instance(*slot))).sum();

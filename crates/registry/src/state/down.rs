@@ -1,39 +1,37 @@
-//! The services that have lost their last serving instance by a failure.
+//! The services that are down.
 //!
-//! This follows from the changes, so no digest and no checkpoint has it, and no outcome depends on it. A node that
-//! starts derives it from the history. Only [dismissals](super::dismissals) are stored.
+//! A service that has served, and has no instance that serves, is down unless nothing is wrong with it: its instances
+//! were stopped in order or have an order, and none is trying to start. A failure of its last instance counts at once.
+//! Any other instance that does not work gets some time first, above all the minute for its start.
+//!
+//! This follows from the changes and the time, so no digest and no checkpoint has it, and no outcome depends on it. A
+//! node that starts derives it from the history. Only [dismissals](super::dismissals) are stored.
 
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
-
 use super::State;
-use crate::history::{Change, ChangeKind, Loads};
+use super::census::{Census, ServiceHash};
+use super::down_table::DownTable;
+use crate::history::{Change, ChangeKind, History, Loads};
 use crate::ids::{Revision, TenantId, WallTime};
 use crate::index::property::Property;
 use crate::instance::Instance;
 use crate::query::filter::Filter;
 use crate::query::matches::Matches;
 use crate::registration::Status;
-use crate::trouble::{Cause, START_MS_MAX, marks};
+use crate::trouble::{Cause, Duty, LAST_REPORT_MS, START_MS_MAX, later, marks};
 use crate::visibility::Viewer;
 
 /// A service may never return. After a day, an operator should have seen it.
 pub const DOWN_MS_MAX: u64 = 86_400_000;
 
-/// Some fleets have a name for each job. The oldest failures of a tenant make room for new ones.
-const TENANT_SERVICES_MAX: usize = 1_000;
-
-/// The limit for all tenants together. Each failure counts with its instance and the second size, so up to 16,000 fit.
-const BYTES_MAX: usize = 64 << 20;
-const BYTES_BESIDE_INSTANCE: usize = 4 << 10;
-
 /// How many services that have lost an instance are remembered at least. A restart follows its stop closely.
 const SERVED_MAX: usize = 10_000;
 
-/// An instance that deregisters within this time after it has reported an error was stopping.
-const LAST_REPORT_MS: u64 = 10_000;
+/// A start that follows the stop of the last one within this time continues it. So a supervisor that stops each start
+/// before its minute is over cannot hide an outage, and a rollback does not page twice.
+const RESTART_MS_MAX: u64 = 15_000;
 
 /// The last time that a service went down.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,11 +39,18 @@ pub struct Down {
     /// Its last instance, as the failure left it.
     pub instance: Arc<Instance>,
     pub cause: Cause,
+    /// Of the change that left the service with nothing but this instance's trouble.
     pub revision: Revision,
     pub since: WallTime,
     /// Whether it had been down before.
     pub is_repeated: bool,
+    /// Whether it counted only some time after its revision.
+    pub is_late: bool,
     pub end: Option<DownEnd>,
+    /// Whether the token that registered the instance is no longer valid.
+    pub has_lost_token: bool,
+    /// Whether an instance has failed that served, or was lost. Then no later stop is an orderly end of the service.
+    has_failure: bool,
     /// Until when a reported error may turn out to be a part of a start or a stop. None for the other causes.
     grace_ends_at: Option<WallTime>,
 }
@@ -63,7 +68,23 @@ pub enum EndedBy {
     Serving,
     /// The reported error was a part of an orderly stop.
     Stop,
+    /// The instances that did not work were stopped in order, and no other start has followed.
+    NoRestart,
+    /// The instances that did not work have an order.
+    Order,
     Dismissal,
+}
+
+impl DownEnd {
+    /// Whether its revision is that of a change that caused it. Otherwise no change need have this revision yet.
+    pub fn is_change(&self) -> bool {
+        !matches!(self.by, EndedBy::NoRestart | EndedBy::Dismissal)
+    }
+
+    fn by(by: EndedBy, change: &Change<'_>) -> Self {
+        let at = if by == EndedBy::NoRestart { later(change.wall, RESTART_MS_MAX) } else { change.wall };
+        Self { by, revision: change.revision, at }
+    }
 }
 
 impl Down {
@@ -72,11 +93,7 @@ impl Down {
     }
 
     pub fn lasts(&self, now: WallTime) -> bool {
-        self.end.is_none() && now.0 < self.since.0.saturating_add(DOWN_MS_MAX)
-    }
-
-    fn bytes(&self) -> usize {
-        BYTES_BESIDE_INSTANCE + self.instance.bytes()
+        !self.has_ended(now) && now < later(self.since, DOWN_MS_MAX)
     }
 
     /// Whether it may still turn out to be a part of an orderly start or stop.
@@ -84,97 +101,179 @@ impl Down {
         self.grace_ends_at.is_some_and(|end| now <= end)
     }
 
-    /// The lowest is forgotten first.
-    fn importance(&self) -> (bool, Revision) {
-        (self.end.is_none(), self.revision)
+    fn has_ended(&self, now: WallTime) -> bool {
+        self.end.is_some_and(|end| end.by != EndedBy::NoRestart || end.at <= now)
+    }
+
+    /// For one that is foreseen.
+    fn has_begun(&self, now: WallTime) -> bool {
+        self.end.is_none() && self.since <= now
+    }
+
+    /// Follows a change that leaves the service without a serving instance.
+    fn go_on(&mut self, change: &Change<'_>, failure: Option<Cause>, has_failing: bool) {
+        let was_failing = change.before.is_some_and(|before| before.duty() == Duty::Failing);
+        let has_order = change.after.is_some_and(|after| !after.rare.orders().is_empty());
+        if matches!(failure, Some(Cause::Crash | Cause::Expiry)) {
+            (self.end, self.has_failure, self.grace_ends_at) = (None, true, None);
+        } else if change.kind == ChangeKind::Deregistered
+            && change.instance().created_revision == self.instance.created_revision
+            && self.may_be_orderly(change.wall)
+        {
+            self.end = Some(DownEnd::by(EndedBy::Stop, change));
+        } else if has_failing {
+            self.end = None;
+        } else if has_order && (was_failing || change.before.is_none()) {
+            self.end = Some(DownEnd::by(EndedBy::Order, change));
+        } else if was_failing && !self.has_failure {
+            self.end = Some(DownEnd::by(EndedBy::NoRestart, change));
+        }
     }
 }
 
-type Services = BTreeMap<Box<str>, Down>;
-
-/// Those that have ended stay too, so that a new leader can end their alerts.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct DownServices {
-    tenants: BTreeMap<TenantId, Services>,
-    bytes: usize,
-    /// The hashes of the services in which an instance has ceased to serve. Once the first set is full, it replaces the
-    /// second.
-    served: [BTreeSet<u64>; 2],
+    census: Census,
+    /// Those that have ended stay too, so that a new leader can end their alerts.
+    begun: DownTable,
+    /// Those that begin at their time, unless a change prevents that. They move at the next change of their service.
+    foreseen: DownTable,
+    /// The services in which an instance has ceased to serve. Once the first set is full, it replaces the second.
+    served: [BTreeSet<ServiceHash>; 2],
 }
 
 impl DownServices {
-    fn begin(&mut self, mut down: Down) {
-        let own = self.tenants.entry(down.instance.tenant.clone()).or_default();
-        down.is_repeated = own.contains_key(down.service());
-        self.bytes += down.bytes();
-        self.bytes -= own.insert(down.service().into(), down).map_or(0, |before| before.bytes());
-        if own.len() > TENANT_SERVICES_MAX {
-            self.bytes -= forget_a_tenth(own);
-        }
-        if self.bytes > BYTES_MAX {
-            self.shrink_largest_tenants();
+    pub(super) fn new(seed: u64) -> Self {
+        let (begun, foreseen) = Default::default();
+        Self { census: Census::new(seed, []), begun, foreseen, served: Default::default() }
+    }
+
+    pub(super) fn census(&self) -> &Census {
+        &self.census
+    }
+
+    fn follow(&mut self, history: &History, change: &Change<'_>) {
+        self.census.replace(change.before, change.after);
+        let names = [change.before, change.after].map(|side| side.map(|instance| instance.registration().name));
+        if matches!(names, [Some(before), Some(after)] if before != after) {
+            // The instance leaves one service, and joins another.
+            let (mut leaves, mut joins) = (*change, *change);
+            (leaves.after, joins.before) = (None, None);
+            self.judge(history, &leaves);
+            self.judge(history, &joins);
+        } else {
+            self.judge(history, change);
         }
     }
 
-    /// One tenant's failures must not end the alerts of a smaller one. Frees a tenth, because it reads all failures.
-    fn shrink_largest_tenants(&mut self) {
-        let mut tenants: Vec<_> = self.tenants.values_mut().collect();
-        let mut largest: BinaryHeap<(usize, usize)> =
-            tenants.iter().map(|own| own.values().map(Down::bytes).sum()).zip(0..).collect();
-        while self.bytes > BYTES_MAX / 10 * 9 {
-            let (bytes, at) = largest.pop().expect("some tenant has the bytes");
-            let freed = forget_a_tenth(tenants[at]);
-            self.bytes -= freed;
-            largest.push((bytes - freed, at));
+    fn judge(&mut self, history: &History, change: &Change<'_>) {
+        let [was, is] = [change.before, change.after].map(|side| side.map(|instance| instance.duty()));
+        if was == is && is != Some(Duty::Failing) {
+            return;
         }
-        self.tenants.retain(|_, own| !own.is_empty());
+        let (instance, now) = (change.instance(), change.wall);
+        let service = self.census.service_of(instance);
+        if was == Some(Duty::Serving) && !history.fails_first_check(change) {
+            self.note_served(service);
+        }
+        let mut foreseen = self.foreseen.take(instance);
+        if let Some(down) = foreseen.take_if(|down| down.has_begun(now)) {
+            self.begun.put(down);
+        }
+        let has_served = self.served.iter().any(|set| set.contains(&service));
+        let (last, failing) = (self.begun.get_mut(instance), self.census.newest_failing(service));
+        if self.census.count_serving(service) > 0 {
+            if let Some(down) = last.filter(|down| !down.has_ended(now)) {
+                down.end = Some(DownEnd::by(EndedBy::Serving, change));
+            }
+            return;
+        }
+        let failure = failure(history, change, has_served, last.as_deref());
+        let is_repeated = last.is_some();
+        if let Some(down) = last.filter(|down| down.lasts(now)) {
+            down.go_on(change, failure, failing.is_some());
+            if down.lasts(now) {
+                return;
+            }
+        }
+        let new = |instance: &Arc<Instance>, cause, since| Down {
+            instance: instance.clone(),
+            cause,
+            revision: change.revision,
+            since,
+            is_repeated,
+            is_late: failure.is_none(),
+            end: None,
+            has_lost_token: false,
+            has_failure: failure.is_some(),
+            grace_ends_at: None,
+        };
+        if let Some(cause) = failure {
+            let grace_ends_at = (cause == Cause::Report)
+                .then(|| history.registered_error_counts_at(instance).unwrap_or(later(now, LAST_REPORT_MS)));
+            return self.begun.put(Down { grace_ends_at, ..new(instance, cause, now) });
+        }
+        match (failing.filter(|_| has_served), foreseen.filter(|down| !down.has_ended(now))) {
+            (Some(failing), earlier) => {
+                let (cause, since) = history.trouble_of(failing, now);
+                let since = earlier.map_or(since, |earlier| earlier.since.clamp(now, since));
+                self.foreseen.put(new(failing, cause, since));
+            }
+            (None, Some(mut earlier)) => {
+                earlier.end.get_or_insert(DownEnd::by(EndedBy::NoRestart, change));
+                self.foreseen.put(earlier);
+            }
+            (None, None) => {}
+        }
     }
 
-    fn note_served(&mut self, instance: &Instance) {
+    fn note_served(&mut self, service: ServiceHash) {
         if self.served[0].len() >= SERVED_MAX {
             self.served = [BTreeSet::new(), std::mem::take(&mut self.served[0])];
         }
-        self.served[0].insert(service_hash(instance));
-    }
-
-    fn last(&self, instance: &Instance) -> Option<&Down> {
-        self.tenants.get(&instance.tenant)?.get(instance.registration().name)
-    }
-
-    fn unended(&mut self, instance: &Instance) -> Option<&mut Down> {
-        let down = self.tenants.get_mut(&instance.tenant)?.get_mut(instance.registration().name)?;
-        down.end.is_none().then_some(down)
+        self.served[0].insert(service);
     }
 }
 
-/// Returns the bytes that this frees. Forgetting one at a time would need an index.
-fn forget_a_tenth(own: &mut Services) -> usize {
-    let mut all: Vec<_> = own.values().map(Down::importance).collect();
-    let tenth = all.len() / 10;
-    let last = *all.select_nth_unstable(tenth).1;
-    let freed = own.values().filter(|down| down.importance() <= last).map(Down::bytes).sum();
-    own.retain(|_, down| down.importance() > last);
-    freed
-}
-
-fn service_of(instance: &Instance) -> (&TenantId, &str) {
-    (&instance.tenant, instance.registration().name)
-}
-
-fn service_hash(instance: &Instance) -> u64 {
-    xxh3_64_with_seed(instance.registration().name.as_bytes(), xxh3_64(instance.tenant.as_str().as_bytes()))
+/// The failure that counts at once, by a change that leaves a service without a serving instance.
+fn failure(history: &History, change: &Change<'_>, has_served: bool, last: Option<&Down>) -> Option<Cause> {
+    if let Some(cause) = change.lost_start() {
+        return has_served.then_some(cause);
+    }
+    // An instance with a `health_check` is offered until its first result. If that fails, the service was not back.
+    let is_recent = |end: DownEnd| end.by == EndedBy::Serving && change.wall < later(end.at, START_MS_MAX);
+    let was_not_back = history.fails_first_check(change) && last.and_then(|last| last.end).is_some_and(is_recent);
+    change.failure().filter(|_| !history.is_start(change) || was_not_back)
 }
 
 impl State {
-    /// The last failure of each service of a tenant, by name. See [`Down::lasts`].
-    pub fn downs_of(&self, tenant: &TenantId) -> impl Iterator<Item = Down> + use<'_> {
-        let own = self.down.tenants.get(tenant).into_iter().flat_map(BTreeMap::values);
-        own.map(|down| Down { end: self.dismissal_of(down).or(down.end), ..down.clone() })
+    /// The last failure of each service of a tenant as it is at this time, by name. See [`Down::lasts`].
+    pub fn downs_of(&self, tenant: &TenantId, now: WallTime) -> Vec<Down> {
+        let now = now.max(self.wall);
+        let foreseen = self.down.foreseen.of_tenant(tenant).filter(|down| down.has_begun(now));
+        let mut by_name = BTreeMap::new();
+        for down in self.down.begun.of_tenant(tenant).chain(foreseen) {
+            by_name.insert(down.service(), down);
+        }
+        let complete = |down: &Down| {
+            let token = down.instance.rare.registered_by().and_then(|by| self.access_token(by.token_id()?));
+            let has_lost_token = token.is_some_and(|token| token.is_over(self.now));
+            Down { end: self.end_of(down, now), has_lost_token, ..down.clone() }
+        };
+        by_name.into_values().map(complete).collect()
     }
 
-    /// The tenants for which [`Self::downs_of`] has something.
-    pub fn tenants_with_downs(&self) -> impl Iterator<Item = &TenantId> {
-        self.down.tenants.keys()
+    fn end_of(&self, down: &Down, now: WallTime) -> Option<DownEnd> {
+        let mut own = down.end.filter(|_| down.has_ended(now));
+        if let Some(end) = own.as_mut().filter(|end| !end.is_change()) {
+            end.revision = Revision(self.history.revision_at(end.at).unwrap_or(end.revision).0 + 1);
+        }
+        own.into_iter().chain(self.dismissal_of(down)).min_by_key(|end| end.at)
+    }
+
+    /// The tenants for which [`Self::downs_of`] may have something.
+    pub fn tenants_with_downs(&self) -> BTreeSet<&TenantId> {
+        self.down.begun.tenants().chain(self.down.foreseen.tenants()).collect()
     }
 
     fn offered(&self, tenant: &TenantId, service: &str, viewer: &Viewer) -> Matches<'_> {
@@ -193,88 +292,20 @@ impl State {
         self.offered(tenant, service, viewer).except(Property::LabelKey(marks::STOPPING), is_stopping).len()
     }
 
-    /// Follows the changes after a revision: those of one log entry, or the whole history.
+    /// Follows the changes after a revision.
     pub(super) fn note_down_services(&mut self, after: Revision) {
-        if after == self.revision {
-            return;
-        }
-        let mut failures = self.last_failures(after);
         for change in self.history.after(after, Loads::Skipped).into_iter().flatten() {
-            if let Some(before) =
-                change.before.filter(|it| it.serves() && !change.after.is_some_and(|it| it.serves()))
-            {
-                self.down.note_served(before);
-            }
-            let end = |by| Some(DownEnd { by, revision: change.revision, at: change.wall });
-            if let Some(down) = failures.pop_if(|down| down.revision == change.revision) {
-                if self.is_outage(&change) {
-                    self.down.begin(down);
-                }
-            } else if let Some(down) = self.down.unended(change.instance()) {
-                if change.after.is_some_and(|after| after.serves()) {
-                    down.end = end(EndedBy::Serving);
-                } else if change.kind == ChangeKind::Deregistered
-                    && change.instance().created_revision == down.instance.created_revision
-                    && change.instance().crash().is_none()
-                    && down.may_be_orderly(change.wall)
-                {
-                    down.end = end(EndedBy::Stop);
-                }
-            }
+            self.down.follow(&self.history, &change);
         }
     }
 
-    /// Whether a failure that leaves a service without a serving instance begins an outage. A first start never does.
-    fn is_outage(&self, failure: &Change<'_>) -> bool {
-        let (last, now) = (self.down.last(failure.instance()), failure.wall);
-        if failure.is_failed_start() {
-            // A restart has brought a broken release. Its further crashes belong to the same outage.
-            let has_served = self.down.served.iter().any(|set| set.contains(&service_hash(failure.instance())));
-            return has_served && !last.is_some_and(|last| last.lasts(now));
+    /// Follows the whole history, after the instances were loaded.
+    pub(super) fn restore_down_services(&mut self) {
+        let instances = self.entries.iter().flatten().map(|entry| &entry.instance);
+        self.down.census = Census::new(self.options.seed, instances);
+        for change in self.history.after(self.history.floor(), Loads::Skipped).into_iter().flatten().rev() {
+            self.down.census.replace(change.after, change.before);
         }
-        // An instance with a `health_check` is offered until its first result. If that fails, the service was not back.
-        let is_recent = |end: DownEnd| end.by == EndedBy::Serving && now.0 < end.at.0.saturating_add(START_MS_MAX);
-        !self.is_start(failure) || last.and_then(|last| last.end).is_some_and(is_recent)
-    }
-
-    /// The failures that left a service without a serving instance, the latest first. It counts back from the present.
-    fn last_failures(&self, after: Revision) -> Vec<Down> {
-        let changes = || self.history.after(after, Loads::Skipped).into_iter().flatten();
-        let (mut serving, mut failures) = (BTreeMap::new(), Vec::new());
-        for change in changes().filter(|change| change.failure().is_some()) {
-            let (tenant, name) = service_of(change.instance());
-            serving.entry((tenant, name)).or_insert_with(|| self.count_serving(tenant, name, &Viewer::All));
-        }
-        // A count falls by at most one with each change.
-        serving.retain(|_, count| *count < self.revision.0 - after.0);
-        if serving.is_empty() {
-            return failures;
-        }
-        for change in changes().rev() {
-            if serving.get(&service_of(change.instance())) == Some(&0)
-                && let Some(cause) = change.failure()
-            {
-                let (instance, revision, since) = (change.instance().clone(), change.revision, change.wall);
-                let grace_ends_at = (cause == Cause::Report).then(|| {
-                    let after_last_report = WallTime(since.0.saturating_add(LAST_REPORT_MS));
-                    self.registered_error_counts_at(&instance).unwrap_or(after_last_report)
-                });
-                failures.push(Down {
-                    instance,
-                    cause,
-                    revision,
-                    since,
-                    is_repeated: false,
-                    end: None,
-                    grace_ends_at,
-                });
-            }
-            for (side, step) in [(change.before, 1), (change.after, -1)] {
-                if let Some(count) = side.filter(|it| it.serves()).and_then(|it| serving.get_mut(&service_of(it))) {
-                    *count = count.saturating_add_signed(step);
-                }
-            }
-        }
-        failures
+        self.note_down_services(self.history.floor());
     }
 }

@@ -11,6 +11,7 @@ mod access_tokens;
 mod alert_targets;
 mod bindings;
 mod by_id;
+mod census;
 mod changes;
 mod check_rows;
 mod checkpoint;
@@ -21,6 +22,7 @@ mod definitions;
 mod delta;
 mod dismissals;
 mod down;
+mod down_table;
 mod expire;
 mod federation;
 mod filter_orders;
@@ -60,6 +62,7 @@ pub(crate) use by_id::ById;
 pub use checkpoint::{Header, InstanceKey, StateLoadError, StateLoader};
 pub use definitions::Definitions;
 pub use delta::{Delta, UnsortedDelta};
+pub use dismissals::ServiceDismissal;
 pub use down::{DOWN_MS_MAX, Down, DownEnd, EndedBy};
 pub use join_tokens::{
     Admission, JOIN_TOKEN_TTL_MS_MAX, JOIN_TOKEN_USES_MAX, JOIN_TOKENS_MAX, JoinToken, JoinTokenCommand, JoinTokenId,
@@ -197,7 +200,7 @@ impl State {
             rows: RowSum::default(),
             history: History::new(options.history, Revision(0), WallTime(0)),
             status_starts: status_starts::StatusStarts::default(),
-            down: down::DownServices::default(),
+            down: down::DownServices::new(options.seed),
             dirty: delta::Dirty::default(),
             tally: Tally::default(),
         }

@@ -16,7 +16,7 @@ use super::access_tokens::AccessTokens;
 use super::check_rows::CheckRows;
 use super::definition_authors::{AuthorKey, DefinitionAuthor};
 use super::definitions::Definitions;
-use super::dismissals::Dismissals;
+use super::dismissals::{Dismissals, ServiceDismissals};
 use super::federation::Federation;
 use super::filter_orders::FilterOrders;
 use super::foreign::ForeignEntries;
@@ -343,4 +343,5 @@ tables! {
     holds: Holds,
     dismissals: Dismissals,
     filter_orders: FilterOrders,
+    service_dismissals: ServiceDismissals,
 }

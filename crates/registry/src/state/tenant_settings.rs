@@ -435,6 +435,7 @@ impl State {
             SettingChange::LiftFilterOrder(filter) => Ok(self.lift_filter_order(tenant, filter)),
             SettingChange::CoverMachine(name) => Ok(self.cover_machine(tenant, name)),
             SettingChange::Dismiss { service: _, failure } => self.dismiss(tenant, *failure),
+            SettingChange::DismissService(service) => self.dismiss_service(tenant, service),
             SettingChange::Trust { owner, trust: Some(trust) } => {
                 let is_new = self.tables.settings.trust(tenant, owner.as_str()).is_none();
                 if is_new && self.tables.settings.trusted(tenant).count() >= SETTINGS_MAX {

@@ -11,7 +11,8 @@ use crate::{
 
 /// A command in each stored form.
 pub fn commands() -> Vec<Command> {
-    [writes(), others(), health(), bindings(), scopes(), outages(), check_rules(), service_orders()].concat()
+    let released = [writes(), others(), health(), bindings(), scopes(), outages(), check_rules(), service_orders()];
+    released.into_iter().flatten().chain([service_dismissal()]).collect()
 }
 
 /// All forms of writes: plain, signed and with a status, each with and without an actor.
@@ -172,4 +173,9 @@ pub(super) fn service_orders() -> Vec<Command> {
     changes
         .map(|change| Command::ChangeSetting { tenant: TenantId::parse("t").expect("a name"), change, by: None })
         .into()
+}
+
+pub(super) fn service_dismissal() -> Command {
+    let change = SettingChange::DismissService(crate::ServiceName::parse("s").expect("a name"));
+    Command::ChangeSetting { tenant: TenantId::parse("t").expect("a name"), change, by: None }
 }

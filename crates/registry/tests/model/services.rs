@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rollcall_registry::state::MemoryCheckpoint;
 use rollcall_registry::{
-    Cause, ClientOrder, ClusterTime, Command, Condition, DOWN_MS_MAX, HealthChange, InstanceId, LeaseId, Metadata,
-    MetadataValue, Options, OrderFilter, Outcome, Proposal, Refusal, RegisteredStatus, Registration, ServiceName,
-    SettingChange, State, Status, Subject, TenantId, Term, Verdict, VersionRange, Viewer, WallTime, marks,
+    Cause, CheckDefinition, CheckSource, CheckState, ClientOrder, ClusterTime, Command, Condition, DOWN_MS_MAX, Down,
+    EndedBy, HealthChange, InstanceId, LeaseId, Lifetime, Metadata, MetadataValue, NewCheck, Options, OrderFilter,
+    Outcome, Proposal, Refusal, RegisteredChecks, RegisteredStatus, Registration, ServiceName, SettingChange, State,
+    Status, Subject, TenantId, Term, Verdict, VersionRange, Viewer, WallTime, marks,
 };
 
 use crate::random::Random;
@@ -37,13 +38,25 @@ impl World {
         self.restarted = self.kept.restore(Options::default()).expect("a sound checkpoint");
         self.state.assert_consistent();
         assert_eq!(self.state.digest(), self.restarted.digest());
-        assert!(self.state.downs_of(&tenant()).eq(self.restarted.downs_of(&tenant())), "{proposal:?}");
+        for at in [wall, WallTime(self.now + 100_000)] {
+            assert_eq!(self.state.downs_of(&tenant(), at), self.restarted.downs_of(&tenant(), at), "{proposal:?}");
+        }
         outcomes
     }
 
     fn down(&self) -> BTreeMap<String, Cause> {
-        let lasting = self.state.downs_of(&tenant()).filter(|down| down.lasts(WallTime(self.now)));
+        self.down_after(0)
+    }
+
+    /// If nothing changes for so long.
+    fn down_after(&self, ms: u64) -> BTreeMap<String, Cause> {
+        let at = WallTime(self.now + ms);
+        let lasting = self.state.downs_of(&tenant(), at).into_iter().filter(|down| down.lasts(at));
         lasting.map(|down| (down.service().to_owned(), down.cause)).collect()
+    }
+
+    fn downs(&self) -> Vec<Down> {
+        self.state.downs_of(&tenant(), WallTime(self.now))
     }
 
     fn offered(&self) -> u64 {
@@ -106,6 +119,7 @@ fn only_the_failure_of_the_last_instance_takes_a_service_down() {
         (vec![other(), stop("b"), crash("a"), leave("b")], Some(Cause::Crash)),
         (vec![order(host("a")), error(), setting(SettingChange::LiftFilterOrder(host("a")))], Some(Cause::Report)),
         (vec![order(host("a")), error()], None),
+        (vec![error(), order(host("a"))], None),
         (vec![error(), leave("a")], None),
         (vec![leave("a")], None),
         (vec![stop("a"), EXPIRE], None),
@@ -149,11 +163,130 @@ fn crash_at_the_start_is_one_outage_of_a_service_that_has_served() {
     world.apply([register("good", "web", "a", LONG_MS)]);
     world.apply(failed_start("beside"));
     world.apply([leave("good")]);
-    assert_eq!(world.state.downs_of(&tenant()).count(), 0);
+    assert_eq!(world.downs(), []);
     world.apply(failed_start("broken"));
     world.apply(failed_start("again"));
-    let downs = world.state.downs_of(&tenant()).map(|down| (down.instance.key().1, down.cause, down.end));
+    let downs = world.downs().into_iter().map(|down| (down.instance.key().1, down.cause, down.end));
     assert_eq!(downs.collect::<Vec<_>>(), [(id("broken"), Cause::Crash, None)]);
+}
+
+fn register_as(instance: &str, status: Status, mark: Option<&str>) -> Command {
+    let mut registration = Registration::new(id(instance), service("web"), "http://a:80/", LONG_MS);
+    registration.metadata = Metadata::new(mark.map(|mark| (mark, MetadataValue::Text("x"))));
+    let mut command = Command::register(tenant(), registration.pack(), Condition::NewIncarnation);
+    if let Command::Register { status: registered, .. } = &mut command {
+        *registered = Some(RegisteredStatus::Now(status));
+    }
+    command
+}
+
+fn register_with_check(instance: &str, first: CheckState) -> Command {
+    let (id, source) = ("c".into(), CheckSource::Reports { ttl_ms: 3_600_000 });
+    let definition = CheckDefinition { id, name: "".into(), notes: "".into(), source, remove_after_ms: None };
+    let check = NewCheck { definition, secret: None, first, output: "".into() };
+    let mut command = register(instance, "web", "a", LONG_MS);
+    if let Command::Register { checks, .. } = &mut command {
+        *checks = Some(Box::new(RegisteredChecks {
+            checks: vec![check],
+            replace: true,
+            machine: None,
+            lifetime: Lifetime::Lease,
+        }));
+    }
+    command
+}
+
+/// A service whose only instance was stopped in order.
+fn stopped() -> World {
+    let mut world = World::new();
+    world.apply([register("old", "web", "a", LONG_MS)]);
+    world.apply([report("old", Status::Degraded, (marks::STOPPING, "true")), leave("old")]);
+    world
+}
+
+#[test]
+fn start_that_never_succeeds_is_an_outage_after_its_minute_if_the_service_has_served() {
+    for (start, cause) in [
+        (register_with_check("new", CheckState::Unchecked), Cause::Start),
+        (register_with_check("new", CheckState::Critical), Cause::Start),
+        (register_as("new", Status::Error, Some(marks::STARTING)), Cause::Start),
+        (register_as("new", Status::Maintenance, Some(marks::STARTING)), Cause::Start),
+        (register_as("new", Status::Error, None), Cause::Report),
+    ] {
+        let (mut world, mut first) = (stopped(), World::new());
+        first.apply([start.clone()]);
+        assert!(first.down_after(100_000).is_empty() && world.down_after(100_000).is_empty(), "{start:?}");
+        world.apply([start.clone()]);
+        assert!(world.down_after(59_999).is_empty(), "{start:?}");
+        assert_eq!(world.down_after(60_000).get("web"), Some(&cause), "{start:?}");
+        world.now += 70_000;
+        world.apply([register("good", "web", "b", LONG_MS)]);
+        assert_eq!(world.downs()[0].end.map(|end| end.by), Some(EndedBy::Serving));
+    }
+    let mut world = stopped();
+    world.apply([register_as("new", Status::Error, Some(marks::REASON))]);
+    assert_eq!(world.down().get("web"), Some(&Cause::Start), "its supervisor has waited already");
+}
+
+#[test]
+fn start_that_succeeds_or_is_stopped_in_time_leaves_no_trace() {
+    for end in [register("good", "web", "b", LONG_MS), leave("new"), order(host("a"))] {
+        let mut world = stopped();
+        world.apply([register_with_check("new", CheckState::Unchecked)]);
+        world.now += 55_000;
+        world.apply([end.clone()]);
+        world.now += 5_000;
+        assert!(world.downs().is_empty() && world.down_after(100_000).is_empty(), "{end:?}");
+    }
+}
+
+#[test]
+fn starts_that_follow_each_other_are_one_outage_which_ends_when_they_do() {
+    let mut world = stopped();
+    for attempt in 0..6 {
+        world.apply([register_with_check(&format!("try-{attempt}"), CheckState::Unchecked)]);
+        world.now += 25_000;
+        world.apply([leave(&format!("try-{attempt}"))]);
+        assert_eq!(world.down().len(), usize::from(attempt >= 2), "attempt {attempt}");
+    }
+    assert!(!world.downs()[0].is_repeated && world.down_after(15_000).is_empty());
+    world.now += 20_000;
+    world.apply([register_with_check("later", CheckState::Unchecked)]);
+    assert!(world.down_after(59_000).is_empty(), "a later start gets a minute of its own");
+}
+
+#[test]
+fn orderly_stop_of_the_last_working_instance_leaves_the_service_to_the_failing_ones() {
+    let beside_broken = || {
+        let mut world = World::new();
+        world.apply([register("a", "web", "a", LONG_MS), register("b", "web", "b", LONG_MS)]);
+        world.apply([report("a", Status::Error, ("note", "x"))]);
+        world.apply([leave("b")]);
+        world
+    };
+    assert_eq!(beside_broken().down_after(10_000).get("web"), Some(&Cause::Report));
+    let mut scaled_to_zero = beside_broken();
+    scaled_to_zero.apply([leave("a")]);
+    assert!(scaled_to_zero.down_after(11_000).is_empty());
+}
+
+#[test]
+fn service_stays_down_when_its_failed_instance_is_cleared_away() {
+    let mut world = World::new();
+    world.apply([register("a", "web", "a", LONG_MS), report("a", Status::Error, ("note", "x"))]);
+    world.now += 60_000;
+    world.apply([report("a", Status::Maintenance, (marks::STOPPING, "true")), leave("a")]);
+    assert_eq!(world.down_after(100_000).len(), 1);
+}
+
+#[test]
+fn expiry_ends_the_wait_for_an_orderly_stop() {
+    let mut world = World::new();
+    world.apply([register("a", "web", "a", 1_500), report("a", Status::Error, ("note", "x"))]);
+    world.apply([]);
+    assert!(world.downs()[0].may_be_orderly(WallTime(world.now)));
+    world.apply([EXPIRE]);
+    assert!(world.state.is_empty() && !world.downs()[0].may_be_orderly(WallTime(world.now)));
 }
 
 #[test]
@@ -184,15 +317,17 @@ fn down_services_agree_with_a_model_however_entries_group_the_changes() {
 
 #[test]
 fn dismissal_ends_one_failure_and_a_day_any() {
-    let mut world = World::new();
-    let fail = || [register("a", "web", "a", LONG_MS), crash("a")];
-    world.apply(fail());
-    world.apply([setting(SettingChange::Dismiss { service: service("web"), failure: world.state.revision() })]);
-    assert!(world.down().is_empty());
-    world.apply(fail());
-    assert_eq!(world.down().len(), 1);
-    world.now += DOWN_MS_MAX;
-    assert!(world.down().is_empty());
+    let of_failure = SettingChange::Dismiss { service: service("web"), failure: rollcall_registry::Revision(2) };
+    for dismissal in [of_failure, SettingChange::DismissService(service("web"))] {
+        let mut world = World::new();
+        let fail = || [register("a", "web", "a", LONG_MS), crash("a")];
+        world.apply(fail());
+        world.apply([setting(dismissal)]);
+        assert!(world.down().is_empty());
+        world.apply(fail());
+        assert_eq!(world.down().len(), 1);
+        assert!(world.down_after(DOWN_MS_MAX).is_empty());
+    }
 }
 
 #[test]
@@ -221,7 +356,8 @@ fn p10_p11_failures_of_large_tenants_displace_none_of_a_small_one() {
             .state
             .apply(Term(1), &Proposal { stamp: ClusterTime(at), wall: WallTime(at), commands, once: Vec::new() });
     }
-    let all: usize = world.state.tenants_with_downs().map(|tenant| world.state.downs_of(tenant).count()).sum();
+    let all: usize =
+        world.state.tenants_with_downs().iter().map(|tenant| world.state.downs_of(tenant, WallTime(0)).len()).sum();
     assert!((10_000..16_000).contains(&all) && world.down().contains_key("web"), "{all}");
 }
 

@@ -135,7 +135,8 @@ impl Model {
             SettingChange::GiveFilterOrder { .. }
             | SettingChange::LiftFilterOrder(_)
             | SettingChange::CoverMachine(_)
-            | SettingChange::Dismiss { .. } => unreachable!("`services` has its model"),
+            | SettingChange::Dismiss { .. }
+            | SettingChange::DismissService(_) => unreachable!("`services` has its model"),
             SettingChange::OperatorMaintenance { .. } => unreachable!("`health` has its model"),
             SettingChange::GiveOrder { id, kind, reason } => {
                 let reason = reason.clone();

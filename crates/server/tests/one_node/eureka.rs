@@ -372,7 +372,10 @@ async fn eureka_registration_may_be_xml() {
         assert_eq!(registered.status, 204, "{registered:?}");
         let native = node.get("/api/services/pay-1").await.body;
         assert_eq!((&native["url"], &native["status"]), (&json!("https://pay.example:8443"), &json!("maintenance")));
-        assert_eq!(native["metadata"], json!({"rule": " a & ä<b>", "size": "007", "metadata": ""}));
+        assert_eq!(
+            native["metadata"],
+            json!({"rule": " a & ä<b>", "size": "007", "metadata": "", "rollcall-starting": "true"})
+        );
         body = node.get("/eureka/apps/PAY/pay-1").await.body.as_str().expect("XML").to_owned();
         assert_eq!(node.eureka(Method::DELETE, "/apps/PAY/pay-1").await.status, 200);
     }

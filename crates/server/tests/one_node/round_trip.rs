@@ -58,7 +58,7 @@ impl Api {
             RemoveAlertTargetResponse, RemoveOwnerKeyResponse,
             RemovePeerResponse, RevokeJoinTokenResponse, RevokeTokenResponse, ServiceSignatureResponse,
             SetAlertTargetResponse, SignaturesResponse, SocketMessage, TenantAccess, TenantsResponse,
-            TestAlertResponse, TrustInfo, TrustsResponse, node_name::NamedChange, watch::Bookmark
+            TenantsTrouble, TestAlertResponse, TrustInfo, TrustsResponse, node_name::NamedChange, watch::Bookmark
         }
         panic!("the list lacks the type of the schema {schema}");
     }
@@ -173,6 +173,7 @@ async fn register(api: &mut Api, url: &str) -> Value {
     api.node.register(json!({"id": "last", "name": "last", "url": "http://a"})).await;
     api.send("POST /api/services/last/heartbeat", json!({"status": "error"})).await;
     assert_eq!(api.ask("GET /api/down?name=last").await["services"][0]["cause"], "report");
+    assert_eq!(api.ask("GET /api/tenants/trouble").await["tenants"][0]["down"][0]["name"], "last");
     api.ask("DELETE /api/down/last").await;
     api.ask("DELETE /api/services/last").await;
     api.ask("POST /api/services/rich/heartbeat").await;

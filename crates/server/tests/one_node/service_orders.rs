@@ -133,22 +133,28 @@ async fn p10_down_services_and_orders_respect_tenants_visibility_and_scopes() {
         let instance = json!({"id": name, "name": name, "visibility": name, "url": "http://a", "ttl_ms": 600_000});
         post(&node, &admin, "/api/services/register", &instance).await;
         post(&node, &admin, &format!("/api/services/{name}/heartbeat"), &json!({"status": "error"})).await;
-        assert_eq!(order(&admin, json!({"name": name})).await, 200);
     }
-    for (token, names) in [(&admin, &["internal", "private"][..]), (&reader, &["internal"]), (&stranger, &[])] {
+    let seen = [(&admin, &["internal", "private"][..]), (&reader, &["internal"]), (&stranger, &[])];
+    for (token, names) in seen {
         assert_eq!(members(&get(&node, token, "/api/down").await, "services", "name"), names);
-        assert_eq!(members(&get(&node, token, "/api/orders").await, "filters", "name"), names);
     }
     let metrics =
         node.request(Method::GET, "/metrics").bearer_auth(&admin).send().await.unwrap().text().await.unwrap();
     assert!(metrics.contains(r#"service="internal""#) && !metrics.contains(r#"service="private""#));
+    assert_eq!(ask(&node, &team, Method::DELETE, "/api/down/private").await.status, 403);
+    assert_eq!(ask(&node, &stranger, Method::DELETE, "/api/down/internal").await.body["dismissed"], false);
+    assert_eq!(ask(&node, &team, Method::DELETE, "/api/down/internal").await.body["dismissed"], true);
+    assert_eq!(members(&get(&node, &admin, "/api/down").await, "services", "name"), ["private"]);
+
+    for name in ["private", "internal"] {
+        assert_eq!(order(&admin, json!({"name": name})).await, 200);
+    }
+    for (token, names) in seen {
+        assert_eq!(members(&get(&node, token, "/api/orders").await, "filters", "name"), names);
+    }
     for (body, status) in
         [(json!({"host": "a"}), 403), (json!({"name": "private"}), 403), (json!({"name": "internal"}), 200)]
     {
         assert_eq!(order(&team, body).await, status);
     }
-    assert_eq!(ask(&node, &team, Method::DELETE, "/api/down/private").await.status, 403);
-    assert_eq!(ask(&node, &stranger, Method::DELETE, "/api/down/internal").await.body["dismissed"], false);
-    assert_eq!(ask(&node, &team, Method::DELETE, "/api/down/internal").await.body["dismissed"], true);
-    assert_eq!(members(&get(&node, &admin, "/api/down").await, "services", "name"), ["private"]);
 }

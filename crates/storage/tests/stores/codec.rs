@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use openraft::entry::RaftEntry;
 use proptest::prelude::*;
-use rollcall_registry::state::{FetchedKeys, KeyOrigin, Outage, Row};
+use rollcall_registry::state::{FetchedKeys, KeyOrigin, Outage, Row, ServiceDismissal};
 use rollcall_registry::{
     AccessRole, AccessToken, AccessTokenCommand, AccessTokenId, Actor, ClusterTime, Command, Compatibility,
     Condition, Definition, DefinitionChange, DefinitionContent, DefinitionName, Edition, EventDefinition,
@@ -50,6 +50,14 @@ fn p13_outages_and_key_sets_have_their_bytes() {
         ["5d01fb2c01", "5e0100016901750001016a03027b7d"]
     );
     assert_eq!(Arc::<FetchedKeys>::key_bytes(&keys.origin), b"ii\xfeu\xff\xfej");
+}
+
+#[test]
+fn p13_dismissal_of_a_service_has_its_bytes() {
+    let tenant = TenantId::parse("t").unwrap();
+    let dismissal = ServiceDismissal { tenant, service: "s".into(), revision: Revision(7), at: WallTime(3) };
+    assert_eq!(row(&dismissal), "6401017401730703");
+    assert_eq!(ServiceDismissal::key_bytes(&dismissal.key()), b"t\0s");
 }
 
 #[test]

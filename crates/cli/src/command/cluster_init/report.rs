@@ -133,13 +133,27 @@ fn describe_kept(written: &Written) -> String {
     }
     if !written.kept.is_empty() {
         text += &format!("\n{}", table.render());
-        if written.kept.iter().any(|node| !node.changed.is_empty()) {
-            text += "Copy these files again to /etc/rollcall on their machines. With the old ones, machines that lose their \
-                     disks may found an empty cluster.\nThe copy protects a machine at once. Restart the nodes one after \
-                     the other when it suits you.\n";
+        let has_changed = written.kept.iter().any(|node| !node.changed.is_empty());
+        let has_only_settings = !written.set.is_empty() && written.nodes.is_empty() && written.removed.is_empty();
+        if has_changed {
+            text += "Copy these files again to /etc/rollcall on their machines.";
+            text += match (has_only_settings, written.set.is_empty()) {
+                (true, _) => "\n",
+                (false, false) => " With the old ones, machines that lose their disks may found an empty cluster.\n",
+                (false, true) => {
+                    " With the old ones, machines that lose their disks may found an empty cluster.\nThe copy protects a \
+                     machine at once. Restart the nodes one after the other when it suits you.\n"
+                }
+            };
         }
-        text += "`rollcall cluster doctor` names each node that still runs with older settings. If a machine has left, \
-                 name it in --remove.\n";
+        if !written.set.is_empty() {
+            text += "Then restart the nodes one after the other. Until its restart, a node runs with its old settings, and \
+                     no command reports that.\n";
+        }
+        if !has_only_settings {
+            text += "`rollcall cluster doctor` names each node that still runs with an older `join` or `bootstrap_expect`. \
+                     If a machine has left, name it in --remove.\n";
+        }
     }
     let unwritten = written.kept.iter().filter(|node| !node.has_config).map(|node| &node.name);
     for name in unwritten.chain(&written.other_peers) {

@@ -14,7 +14,7 @@ use super::metrics::Metrics;
 use super::{sources, waiting};
 use crate::args::Global;
 use crate::command::{attempt, client, contacts};
-use crate::failure::Failure;
+use crate::failure::{Failure, is_unknown_to_node};
 
 /// How long one node may take for an answer.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -113,6 +113,14 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
             Vec::new()
         }
     };
+    let trouble = match impatient(client).tenants_trouble().await {
+        Ok(answer) => answer.tenants,
+        Err(error) => {
+            let unread = format!("the services of all tenants: {}", with_sources(&error));
+            missing.extend((!is_unknown_to_node(&error)).then_some(unread));
+            Vec::new()
+        }
+    };
     let sources = sources::examine(global, client, &mut missing).await?;
     let strangers = strangers.into_values().collect();
     let other_views =
@@ -126,6 +134,7 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
         waiting,
         sources,
         tokens,
+        trouble,
         config: None,
         now: Timestamp::now(),
     };

@@ -1,6 +1,6 @@
 //! Rules about single nodes, and about what the cluster does: its disks, certificates, backups, tokens and alerts.
 
-use rollcall_client::api::{AccessToken, ReadinessCheck, TokenStatus};
+use rollcall_client::api::{AccessToken, ReadinessCheck, TOKEN_IN_USE_MS, TokenStatus};
 
 use super::facts::{Facts, Finding, Severity, group, name_nodes};
 use crate::command::format_duration;
@@ -172,14 +172,14 @@ fn backups(facts: &Facts) -> Vec<Finding> {
     vec![Finding::new(Severity::Warning, "backup_old", what, help)]
 }
 
-/// Tokens that clients use and that end soon. Leaves out tokens that were made for a short time.
+/// Tokens that clients use and that end soon.
 fn tokens(facts: &Facts) -> Vec<Finding> {
     let ends_soon = |token: &AccessToken| {
-        let made_at: Option<jiff::Timestamp> = token.created_at.parse().ok();
-        let age_ms = made_at.map_or(0, |made_at| facts.now.as_millisecond() - made_at.as_millisecond());
-        let left_ms = token.expires_in_ms.filter(|left_ms| *left_ms < TOKEN_ENDS_SOON_MS);
-        let is_used = token.status == TokenStatus::Active && token.last_used_at.is_some();
-        is_used && left_ms.is_some() && u64::try_from(age_ms).is_ok_and(|age_ms| age_ms > TOKEN_ENDS_SOON_MS)
+        let used_at = token.last_used_at.as_deref().and_then(|at| at.parse::<jiff::Timestamp>().ok());
+        let is_used =
+            used_at.is_some_and(|at| facts.now.duration_since(at).as_millis() < i128::from(TOKEN_IN_USE_MS));
+        let is_ending = token.expires_in_ms.is_some_and(|left_ms| left_ms < TOKEN_ENDS_SOON_MS);
+        token.status == TokenStatus::Active && is_used && is_ending
     };
     let finding = |token: &AccessToken| {
         let AccessToken { more_verbs, exact_services, capabilities, .. } = token;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use rollcall_client::Health;
-use rollcall_client::api::{AccessToken, Cluster, ConnectionsResponse, Member, RefusedRegistration, Role};
+use rollcall_client::api::{
+    AccessToken, Cluster, ConnectionsResponse, Member, RefusedRegistration, Role, TenantTrouble,
+};
 use serde::Serialize;
 
 use super::founders::Start;
@@ -29,6 +31,7 @@ pub(super) struct Facts {
     /// What is wrong with the sources of `rollcall sync`.
     pub(super) sources: Vec<Finding>,
     pub(super) tokens: Vec<AccessToken>,
+    pub(super) trouble: Vec<TenantTrouble>,
     /// A node's configuration file, if the operator named one.
     pub(super) config: Option<CheckedFile>,
     pub(super) now: Timestamp,

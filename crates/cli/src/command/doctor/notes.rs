@@ -3,15 +3,27 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use rollcall_client::api::RefusedRegistration;
+use rollcall_client::api::{RefusedRegistration, TenantTrouble};
 
 use super::facts::{Facts, name_nodes};
+use crate::command::tenants::name_down;
 
 /// More would bury the findings.
 const REFUSED_SERVICES_MAX: usize = 10;
+const TENANTS_MAX: usize = 10;
 
 pub(super) fn notes(facts: &Facts) -> Vec<String> {
-    unsupported_requests(facts).into_iter().chain(refused_registrations(facts)).collect()
+    down_services(facts).into_iter().chain(unsupported_requests(facts)).chain(refused_registrations(facts)).collect()
+}
+
+fn down_services(facts: &Facts) -> Vec<String> {
+    let tenants: Vec<_> = facts.trouble.iter().filter(|tenant| tenant.down_count > 0).collect();
+    let describe = |TenantTrouble { tenant, down, down_count, .. }: &TenantTrouble| {
+        let names = name_down(down, *down_count);
+        format!("the tenant {tenant} has services that are down ({names}): see `rollcall --tenant {tenant} services`")
+    };
+    let further = (tenants.len() > TENANTS_MAX).then(|| "so have further tenants: see `rollcall tenants`".to_owned());
+    tenants.into_iter().take(TENANTS_MAX).map(describe).chain(further).collect()
 }
 
 fn unsupported_requests(facts: &Facts) -> Option<String> {

@@ -7,7 +7,7 @@ use rollcall_sync::status::{self, Condition, SourceStatus};
 use super::collect::impatient;
 use super::facts::{Finding, Severity};
 use crate::args::Global;
-use crate::command::client_for_tenant;
+use crate::command::{client_for_tenant, tenants};
 use crate::failure::Failure;
 
 /// Of all tenants, if the caller may list them. Adds to `missing` what cannot be read.
@@ -37,15 +37,8 @@ pub(super) async fn examine(
 }
 
 async fn tenants(client: &Client) -> Result<Vec<Option<String>>, Error> {
-    let (mut names, mut after) = (Vec::new(), None);
-    loop {
-        let page = client.tenants(after.as_deref()).await?;
-        names.extend(page.tenants.into_iter().filter(|it| it.instances > 0).map(|it| Some(it.tenant)));
-        after = page.next_after;
-        if after.is_none() {
-            return Ok(names);
-        }
-    }
+    let all = tenants::list(client).await?;
+    Ok(all.into_iter().filter(|it| it.instances > 0).map(|it| Some(it.tenant)).collect())
 }
 
 fn judge(source: &SourceStatus, tenant: Option<&str>) -> Option<Finding> {

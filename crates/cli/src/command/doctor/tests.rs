@@ -50,6 +50,7 @@ fn cluster(change: impl Fn(u64, String) -> String) -> Facts {
         waiting: Vec::new(),
         sources: Vec::new(),
         tokens: Vec::new(),
+        trouble: Vec::new(),
         config: None,
         now: "2026-11-26T12:00:00Z".parse().expect("a time"),
     }
@@ -365,8 +366,8 @@ fn token_that_clients_use_and_that_ends_soon_is_found() {
     expect(&token(old, Some(8 * day_ms), used), &[]);
     expect(&token(old, None, used), &[]);
     expect(&token(old, Some(3 * day_ms), None), &[]);
-    // It was made for a few days.
-    expect(&token("2026-11-25T12:00:00Z", Some(3 * day_ms), used), &[]);
+    expect(&token(old, Some(3 * day_ms), Some("2026-11-01T00:00:00Z")), &[]);
+    expect(&token("2026-11-26T10:59:00Z", Some(25_000), used), &[(Warning, "token_expiry", &[])]);
 }
 
 #[test]

@@ -10,7 +10,8 @@ use rollcall_client::{ChangesQuery, Client, with_sources};
 use super::{cause, service, source};
 use crate::command::format_duration;
 
-pub(super) async fn explain(client: &Client, id: &str) -> Vec<String> {
+/// Also returns whether it is the name of a service.
+pub(super) async fn explain(client: &Client, id: &str) -> (Vec<String>, bool) {
     let query = ChangesQuery { id: Some(id.to_owned()), limit: Some(1), ..ChangesQuery::default() };
     let (history, service) = tokio::join!(client.history(&query), service::explain(client, id));
     let unseen = "has no instance with this id that this client may see";
@@ -30,8 +31,9 @@ pub(super) async fn explain(client: &Client, id: &str) -> Vec<String> {
         );
     }
     notes.extend(service.is_empty().then(|| "`rollcall services` lists what is registered".to_owned()));
+    let is_service = service.iter().any(|note| note.starts_with(service::SUBJECT));
     notes.extend(service);
-    notes
+    (notes, is_service)
 }
 
 /// Why a change happened, as far as its entry tells.

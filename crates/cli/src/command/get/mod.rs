@@ -15,7 +15,7 @@ use std::time::Duration;
 use rollcall_api::Instance;
 use rollcall_client::{Client, Consistency, Federated};
 
-use super::{attempt, client};
+use super::{attempt, client, tenants};
 use crate::args::{Get, Global};
 use crate::failure::Failure;
 use crate::output::{self, Format};
@@ -41,8 +41,14 @@ pub(super) async fn run(global: &Global, args: &Get) -> Result<(), Failure> {
     let (client, action) = (for_details(&client), format!("get `{}`", args.id));
     let instance = match found {
         Err(source) if source.code() == Some("not_found") => {
-            let notes = gone::explain(&client, &args.id).await;
-            return Err(Failure::NotRegistered { action, source: Box::new(source), notes });
+            let (notes, is_service) = gone::explain(&client, &args.id).await;
+            // The node says `Service not found`, which is wrong of a service that it knows.
+            if is_service {
+                let action = format!("{action}: no instance has this id, but a service has this name");
+                return Err(Failure::NotRegistered { action, source: None, notes });
+            }
+            tenants::note_if_empty(global).await;
+            return Err(Failure::NotRegistered { action, source: Some(Box::new(source)), notes });
         }
         found => attempt(action, found)?,
     };

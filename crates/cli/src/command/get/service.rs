@@ -1,12 +1,15 @@
 //! Says what became of a service, because people remember its name and not the ids of its instances.
 
-use rollcall_api::{DownService, HistoryEntry, ServiceGroup};
+use rollcall_api::{DownService, HistoryEntry, ServiceGroup, StatusCounts};
 use rollcall_client::{ChangesQuery, Client, Consistency, DiscoverQuery, Error, Filters, GroupsQuery, with_sources};
 
 use super::{cause, gone};
-use crate::command::services::is_in_maintenance;
+use crate::command::services::is_offered;
 use crate::failure::is_unknown_to_node;
 use crate::output::shell_word;
+
+/// How each note begins that says what the service is like.
+pub(super) const SUBJECT: &str = "the service `";
 
 /// Empty if the node knows no service of this name.
 pub(super) async fn explain(client: &Client, name: &str) -> Vec<String> {
@@ -30,8 +33,9 @@ pub(super) async fn explain(client: &Client, name: &str) -> Vec<String> {
     notes.extend(down.iter().flat_map(failure));
     match (groups.map(|mut page| page.groups.pop()), history) {
         (Ok(Some(group)), _) => {
-            if is_in_maintenance(&group) {
-                notes.extend(maintenance(client, &group, filters).await);
+            notes.push(counts_in_words(&group));
+            if !is_offered(&group) {
+                notes.extend(why_none_is_offered(client, &group, filters).await);
             }
             let offline = if group.statuses.offline == group.instances { " --status offline" } else { "" };
             notes.push(format!(
@@ -66,11 +70,24 @@ fn failure(DownService { name, since, detail, service_id, url, .. }: &DownServic
     ]
 }
 
-async fn maintenance(client: &Client, group: &ServiceGroup, filters: Filters) -> Vec<String> {
-    let (name, count, all) = (&group.name, group.statuses.maintenance, group.instances);
-    let mut notes =
-        vec![format!("the service `{name}` has no offered instance, with {count} of {all} in maintenance")];
-    let filters = Filters { statuses: vec!["maintenance".to_owned()], ..filters };
+fn counts_in_words(group: &ServiceGroup) -> String {
+    let StatusCounts { active, degraded, maintenance, error, offline } = group.statuses;
+    let words = ["active", "degraded", "in maintenance", "in error", "offline"];
+    let counts =
+        [active, degraded, maintenance, error, offline].into_iter().zip(words).filter(|(count, _)| *count > 0);
+    let counts: Vec<_> = counts.map(|(count, word)| format!("{count} of {} {word}", group.instances)).collect();
+    let offered = if is_offered(group) { "is offered" } else { "has no offered instance" };
+    format!("the service `{}` {offered}, with {}", group.name, counts.join(", "))
+}
+
+/// Explains one instance, above all one that is in error.
+async fn why_none_is_offered(client: &Client, group: &ServiceGroup, filters: Filters) -> Vec<String> {
+    let status = match group.statuses {
+        StatusCounts { error: 1.., .. } => "error",
+        StatusCounts { maintenance: 1.., .. } => "maintenance",
+        _ => "offline",
+    };
+    let (filters, mut notes) = (Filters { statuses: vec![status.to_owned()], ..filters }, Vec::new());
     match client.instances(&DiscoverQuery { filters, limit: Some(1), ..DiscoverQuery::default() }).await {
         Ok(page) => {
             for instance in &page.services {

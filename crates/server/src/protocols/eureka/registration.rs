@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 
+use rollcall_api::copy_keys::STARTING;
 use rollcall_node::{Address, Caller, NewRegistration};
 use rollcall_registry::ids::check_name;
 use rollcall_registry::registration::Capability;
@@ -164,6 +165,8 @@ fn instance_in(
     registration.extras.region = label(&metadata, "region");
     registration.extras.zone = label(&metadata, "zone");
     registration.capabilities = capabilities;
+    // Its status is `maintenance`, which alone would excuse a start that never ends.
+    metadata.extend((status == EurekaStatus::Starting).then(|| (STARTING.to_owned(), "true".into())));
     registration.metadata = metadata_in(metadata);
     Some(NewInstance { app, id, status, overridden, registration, document })
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use rollcall_check::plan::shown_http_target;
-use rollcall_registry::{Instance, MetadataValue, RegistrationView};
+use rollcall_registry::{Instance, MetadataValue, RegistrationView, marks};
 
 use super::document::{Document, HEALTH_CHECK_URL, Port, TEXTS, is_registered_here};
 use super::status::EurekaStatus;
@@ -120,7 +120,8 @@ fn labels<'a>(instance: &'a Instance, registration: &RegistrationView<'a>) -> Ve
         ("capabilities", (!capabilities.is_empty()).then(|| Cow::Owned(capabilities.join(",")))),
     ];
     let own = instance.metadata().filter_map(|(key, value)| Some((key, Cow::Borrowed(shown_value(value)?))));
-    let mut labels: Vec<_> = own.filter(|(key, _)| *key != CLASS).collect();
+    let is_added_by_node = |key| key == marks::STARTING && is_registered_here(registration);
+    let mut labels: Vec<_> = own.filter(|(key, _)| *key != CLASS && !is_added_by_node(*key)).collect();
     for (key, value) in added {
         if let Some(value) = value.filter(|_| labels.iter().all(|(own, _)| *own != key)) {
             labels.push((key, value));

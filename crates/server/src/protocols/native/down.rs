@@ -4,7 +4,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use rollcall_api::{Dismissed, DownService, DownServices, Problem, build};
-use rollcall_node::{Node, ReadPoint, describe_failure, rfc3339};
+use rollcall_node::{Dismissal, Node, ReadPoint, describe_failure, rfc3339};
 use rollcall_registry::{Cause, Down, ServiceName};
 
 use super::params;
@@ -15,9 +15,10 @@ use crate::http::{
 
 /// List the services that are down
 ///
-/// A service is down when it has lost its last offered instance by a failure. That ends when an instance serves, when an
-/// operator dismisses it, or after a day. The filters of discovery apply to that last instance, which counts as both
-/// `error` and `offline`.
+/// A service is down if it has served, and none of its instances works now. It is not if they were stopped in order and none
+/// is trying to start, or if they have an order. A start gets a minute first. It ends when an instance serves, when an
+/// operator dismisses it, or after a day. The filters of discovery apply to its last instance, which counts as both `error`
+/// and `offline`.
 #[utoipa::path(
     get, path = "/api/down", tag = "services", operation_id = "listDownServices",
     params(Filters, params::Freshness),
@@ -35,9 +36,9 @@ pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) 
     Ok(with_read_headers(ReadPoint { revision, freshness }, json(StatusCode::OK, &answer)))
 }
 
-/// Dismiss a service that is down
+/// Dismiss a service
 ///
-/// It leaves the list, and its alert ends. If it returns and fails again, it is down again.
+/// It leaves the list, and its alert ends, as do those of its instances. If it returns and fails again, it is down again.
 #[utoipa::path(
     delete, path = "/api/down/{name}", tag = "operators", operation_id = "dismissService",
     params(("name" = String, Path, description = "The service's name")),
@@ -54,18 +55,20 @@ pub(super) async fn dismiss(
     uri: Uri,
 ) -> Result<Response, Failure> {
     params::none(&uri)?;
-    let dismissed = node.dismiss(&by, name.clone()).await?;
-    let mut response = json(StatusCode::OK, &build!(Dismissed { name: name.to_string(), dismissed }));
+    let Dismissal { was_down, instances } = node.dismiss(&by, name.clone()).await?;
+    let dismissed = was_down || instances > 0;
+    let mut response = json(StatusCode::OK, &build!(Dismissed { name: name.to_string(), dismissed, instances }));
     set_revision_header(&mut response, node.read(&by, |view| view.revision()));
     Ok(response)
 }
 
-fn down_out(down: &Down) -> DownService {
+pub(super) fn down_out(down: &Down) -> DownService {
     let cause = match down.cause {
         Cause::Expiry => "expiry",
         Cause::Check => "check",
         Cause::Crash => "crash",
         Cause::Report => "report",
+        Cause::Start => "start",
     };
     build!(DownService {
         name: down.service().to_owned(),

@@ -4,7 +4,7 @@ use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use rollcall_api::{self as api, FilterOrderOutcome, FilterOrderRequest, Problem, build};
-use rollcall_node::{Coverage, Node, hosts, rfc3339, to_api_filter};
+use rollcall_node::{Coverage, Neighbour, Node, hosts, rfc3339, to_api_filter};
 use rollcall_registry::health::REASON_BYTES_MAX;
 use rollcall_registry::ids::{NAME_BYTES_MAX, check_name};
 use rollcall_registry::{FilterOrder, OrderFilter, OrderKind, ServiceName, VersionRange};
@@ -103,12 +103,17 @@ async fn change(node: &Node, by: &RequestCaller, kind: OrderKind, request: Reque
     let what = if gives { "gives" } else { "lifts" };
     tracing::info!(tenant = %by.tenant(), filter = %to_api_filter(&filter), order = %kind, reason, "an operator {what} an order");
     let Coverage { instances, out_of_service, hidden_services } = node.coverage(by, &filter).await;
+    let other_tenants = node.neighbours(by, &filter).await.into_iter().map(neighbour_out).collect();
     let revision = node.read(by, |view| view.revision());
     let answer =
-        build!(FilterOrderOutcome { changed, instances, out_of_service, hidden_services, revision: revision.0 });
+        build!(FilterOrderOutcome { changed, instances, out_of_service, hidden_services, other_tenants, revision: revision.0 });
     let mut response = json(StatusCode::OK, &answer);
     set_revision_header(&mut response, revision);
     Ok(response)
+}
+
+fn neighbour_out(Neighbour { tenant, instances, out_of_service, services }: Neighbour) -> api::OtherTenant {
+    build!(api::OtherTenant { tenant: tenant.to_string(), instances, out_of_service, services })
 }
 
 pub(super) fn order_out((FilterOrder { filter, order }, coverage): (FilterOrder, Coverage)) -> api::FilterOrder {

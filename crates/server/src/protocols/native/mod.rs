@@ -151,6 +151,7 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         Endpoint(Access::AUDIT, Always, quota::QUOTA.reads(&native.node)),
         Endpoint(Access::OPERATE_ANY, Always, quota::QUOTA.writes(&native.node)),
         Endpoint(Access::READ_CLUSTER, Read, routes!(tenants::list)),
+        Endpoint(Access::READ_CLUSTER, Read, routes!(tenants::trouble)),
         Endpoint(Access::READ, Read, routes!(check_results::list)),
         Endpoint(Access::READ, Read, routes!(check_results::list_named)),
         Endpoint(Access::REGISTER, Write, routes!(named_checks::put)),

@@ -20,6 +20,7 @@ const COUNTED_MAX: usize = 100;
 /// Takes the filters of discovery. Without `status`, the node picks an `active` instance or, if there is none, a
 /// `degraded` one. With `split`, it first draws one of the version ranges by weight, among those that have instances.
 /// So a canary release gets its share. With `task` and without `strategy`, replicas of equal rank take turns.
+/// With a location, each strategy but `rank` chooses among the nearest instances.
 #[utoipa::path(
     get, path = "/api/services/pick", tag = "services", operation_id = "pick",
     params(

@@ -177,11 +177,11 @@ fn info(
 }
 
 fn problem_out(problem: rollcall_node::Problem) -> AlertProblem {
-    let (service_id, service_name) = problem.instance.unzip();
+    let registration = problem.instance.as_ref().map(|instance| instance.registration());
     AlertProblem {
         kind: problem.kind,
-        service_id: service_id.map(String::from),
-        service_name: service_name.map(String::from),
+        service_id: registration.as_ref().map(|it| it.id.to_owned()),
+        service_name: registration.as_ref().map(|it| it.name.to_owned()),
         since: rfc3339(problem.since),
         since_or_earlier: problem.or_earlier,
     }
