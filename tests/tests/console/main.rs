@@ -94,6 +94,12 @@ async fn console_shows_a_dead_service_first_and_no_rolling_deploy() {
 }
 
 #[tokio::test]
+async fn p10_console_shows_the_trouble_of_all_tenants_only_to_their_administrator() {
+    let Some(browser) = Browser::find() else { return };
+    browser.run("tenants.py", &Cluster::start_with_auth_in(&std::env::temp_dir(), 1, &[], false).await).await;
+}
+
+#[tokio::test]
 async fn p19_console_says_when_its_node_is_stale() {
     let Some(browser) = Browser::find() else { return };
     let mut cluster = named_cluster().await;

@@ -23,10 +23,10 @@ MARKUP = "<img src=x onerror=alert(1)>\"'&amp;"
 VIEWS = ["Services", "Changes", "Sources", "Nodes", "Alerts", "Clusters", "Access"]
 
 
-def call(method: str, path: str, body: object = None) -> Any:
+def call(method: str, path: str, body: object = None, token: str = TOKEN) -> Any:
     """Sends a request to the first node, as an agent or another operator does."""
     data = None if body is None else json.dumps(body).encode()
-    headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {TOKEN}"} if TOKEN else {})
+    headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
     request = urllib.request.Request(NODES[0][0] + path, data, headers, method=method)
     with urllib.request.urlopen(request, timeout=DEADLINE_MS / 1000) as answer:
         return json.loads(answer.read() or "null")
@@ -59,8 +59,8 @@ def heading(page: Page, text: str | re.Pattern[str]) -> None:
 
 
 def row(page: Page, table: str, name: str) -> Locator:
-    """The row of a table whose head is a link with this name."""
-    subject = page.get_by_role("rowheader").filter(has=page.get_by_role("link", name=name, exact=True))
+    """The row of a table whose head has this name, or the id of an instance."""
+    subject = page.get_by_role("rowheader").filter(has=page.get_by_text(name, exact=True))
     return page.get_by_role("table", name=table, exact=True).get_by_role("row").filter(has=subject)
 
 

@@ -64,7 +64,7 @@ const PARTS: &[File] = &files! {
         "early.js" "filters.js" "goto.js" "hosts.js" "identity.js" "instance.js" "log.js" "maintenance.js"
         "marks.js" "members.js" "nodes.js" "orders.js" "overview.js" "parts.js" "quorum.js" "rail.js"
         "registration.js" "schema.js" "search.js" "service.js" "services.js" "session.js" "signin.js" "sources.js"
-        "stream.js" "sync.js" "tools.js" "troubled.js" "try.js" "url.js" "visible.js" "why.js" "words.js";
+        "stream.js" "sync.js" "tenants.js" "tools.js" "troubled.js" "try.js" "url.js" "visible.js" "why.js" "words.js";
 };
 
 /// The module that has the files which it exports. Otherwise a browser would ask for each of them.

@@ -1,8 +1,8 @@
 // Who the user is and what they may do, the tenants, and the tokens of others.
 
 import {
-  DAY_MS, age, ask, bar, button, bytes, capital, choice, copier, counts, duration, facts, field, h, here, identity, link, may, none, number, path, read, recent,
-  rest, rowsOf, section, shown, table, tenant, write,
+  DAY_MS, age, ask, bar, button, bytes, capital, choice, copier, count, counts, duration, facts, field, h, here, identity, link, may, none, number, path, read,
+  readTenantsTrouble, recent, rest, rowsOf, section, shown, state, table, tenant, write,
 } from "./common.js";
 import { issuerTable, ruleTable } from "./bindings.js";
 
@@ -16,29 +16,37 @@ const MODES = {
 export default {
   every: 10_000,
 
-  async load({ state }) {
+  async load({ state: view }) {
     const mayBind = may("administer") && identity().tenant === "*";
-    const [quota, tokens, tenants, access, issuers, rules] = await Promise.all([
-      may("operate") && recent("api/quota"), may("administer") && recent("api/tokens"), identity()?.tenant === "*" && recent("api/tenants", { limit: state.limit }),
-      recent("api/access"), mayBind && recent("api/issuers"), mayBind && recent("api/binding-rules"),
+    const [quota, tokens, tenants, access, issuers, rules, trouble] = await Promise.all([
+      may("operate") && recent("api/quota"), may("administer") && recent("api/tokens"), identity()?.tenant === "*" && recent("api/tenants", { limit: view.limit }),
+      recent("api/access"), mayBind && recent("api/issuers"), mayBind && recent("api/binding-rules"), readTenantsTrouble(),
     ]);
-    return { quota, tokens, tenants, access, issuers, rules };
+    return { quota, tokens, tenants, access, issuers, rules, trouble };
   },
 
-  draw: ({ data: { quota, tokens, tenants, access, issuers, rules }, state, reload }) => [
+  draw: ({ data: { quota, tokens, tenants, access, issuers, rules, trouble }, state: view, reload }) => [
     h("div.head", h("h1", "Access"), h("p", who(identity()))),
     h("div.three", rights(identity()), section("Access mode", h("span.soft", `of the tenant ${tenant()}`), shown(access, mode)),
       quota && section("Quota", h("span.soft", `of the tenant ${tenant()}`), shown(quota, usage))),
     tenants && section("Tenants", null, shown(tenants, ({ tenants, total_count }) => [
-      table("Tenants", "Tenant|Instances.num|Status", tenants.map(({ tenant: name, instances, statuses }) => [
-        { key: name, class: name === tenant() && "chosen" }, link(here({ tenant: name }), name), number(instances), counts(statuses)])),
-      rest(tenants.length, total_count, "tenant", state, reload),
+      table("Tenants", "Tenant|Instances.num|Status", tenantRows(tenants, trouble)),
+      rest(tenants.length, total_count, "tenant", view, reload),
     ])),
     tokens && section("Tokens", identity()?.auth && h("span.push", button("Create a token", create)), shown(tokens, ({ tokens }) =>
-      tokens.length ? table("Tokens", "Token|Role|Tenant.wide|Services.wide|State|Last used.num.wide.soft|.num", rowsOf(state, "Tokens", tokens, ({ id, status }) => [id, status], token)) : none("There is no token."))),
+      tokens.length ? table("Tokens", "Token|Role|Tenant.wide|Services.wide|State|Last used.num.wide.soft|.num", rowsOf(view, "Tokens", tokens, ({ id, status }) => [id, status], token)) : none("There is no token."))),
     issuers ? [issuerTable(issuers), ruleTable(rules)] : h("p.soft", "Only administrators of all tenants see the issuers and the binding rules."),
   ],
 };
+
+/** Those with a service that is down come first. They may have no instance left, and then the list lacks them. */
+function tenantRows(listed, { tenants: troubled = [] }) {
+  const failed = troubled.filter(({ down_count }) => down_count);
+  const others = listed.filter(({ tenant: name }) => !failed.some((other) => other.tenant === name));
+  return [...failed, ...others].map(({ tenant: name, statuses, down_count }) => [
+    { key: name, class: name === tenant() && "chosen" }, link(here({ tenant: name }), name), number(Object.values(statuses).reduce((sum, each) => sum + each, 0)),
+    [down_count > 0 && [state("error", `${count(down_count, "service")} down`), " "], counts(statuses)]]);
+}
 
 function who(user) {
   if (!user?.auth) return "This cluster has no authentication, so everybody who reaches a node may do everything.";

@@ -67,8 +67,8 @@ const outage = (down) => h("li", { key: `down ${down.name}` }, age(down.since),
 
 function problem({ kind, service_id, service_name, since }) {
   const [status, words] = PROBLEMS[kind] ?? [kind, kind];
-  return h("li", { key: `${kind} ${service_id}` }, age(since), h("span", service_id && [link(to("instance", { id: service_id }), service_id), " "], state(status, words),
-    h("small", service_name)));
+  return h("li", { key: `${kind} ${service_id}` }, age(since), h("span", service_id && [link(to("instance", { id: service_id }), service_name), " "], state(status, words),
+    service_id && h("small", service_id)));
 }
 
 const guard = ({ protection, in_force, since, suspects, begun }) => facts([

@@ -1,6 +1,6 @@
 // The things that need an operator, worst first. Each has a level, which is a status.
 
-import { BAD, CONDITIONS, DAY_MS, LAG_MAX, LOCKS, Problem, STATUSES, ago, capital, clip, connection, count, downCause, duration, isCurrent, list, may, mayOperateCluster, nodeName, now, number, order, quoted, rarely, readSources, reason, recent, scopeOf, staleMs, to, toScope, warning, when } from "./common.js";
+import { BAD, CONDITIONS, DAY_MS, LAG_MAX, LOCKS, Problem, STATUSES, ago, capital, clip, connection, count, downCause, downElsewhere, duration, isCurrent, list, may, mayOperateCluster, nodeName, now, number, order, quoted, rarely, readSources, reason, recent, scopeOf, staleMs, to, toScope, unwellElsewhere, warning, when } from "./common.js";
 
 const MAINTENANCE_MS_MAX = 7 * DAY_MS;
 const QUOTA_SHARE_MAX = 0.9;
@@ -14,15 +14,17 @@ export async function readOthers() {
   return Object.fromEntries(await Promise.all(asked.map(async ([name, answer]) => [name, await answer])));
 }
 
-/** `groups` are the other services with problems, and `worst` has the worst instance of each. `hidden` has an order for each service's name. */
-export function attention({ down, hidden, groups, unread, others }, worst) {
+/** `groups` are the other services with problems, and `worst` has the worst instance of each. `hidden` has an order for each service's name. `paused` are
+ * the other services whose instances are all out of service. */
+export function attention({ down, hidden, paused, groups, unread, others, elsewhere }, worst) {
   const sources = ofSources(others);
   // The service of the locks would say the same again.
   const services = groups.filter(({ name }) => name !== LOCKS || !sources.length);
-  const items = [...sources, ...services.map((group) => ofService(group, worst.get(group.name)?.instance)), ...ofNodes(connection.status), ...ofOrders(others), ...ofTenant(others), ...ofClusters(others), ...ofUnread(others, unread)];
+  const items = [...sources, ...services.map((group) => ofService(group, worst.get(group.name)?.instance)), ...ofNodes(connection.status), ...ofOrders(others), ...ofTenant(others), ...ofClusters(others), ...ofUnread(others, unread),
+    ...unwellElsewhere(elsewhere)];
   // Suspects come before maintenance.
   const rank = ({ level }) => (level === "suspect" ? 2.5 : STATUSES.indexOf(level));
-  return [...ofDown(down), ...Array.from(hidden, ofHidden), ...items.sort((a, b) => rank(a) - rank(b))];
+  return [...ofDown(down), ...downElsewhere(elsewhere), ...Array.from(hidden, ofHidden), ...paused.map(ofPaused), ...items.sort((a, b) => rank(a) - rank(b))];
 }
 
 const ofDown = (answer) => answer.services?.map((down) => ({ level: "error", down, name: down.name, href: to("service", { name: down.name }), what: `down since ${when(down.since)}`, why: downCause(down), since: down.since }))
@@ -30,6 +32,10 @@ const ofDown = (answer) => answer.services?.map((down) => ({ level: "error", dow
 
 const ofHidden = ([name, filter]) => ({
   level: "maintenance", name, href: to("service", { name }), what: "has no instance in service", why: capital(order("ordered", "maintenance", { filter, reason: filter.reason })), since: filter.since,
+});
+
+const ofPaused = ({ name, statuses }) => ({
+  level: "maintenance", name, statuses, href: to("service", { name }), what: "has no instance in service", why: "Its instances are drained or in maintenance",
 });
 
 function ofService({ name, instances, statuses, faults = {}, suspects }, instance) {

@@ -55,6 +55,6 @@ function timeField(name, params) {
 
 function row(change) {
   const { service: { id, name, url }, revision, timestamp, principal, why } = change;
-  return [revision, [moment(timestamp), when(timestamp) !== clock(timestamp) && h("small", clock(timestamp))], link(to("service", { name }), name), [link(to("instance", { id }), id), h("small", address(url))],
+  return [revision, [moment(timestamp), when(timestamp) !== clock(timestamp) && h("small", clock(timestamp))], link(to("service", { name }), name), [h("small.narrow", name), link(to("instance", { id }), address(url)), h("small.wide", id)],
     [state(levelOf(change), happened(change)), why && h("small.narrow", capital(why))], why && capital(why), principal];
 }

@@ -21,6 +21,7 @@ export * from "./hosts.js";
 export * from "./down.js";
 export * from "./maintenance.js";
 export * from "./troubled.js";
+export * from "./tenants.js";
 export * from "./attention.js";
 export * from "./goto.js";
 export * from "./rail.js";

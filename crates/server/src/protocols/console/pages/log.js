@@ -1,6 +1,6 @@
 // Changes of instances in words.
 
-import { MARKS, brief, cause, copyOf, crashOf, differences, failing, finding, h, link, many, moment, ofLock, order, report, some, to } from "./common.js";
+import { MARKS, address, brief, cause, copyOf, crashOf, differences, failing, finding, h, link, many, moment, ofLock, order, report, some, to } from "./common.js";
 
 /** Members of an instance that follow from its status, which `reason` explains. */
 export const EXPLAINED = "status reported_status operator health suspect status_since status_since_or_earlier removed_at".split(" ");
@@ -91,5 +91,5 @@ export async function readChanges(params, signal) {
 
 /** A short list of changes, with links to the instances. */
 export const log = (changes) => h("ol.log", changes.map((change) => h("li", { key: change.revision }, moment(change.timestamp),
-  h("span", link(to("instance", { id: change.service.id }), change.service.id), ` ${happened(change)}`,
+  h("span", h("a", { href: to("instance", { id: change.service.id }), title: change.service.id }, `${change.service.name} at ${address(change.service.url)}`), ` ${happened(change)}`,
     h("small", [change.why, change.principal && `by ${change.principal}`].filter(Boolean).join(", "))))));

@@ -14,9 +14,14 @@ export const mayOrder = ({ name }) => may("operate", name ? [name] : []);
 
 /** Gives or lifts the order, and returns what to announce. */
 export async function orderMaintenance(method, { host, name, version }, reason, force) {
-  const { changed, instances, out_of_service: out } = await write(method, "api/orders/maintenance", { host, name, version, reason: reason.trim() || undefined, force });
-  if (method === "PUT") return `Maintenance started for ${count(instances, "instance")}.`;
-  return changed ? `Maintenance ended for ${count(instances, "instance")}.${out ? ` Other orders keep ${number(out)} out of service.` : ""}` : "This maintenance had already ended.";
+  const { changed, instances, out_of_service: out, other_tenants = [] } = await write(method, "api/orders/maintenance", { host, name, version, reason: reason.trim() || undefined, force });
+  const ended = changed ? `Maintenance ended for ${count(instances, "instance")}.${out ? ` Other orders keep ${number(out)} out of service.` : ""}` : "This maintenance had already ended.";
+  const said = method === "PUT" ? `Maintenance started for ${count(instances, "instance")}.` : ended;
+  // An order belongs to one tenant, but the operator works on the whole machine.
+  const left = other_tenants.filter((other) => (method === "PUT" ? other.out_of_service < other.instances : other.out_of_service > 0));
+  if (!left.length) return said;
+  const neighbour = ({ tenant, services }) => h("li", { key: tenant }, link(to("services", { tenant, host: oneValue(host) }), `Tenant ${tenant}`), `: ${list(some(services))}`);
+  return h("div", { role: "alert" }, h("p", `${said} Other tenants still have instances on this host ${method === "PUT" ? "in" : "out of"} service:`), h("ul", left.map(neighbour)));
 }
 
 /** The button that lifts an order, if the user may press it. */

@@ -1,14 +1,15 @@
 // The first view: what needs attention, and what there is.
 
 import {
-  BAD, STATUSES, TROUBLED_MAX, age, attention, brief, capital, clock, connection, count, dismissal, duration, first, forget, h, health, hour, inTurn, learn,
-  link, log, mark, more, nodeTitle, number, oneValue, orderList, part, path, quorum, readChanges, readDown, readGroups, readOthers, readTroubled, role, rowsOf,
-  section, shown, staleMs, state, strip, table, to,
+  BAD, STATUSES, TROUBLED_MAX, age, attention, brief, capital, clock, connection, count, countDownElsewhere, dismissal, duration, first, forget, h, health, hour, inTurn, learn,
+  link, log, mark, more, nodeTitle, number, oneValue, orderList, part, path, quorum, readChanges, readDown, readGroups, readOthers, readTenantsTrouble, readTroubled,
+  role, rowsOf, section, shown, staleMs, state, strip, table, to,
 } from "./common.js";
 
 const SERVICES_MAX = 24;
 const CHANGES_MAX = 6;
 const ITEMS_MAX = 100;
+const PAGE_MAX = 1000;
 
 export default {
   state: () => ({ worst: new Map(), parts: [], names: {} }),
@@ -19,16 +20,17 @@ export default {
   explain,
 
   async load({ state, signal }) {
-    const [down, services, troubled, suspects, changes, counted] = await Promise.all([
+    const [down, services, troubled, suspects, changes, counted, elsewhere] = await Promise.all([
       readDown({}, signal), part("api/groups", { sort: "name", limit: SERVICES_MAX }, signal), readTroubled(signal),
-      part("api/groups", { suspect: true, limit: TROUBLED_MAX }, signal), readChanges({ limit: CHANGES_MAX }, signal), part("api/changes/minutes", {}, signal), readOthers(),
+      part("api/groups", { suspect: true, limit: TROUBLED_MAX }, signal), readChanges({ limit: CHANGES_MAX }, signal), part("api/changes/minutes", {}, signal),
+      readTenantsTrouble(signal), readOthers(),
     ]);
     // Orders and alerts are read rarely, but have probably changed with these numbers.
     const sign = `${services.instances?.maintenance} ${down.services?.length}`;
     if (sign !== (state.sign ?? sign)) forget();
     state.sign = sign;
     const others = await readOthers();
-    return { ...(await tally({ down, services, troubled, suspects, others }, signal)), down, services, changes, counted, others, unread: troubled.problem };
+    return { ...(await tally({ down, services, troubled, suspects, others }, signal)), down, services, changes, counted, others, elsewhere, unread: troubled.problem };
   },
 
   draw({ data, state }) {
@@ -53,17 +55,22 @@ export default {
   },
 };
 
-/** Counts each service once: as down, as hidden by an order, or by its instances. */
+/** Counts each service once: as down, as hidden by an order, or by its instances. One without an offered instance is never healthy. */
 async function tally({ down, services, troubled, suspects, others }, signal) {
   const dead = new Set(down.services?.map(({ name }) => name));
   const ordered = new Map(others.orders.filters?.flatMap((order) => order.hidden_services.map((name) => [name, order])));
-  const present = await readGroups([...dead, ...ordered.keys()], [], signal);
+  const [present, inMaintenance] = await Promise.all([
+    readGroups([...dead, ...ordered.keys()], [], signal), services.instances?.maintenance > 0 && part("api/groups", { status: "maintenance", limit: PAGE_MAX }, signal),
+  ]);
   // The orders can be some seconds old.
   const serves = (group) => group?.statuses.active + group?.statuses.degraded > 0;
   const hidden = new Map([...ordered].filter(([name]) => !dead.has(name) && !serves(present.get(name))));
   const isOther = ({ name }) => !dead.has(name) && !hidden.has(name);
   const faulty = troubled.groups.filter(isOther);
   const groups = [...faulty, ...(suspects.groups ?? []).filter((group) => isOther(group) && !troubled.includes(group))];
+  const isIdle = (group) => isOther(group) && !serves(group) && !troubled.includes(group);
+  const starting = troubled.changing.filter(isIdle);
+  const paused = (inMaintenance.groups ?? []).filter((group) => isIdle(group) && group.statuses.maintenance === group.instances);
   const unlisted = Math.max(0, troubled.total - faulty.length - [...present.values()].filter((group) => !isOther(group) && troubled.includes(group)).length);
   const levelOf = (group) => (troubled.includes(group) ? BAD.find((status) => group.statuses[status]) : serves(group) ? "active" : group.statuses.maintenance ? "maintenance" : "offline");
   const named = [
@@ -71,10 +78,15 @@ async function tally({ down, services, troubled, suspects, others }, signal) {
     ...(services.groups ?? []).filter(({ name }) => !dead.has(name)).map((group) => ({ ...group, level: levelOf(group) })),
   ];
   const all = services.groups && services.total_count + [...dead, ...hidden.keys()].filter((name) => !present.has(name)).length;
-  return { hidden, groups, unlisted, all, named: named.slice(0, SERVICES_MAX), affected: dead.size + hidden.size + groups.length + unlisted };
+  return { hidden, paused, groups, unlisted, all, named: named.slice(0, SERVICES_MAX), affected: dead.size + hidden.size + paused.length + starting.length + groups.length + unlisted };
 }
 
-function summary({ all, affected, down, unread }) {
+function summary(data) {
+  const others = countDownElsewhere(data.elsewhere);
+  return [others > 0 && h("b", `${count(others, "service of another tenant is", "services of other tenants are")} down. `), ownSummary(data)];
+}
+
+function ownSummary({ all, affected, down, unread }) {
   const stale = staleMs();
   const nodes = quorum(connection.status);
   if (!down.services || unread) return `It is unknown how many services are healthy. ${nodes}`;

@@ -1,6 +1,6 @@
 // What several views show in the same way.
 
-import { BASE, Problem, ago, clip, count, duration, full, h, identity, number, shape, to, when } from "./common.js";
+import { BASE, Problem, ago, clip, count, duration, full, h, identity, number, query, shape, to, when } from "./common.js";
 
 export const brand = () =>
   h("a.brand", { key: "brand", href: to("overview") },
@@ -44,8 +44,10 @@ export function first() {
     ttl_ms: 15_000,
   };
   const token = identity()?.auth ? " -H \"Authorization: Bearer $ROLLCALL_TOKEN\"" : "";
-  const command = `curl -s ${BASE}api/services/register -H 'content-type: application/json'${token} -d '${JSON.stringify(example)}'`;
-  return section("Register an instance", h("span.push", copier(command, "the command")), h("pre.code", command),
+  const named = query().get("tenant")?.match(/^(?!default$)[\w.:-]+$/)?.[0];
+  const command = `curl -s ${BASE}api/services/register -H 'content-type: application/json'${token}${named ? ` -H 'X-Tenant-ID: ${named}'` : ""} -d '${JSON.stringify(example)}'`;
+  return section("Register an instance", h("span.push", copier(command, "the command")),
+    named && h("p.note", `The tenant ${named} has no instance. Is its name right?`, identity()?.tenant === "*" && [" ", link(to("access"), "All tenants")]), h("pre.code", command),
     h("p.soft.note", "It appears here at once, and expires after 15 s without a heartbeat. ", link(new URL("docs", BASE), "The API"), " has the rest."));
 }
 

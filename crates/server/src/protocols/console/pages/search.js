@@ -27,4 +27,4 @@ export const matches = ({ services, total_count, search }, view, reload) => [
 const versionOf = (match) => [match.id, JSON.stringify(match)];
 
 const row = ({ id, name, url, status, score, weak, matched_skills, description }) =>
-  [id, [link(to("instance", { id }), id), h("small", address(url))], [score, weak && h("span.soft", " weak")], matched_skills.join(", "), link(to("service", { name }), name), state(status), description];
+  [id, [link(to("instance", { id }), `${name} at ${address(url)}`), h("small", id)], [score, weak && h("span.soft", " weak")], matched_skills.join(", "), link(to("service", { name }), name), state(status), description];

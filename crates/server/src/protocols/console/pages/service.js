@@ -75,7 +75,7 @@ function instances({ params, state: view, data, redraw, reload }, { total, servi
   const row = (service) => {
     const { id, origin, url, suspect, version, zone, weight, lease, status_since = "", registered_at } = service;
     const left = Math.max(0, lease.expires_in_ms - (now() - data.readAt));
-    return [id, mayAct && !origin && pick(`Select ${id}`, [service]), [link(to("instance", { id }), id), h("small", address(url)), origin && h("small", `Cluster ${origin}`)],
+    return [id, mayAct && !origin && pick(`Select ${id}`, [service]), [link(to("instance", { id }), address(url)), h("small", id), origin && h("small", `Cluster ${origin}`)],
       [briefState(service), suspect && state("suspect")], capital(reason(service)), version, zone, number(weight),
       !origin && bar(left / lease.ttl_ms), !origin && duration(left), age(status_since > registered_at ? status_since : registered_at)];
   };

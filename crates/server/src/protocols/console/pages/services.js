@@ -41,7 +41,7 @@ export default {
       rest(groups.length, total_count, "service", view, reload),
     ])),
     data.hosted && section(`Instances on ${params.get("host")}`, null, shown(data.hosted, ({ services, total_count }) => services.length ? [
-      table("Instances.long", "Instance.row|Service.wide|Address|Status.state|Reason.soft.wide.widest", rowsOf(view.hosted, "Instances", services, ({ id, revision }) => [id, revision], hostedRow)),
+      table("Instances.long", "Service.row|Address|Instance.wide|Status.state|Reason.soft.wide.widest", rowsOf(view.hosted, "Instances", services, ({ id, revision }) => [id, revision], hostedRow)),
       rest(services.length, total_count, "instance", view, reload),
     ] : none("There is none."))),
   ],
@@ -63,7 +63,7 @@ function readHosted(params, limit, signal) {
 
 function hostedRow(service) {
   const { id, name, url } = service;
-  return [id, link(to("instance", { id }), id), link(to("service", { name }), name), hostLink(url), briefState(service), capital(reason(service))];
+  return [id, link(to("service", { name }), name), hostLink(url), link(to("instance", { id }), id), briefState(service), capital(reason(service))];
 }
 
 /** The heads that change the order. */

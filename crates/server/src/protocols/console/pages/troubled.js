@@ -21,10 +21,11 @@ export async function readGroups(names, params, signal) {
   return new Map(answers.flatMap(({ groups = [] }) => groups.map((group) => [group.name, group])));
 }
 
-/** The worst `groups`, each with its `faults` by status, and the `total` of such services. `includes` says whether a group is among all of them. */
+/** The worst `groups`, each with its `faults` by status, and the `total` of such services. `includes` says whether a group is among all of them.
+ * `changing` are those whose instances only start or stop. */
 export async function readTroubled(signal) {
   const worst = await part("api/groups", { status: BAD, limit: TROUBLED_MAX }, signal);
-  if (!worst.total_count) return { groups: [], total: 0, includes: () => false, problem: worst instanceof Problem && worst };
+  if (!worst.total_count) return { groups: [], changing: [], total: 0, includes: () => false, problem: worst instanceof Problem && worst };
   const keep = (service) => ({ id: service.id, name: service.name, status: service.status, isFault: !phaseOf(service) && !service.operator?.maintenance });
   const { services = [], total_count } = await many("api/services", { status: BAD, sort: "worst", limit: EXAMINED_MAX }, "services", keep, signal);
   const isWhole = services.length === total_count;
@@ -42,5 +43,5 @@ export async function readTroubled(signal) {
   // Services that start can fill the node's list of the worst.
   const missing = [...names].filter((name) => !kept.some((group) => group.name === name)).slice(0, TROUBLED_MAX - kept.length);
   const groups = [...kept, ...(await readGroups(missing, [], signal)).values()].map(judge);
-  return { groups, includes, total: isWhole ? names.size : worst.total_count - worst.groups.length + kept.length };
+  return { groups, changing: worst.groups.filter((group) => !includes(group)), includes, total: isWhole ? names.size : worst.total_count - worst.groups.length + kept.length };
 }
