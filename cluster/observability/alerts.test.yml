@@ -198,3 +198,52 @@ tests:
               summary: a has 9 health checks without a result
               description: Their instances keep their last status, also if they have failed since.
               runbook: docs/OPERATIONS.md#rollcallcheckswithoutresult
+
+  - name: a service that is down at all nodes, and one that is down only at a node without a leader
+    interval: 1m
+    input_series:
+      - {series: 'rollcall_raft_leader_known{job="rollcall", instance="a"}', values: "1x10"}
+      - {series: 'rollcall_raft_leader_known{job="rollcall", instance="b"}', values: "0x10"}
+      - {series: 'rollcall_service_down{job="rollcall", instance="a", tenant="shop", service="web"}', values: "_ _ 1x8"}
+      - {series: 'rollcall_service_down{job="rollcall", instance="b", tenant="shop", service="web"}', values: "_ _ 1x8"}
+      - {series: 'rollcall_service_down{job="rollcall", instance="b", tenant="shop", service="old"}', values: "1x10"}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: RollcallServiceOutage, exp_alerts: []}
+      - eval_time: 4m
+        alertname: RollcallServiceOutage
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rollcall, tenant: shop, service: web}
+            exp_annotations:
+              summary: "rollcall: the service web of the tenant shop is down"
+              description: It has served, and none of its instances works now.
+              runbook: docs/OPERATIONS.md#rollcallserviceoutage
+
+  - name: an alert target that fails for a moment, and then for long
+    interval: 1m
+    input_series:
+      - {series: 'rollcall_alert_targets_failing{job="rollcall", instance="a"}', values: "0 1 0 1x10"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RollcallAlertTargetFailing, exp_alerts: []}
+      - eval_time: 6m
+        alertname: RollcallAlertTargetFailing
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rollcall}
+            exp_annotations:
+              summary: rollcall cannot send alerts to 1 of its targets
+              description: A service can go down meanwhile, and these targets page nobody.
+              runbook: docs/OPERATIONS.md#rollcallalerttargetfailing
+
+  - name: a token that ends in eight days, and then one that ends in two
+    interval: 1m
+    input_series:
+      - {series: 'rollcall_token_expiry_timestamp_seconds{job="rollcall", instance="a"}', values: "691200x9 174000x10"}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: RollcallTokenExpires, exp_alerts: []}
+      - eval_time: 20m
+        alertname: RollcallTokenExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rollcall}
+            exp_annotations:
+              summary: "rollcall: a token in use ends in 2d 0h 0m 0s"
+              description: After that, the instances of its clients expire together. `rollcall doctor` names the token.
+              runbook: docs/OPERATIONS.md#rollcalltokenexpires

@@ -290,3 +290,33 @@ groups:
           summary: "{{$labels.instance}}: the new certificate of the {{$labels.port}} port cannot be used"
           description: The node still uses the old certificate. A restart would fail.
           runbook: docs/OPERATIONS.md#rollcallcertificatestale
+
+      - alert: RollcallTokenExpires
+        expr: min by (job) (rollcall_token_expiry_timestamp_seconds) - time() < 7 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{$labels.job}}: a token in use ends in {{$value | humanizeDuration}}"
+          description: After that, the instances of its clients expire together. `rollcall doctor` names the token.
+          runbook: docs/OPERATIONS.md#rollcalltokenexpires
+
+  - name: rollcall-services
+    rules:
+      # A node without a leader has old data. The minute lets the last replica of a Eureka service stop in order.
+      - alert: RollcallServiceOutage
+        expr: max by (job, tenant, service) (rollcall_service_down and on (job, instance) rollcall_raft_leader_known == 1) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{$labels.job}}: the service {{$labels.service}} of the tenant {{$labels.tenant}} is down"
+          description: It has served, and none of its instances works now.
+          runbook: docs/OPERATIONS.md#rollcallserviceoutage
+
+      - alert: RollcallAlertTargetFailing
+        expr: max by (job) (rollcall_alert_targets_failing) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{$labels.job}} cannot send alerts to {{$value}} of its targets"
+          description: A service can go down meanwhile, and these targets page nobody.
+          runbook: docs/OPERATIONS.md#rollcallalerttargetfailing
