@@ -63,8 +63,25 @@ keep_files_in_memory() {
 # The programs that tests in the folders `extended` need.
 want_proxies_and_promtool() {
   want_program prometheus usr/bin/promtool "the tests will not check the alerts"
+  want_alertmanager
   want_program nginx usr/sbin/nginx "its tests will be skipped"
   want_program haproxy usr/sbin/haproxy "its tests will be skipped"
+}
+
+# Debian's build reads its templates from /usr/share, and installing the package would start a server. So it is only unpacked, and
+# runs in a mount namespace in which it sees its own /usr/share.
+want_alertmanager() {
+  local name=prometheus-alertmanager tools="$CARGO_TARGET_DIR/tools"
+  local home="$tools/$name.d"
+  command -v "$name" >/dev/null && return 0
+  [[ -x "$tools/$name" ]] || (
+    enter_scratch && download_package "$name" && mkdir -p "$home" && dpkg-deb --extract ./*.deb "$home" || exit
+    # shellcheck disable=SC2016 # The inner shell expands these.
+    printf '#!/bin/sh\nexec unshare --map-root-user --mount sh -c %s %q "$@"\n' \
+      "'"'mount --bind "$0/usr/share" /usr/share && exec "$0/usr/bin/'$name'" "$@"'"'" "$home" >"$tools/$name"
+    chmod +x "$tools/$name"
+  ) >/dev/null 2>&1 || say "$name could not be downloaded; the tests of paging will be skipped."
+  [[ ! -x "$tools/$name" ]] || export PATH="$tools:$PATH"
 }
 
 # cargo_without_warnings ARGUMENT…: a quick build that fails for a warning of the compiler or of Clippy. Other scripts compile the same

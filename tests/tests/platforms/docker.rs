@@ -1,6 +1,7 @@
 //! `rollcall sync docker` with the real engine. It also sees the containers of other tests, so each test looks only at
 //! its own.
 
+pub(crate) mod mock;
 mod socket;
 
 use std::path::{Path, PathBuf};
@@ -10,6 +11,7 @@ use rollcall_tests::{
     Docker, Events, Missing, base_image, python_command, python_tool, run_program, skip, wait_until, workspace,
 };
 
+use crate::paging::Alertmanager;
 use crate::syncing::{DEADLINE, Registry};
 use socket::{Fault, Socket};
 
@@ -177,6 +179,29 @@ async fn container_is_offered_only_between_its_health_and_its_stop() {
     // The signals of its last run no longer count.
     machine.docker("start @web");
     registry.has_status(id, "active").await;
+}
+
+#[tokio::test]
+async fn killed_container_pages_until_it_runs_again_and_a_stopped_one_does_not() {
+    let Some(machine) = Machine::start("paging", 1).await else { return };
+    let Some(alertmanager) = Alertmanager::start().await else { return };
+    let registry = &machine.registry;
+    let cluster =
+        registry.api().status().await.expect("a status")["cluster_id"].as_str().expect("an id")[..8].to_owned();
+    let subject = machine.expand(&format!("{cluster}/@web"));
+    alertmanager.listen_to(&registry.cluster);
+    let _sync = registry.spawn(machine.sync(&machine.socket, "--network @net"));
+    for name in ["web", "other"] {
+        machine.run(name, "--expose 80");
+        registry.has_status(&machine.id(&format!("{name}:80")), "active").await;
+    }
+    machine.docker("stop -t 1 @other");
+    machine.docker("kill @web");
+    // The engine also has the containers of other tests, which crash on purpose.
+    let own = machine.expand("@");
+    alertmanager.has_paged_about(&own, &[(&subject, "firing")]).await;
+    machine.docker("start @web");
+    alertmanager.has_paged_about(&own, &[(&subject, "firing resolved")]).await;
 }
 
 #[tokio::test]

@@ -1,7 +1,9 @@
-//! `rollcall sync` registers what a real API server, a real Docker engine and files name.
+//! `rollcall sync` registers what a real API server, a real Docker engine and files name. Their outages reach a real
+//! Alertmanager.
 
 mod docker;
 mod files;
 mod kubernetes;
+mod paging;
 mod sources;
 mod syncing;

@@ -19,7 +19,10 @@ pub(crate) struct Registry {
 
 impl Registry {
     pub(crate) async fn start(nodes: usize) -> Self {
-        Self { cluster: Cluster::start_with(nodes, &["--dns-listen", "127.0.0.1:0"]).await }
+        Self {
+            cluster: Cluster::start_with(nodes, &["--dns-listen", "127.0.0.1:0", "--alert-allow", "127.0.0.0/8"])
+                .await,
+        }
     }
 
     pub(crate) fn api(&self) -> &Api {
