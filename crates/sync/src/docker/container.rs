@@ -109,10 +109,17 @@ impl Container {
         self.state.exit_code.filter(|_| !self.is_running()).map(|code| Exit { code, at })
     }
 
-    /// How its program has failed. None if it has ended well, or after its stop signal.
-    pub(super) fn crash(&self, Exit { code, .. }: Exit, signals: Option<&Signals>) -> Option<String> {
-        let stop = signals.and_then(|signals| signals.get(&self.stop_signal));
-        if ORDERLY_EXIT_CODES.contains(&code) || stop.is_some_and(|time| self.started_at() <= *time) {
+    pub(super) fn stop_signal_at(&self, signals: &Signals) -> Option<Timestamp> {
+        signals.get(&self.stop_signal).copied()
+    }
+
+    pub(super) fn is_told_to_stop(&self, signals: Option<&Signals>) -> bool {
+        signals.and_then(|signals| self.stop_signal_at(signals)).is_some_and(|time| self.started_at() <= time)
+    }
+
+    /// How its program has failed, unless it was told to stop. None if it has ended well.
+    pub(super) fn crash(&self, Exit { code, .. }: Exit) -> Option<String> {
+        if ORDERLY_EXIT_CODES.contains(&code) {
             return None;
         }
         let memory = if self.state.oom_killed == Some(true) { ", out of memory" } else { "" };

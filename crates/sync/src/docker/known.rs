@@ -35,8 +35,8 @@ pub(super) struct Listed {
     pub(super) inspected: Option<Container>,
     /// Why the last inspection failed.
     pub(super) failure: Option<String>,
-    /// From an event, until an inspection shows the next run.
-    exit: Option<Exit>,
+    /// From an event, until an inspection shows the next run. The signals are those of the run that has ended.
+    exit: Option<(Exit, Signals)>,
     /// Set while the engine's list lacks it.
     left_at: Option<Timestamp>,
 }
@@ -98,10 +98,14 @@ impl Known {
     pub(super) fn crashed(&self) -> impl Iterator<Item = Crashed<'_>> {
         self.containers.iter().filter(|(_, listed)| listed.is_chosen).filter_map(|(id, listed)| {
             let container = listed.inspected.as_ref().filter(|container| !container.is_one_off)?;
-            let exit = listed.exit.or_else(|| container.exit())?;
-            let cause = container.crash(exit, self.signals_of(id))?;
-            let is_new =
-                listed.exit.map_or(listed.left_at, |exit| Some(exit.at)).unwrap_or(exit.at) >= self.connected_at;
+            // Beside an event, the inspection may already be that of the next run.
+            let (exit, was_stopped) = match &listed.exit {
+                Some((exit, signals)) => (*exit, container.stop_signal_at(signals).is_some()),
+                None => (container.exit()?, container.is_told_to_stop(self.signals_of(id))),
+            };
+            let cause = container.crash(exit).filter(|_| !was_stopped)?;
+            let left_at = listed.left_at.filter(|_| listed.exit.is_none());
+            let is_new = left_at.unwrap_or(exit.at) >= self.connected_at;
             Some(Crashed { listed, container, cause, at: exit.at, is_new })
         })
     }
@@ -115,7 +119,8 @@ impl Known {
                 let unseen = Listed { left_at: Some(exit.at), ..Listed::new(&name, attributes, self.takes_all) };
                 self.containers.insert(container.clone(), unseen);
             }
-            self.containers.entry(container.clone()).and_modify(|listed| listed.exit = Some(exit));
+            let signals = self.signals.remove(&container).unwrap_or_default();
+            self.containers.entry(container.clone()).and_modify(|listed| listed.exit = Some((exit, signals)));
         }
         let shares_network =
             |listed: &Listed| listed.inspected.as_ref().is_some_and(|it| it.owner.as_ref() == Some(&container));
@@ -188,5 +193,29 @@ impl Known {
             }
             Err(reason) => listed.failure = Some(reason),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn restart_is_no_crash_even_if_the_inspection_shows_the_next_run_but_a_later_failure_is() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let event = |signal, exit: Option<Exit>| {
+            let exit = exit.map(|exit| (exit, HashMap::from([("name".to_owned(), "web".to_owned())])));
+            Event { container: "c".to_owned(), signal, exit }
+        };
+        let mut known = Known::new(true, at(0));
+        known.take_event(event(Some((15, at(10))), None));
+        known.take_event(event(None, Some(Exit { code: 137, at: at(20) })));
+        let next_run = serde_json::from_value(json!({"State": {"Running": true, "StartedAt": at(21).to_string()}}));
+        known.take_inspection("c", Ok(Some(Container::new(next_run.unwrap()))), at(22));
+        assert_eq!(known.crashed().count(), 0);
+        known.take_event(event(None, Some(Exit { code: 1, at: at(23) })));
+        assert_eq!(known.crashed().map(|crashed| crashed.cause).collect::<Vec<_>>(), ["exit code 1"]);
     }
 }
