@@ -1,8 +1,10 @@
 //! `rollcall serve`.
 
 use std::convert::Infallible;
+use std::fs::DirBuilder;
 use std::io;
-use std::path::PathBuf;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -147,6 +149,13 @@ pub(super) fn run(settings: Settings) -> Result<(), Failure> {
     streams::STDERR.report_dropped_lines(rollcall_server::count_dropped_log_lines);
     if let Some(data_dir) = &config.data_dir {
         audit_queue::keep_unwritten_lines_in(data_dir);
+    }
+    // The node creates its data directory only later.
+    if let Some(parent) = config.audit_file.as_deref().and_then(Path::parent)
+        && config.data_dir.as_ref().is_some_and(|data_dir| parent.starts_with(data_dir))
+    {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(parent);
+        created.map_err(|source| Failure::Create { path: parent.to_owned(), source })?;
     }
     logging::start(config.log_format, &config.log_level, telemetry.as_ref(), config.audit_file.as_deref())?;
     if let Some(error) = telemetry_error {
