@@ -175,6 +175,12 @@ impl History {
         change.after.and_then(|after| self.start_ends_at(after)).is_some_and(|end| change.wall < end)
     }
 
+    /// Whether a lease lapses within the time for a start. A client of Consul sends nothing until its check can pass.
+    pub(crate) fn awaits_first_report(&self, change: &Change<'_>) -> bool {
+        change.after.is_some_and(|after| after.is_lapsed())
+            && change.before.and_then(|before| self.start_ends_at(before)).is_some_and(|end| change.wall < end)
+    }
+
     /// Whether an instance was offered only until the first result of its check.
     pub(crate) fn fails_first_check(&self, change: &Change<'_>) -> bool {
         change.before.zip(change.after).is_some_and(|(before, after)| before.lease == after.lease)

@@ -55,7 +55,14 @@ pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> 
     if args.command.is_empty() {
         return keep_alive(&client, &document, global.output, &mut Signals::new()?).await.map(|()| 0);
     }
-    let wrapper = Wrapper { client, format: global.output, stop: Stop::AtOnce, ids: Ids::Usual, agent: None };
+    let wrapper = Wrapper {
+        client,
+        format: global.output,
+        stop: Stop::AtOnce,
+        ids: Ids::Usual,
+        awaits_port: false,
+        agent: None,
+    };
     wrapper.run(&args.command, &document, async { document.clone() }).await
 }
 

@@ -65,7 +65,8 @@ pub(super) async fn run(global: &Global, args: Run) -> Result<u8, Failure> {
     }
     let stop = Stop::AfterPause(args.stop_pause.unwrap_or(Reporter::STOP_PAUSE));
     let ids = if is_agent || args.key.sign_key.is_none() { Ids::Readable } else { Ids::Usual };
-    let wrapper = Wrapper { client: client.clone(), format: global.output, stop, ids, agent };
+    let wrapper =
+        Wrapper { client: client.clone(), format: global.output, stop, ids, awaits_port: address.is_some(), agent };
     let ready = async {
         let mut document = document.clone();
         if let Some(address) = taken {

@@ -132,8 +132,8 @@ pub(super) async fn dismiss(global: &Global, names: &[String]) -> Result<(), Fai
             let outcome = match (answer.dismissed, answer.instances) {
                 (false, _) => "was not down, and none of its instances has an alert".to_owned(),
                 (true, 0) => "no longer counts as down".to_owned(),
-                (true, 1) => "no longer counts as down, and the alert of 1 instance ends".to_owned(),
-                (true, count) => format!("no longer counts as down, and the alerts of {count} instances end"),
+                (true, 1) => "is dismissed, and the alert of 1 instance ends".to_owned(),
+                (true, count) => format!("is dismissed, and the alerts of {count} instances end"),
             };
             format!("{} {outcome}\n", output::printable(&answer.name))
         })?;

@@ -40,6 +40,8 @@ pub(super) struct Wrapper {
     pub(super) format: Format,
     pub(super) stop: Stop,
     pub(super) ids: Ids,
+    /// Whether the program is registered only once its port is open.
+    pub(super) awaits_port: bool,
     /// If the program is registered with its tools or its card.
     pub(super) agent: Option<RunningAgent>,
 }
@@ -107,7 +109,9 @@ impl Wrapper {
         let started = Program::start(words);
         if let (Err(Failure::Spawn { source, .. }), Stop::AfterPause(_)) = (&started, self.stop) {
             let cause = format!("cannot start: {source}");
-            FailedStart::new(&self.client, document, self.ids).end(Some(&cause), Instant::now()).await;
+            FailedStart::new(&self.client, document, self.ids)
+                .end(Some(&cause), self.awaits_port, Instant::now())
+                .await;
         }
         let (mut program, link) = (started?, Link::default());
         let registration = async {
@@ -144,7 +148,10 @@ impl Wrapper {
     ) -> Result<(), Failure> {
         let mut start = FailedStart::new(&self.client, document, self.ids);
         let Some(presence) = self.register(link, &mut start, ready).await? else {
-            start.end(link.crash.get().map(String::as_str), *link.ran_until.get_or_init(Instant::now)).await;
+            let owes_port = self.awaits_port && *link.stage.borrow() == Stage::Ended;
+            start
+                .end(link.crash.get().map(String::as_str), owes_port, *link.ran_until.get_or_init(Instant::now))
+                .await;
             return Ok(());
         };
         announce(&presence, self.format)?;
@@ -177,9 +184,8 @@ impl Wrapper {
             (document, OptionFuture::from(agent.map(RunningAgent::first_answer)).await)
         };
         let (mut document, answer) = tokio::select! {
-            described = described => described,
+            described = start.report_until(described, || agent.and_then(RunningAgent::obstacle)) => described,
             () = link.reaches(Stage::Stopping) => return Ok(None),
-            never = start.report_delay(|| agent.and_then(RunningAgent::obstacle)) => match never {},
         };
         if let Some(id) = start.id() {
             document["id"] = id.into();

@@ -78,14 +78,32 @@ fn new_node_starts_with_its_audit_log_in_its_data_directory() {
     for (file, content) in [("data/audit.jsonl", None), ("data/audit/changes", Some(format!("{earlier}\n")))] {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join(file);
-        std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
         if let Some(content) = content {
+            std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
             std::fs::write(&path, content).expect("a file");
         }
         let node = Node::start_in(directory, &["--audit-file", file]);
         node.says("register --id web-1 --name web --url http://a", "registered");
         assert!(node.file(file).contains(r#""id":"web-1""#));
     }
+}
+
+#[test]
+fn start_without_an_open_port_is_registered_only_while_a_known_service_has_no_instance() {
+    let (node, (closed, _reserved)) = (Node::start(&[]), reserve_address());
+    let start = |program: &str| format!("run --name web --url http://{closed} -- {program}");
+    let starts = || node.output("-o json history --name web").matches("rollcall-starting").count();
+    node.output(&start("true"));
+    node.says("register --id old --name web --url http://a --ttl 10m", "registered");
+    node.output(&start("true"));
+    assert_eq!(starts(), 0);
+
+    node.says("deregister old", "old");
+    node.output(&start("true"));
+    assert_ne!(starts(), 0);
+    node.says("discover web", "0 of 0");
+    let _slow = Running(node.command(&start("sleep 30")).stderr(Stdio::null()).spawn().expect("it starts"));
+    node.comes_to_say("-o json discover web --status error", "rollcall-starting");
 }
 
 #[test]

@@ -48,7 +48,7 @@ struct Told {
     down: Option<Down>,
     /// An earlier leader may have sent it or not. So the receiver gets it again, or else its end.
     is_in_doubt: bool,
-    /// When the service may cause its next alert. An end never waits.
+    /// When the service may cause its next alert.
     next_at: u64,
 }
 
@@ -70,7 +70,7 @@ impl ServiceAlerts {
 
     /// The alerts that an earlier leader may have sent, before the first comparison.
     pub(super) fn inherited(&self, downs: &[Down], now: WallTime) -> Vec<ServiceAlert> {
-        let is_open = |down: &&Down| self.resumes_at.is_some_and(|sent| may_be_open(down, sent, now));
+        let is_open = |down: &&Down| self.resumes_at.is_some_and(|sent| self.may_be_open(down, sent, now));
         let alert = |down: &Down| ServiceAlert { down: down.clone(), is_over: false, at: down.since };
         downs.iter().filter(is_open).map(alert).collect()
     }
@@ -82,7 +82,7 @@ impl ServiceAlerts {
     /// In doubt, the receiver gets an alert twice. That of a repeated failure may have waited for its interval, that
     /// of a start for its minute, and that of a reported error for a deregistration.
     fn resume(&mut self, downs: &[Down], sent: Revision, now: WallTime) {
-        for down in downs.iter().filter(|down| may_be_open(down, sent, now)) {
+        for down in downs.iter().filter(|down| self.may_be_open(down, sent, now)).collect::<Vec<_>>() {
             // No leader has sent this one, so the receiver must not hear of its end.
             if !down.is_repeated && down.may_be_orderly(down.end.map_or(now, |end| end.at)) {
                 continue;
@@ -107,9 +107,11 @@ impl ServiceAlerts {
         }
         let mut alerts = Vec::new();
         let is_processed = |end: DownEnd| !end.is_change() || end.revision <= processed;
+        let has_settled = |last: &Down| !may_relapse(last, now, self.interval_ms);
         self.told.retain(|name, told| {
             let last = downs.binary_search_by(|down| down.service().cmp(name)).ok().map(|at| &downs[at]);
-            let is_over = last.is_none_or(|last| !last.lasts(now) && last.end.is_none_or(is_processed));
+            let is_over =
+                last.is_none_or(|last| !last.lasts(now) && last.end.is_none_or(is_processed) && has_settled(last));
             if let Some(known) = told.down.take_if(|_| is_over && alerts.len() < count_max) {
                 let down = last.filter(|last| last.revision >= known.revision).cloned().unwrap_or(known);
                 alerts.push(ServiceAlert { at: down.end.map_or(now, |end| end.at), down, is_over });
@@ -128,11 +130,18 @@ impl ServiceAlerts {
         }
         alerts
     }
+
+    /// Whether a receiver that has got all up to this revision may not have heard of an end. A recovery may have waited
+    /// for one interval, and the second allows for the change of the leader.
+    fn may_be_open(&self, down: &Down, sent: Revision, now: WallTime) -> bool {
+        down.end.map_or(down.lasts(now), |end| end.revision > sent) || may_relapse(down, now, 2 * self.interval_ms)
+    }
 }
 
-/// Whether a receiver that has got all up to this revision has not heard of an end.
-fn may_be_open(down: &Down, sent: Revision, now: WallTime) -> bool {
-    down.end.map_or(down.lasts(now), |end| end.revision > sent)
+/// Whether a service that has relapsed before has served for less than this time. Its recovery waits, because each
+/// outage of a loop of crashes may be too short to page.
+fn may_relapse(down: &Down, now: WallTime, time_ms: u64) -> bool {
+    down.is_relapse && down.end.is_some_and(|end| end.by == EndedBy::Serving && now.0 < end.at.0 + time_ms)
 }
 
 #[cfg(test)]
@@ -182,6 +191,21 @@ mod tests {
         assert_eq!(due(&mut alerts, &state, DOWN_MS_MAX), []);
         assert_eq!(due(&mut alerts, &state, DOWN_MS_MAX + 9_000), [Removed]);
         assert!(alerts.is_empty());
+    }
+
+    #[test]
+    fn loop_of_crashes_stays_one_alert_until_the_service_has_served_for_an_interval() {
+        let (mut state, mut alerts) =
+            (State::new(Options::default()), ServiceAlerts::new(60_000, Revision(0), false));
+        let sent = (0..=100).flat_map(|step| {
+            toggle(&mut state, step * 3_000);
+            due(&mut alerts, &state, step * 3_000)
+        });
+        assert_eq!(sent.collect::<Vec<_>>(), [Offline, Recovered, Offline]);
+        for mut alerts in [alerts, ServiceAlerts::new(60_000, state.revision(), false)] {
+            assert_eq!(due(&mut alerts, &state, 359_999), []);
+            assert_eq!(due(&mut alerts, &state, 360_000), [Recovered]);
+        }
     }
 
     #[test]

@@ -33,6 +33,9 @@ const SERVED_MAX: usize = 10_000;
 /// before its minute is over cannot hide an outage, and a rollback does not page twice.
 const RESTART_MS_MAX: u64 = 15_000;
 
+/// A service that fails again so soon has not really recovered.
+const RELAPSE_MS_MAX: u64 = 60_000;
+
 /// The last time that a service went down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Down {
@@ -44,6 +47,8 @@ pub struct Down {
     pub since: WallTime,
     /// Whether it had been down before.
     pub is_repeated: bool,
+    /// Whether it had only just recovered, as in a loop of crashes.
+    pub is_relapse: bool,
     /// Whether it counted only some time after its revision.
     pub is_late: bool,
     pub end: Option<DownEnd>,
@@ -190,6 +195,8 @@ impl DownServices {
         }
         let failure = failure(history, change, has_served, last.as_deref());
         let is_repeated = last.is_some();
+        let is_recent = |end: DownEnd| end.by == EndedBy::Serving && now < later(end.at, RELAPSE_MS_MAX);
+        let is_relapse = last.as_ref().and_then(|down| down.end).is_some_and(is_recent);
         if let Some(down) = last.filter(|down| down.lasts(now)) {
             down.go_on(change, failure, failing.is_some());
             if down.lasts(now) {
@@ -202,6 +209,7 @@ impl DownServices {
             revision: change.revision,
             since,
             is_repeated,
+            is_relapse,
             is_late: failure.is_none(),
             end: None,
             has_lost_token: false,
@@ -238,7 +246,7 @@ impl DownServices {
 /// The failure that counts at once, by a change that leaves a service without a serving instance.
 fn failure(history: &History, change: &Change<'_>, has_served: bool, last: Option<&Down>) -> Option<Cause> {
     if let Some(cause) = change.lost_start() {
-        return has_served.then_some(cause);
+        return (has_served && !history.awaits_first_report(change)).then_some(cause);
     }
     // An instance with a `health_check` is offered until its first result. If that fails, the service was not back.
     let is_recent = |end: DownEnd| end.by == EndedBy::Serving && change.wall < later(end.at, START_MS_MAX);

@@ -241,6 +241,21 @@ fn start_that_succeeds_or_is_stopped_in_time_leaves_no_trace() {
 }
 
 #[test]
+fn start_keeps_its_minute_if_its_lease_lapses_before_its_first_report() {
+    let (mut world, mut start) = (stopped(), register_with_check("new", CheckState::Critical));
+    if let Command::Register { registration, .. } = &mut start {
+        let mut brief = Registration::new(id("new"), service("web"), "http://a:80/", 10_000);
+        brief.reap_after_ms = LONG_MS;
+        *registration = brief.pack();
+    }
+    world.apply([start]);
+    world.now += 10_000;
+    world.apply([Command::Expire { term: Term(1), up_to: ClusterTime(world.now + 1_000), limit: 9 }]);
+    assert!(world.down_after(48_000).is_empty());
+    assert_eq!(world.down_after(49_000).get("web"), Some(&Cause::Expiry));
+}
+
+#[test]
 fn starts_that_follow_each_other_are_one_outage_which_ends_when_they_do() {
     let mut world = stopped();
     for attempt in 0..6 {

@@ -124,7 +124,11 @@ impl Tracker {
             (change.before, change.now) = (InstanceCondition::Fine, InstanceCondition::Removed);
         }
         let is_harmless = change.before.is_harmless() && change.now.is_harmless();
-        if !self.knows(&key) && (is_harmless || self.is_crash_loop(&change)) {
+        if !self.knows(&key) && is_harmless {
+            return None;
+        }
+        if self.entries.get(&key).is_none_or(|entry| entry.sent.is_harmless()) && self.is_crash_loop(&change) {
+            self.forget(&key);
             return None;
         }
         let new = Entry { sent: change.before, sent_at: 0, pending: None, timer: None, problem: None };
@@ -134,6 +138,10 @@ impl Tracker {
             self.successors.forget(vacancy);
         }
         if !change.now.is_harmless() {
+            // A degraded instance still served, so its failure is news even after a dismissal.
+            let is_degraded = |condition| condition == InstanceCondition::Degraded;
+            let earlier =
+                earlier.filter(|it| !(it.is_closed && is_degraded(it.condition) && !is_degraded(change.now)));
             let first = (change.revision, change.has_served, false);
             let (began, has_served, is_closed) = earlier.map_or(first, |it| (it.began, it.has_served, it.is_closed));
             let vacancy = self.successors.remember(&change, has_served && !is_closed);
@@ -146,6 +154,10 @@ impl Tracker {
         let needs_successor = entry.problem.as_ref().is_some_and(|problem| problem.has_served);
         let spare = needs_successor.then(|| self.successors.take_spare(&change)).flatten();
         let (revision, wall) = (change.revision, change.wall);
+        if let Some(pending) = entry.pending.as_ref().filter(|_| change.instance.is_stopping()) {
+            // A start that is stopped in time keeps its minute.
+            change.quiet_until = change.quiet_until.max(pending.quiet_until);
+        }
         entry.pending = Some(change);
         let alert = self.evaluate(&key, at);
         if let Some(spare) = spare {
@@ -158,7 +170,7 @@ impl Tracker {
     fn is_crash_loop(&self, ConditionChange { now, instance, .. }: &ConditionChange) -> bool {
         let has_crashed = |id: &InstanceId| {
             let problem = self.problem(&(instance.tenant.clone(), id.clone()));
-            problem.is_some_and(|problem| problem.condition == InstanceCondition::Crashed)
+            *id != instance.key().1 && problem.is_some_and(|problem| problem.condition == InstanceCondition::Crashed)
         };
         *now == InstanceCondition::Crashed && self.successors.dead_in_place_of(instance).any(has_crashed)
     }
@@ -254,11 +266,7 @@ impl Tracker {
         };
         match timer {
             // The instance is well or long gone, and a new problem could cause an alert at once.
-            Some(timer) if timer <= at => {
-                if let Some(vacancy) = self.entries.remove(key).and_then(|entry| entry.problem?.vacancy) {
-                    self.successors.forget(vacancy);
-                }
-            }
+            Some(timer) if timer <= at => self.forget(key),
             Some(timer) => {
                 entry.timer = Some(timer);
                 self.timers.insert((timer, key.clone()));
@@ -266,6 +274,16 @@ impl Tracker {
             None => {}
         }
         alert
+    }
+
+    fn forget(&mut self, key: &InstanceKey) {
+        let Some(entry) = self.entries.remove(key) else { return };
+        if let Some(timer) = entry.timer {
+            self.timers.remove(&(timer, key.clone()));
+        }
+        if let Some(vacancy) = entry.problem.and_then(|problem| problem.vacancy) {
+            self.successors.forget(vacancy);
+        }
     }
 }
 

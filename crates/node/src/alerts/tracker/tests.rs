@@ -274,6 +274,55 @@ fn program_that_crashes_at_each_start_causes_one_alert() {
     assert_eq!(starts.map(|(name, url)| world.at(100_000, failed_start(name, url)).len()), [1, 0, 0, 1]);
 }
 
+/// Registers an instance at one URL with an error, which may be a part of its start.
+fn starts(world: &mut World, now: u64, name: &str) {
+    let mut command = other(name, "http://a");
+    if let Command::Register { status, .. } = &mut command {
+        *status = Some(rollcall_registry::RegisteredStatus::Now(Status::Error));
+    }
+    assert_eq!(world.at(now, Some(command)), []);
+}
+
+/// Returns how many alerts the last report of an instance and its deregistration cause.
+fn ends(world: &mut World, now: u64, name: &str, status: Status, mark: &str) -> usize {
+    let metadata = Some(rollcall_registry::Metadata::new([(mark, MetadataValue::Text("true"))]));
+    let (id, status) = (InstanceId::parse(name).unwrap(), Some(status));
+    let report = Command::Heartbeat { tenant: tenant(), id: id.clone(), lease: None, status, metadata, by: None };
+    let leave = Command::deregister(tenant(), id, None, Condition::None);
+    [report, leave].map(|command| world.at(now, Some(command)).len()).iter().sum()
+}
+
+#[test]
+fn starts_that_crash_after_their_registration_cause_one_alert() {
+    let mut world = World::new();
+    let alerts = [("a", 100_000), ("b", 105_000), ("c", 110_000)].map(|(name, now)| {
+        starts(&mut world, now, name);
+        ends(&mut world, now + 4_000, name, Status::Error, CRASHED)
+    });
+    assert_eq!((alerts, world.at(300_000, None)), ([1, 0, 0], vec![]));
+}
+
+#[test]
+fn start_that_is_stopped_in_time_causes_no_alert() {
+    let mut world = World::new();
+    starts(&mut world, 100_000, "a");
+    assert_eq!(ends(&mut world, 130_000, "a", Status::Maintenance, STOPPING), 0);
+    assert_eq!(world.at(300_000, None), []);
+}
+
+#[test]
+fn dismissal_of_a_degraded_instance_does_not_cover_its_failure() {
+    let mut world = World::new();
+    world.at(0, Some(register(600_000)));
+    world.at(100_000, Some(heartbeat(Status::Degraded)));
+    let (revision, at) = (world.state.revision(), WallTime(101_000));
+    world.tracker.dismiss(&[ServiceDismissal { tenant: tenant(), service: "web".into(), revision, at }]);
+    assert_eq!(world.tracker.take_due(101_000, usize::MAX).len(), 1);
+    let (revision, wall, now) = (Revision(revision.0 + 1), WallTime(200_000), InstanceCondition::Error);
+    let failure = ConditionChange { now, revision, wall, ..world.changes.last().unwrap().clone() };
+    assert_eq!(world.tracker.apply(&failure).map(|alert| alert.now), Some(now));
+}
+
 #[test]
 fn stop_of_a_failing_instance_is_no_recovery() {
     let metadata = Some(rollcall_registry::Metadata::new([(STOPPING, MetadataValue::Text("true"))]));
