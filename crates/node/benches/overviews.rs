@@ -103,6 +103,7 @@ async fn start(dir: &std::path::Path) -> (Node, Replica, Caller) {
         heartbeat_interval_ms: 100,
         election_timeout_ms_min: 400,
         election_timeout_ms_max: 800,
+        drain_ms: 0,
         snapshot_entries: 10_000,
         log_entries_kept: 1_000,
         history: HistoryLimits::default(),

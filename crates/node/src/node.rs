@@ -348,14 +348,22 @@ impl Node {
         }
     }
 
+    /// Why clients should move to other nodes although this one still answers.
+    pub fn coming_end(&self) -> Option<&'static str> {
+        if self.0.draining.is_cancelled() {
+            return Some(SHUTTING_DOWN);
+        }
+        self.0.running.get()?.replica.is_leaving().then_some("the node is about to be removed")
+    }
+
     /// The checks that must pass before a load balancer sends requests to this node.
     pub fn readiness(&self) -> Vec<Check> {
         let Some(Running { replica, first_token, .. }) = self.0.running.get() else {
             return vec![Check { name: "member", ok: false, detail: self.why_no_member() }];
         };
-        let shutting_down = self.0.draining.is_cancelled();
-        let detail = if shutting_down { SHUTTING_DOWN } else { "the node is not shutting down" }.to_owned();
-        let running = Check { name: "running", ok: !shutting_down, detail };
+        let end = self.coming_end();
+        let detail = end.unwrap_or("the node is not shutting down").to_owned();
+        let running = Check { name: "running", ok: end.is_none(), detail };
         let first_token = first_token.as_ref().and_then(|token| token.failed_check(replica));
         let named = |it: Check| if it.ok { it } else { Check { detail: self.with_names(&it.detail), ..it } };
         replica.readiness().into_iter().map(named).chain([running]).chain(first_token).collect()

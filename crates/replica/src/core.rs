@@ -23,6 +23,7 @@ use crate::leader::election::Election;
 use crate::leader::link::Link;
 use crate::leader::outage::Availability;
 use crate::membership::autopilot;
+use crate::membership::leaving::Leaving;
 use crate::observe::backup_reports::OwnReport;
 use crate::observe::contacts::LastCheck;
 use crate::observe::meters::Meters;
@@ -60,6 +61,7 @@ pub(crate) struct Core {
     pub proposing: tokio::sync::Mutex<()>,
     pub read_index_queue: ReadIndexQueue,
     pub stop: CancellationToken,
+    pub leaving: Leaving,
     /// Cancelled when this node learns that it was removed from the cluster.
     pub removed: CancellationToken,
     /// Set when this node learns that its log is not the cluster's.

@@ -35,6 +35,8 @@ pub struct Options {
     /// At least ten round trips between the nodes. All timeouts for peers depend on it.
     pub election_timeout_ms_min: u64,
     pub election_timeout_ms_max: u64,
+    /// How long this node is unready before the leader removes it.
+    pub drain_ms: u64,
     /// Log entries between two checkpoints.
     pub snapshot_entries: u64,
     /// Log entries kept behind a checkpoint, so that a follower that was away briefly needs no snapshot.

@@ -33,6 +33,7 @@ use crate::leader::hanging_disk::{self, HangingDisk};
 use crate::leader::link::{self, Link};
 use crate::leader::outage::{self, Availability};
 use crate::leader::{backoff, expiry, takeover, transfer};
+use crate::membership::leaving::Leaving;
 use crate::membership::operation::{OperateError, Operation, OperationOptions, OperationReport};
 use crate::membership::{self, ClusterStatus};
 use crate::membership::{admission, announce, operate, start, succession};
@@ -203,6 +204,7 @@ impl Replica {
             proposing: tokio::sync::Mutex::new(()),
             read_index_queue,
             stop: CancellationToken::new(),
+            leaving: Leaving::default(),
             removed: CancellationToken::new(),
             quarantine: SetOnce::new(),
             comparisons: Comparisons::default(),
@@ -413,6 +415,11 @@ impl Replica {
         let vote = succession.map(|detail| Check { name: "vote", ok: false, detail });
         let flush = self.hanging_disk().map(|hang| Check { name: "flush", ok: false, detail: hang.to_string() });
         flush.into_iter().chain(checks).chain(link::failed_check(&self.core)).chain(vote).collect()
+    }
+
+    /// Whether the leader is about to remove this node, so that its clients should move.
+    pub fn is_leaving(&self) -> bool {
+        self.core.leaving.is_expected()
     }
 
     /// Whether this node follows the log, so that it can do its share of the cluster's work. It needs no vote for that.

@@ -28,6 +28,7 @@ pub async fn start_node(directory: &Path) -> (Node, Replica) {
         heartbeat_interval_ms: 100,
         election_timeout_ms_min: 400,
         election_timeout_ms_max: 800,
+        drain_ms: 0,
         snapshot_entries: 1_000,
         log_entries_kept: 1_000,
         history: HistoryLimits::default(),

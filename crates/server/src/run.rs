@@ -552,6 +552,7 @@ fn options(
         heartbeat_interval_ms: config.heartbeat_interval_ms,
         election_timeout_ms_min: config.election_timeout_ms_min,
         election_timeout_ms_max: config.election_timeout_ms_max,
+        drain_ms: config.drain_ms,
         snapshot_entries: config.snapshot_entries,
         log_entries_kept: config.log_entries_kept,
         history: HistoryLimits { changes_max: config.history_changes_max, bytes_max: config.history_bytes_max },

@@ -25,6 +25,7 @@ mod join;
 mod latency;
 mod leaderless;
 mod leases;
+mod leaving;
 mod limits;
 mod mcp;
 mod mdns;

@@ -164,6 +164,7 @@ impl Cluster {
             heartbeat_interval_ms: 100,
             election_timeout_ms_min: 400,
             election_timeout_ms_max: 800,
+            drain_ms: 0,
             snapshot_entries: 1_000,
             log_entries_kept: 1_000,
             history: HistoryLimits { changes_max, ..HistoryLimits::default() },

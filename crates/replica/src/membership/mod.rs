@@ -10,6 +10,7 @@ pub(crate) mod autopilot;
 pub(crate) mod change_text;
 pub(crate) mod founding;
 pub(crate) mod join_secret;
+pub(crate) mod leaving;
 pub(crate) mod membership_lock;
 pub(crate) mod names;
 pub(crate) mod node_ids;
@@ -191,6 +192,9 @@ async fn execute(core: &Core, change: PendingChange) {
             if predecessor == core.node_id {
                 hand_over_to_remaining(core, &voters).await;
                 return;
+            }
+            if core.answered_within(predecessor, core.quorum_lease()) {
+                leaving::give_notice(core, predecessor, gone, operate::change_deadline(core)).await;
             }
             // The successor takes over the role, but a voter never loses its vote this way.
             let learner = gone.learner && !voted && !voters.contains(&successor);

@@ -22,7 +22,7 @@ use crate::membership::operation::{
 };
 use crate::membership::quorum::{answering, majority, shortage, shortage_of_any};
 use crate::membership::upgrade::{self, cluster_feature_level};
-use crate::membership::{admission, announce, change_text, membership_lock, names, vetting};
+use crate::membership::{admission, announce, change_text, leaving, membership_lock, names, vetting};
 use crate::peer::PeerRoute;
 use crate::peer::message::OperateRequest;
 
@@ -321,6 +321,9 @@ impl Change<'_> {
             return Ok(self.preview(Some(node_id), after, warnings).without_node(node_id));
         }
         self.hand_over_if_leader(node_id, &after).await?;
+        if self.answering.contains(&node_id) {
+            leaving::give_notice(self.core, node_id, member, self.deadline).await;
+        }
         let change = if self.voters.contains(&node_id) {
             ChangeMembers::RemoveVoters(BTreeSet::from([node_id]))
         } else {

@@ -111,6 +111,10 @@ pub(crate) async fn handle(core: &Core, route: PeerRoute, body: Bytes) -> Result
                 core.node_id, core.cluster
             )))
         }
+        PeerRoute::Leaving => {
+            let () = open(core, &body)?.body;
+            answer(&membership::leaving::take_notice(core))
+        }
         PeerRoute::Removed => {
             let () = open(core, &body)?.body;
             core.removed.cancel();
@@ -286,6 +290,7 @@ pub(crate) fn sender_address(core: &Core, route: PeerRoute, body: &[u8]) -> Opti
         | PeerRoute::ReadIndex
         | PeerRoute::Info
         | PeerRoute::Operate
+        | PeerRoute::Leaving
         | PeerRoute::Removed
         | PeerRoute::MembershipQuery
         | PeerRoute::LogLost
@@ -414,6 +419,7 @@ pub(crate) mod tests {
             heartbeat_interval_ms: 100,
             election_timeout_ms_min: 400,
             election_timeout_ms_max: 800,
+            drain_ms: 0,
             snapshot_entries: 100,
             log_entries_kept: 100,
             history: rollcall_registry::HistoryLimits::default(),

@@ -71,6 +71,8 @@ pub enum PeerRoute {
     Presence = 30,
     /// Tests whether large messages pass in both directions.
     Probe = 31,
+    /// The leader tells a node that it is about to be removed.
+    Leaving = 32,
 }
 
 impl PeerRoute {
@@ -100,6 +102,7 @@ impl PeerRoute {
         Self::Compare,
         Self::Terms,
         Self::Probe,
+        Self::Leaving,
     ];
 
     pub fn number(self) -> u8 {

@@ -202,6 +202,7 @@ impl Network {
             heartbeat_interval_ms: 100,
             election_timeout_ms_min: election_timeout_ms,
             election_timeout_ms_max: 2 * election_timeout_ms,
+            drain_ms: 0,
             snapshot_entries: 20,
             log_entries_kept: 5,
             history: HistoryLimits::default(),

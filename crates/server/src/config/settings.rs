@@ -144,8 +144,8 @@ settings! {
         metrics_open: bool = false, "BOOL", shared;
         /// Listen beyond loopback without TLS or tokens.
         insecure: bool = false, "BOOL", usual;
-        /// How long the node still answers after it was told to stop, while `/readyz` sends new clients elsewhere.
-        /// If no client has been connected for this long, it stops at once.
+        /// How long the node still answers after it was told to stop, or before its removal, while `/readyz` sends new
+        /// clients elsewhere. If no client has been connected for this long, it stops at once.
         // A proxy that probes a few times a second notices within the default. Supervisors kill a node soon after the
         // maximum.
         drain_ms: u64 = 500, "MS" in 0..=20_000;

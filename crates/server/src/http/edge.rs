@@ -102,9 +102,9 @@ impl Edge {
         assert!(self.member.set(member).is_ok(), "the edge was opened twice");
     }
 
-    /// Whether the node shuts down.
+    /// Whether the node shuts down, or is about to be removed.
     pub(crate) fn is_draining(&self) -> bool {
-        self.node.draining().is_cancelled()
+        self.node.coming_end().is_some()
     }
 
     pub(crate) async fn handle(&self, mut request: Request<Body>, connection: ConnectionStatus) -> Response {

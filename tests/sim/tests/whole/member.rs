@@ -35,6 +35,7 @@ pub(crate) fn options(dir: &Path, name: &str, start: StartMode) -> Options {
         heartbeat_interval_ms: 100,
         election_timeout_ms_min: ELECTION_MS_MIN,
         election_timeout_ms_max: ELECTION_MS_MAX,
+        drain_ms: 0,
         snapshot_entries: 60,
         log_entries_kept: 20,
         history: HistoryLimits::default(),

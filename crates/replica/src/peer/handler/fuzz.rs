@@ -83,6 +83,7 @@ pub fn check(route: PeerRoute, body: &[u8]) -> bool {
         PeerRoute::Operate => addressed::<OperateRequest, Result<OperationReport, OperateError>>,
         PeerRoute::Identify => anonymous::<(), IdentifyResponse>,
         PeerRoute::AssignId => anonymous::<AssignIdRequest, ()>,
+        PeerRoute::Leaving => addressed::<(), u64>,
         PeerRoute::Removed => addressed::<(), ()>,
         PeerRoute::MembershipQuery => addressed::<(), MembershipQueryResponse>,
         PeerRoute::Announce => addressed::<Announcement, AnnounceResponse>,
