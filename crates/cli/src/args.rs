@@ -180,6 +180,12 @@ pub(crate) enum Command {
     /// Run a program, and offer it to callers while it serves
     #[command(after_help = run::EXAMPLES)]
     Run(Box<Run>),
+    /// Succeed if callers can find the program that has this startup port. With --timeout, wait for that
+    Started {
+        /// The startup port of `rollcall run`, or of a program with an SDK
+        #[arg(value_name = "PORT", env = "ROLLCALL_STARTUP_PORT")]
+        port: rollcall_client::StartupPort,
+    },
     /// Register an instance
     #[command(after_help = instance::REGISTER_EXAMPLES)]
     Register(Box<Register>),
@@ -301,6 +307,7 @@ impl Command {
             self,
             Self::Serve(_)
                 | Self::Dev(_)
+                | Self::Started { .. }
                 | Self::Cluster(
                     Cluster::Init(_) | Cluster::Verify { .. } | Cluster::Restore(_) | Cluster::Recover(_)
                 )

@@ -140,6 +140,8 @@ pub(crate) enum Failure {
     NodeEnded { node: u16, status: std::process::ExitStatus, log: PathBuf },
     #[error("not ready within {timeout_ms} ms: {missing}")]
     NotReady { timeout_ms: u128, missing: String },
+    #[error("the startup port {port} is closed: the program does not run, or its instance has not been active yet")]
+    NotStarted { port: u16 },
     /// Too few voters answer, so the cluster cannot agree on the change.
     #[error("{action}")]
     NoQuorum {
@@ -301,6 +303,8 @@ impl Failure {
             Self::NotReady { .. } | Self::ChangeIncomplete { .. } | Self::TokenResetUnanswered { .. } => {
                 ExitCode::Timeout
             }
+            // Docker's health checks know only this code for a failure.
+            Self::NotStarted { .. } => ExitCode::Error,
             Self::ReadRegistration { .. }
             | Self::ParseRegistration { .. }
             | Self::RegistrationForm { .. }

@@ -1,5 +1,5 @@
 //! Reports to the service manager that `NOTIFY_SOCKET` names (systemd: `Type=notify`): when the node is ready, why it is
-//! not ready yet, that it still responds, and that it ends.
+//! not ready yet, that it still responds, and that it ends. For `rollcall run`: when callers can find its program.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -115,6 +115,15 @@ pub(crate) async fn report_readiness(probe: &Probe) -> Infallible {
         }
         send(lines).await;
     }
+}
+
+/// Reports that a program is ready once its instance is `active`.
+pub(crate) async fn report_started(active: impl Future<Output = ()>) -> Infallible {
+    if std::env::var_os("NOTIFY_SOCKET").is_some() {
+        active.await;
+        send(vec![NotifyState::Ready.to_string()]).await;
+    }
+    std::future::pending().await
 }
 
 pub(crate) async fn report_removed() {

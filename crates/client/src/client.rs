@@ -32,6 +32,7 @@ use crate::query::{Consistency, DiscoverQuery, Federated, WatchQuery};
 use crate::request::{Repeat, Request};
 use crate::shared_heartbeats::WaitingLeases;
 use crate::staleness::Staleness;
+use crate::startup_port::StartupPort;
 use crate::token::Token;
 use crate::turns::Turns;
 use crate::watch::{Floor, InstanceWatch};
@@ -79,6 +80,7 @@ struct Shared {
     hedging: Mutex<Hedging>,
     staleness: Staleness,
     is_probe_due: AtomicBool,
+    startup_port: Option<StartupPort>,
 }
 
 /// A condition for a registration. If it does not hold, the node responds with 412 `precondition_failed` and the
@@ -94,6 +96,10 @@ pub enum Condition {
 impl Client {
     pub fn builder() -> Builder {
         Builder::default()
+    }
+
+    pub(crate) fn startup_port(&self) -> Option<StartupPort> {
+        self.shared.startup_port.clone()
     }
 
     /// A client with the settings in the variables `ROLLCALL_…`. See [`Builder::from_env`].

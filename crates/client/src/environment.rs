@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use rollcall_text_file as text_file;
 
 use crate::error::BuildError;
+use crate::startup_port::StartupPort;
 use crate::token::{GivenToken, Token};
 
 const ENDPOINTS: &str = "ROLLCALL_ENDPOINTS";
@@ -22,6 +23,7 @@ const CA: &str = "ROLLCALL_CA";
 const CLIENT_CERT: &str = "ROLLCALL_CLIENT_CERT";
 const CLIENT_KEY: &str = "ROLLCALL_CLIENT_KEY";
 const SIGN_KEY: &str = "ROLLCALL_SIGN_KEY";
+const STARTUP_PORT: &str = "ROLLCALL_STARTUP_PORT";
 
 /// Without a scheme, so that it means https if an authority is given.
 const ENDPOINT_DEFAULT: &str = "127.0.0.1:7900";
@@ -36,7 +38,18 @@ pub(crate) struct Environment {
 
 impl Environment {
     pub(crate) fn capture(lookup: impl Fn(&'static str) -> Option<OsString>) -> Self {
-        let names = [ENDPOINTS, FIXED_ENDPOINTS, TENANT, TOKEN, TOKEN_FILE, CA, CLIENT_CERT, CLIENT_KEY, SIGN_KEY];
+        let names = [
+            ENDPOINTS,
+            FIXED_ENDPOINTS,
+            TENANT,
+            TOKEN,
+            TOKEN_FILE,
+            CA,
+            CLIENT_CERT,
+            CLIENT_KEY,
+            SIGN_KEY,
+            STARTUP_PORT,
+        ];
         let values = names.into_iter().filter_map(|name| Some((name, trimmed(lookup(name)?))));
         // Compose and Helm write `${X:-}` for a variable that is not set.
         Self { values: values.filter(|(_, value)| !value.is_empty()).collect(), used: BTreeSet::new() }
@@ -55,6 +68,11 @@ impl Environment {
 
     pub(crate) fn tenant(&mut self) -> Result<Option<String>, BuildError> {
         self.text(TENANT)
+    }
+
+    pub(crate) fn startup_port(&mut self) -> Result<Option<StartupPort>, BuildError> {
+        let Some(text) = self.text(STARTUP_PORT)? else { return Ok(None) };
+        text.parse().map(Some).map_err(|error| fault(STARTUP_PORT, format!("{error}, not `{}`", text.escape_debug())))
     }
 
     pub(crate) fn token(&mut self) -> Result<Option<GivenToken>, BuildError> {

@@ -22,6 +22,7 @@ use crate::lease_state::{LeaseState, StateReport};
 use crate::reporter::{Reported, Reporter};
 use crate::shared_heartbeats::{Answer, Renewal};
 use crate::sleep_watch::{LOOK_INTERVAL, SleepWatch};
+use crate::startup_port;
 use crate::token::Token;
 use new_description::DescriptionChange;
 
@@ -201,7 +202,13 @@ impl Registration {
         let (mut pause, mut logged) = (START_PAUSE_MIN, String::new());
         loop {
             let error = match self.register(&client).await {
-                Ok(registered) => return Ok(registered),
+                Ok(registered) => {
+                    if !logged.is_empty() {
+                        // At the level of the trouble, so that whoever has read of that also reads of its end.
+                        tracing::warn!(id = registered.registration_id, "a node has accepted the registration");
+                    }
+                    return Ok(registered);
+                }
                 Err(error) => error,
             };
             if !error.is_transient() || client.is_rejected_everywhere(&error).await {
@@ -322,6 +329,12 @@ impl KeepAlive {
         self
     }
 
+    /// Resolves once the instance is `active`, which may need a first check by the nodes. [`run`](Self::run) must run
+    /// meanwhile.
+    pub fn until_active(&self) -> impl Future<Output = ()> + Send + use<> {
+        startup_port::until_active(self.registration.client.clone(), self.instance.id.clone(), self.instance.status)
+    }
+
     /// Sends heartbeats at a third of the TTL until `shutdown` resolves, then deregisters the instance.
     ///
     /// Failures of the cluster are logged and retried. If the registry has lost the lease, the instance is registered
@@ -334,9 +347,15 @@ impl KeepAlive {
     pub async fn run(mut self, shutdown: impl Future<Output = ()>) -> Result<(), KeepAliveError> {
         let mut shutdown = std::pin::pin!(shutdown);
         let mut heartbeat_at = self.first_heartbeat_at();
+        let (port, active) = (self.registration.client.startup_port(), self.until_active());
+        let mut startup = Box::pin(async move {
+            let Some(port) = port else { return std::future::pending().await };
+            Box::pin(port.open_after(active)).await
+        });
         loop {
             tokio::select! {
                 () = &mut shutdown => return self.deregister().await,
+                never = &mut startup => match never {},
                 next = self.heartbeat(heartbeat_at) => heartbeat_at = next?,
             }
         }

@@ -12,7 +12,8 @@ pub enum LeaseState {
     Held,
     /// No node accepts heartbeats, but the lease has not expired.
     AtRisk,
-    /// The lease is gone. The client keeps trying, and registers the instance again; then the state is `Held`.
+    /// The lease is gone, or no node has renewed it within its TTL. The client keeps trying, and registers the instance
+    /// again if needed; then the state is `Held`.
     Lapsed,
     /// A newer registration has the id, and keeps it.
     Superseded,
@@ -46,6 +47,8 @@ impl fmt::Display for LeaseState {
     }
 }
 
+const UNRENEWED: &str = "no node has renewed the lease within its TTL; it has expired unless the cluster is down";
+
 type OnState = Box<dyn Fn(LeaseState, Option<&Error>) + Send + Sync>;
 
 /// The present state, and the function of the program that wants to know each change.
@@ -78,9 +81,11 @@ impl StateReport {
         self.state = state;
         let reason = error.map(|error| with_sources(error));
         match state {
-            LeaseState::Held => tracing::info!(id, "the instance is registered, and its lease is renewed again"),
+            // At the level of the trouble, so that whoever has read of that also reads of its end.
+            LeaseState::Held => tracing::warn!(id, "the instance is registered, and its lease is renewed again"),
             LeaseState::AtRisk => tracing::warn!(id, error = reason, "no node accepts heartbeats"),
-            LeaseState::Lapsed => tracing::warn!(id, error = reason, "the lease is gone; registering again"),
+            LeaseState::Lapsed if error.is_some() => tracing::warn!(id, error = reason, "{UNRENEWED}"),
+            LeaseState::Lapsed => tracing::warn!(id, "the lease is gone; registering again"),
             // `KeepAlive::run` returns these.
             LeaseState::Superseded | LeaseState::Refused | LeaseState::Closed => {}
         }

@@ -138,6 +138,7 @@ mod signature;
 mod sleep_watch;
 mod sources;
 mod staleness;
+mod startup_port;
 mod tls;
 mod token;
 mod turns;
@@ -174,6 +175,7 @@ pub use rollcall_api::{
     UpdateType, build,
 };
 pub use signature::stamp_registration;
+pub use startup_port::{StartupPort, StartupPortError};
 pub use tls::TlsTrouble;
 pub use token::Token;
 pub use watch::{InitCause, InstanceEvent, InstanceWatch};

@@ -77,6 +77,8 @@ export class Registration {
   #unheard = new Scope([]);
   #pause = new Scope([]);
   #life = new Scope([]);
+  /** Lasts from the first accepted registration to the final state. */
+  #registered: Scope | undefined;
   #stopBeganAt: number | undefined;
   #isEnding = false;
   #end: Promise<void> | undefined;
@@ -155,6 +157,7 @@ export class Registration {
     this.#isEnding = false;
     this.#pause = new Scope([]);
     this.#life = new Scope([]);
+    this.#registered = undefined;
     this.#enter("waiting");
     this.#log("its server listens again, so it returns");
     this.#loop = this.#keep(() => {});
@@ -255,6 +258,7 @@ export class Registration {
   #giveWay(refusal: Error): void {
     if (this.#isEnding) return;
     this.#enter("superseded", refusal);
+    this.#registered?.abort();
     const reminder = setInterval(() => this.#logRefusal("superseded", refusal), REMINDER_MS).unref();
     this.#life.signal.addEventListener("abort", () => clearInterval(reminder));
   }
@@ -268,6 +272,10 @@ export class Registration {
     const { lease, service } = body as { lease: Lease; service: Instance };
     this.#lease = { ...lease, cluster };
     this.#url = service.url;
+    if (!this.#registered) {
+      this.#registered = new Scope([this.#life.signal]);
+      this.#requests.startupPort?.follow(service, this.#registered.signal);
+    }
     // The same content again keeps what a predecessor reported before it was killed.
     const inherited = [STOPPING, CRASHED].filter((mark) => service.metadata[mark]).map((mark) => [mark, ""]);
     const metadata = { ...Object.fromEntries(inherited), ...this.#metadata };

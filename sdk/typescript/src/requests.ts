@@ -6,9 +6,10 @@ import { hasCode, UnavailableError } from "./errors.js";
 import { type Answer, type Head, isStale, type NodeRequest, type Nodes, type RequestOptions } from "./nodes.js";
 import { hasUnspecifiedHost, ownHost, withHost } from "./own-host.js";
 import { Race } from "./race.js";
+import { StartupPort } from "./startup-port.js";
 import { now, Scope } from "./time.js";
 import { Turns } from "./turns.js";
-import type { AgentDescription } from "./types.js";
+import type { AgentDescription, Instance } from "./types.js";
 
 /** Each request needs a connection. The handshakes of a larger burst would take so long that they pass for dead nodes. */
 const AT_ONCE_MAX = 20;
@@ -22,6 +23,7 @@ const OWN_WRITE_MS = 2_000;
 /** Each method throws a node's refusal. */
 export class Requests {
   readonly nodes: Nodes;
+  readonly startupPort: StartupPort | undefined;
   readonly #reads = new Turns(AT_ONCE_MAX);
   readonly #writes = new Turns(AT_ONCE_MAX);
   /** The URLs with an unspecified host that the log has named already. */
@@ -34,6 +36,7 @@ export class Requests {
 
   constructor(nodes: Nodes) {
     this.nodes = nodes;
+    this.startupPort = nodes.settings.startupPort && new StartupPort(this, nodes.settings.startupPort);
   }
 
   async register(description: AgentDescription, options: RequestOptions): Promise<Answer> {
@@ -59,6 +62,11 @@ export class Requests {
   deregister(id: string, lease: number | undefined, options: RequestOptions): Promise<Answer> {
     const path = lease === undefined ? pathOf(id) : `${pathOf(id)}?lease_id=${lease}`;
     return this.#write({ ...options, method: "DELETE", path, expects: "deregistered", isOnce: lease === undefined });
+  }
+
+  async instance(id: string, options: RequestOptions): Promise<Instance> {
+    const path = `${pathOf(id)}?consistency=local`;
+    return (await this.lookUp({ ...options, method: "GET", path, expects: "lease" })).body as Instance;
   }
 
   /** Asks again if the node is stale, and a better one answers. */

@@ -1,4 +1,5 @@
 import { readFileSync, statSync } from "node:fs";
+import { isIP, type ListenOptions } from "node:net";
 import { resolve } from "node:path";
 import { createSecureContext } from "node:tls";
 import { asError, SettingsError } from "./errors.js";
@@ -44,6 +45,7 @@ export interface Settings {
   token: () => string | undefined;
   tls: Tls;
   timeoutMs: number;
+  startupPort: ListenOptions | undefined;
   log: (message: string) => void;
   /** For trouble that keeps callers away until somebody mends it. */
   logError: (message: string) => void;
@@ -66,6 +68,7 @@ export function readSettings(options: ClientOptions): Settings {
     token: tokenSource(options),
     tls,
     timeoutMs,
+    startupPort: readStartupPort(),
     log: options.log ?? ((message) => console.warn(`rollcall: ${message}`)),
     logError: (message) =>
       options.log ? options.log(`ERROR: ${message}`) : console.error(`rollcall: ERROR: ${message}`),
@@ -83,6 +86,15 @@ function readSwitch(name: string): boolean {
   if (/^(true|yes|on|1|t|y|enabled)$/i.test(text)) return true;
   if (/^(false|no|off|0|f|n|disabled)$/i.test(text)) return false;
   throw new SettingsError(`ROLLCALL_${name} must be true or false, not "${text}"`);
+}
+
+function readStartupPort(): ListenOptions | undefined {
+  const text = variable("STARTUP_PORT");
+  if (text === undefined) return undefined;
+  const [, host, digits] = /^(?:\[?(.+?)\]?:)?(\d+)$/.exec(text) ?? [];
+  const port = Number(digits);
+  if (port > 0 && port < 2 ** 16 && (host === undefined || isIP(host))) return host ? { host, port } : { port };
+  throw new SettingsError(`ROLLCALL_STARTUP_PORT must be a port, or an IP address with a port, not "${text}"`);
 }
 
 function parseEndpoint(text: string, hasAuthority: boolean): URL {

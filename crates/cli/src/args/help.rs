@@ -4,7 +4,7 @@ use clap::Command;
 
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Run a cluster", &["dev", "serve", "status", "doctor", "cluster", "config", "bench"]),
-    ("Register instances", &["run", "register", "heartbeat", "deregister"]),
+    ("Register instances", &["run", "started", "register", "heartbeat", "deregister"]),
     ("Find instances", &["services", "tenants", "discover", "get", "pick", "watch", "history"]),
     (
         "Manage health and traffic",

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use rollcall_bench::args::parse_duration;
+use rollcall_client::StartupPort;
 
 use super::{RegistrationFields, SignKey};
 
@@ -35,6 +36,9 @@ pub(crate) struct Run {
     /// Ctrl-C or a second signal skips the pause [default: 6.5s]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) stop_pause: Option<Duration>,
+    /// Open this TCP port once the instance is active, for the startup probe of a platform. `IP:PORT` limits it to one address
+    #[arg(long, value_name = "PORT", env = "ROLLCALL_STARTUP_PORT")]
+    pub(crate) startup_port: Option<StartupPort>,
     #[command(flatten)]
     pub(crate) agent: AgentFlags,
     #[command(flatten)]

@@ -37,6 +37,7 @@ mod search;
 mod serve;
 mod services;
 mod sign;
+mod started;
 mod sync;
 mod sync_status;
 mod template;
@@ -101,6 +102,7 @@ pub(crate) fn run(cli: Cli) -> Result<u8, Failure> {
         Command::Status(flags) => block_on(cluster_status::run(&global, &flags)).map(done),
         Command::Doctor(args) => block_on(doctor::run(&global, &args)).map(done),
         Command::Run(args) => block_on(run::run(&global, *args)),
+        Command::Started { port } => block_on(started::run(&global, &port)).map(done),
         Command::Register(args) => block_on(register::run(&global, *args)),
         Command::Heartbeat(args) => block_on(instance::heartbeat(&global, args)).map(done),
         Command::Deregister(args) => block_on(instance::deregister(&global, &args)).map(done),

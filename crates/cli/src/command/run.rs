@@ -44,7 +44,11 @@ pub(super) async fn run(global: &Global, args: Run) -> Result<u8, Failure> {
     if is_agent && args.key.sign_key.is_some() {
         tracing::warn!("the registration is not signed, because the nodes add the tools or the card to it");
     }
-    let client = if is_agent { super::client(global)? } else { sign::client(global, &args.key)? };
+    let mut builder = super::builder(global, global.tenant.as_deref())?;
+    if let Some(port) = args.startup_port {
+        builder = builder.startup_port(port);
+    }
+    let client = super::build(if is_agent { builder } else { sign::with_key(builder, &args.key)? })?;
     let mut document = register::document(args.file.as_deref(), args.fields)?;
     // A file with a signature must stay as it is.
     if document["ttl_ms"].is_null() && document[SIGNATURE].is_null() {

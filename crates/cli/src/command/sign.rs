@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use rollcall_client::{Client, stamp_registration};
+use rollcall_client::{Builder, Client, stamp_registration};
 use rollcall_signature::{SigningKey, statement};
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -54,9 +54,12 @@ pub(super) fn run(args: Sign, format: Format) -> Result<(), Failure> {
 
 /// Returns a client that signs registrations if a key is given.
 pub(super) fn client(global: &Global, key: &SignKey) -> Result<Client, Failure> {
-    let Some(path) = &key.sign_key else { return super::client(global) };
-    let pem = Zeroizing::new(read_text(path)?);
-    super::build(super::builder(global, global.tenant.as_deref())?.signing_key(&pem))
+    super::build(with_key(super::builder(global, global.tenant.as_deref())?, key)?)
+}
+
+pub(super) fn with_key(builder: Builder, key: &SignKey) -> Result<Builder, Failure> {
+    let Some(path) = &key.sign_key else { return Ok(builder) };
+    Ok(builder.signing_key(&Zeroizing::new(read_text(path)?)))
 }
 
 fn signed(mut document: Map<String, Value>, key: &SigningKey, stamp: bool) -> Result<Value, Failure> {

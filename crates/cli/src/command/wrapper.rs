@@ -27,6 +27,7 @@ use super::{attempt, crash};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::process::{ChildProcess, Signals, shell_code};
+use crate::supervisor;
 
 /// How long processes get to end if no service manager waits to kill them: a program whose registration was refused or
 /// lost, and what a program has left behind.
@@ -106,7 +107,7 @@ impl Wrapper {
         document: &Value,
         ready: impl Future<Output = Value>,
     ) -> Result<u8, Failure> {
-        let started = Program::start(words);
+        let started = Program::start(words, self.stop);
         if let (Err(Failure::Spawn { source, .. }), Stop::AfterPause(_)) = (&started, self.stop) {
             let cause = format!("cannot start: {source}");
             FailedStart::new(&self.client, document, self.ids)
@@ -168,7 +169,10 @@ impl Wrapper {
                 reporter.fail(reason);
             }
         };
-        presence.run(ended).await.map_err(|source| Failure::KeepAlive { source })
+        tokio::select! {
+            never = supervisor::report_started(presence.until_active()) => match never {},
+            kept = presence.run(ended) => kept.map_err(|source| Failure::KeepAlive { source }),
+        }
     }
 
     /// Returns none if the program ends or is stopped first.
@@ -222,10 +226,14 @@ enum Event {
 }
 
 impl Program {
-    fn start(words: &[OsString]) -> Result<Self, Failure> {
+    fn start(words: &[OsString], stop: Stop) -> Result<Self, Failure> {
         let (name, arguments) = words.split_first().expect("the command line has a program");
         let (stops, mut command) = (Signals::new()?, Command::new(name));
         command.args(arguments);
+        if let Stop::AfterPause(_) = stop {
+            // The port speaks for this instance, and not for one that the program registers by an SDK.
+            command.env_remove("ROLLCALL_STARTUP_PORT");
+        }
         let process = ChildProcess::start(command)?;
         // Only now, so that the program inherits which of them are ignored, as SIGHUP is under `nohup`.
         Ok(Self { process, stops, reloads: Signals::reloads()?, timeout: STOP_TIMEOUT })

@@ -22,6 +22,7 @@ mod sign;
 #[expect(dead_code, unreachable_pub, reason = "the tests of clusters share this file, and use all of it")]
 #[path = "../../../../tests/src/skip.rs"]
 mod skip;
+mod startup;
 mod supervised;
 mod support;
 mod task;

@@ -12,7 +12,7 @@ use crate::support::{Running, reserve_address, rollcall, run, wait_until};
 
 const TOKEN_FILE: &str = "admin.token";
 
-struct Node {
+pub(crate) struct Node {
     address: String,
     directory: TempDir,
     _process: Running,
@@ -20,7 +20,7 @@ struct Node {
 }
 
 impl Node {
-    fn start(flags: &[&str]) -> Self {
+    pub(crate) fn start(flags: &[&str]) -> Self {
         Self::start_in(tempfile::tempdir().expect("a directory"), flags)
     }
 
@@ -39,7 +39,7 @@ impl Node {
         std::fs::read_to_string(self.directory.path().join(name)).unwrap_or_default()
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = rollcall(&["--endpoint", &self.address]);
         command
             .args(line.split(' '))
@@ -54,7 +54,7 @@ impl Node {
     }
 
     #[track_caller]
-    fn says(&self, line: &str, part: &str) -> String {
+    pub(crate) fn says(&self, line: &str, part: &str) -> String {
         let output = self.output(line);
         assert!(output.contains(part), "{line}: `{part}` is not in: {output}");
         output
@@ -67,7 +67,7 @@ impl Node {
         response
     }
 
-    fn comes_to_say(&self, line: &str, part: &str) {
+    pub(crate) fn comes_to_say(&self, line: &str, part: &str) {
         wait_until(&format!("`{line}` says `{part}`"), || self.output(line).contains(part));
     }
 }

@@ -24,6 +24,7 @@ use crate::own_writes::OwnWrites;
 use crate::pools::Pools;
 use crate::shared_heartbeats::WaitingLeases;
 use crate::staleness::{Listener, Staleness};
+use crate::startup_port::StartupPort;
 use crate::tls::Tls;
 use crate::token::{GivenToken, Token};
 use crate::turns::Turns;
@@ -46,6 +47,7 @@ pub struct Builder {
     watch_silence_max: Option<Duration>,
     on_staleness: Listener,
     probes: bool,
+    startup_port: Option<StartupPort>,
     environment: Option<Environment>,
     pub(crate) resolver: Resolver,
 }
@@ -63,6 +65,7 @@ impl Builder {
     /// | `ROLLCALL_CA` | a file for [`ca`](Self::ca) |
     /// | `ROLLCALL_CLIENT_CERT`, `ROLLCALL_CLIENT_KEY` | files for [`client_certificate`](Self::client_certificate) |
     /// | `ROLLCALL_SIGN_KEY` | a file for [`signing_key`](Self::signing_key) |
+    /// | `ROLLCALL_STARTUP_PORT` | [`startup_port`](Self::startup_port) |
     ///
     /// A blank variable counts as not set. A call of one of these methods overrides its variables, which are then not
     /// checked. So [`endpoint`](Self::endpoint) replaces the endpoints of the variable, and does not add to them.
@@ -179,6 +182,13 @@ impl Builder {
         self
     }
 
+    /// Opens this port once an instance that the client [keeps alive](Client::keep_alive) is `active`. A platform that
+    /// probes it stops no old replica before callers can find the new one.
+    pub fn startup_port(mut self, port: StartupPort) -> Self {
+        self.startup_port = Some(port);
+        self
+    }
+
     /// # Errors
     /// If there is no endpoint, an endpoint is not the URL of a node, the token or tenant does not fit into a header,
     /// the token file or the certificates cannot be used, or a token is given with `mdns:` but without an authority.
@@ -197,6 +207,9 @@ impl Builder {
         }
         if self.tenant.is_none() {
             self.tenant = environment.tenant()?;
+        }
+        if self.startup_port.is_none() {
+            self.startup_port = environment.startup_port()?;
         }
         if self.token.is_none() {
             self.token = environment.token()?;
@@ -255,6 +268,7 @@ impl Builder {
             hedging: Mutex::new(Hedging::new(tokio::time::Instant::now())),
             staleness: Staleness::new(self.on_staleness),
             is_probe_due: self.probes.into(),
+            startup_port: self.startup_port,
         };
         Ok(Client::new(Arc::new(shared), self.timeout))
     }

@@ -3,7 +3,9 @@
 import os
 import ssl
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from ipaddress import ip_address
 from os import PathLike
 from pathlib import Path
 from typing import TypeGuard
@@ -42,6 +44,8 @@ class Settings:
     timeout: float
     fixed_endpoints: bool = False
     """Whether to use only the given endpoints, in their order."""
+    startup_port: tuple[str, int] | None = None
+    """What to open once an instance is active. An empty host means all addresses."""
 
     @classmethod
     def read(
@@ -82,6 +86,7 @@ class Settings:
             signing_key=_path(signing_key, "ROLLCALL_SIGN_KEY"),
             timeout=check_timeout(timeout),
             fixed_endpoints=_switch(fixed_endpoints, "ROLLCALL_FIXED_ENDPOINTS"),
+            startup_port=_startup_port(),
         )
 
     def tls(self) -> ssl.SSLContext | None:
@@ -174,6 +179,16 @@ def _switch(given: object, variable: str) -> bool:
     if text.lower() not in (*TRUE_WORDS, *FALSE_WORDS):
         raise SettingsError(f"{variable} must be true or false, not {text!r}")
     return text.lower() in TRUE_WORDS
+
+
+def _startup_port() -> tuple[str, int] | None:
+    if (text := _variable("ROLLCALL_STARTUP_PORT")) is None:
+        return None
+    host, colon, port = text.rpartition(":")
+    with suppress(ValueError):
+        if port.isdecimal() and 0 < int(port) < 2**16:
+            return str(ip_address(host.strip("[]"))) if colon else "", int(port)
+    raise SettingsError(f"ROLLCALL_STARTUP_PORT must be a port, or an IP address with a port, not {text!r}")
 
 
 def _variable(name: str) -> str | None:

@@ -178,7 +178,8 @@ fn shared_machine(facts: &Facts) -> Vec<Finding> {
         Severity::Warning
     };
     let what = format!("{} share a machine; if it fails, nothing can be written", name_nodes(&nodes));
-    let help = "run each voter on a machine of its own; in Kubernetes, see `podAntiAffinity`";
+    let help =
+        "run each voter on a machine of its own; in Kubernetes, set the chart's `separateMachines` to `evenly`";
     vec![Finding::new(severity, "quorum_on_one_machine", what, help).at(nodes)]
 }
 

@@ -30,7 +30,8 @@ class Core:
         fork.warn_of_unsafe_forks()
         self.nodes = Nodes(settings)
         self.registrar = Registrar(self.nodes, Signer(settings.signing_key) if settings.signing_key else None)
-        self._leases = Leases(self.nodes, self.registrar, self._stop_if_unused)
+        self._startup_port = settings.startup_port
+        self._leases = Leases(self.nodes, self.registrar, self._stop_if_unused, self._startup_port)
         self.is_closed = False
         self._followers: set[Follower] = set()
         self._users: set[object] = set()
@@ -145,7 +146,7 @@ class Core:
         """Continues in a forked child with a thread and connections of its own. See `fork`."""
         parents = self._thread, self._leases, self.nodes.leave_to_parent()
         self._leases.leave_to_parent()
-        self._leases = Leases(self.nodes, self.registrar, self._stop_if_unused)
+        self._leases = Leases(self.nodes, self.registrar, self._stop_if_unused, self._startup_port)
         self._thread = None
         notify.leave_to_parent()
         return parents

@@ -20,7 +20,7 @@ LeaseState = Literal["waiting", "held", "at_risk", "lapsed", "superseded", "refu
 - `waiting`: no node has accepted the registration yet.
 - `held`: a node accepted the last heartbeat.
 - `at_risk`: no node accepts heartbeats, but the lease has not expired.
-- `lapsed`: the lease is gone. The SDK keeps trying, and registers the instance again.
+- `lapsed`: the lease is gone, or no node has renewed it within its TTL. The SDK keeps trying.
 - `superseded`: a newer registration has the id, and keeps it.
 - `refused`: a node refuses the registration.
 - `closed`: the program closed the registration, or this process is a forked child.
@@ -36,6 +36,8 @@ MESSAGES: Mapping[LeaseState, tuple[int, str]] = {
     "refused": (logging.WARNING, "%s is refused"),
     "closed": (logging.INFO, "the registration of %s is closed"),
 }
+
+UNRENEWED = "no node has renewed the lease of %s within its TTL; it has expired unless the cluster is down"
 
 log = logging.getLogger("rollcall_client")
 
@@ -132,8 +134,13 @@ class Lease:
         self.error = error
         if state == self.state:
             return
-        self.state = state
         level, message = MESSAGES[state]
+        if state == "held" and self.state != "waiting":
+            # Whoever has read of the trouble also reads of its end.
+            level = logging.WARNING
+        elif state == "lapsed" and self.lease_id is not None and error is not None:
+            message = UNRENEWED
+        self.state = state
         if logs:
             log.log(level, message if error is None else f"{message}: %s", self.id, *([error] if error else []))
         if self.is_final:

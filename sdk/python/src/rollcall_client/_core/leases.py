@@ -16,6 +16,7 @@ from .lease import Lease
 from .nodes import Nodes
 from .registrar import Registrar
 from .reminder import Reminder
+from .startup_port import StartupPort
 from .stop import CONFIRMATION_TIMEOUT, Stage
 
 log = logging.getLogger("rollcall_client")
@@ -54,7 +55,10 @@ def _close_deadline(leases: Iterable[Lease]) -> float:
 class Leases:
     """Runs in the client's own loop, so no other work of the program can delay a heartbeat."""
 
-    def __init__(self, nodes: Nodes, registrar: Registrar, on_ended: Callable[[], None]) -> None:
+    def __init__(
+        self, nodes: Nodes, registrar: Registrar, on_ended: Callable[[], None], startup_port: tuple[str, int] | None
+    ) -> None:
+        self._startup_port = StartupPort(nodes, startup_port) if startup_port and not nodes.is_in_memory else None
         self._nodes = nodes
         self._registrar = registrar
         self._on_ended = on_ended
@@ -82,6 +86,8 @@ class Leases:
         if self._heartbeats is None:
             self._heartbeats = self._start(self._send_heartbeats())
         self._kept.add(lease)
+        if self._startup_port:
+            self._start(self._startup_port.follow(lease))
         if not wait:
             if self._nodes.is_in_memory:
                 # It answers at once, and then a test that looks at it sees the instance.
