@@ -85,6 +85,8 @@ metadata:
     app: rollcall
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
+  # By this, Helm knows whether an upgrade restarts the pods.
+  annotations: {rollcall/template: "7cd3ce74f344780898a731403e2e96a8221a81646f4c1ca09ad746297aaa3633"}
 spec:
   serviceName: rollcall
   replicas: 3
@@ -93,6 +95,7 @@ spec:
   podManagementPolicy: Parallel
   # Before an update restarts the next pod, the services have time to direct clients to this one.
   minReadySeconds: 5
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:
     matchLabels: {app: rollcall}
   template:
@@ -123,6 +126,12 @@ spec:
           type: RuntimeDefault
       terminationGracePeriodSeconds: 40
       topologySpreadConstraints:
+      - labelSelector:
+          matchLabels:
+            app: rollcall
+        maxSkew: 1
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: DoNotSchedule
       - labelSelector:
           matchLabels:
             app: rollcall

@@ -51,8 +51,17 @@ recover:
 resources:
   requests: {cpu: 250m, memory: 512Mi}
 
-# `required` never puts two nodes on one machine. A pod then waits for another machine.
-separateMachines: preferred
+# `evenly` spreads the nodes over the machines that nodeSelector and affinity admit, and keeps them so through drains. One machine
+# is enough, but a machine that takes no pods counts too. `required` never puts two nodes on one machine. `preferred` lets
+# them share one whenever a pod would otherwise wait. Empty: `evenly`, but a running release keeps `preferred`.
+separateMachines: ""
+
+# Helm refuses to restart the pods while the cluster cannot do without one. To insist, set this to the number in its message.
+# That is the number of the revision, so it has no effect on later upgrades.
+restartAnyway: 0
+
+# With `OnDelete`, a pod gets a change only when you delete it.
+updateStrategy: RollingUpdate
 
 tls:
   # Without TLS, only the network policy restricts access.
@@ -89,7 +98,13 @@ listenHost: 0.0.0.0
 # Further variables of the nodes, such as [{name: ROLLCALL_JWT_SECRET, valueFrom: {secretKeyRef: …}}].
 env: []
 
-# Further ports that `settings` opens, such as [{name: dns, port: 8600, protocol: UDP}].
+# Lets the nodes answer DNS, by the Services NAME-dns and NAME-dns-NUMBER, to which the cluster's DNS can forward.
+dns:
+  enabled: false
+  # The resolvers that the network policy admits, to this port only. Empty: CoreDNS in kube-system.
+  from: []
+
+# Further ports that `settings` opens, such as [{name: consul, port: 8500}].
 ports: []
 
 # Further volumes of the nodes.
@@ -173,6 +188,13 @@ serviceMonitor:
   enabled: false
   # The labels by which your Prometheus selects monitors.
   labels: {}
+
+# The jobs that remove nodes, roll back and restore. Their image, security contexts and placement are those of the nodes.
+jobs:
+  # Empty: small requests, and small limits of the kinds that the nodes have. A restore gets the nodes' resources.
+  resources: {}
+  podAnnotations: {}
+  podLabels: {}
 
 # When `replicas` is smaller than before, Helm removes the last nodes from the cluster, and then their pods. Argo CD does not
 # see the number before: set this to true together with the smaller number.

@@ -59,6 +59,9 @@ fn chart_takes_every_option_and_refuses_other_values() {
         "networkPolicy": {"from": [{"namespaceSelector": {}}]},
         "serviceMonitor": {"enabled": true, "labels": {"release": "prometheus"}},
         "removeNodes": true,
+        "dns": {"enabled": true},
+        "jobs": {"resources": {"limits": {"memory": "1Gi"}}, "podLabels": {"a": "b"}, "podAnnotations": {"a": "b"}},
+        "updateStrategy": "OnDelete",
         "sync": {"enabled": true, "all": true, "keep": "2h", "replicas": 2, "podAnnotations": {"team": "a"}},
         "image": "example/rollcall:1",
         "firstTokenSecret": "first",
@@ -95,7 +98,11 @@ fn chart_takes_every_option_and_refuses_other_values() {
     // It has no schemas for the objects of cert-manager and the Prometheus Operator.
     let validated = validate.output().expect("the program starts");
     assert!(validated.status.success(), "{}", String::from_utf8_lossy(&validated.stdout));
-    let node = &rendered_all["objects"]["StatefulSet rollcall"]["spec"]["template"]["spec"]["containers"][0];
+    let objects = &rendered_all["objects"];
+    assert_eq!(objects["Service rollcall-dns-4"]["spec"]["publishNotReadyAddresses"], true);
+    let names = objects["Certificate rollcall-tls"]["spec"]["dnsNames"].as_array().expect("names");
+    assert!(["localhost", "rollcall.default.svc.cluster.local"].iter().all(|name| names.contains(&json!(name))));
+    let node = &objects["StatefulSet rollcall"]["spec"]["template"]["spec"]["containers"][0];
     let variables = node["env"].as_array().expect("variables");
     for (name, value) in [("TTL_MS_MAX", "90000000"), ("TENANTS", "a,b"), ("TLS_CLIENT_CA", "/tls/clients/ca.crt")] {
         let variable = json!({"name": format!("ROLLCALL_{name}"), "value": value});

@@ -39,6 +39,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 
 {{- define "rollcall.replicas" }}{{ .Values.replicaCount | default .Values.replicas | int }}{{ end }}
 {{- define "rollcall.port" }}{{ (.Values.service).port | default 7900 }}{{ end }}
+{{- define "rollcall.dnsPort" }}{{ (.Values.settings).dns_listen | default "8600" | regexFind "[0-9]+$" }}{{ end }}
 {{- define "rollcall.secret" }}{{ .Values.tls.secret | default (printf "%s-tls" (include "rollcall.fullname" .)) }}{{ end }}
 {{- define "rollcall.peerSecret" }}
 {{- .Values.tls.peerSecret | default (printf "%s-peer-tls" (include "rollcall.fullname" .)) }}

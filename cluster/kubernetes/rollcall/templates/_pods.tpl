@@ -49,8 +49,30 @@ securityContext:
 {{- omit $pod "containers" "volumes" | toYaml }}
 {{- end }}
 
+{{- /* The value, or else `evenly`. But a running release keeps the rule that its pods have, because they may fit no other. */}}
+{{- define "rollcall.separateMachines" }}
+{{- $running := (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "rollcall.fullname" .)).spec }}
+{{- $rule := empty $running | ternary "evenly" "preferred" }}
+{{- range (($running).template).spec | default dict | dig "topologySpreadConstraints" list }}
+{{- if and (eq .topologyKey "kubernetes.io/hostname") (eq .whenUnsatisfiable "DoNotSchedule") }}{{ $rule = "evenly" }}{{ end }}
+{{- end }}
+{{- .Values.separateMachines | default $rule }}
+{{- end }}
+
+{{- /*
+An even spread counts a drained machine too, so its pod waits for it. Unlike required anti-affinity, it admits any number of
+pods on a single machine.
+*/}}
 {{- define "rollcall.nodePod" }}
-{{- include "rollcall.spread" (list (include "rollcall.mergedPod" . | fromYaml) (include "rollcall.fullname" .) .Values.separateMachines) }}
+{{- $name := include "rollcall.fullname" . }}
+{{- $separate := include "rollcall.separateMachines" . }}
+{{- $pod := include "rollcall.mergedPod" . | fromYaml }}
+{{- $even := dict "topologyKey" "kubernetes.io/hostname" "maxSkew" 1 "whenUnsatisfiable" "DoNotSchedule" }}
+{{- $_ := set $even "labelSelector" (dict "matchLabels" (dict "app" $name)) }}
+{{- $adds := eq $separate "evenly" }}
+{{- range $pod.topologySpreadConstraints }}{{ if eq .topologyKey $even.topologyKey }}{{ $adds = false }}{{ end }}{{ end }}
+{{- if $adds }}{{ $_ := set $pod "topologySpreadConstraints" (append ($pod.topologySpreadConstraints | default list) $even) }}{{ end }}
+{{- include "rollcall.spread" (list $pod $name (eq $separate "required" | ternary "required" "preferred")) }}
 {{- end }}
 
 {{- /*
@@ -77,6 +99,27 @@ those of the pod.
 {{- with $pod.affinity }}{{ $_ := unset . "podAntiAffinity" }}{{ end }}
 {{- if (.Values.serviceAccount).create }}{{ $_ := unset $pod "serviceAccountName" }}{{ end }}
 {{- set $pod "restartPolicy" "Never" | toYaml }}
+{{- end }}
+
+{{- /* Takes (list ROOT LABELS). */}}
+{{- define "rollcall.jobMetadata" }}
+{{- $jobs := (first .).Values.jobs | default dict -}}
+labels:
+  {{- merge (last .) ($jobs.podLabels | default dict) | toYaml | nindent 2 }}
+{{- with $jobs.podAnnotations }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- /* For the jobs that only send requests. A quota admits no pod without its kind of limit, so they have those of the nodes. */}}
+{{- define "rollcall.jobResources" }}
+{{- $small := dict "cpu" "250m" "memory" "128Mi" "ephemeral-storage" "64Mi" }}
+{{- $limits := dict }}
+{{- range $kind, $_ := (.Values.resources).limits }}{{ $limits = merge $limits (pick $small $kind) }}{{ end }}
+{{- $resources := dict "requests" (merge (deepCopy $limits) (dict "cpu" "50m" "memory" "32Mi")) }}
+{{- with $limits }}{{ $_ := set $resources "limits" . }}{{ end }}
+{{- (.Values.jobs).resources | default $resources | toYaml }}
 {{- end }}
 
 {{- /* Takes (list ROOT PATH TIMES VALUE), and merges the value into the chart's probe. */}}

@@ -50,6 +50,9 @@ token_file: /first-token/token
 admin_token_file: /data/admin.token
 {{- end }}
 {{- end }}
+{{- if (.Values.dns).enabled }}
+dns_listen: "{{ .Values.listenHost }}:8600"
+{{- end }}
 {{- if (.Values.backups).enabled }}
 backup_dir: /backups
 {{- end }}

@@ -19,11 +19,18 @@ spec:
   usages: [digital signature, server auth, client auth]
   dnsNames:
     - "*.{{ $nodes }}"
+    - "*.{{ $nodes }}.cluster.local"
+    - {{ $name }}
+    - {{ $name }}.{{ .Release.Namespace }}
     - {{ $nodes }}
+    - {{ $nodes }}.cluster.local
     - {{ $api }}
     - {{ $api }}.{{ .Release.Namespace }}
     - {{ $api }}.{{ .Release.Namespace }}.svc
     - {{ $api }}.{{ .Release.Namespace }}.svc.cluster.local
+    # For `kubectl port-forward`.
+    - localhost
+  ipAddresses: [127.0.0.1]
 ---
 apiVersion: cert-manager.io/v1
 kind: Issuer

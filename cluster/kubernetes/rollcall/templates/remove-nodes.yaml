@@ -53,7 +53,7 @@ spec:
   template:
     metadata:
       # The network policy admits this label.
-      labels: {app: {{ $name }}-remove-nodes, rollcall-client: "true"}
+      {{- include "rollcall.jobMetadata" (list $ (dict "app" (printf "%s-remove-nodes" $name) "rollcall-client" "true")) | nindent 6 }}
     spec:
       {{- include "rollcall.jobPod" $ | nindent 6 }}
       containers:
@@ -79,7 +79,7 @@ spec:
               valueFrom: {secretKeyRef: {name: {{ quote $token }}, key: token, optional: true}}
             {{- end }}
           resources:
-            requests: {cpu: 50m, memory: 32Mi}
+            {{- include "rollcall.jobResources" $ | nindent 12 }}
           {{- if $.Values.tls.enabled }}
           volumeMounts:
             - {name: tls, mountPath: /tls/clients}

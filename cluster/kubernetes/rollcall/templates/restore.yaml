@@ -73,7 +73,7 @@ spec:
   backoffLimit: 0
   template:
     metadata:
-      labels: {app: {{ $name }}-restore}
+      {{- include "rollcall.jobMetadata" (list . (dict "app" (printf "%s-restore" $name))) | nindent 6 }}
     spec:
       {{- include "rollcall.jobPod" . | nindent 6 }}
       containers:

@@ -71,7 +71,7 @@ spec:
     spec:
       {{- /* Only the nodes show how many machines there are. A single pod's successor may need its machine. */}}
       {{- $fits := and (gt $replicas 1) (le $replicas (include "rollcall.replicas" . | int)) }}
-      {{- $separate := $fits | ternary .Values.separateMachines "preferred" }}
+      {{- $separate := and $fits (eq (.Values.separateMachines | default "") "required") | ternary "required" "preferred" }}
       {{- /* Unlike anti-affinity, this ignores terminating pods. So the pods are still apart after an update. */}}
       {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway" }}
       {{- $_ := set $apart "labelSelector" (dict "matchLabels" (dict "app" $name)) }}
