@@ -195,6 +195,10 @@ async fn execute(core: &Core, change: PendingChange) {
             }
             if core.answered_within(predecessor, core.quorum_lease()) {
                 leaving::give_notice(core, predecessor, gone, operate::change_deadline(core)).await;
+                // The successor may have failed meanwhile.
+                if successor != core.node_id && !core.answered_within(successor, core.quorum_lease()) {
+                    return;
+                }
             }
             // The successor takes over the role, but a voter never loses its vote this way.
             let learner = gone.learner && !voted && !voters.contains(&successor);

@@ -323,6 +323,8 @@ impl Change<'_> {
         self.hand_over_if_leader(node_id, &after).await?;
         if self.answering.contains(&node_id) {
             leaving::give_notice(self.core, node_id, member, self.deadline).await;
+            // A voter may have failed meanwhile.
+            self.check_quorum(&after, &answering(self.core, self.deadline).await)?;
         }
         let change = if self.voters.contains(&node_id) {
             ChangeMembers::RemoveVoters(BTreeSet::from([node_id]))
