@@ -223,6 +223,7 @@ mod tests {
             .endpoint("a:1")
             .fixed_endpoints(false)
             .tenant("shop")
+            .startup_port("7990".parse().unwrap())
             .token_file(save(&directory, "token", "own\n"))
             .ca(cert.pem())
             .client_certificate(cert.pem(), signing_key.serialize_pem())

@@ -53,6 +53,9 @@ impl Driver {
         if is_fixed {
             builder = builder.fixed_endpoints(true);
         }
+        if let Ok(port) = std::env::var("ROLLCALL_STARTUP_PORT") {
+            builder = builder.startup_port(port.parse().expect("a port"));
+        }
         if let Some(path) = order["ca"].as_str() {
             builder = builder.ca(std::fs::read(path).expect("the authority's file"));
         }

@@ -43,6 +43,7 @@ class Client(ABC):
         self.agent_urls: list[str] = []
         self.tasks: list[tuple[str, Json]] = []
         self.session = ""
+        self.startup_port: int | None = None
         self.had_slow_lookup = False
         """On a busy machine, any lookup may be slow, and its client is then right to use another endpoint."""
 

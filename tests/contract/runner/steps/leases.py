@@ -1,6 +1,7 @@
 """Steps about the instances that clients keep alive. The cluster is the judge, and not what a client reports."""
 
 import asyncio
+import socket
 from collections import defaultdict
 
 from ..clients import URL, Client
@@ -105,6 +106,16 @@ async def _state(world: World, state: str) -> None:
         expect(answer["state"] == state, f"the answer is {answer}")
 
     await world.each("state", lambda client: until(lambda: check(client)))
+
+
+@step(r"startup ports (are|become) (open|closed)")
+async def _startup_ports(world: World, when: str, state: str) -> None:
+    async def check(client: Client) -> None:
+        with socket.socket() as probe:
+            is_open = probe.connect_ex(("127.0.0.1", client.startup_port)) == 0
+        expect(is_open == (state == "open"), f"the port is not {state}")
+
+    await world.each("keep", lambda client: check(client) if when == "are" else until(lambda: check(client)))
 
 
 @step(r"agents (end|crash)")

@@ -5,7 +5,7 @@ from collections import defaultdict
 
 from ..clients import COMMANDS, URL, WITHOUT_CACHE_FILE, Client, Command, Driver, Json
 from ..front import PORT
-from ..machine import DNS_NAME, MissingError, expect, until
+from ..machine import DNS_NAME, MissingError, expect, reserve_port, until
 from ..nodes import TENANT
 from ..world import World
 from .table import SERVERS, step
@@ -17,9 +17,11 @@ SYSTEM_AUTHORITIES = ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS")
 
 @step(
     r"(SDKs|SDKs and commands) know ([\w ]+)(, fixed(?: by the variable)?)?"
-    r"(, by https(?: with the system's authorities)?)?(?:, timeout (\d+) s)?"
+    r"(, by https(?: with the system's authorities)?)?(?:, timeout (\d+) s)?(, with a startup port)?"
 )
-async def _connect(world: World, who: str, names: str, fixed: str = "", https: str = "", timeout: str = "") -> None:
+async def _connect(
+    world: World, who: str, names: str, fixed: str = "", https: str = "", timeout: str = "", startup: str = ""
+) -> None:
     if not world.clients:
         world.clients += [Driver(name, command, world.processes) for name, command in world.programs.drivers.items()]
         if "commands" in who:
@@ -27,13 +29,13 @@ async def _connect(world: World, who: str, names: str, fixed: str = "", https: s
     hosts = [DNS_NAME if name == "name" else world.hosts[name] for name in names.split()]
     authority = str(world.directory / "ours/client-ca.pem")
     variables = {"ROLLCALL_FIXED_ENDPOINTS": "true"} if "variable" in fixed else {}
+    variables |= dict.fromkeys(SYSTEM_AUTHORITIES, authority) if "system" in https else {}
     settings = {
         "endpoints": [f"{'https' if https else 'http'}://{host}:{PORT}" for host in hosts],
         "tenant": TENANT,
         "fixed": fixed == ", fixed",
         "ca": authority if https == ", by https" else None,
         "timeout_ms": int(timeout) * 1000 if timeout else None,
-        "variables": variables | (dict.fromkeys(SYSTEM_AUTHORITIES, authority) if "system" in https else {}),
     }
 
     async def connect(client: Client) -> None:
@@ -42,7 +44,11 @@ async def _connect(world: World, who: str, names: str, fixed: str = "", https: s
             role = "agent" if client.can("keep") else "reader"
             token = (await world.home.ask("POST /api/tokens", {"role": role, "tenant": TENANT}))["token"]
         client.had_slow_lookup = False
-        await client.do("connect", token=token, **settings)
+        own = dict(variables)
+        if startup:
+            client.startup_port = reserve_port()
+            own["ROLLCALL_STARTUP_PORT"] = f"127.0.0.1:{client.startup_port}"
+        await client.do("connect", token=token, variables=own, **settings)
 
     await world.each("connect", connect)
 

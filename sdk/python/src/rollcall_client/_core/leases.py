@@ -80,6 +80,8 @@ class Leases:
         """Closes all registrations in a forked child, without a request."""
         for lease in self._kept:
             lease.state = "closed"
+        if self._startup_port:
+            self._startup_port.leave_to_parent()
 
     async def register(self, lease: Lease, wait: bool, timeout: float | None) -> None:
         """Registers the instance, and keeps it registered."""

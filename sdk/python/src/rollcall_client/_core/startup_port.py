@@ -27,6 +27,12 @@ class StartupPort:
         self._nodes = nodes
         self._address = address
         self._turn = asyncio.Lock()
+        self._listener: socket.socket | None = None
+
+    def leave_to_parent(self) -> None:
+        """In a forked child, whose copy would keep the port open after the parent's end."""
+        if self._listener is not None:
+            self._listener.close()
 
     async def follow(self, lease: Lease) -> None:
         """Opens the port once the instance is active, and until its registration ends."""
@@ -61,8 +67,8 @@ class StartupPort:
         host, _ = self._address
         has_both = not host and socket.has_dualstack_ipv6()
         family = socket.AF_INET6 if has_both or ":" in host else socket.AF_INET
-        listener = socket.create_server(self._address, family=family, dualstack_ipv6=has_both)
-        server = await asyncio.start_server(lambda _, writer: writer.close(), sock=listener)
+        self._listener = socket.create_server(self._address, family=family, dualstack_ipv6=has_both)
+        server = await asyncio.start_server(lambda _, writer: writer.close(), sock=self._listener)
         try:
             await lease.ended.wait()
         finally:
