@@ -191,10 +191,12 @@ async fn alertmanager_receives_expiry_recovery_and_protection(cluster: &Cluster)
         "RollcallProtection ends",
     ];
     assert_eq!(all.iter().map(brief).collect::<Vec<_>>(), expected, "{all:?}");
-    assert_eq!(
-        all[1]["labels"],
-        json!({"alertname": "RollcallServiceDown", "service": "web", "severity": "critical", "tenant": "default"})
-    );
+    let id = all[1]["labels"]["cluster_id"].as_str().expect("the cluster's id");
+    let labels = json!({
+        "alertname": "RollcallServiceDown", "service": "web", "severity": "critical", "tenant": "default",
+        "cluster": id, "cluster_id": id,
+    });
+    assert_eq!(all[1]["labels"], labels);
     assert_eq!(all[0]["labels"], all[2]["labels"], "Alertmanager matches the end of an alert by its labels");
     assert_eq!((&all[0]["labels"]["instance"], &all[0]["labels"]["service"]), (&json!("web-1"), &json!("web")));
 
