@@ -101,6 +101,7 @@ def main(control_plane: str) -> None:
     earlier = Shop(control_plane, "earlier", "separateMachines=preferred")
     assert "WARNING" in earlier.notes
     assert "WARNING" not in shop.notes
+    earlier.namespace.run("kubectl", "delete", "statefulset", "shop", "--cascade=orphan")
     assert "DoNotSchedule" not in earlier.upgrade("separateMachines=")
     assert "DoNotSchedule" in alone.upgrade("separateMachines=")
 

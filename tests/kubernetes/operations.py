@@ -68,11 +68,15 @@ def outage(load: Workloads) -> None:
     def all_say(part: str) -> bool:
         return all(part in kubectl("logs", name) for name in replicas)
 
+    def conditions() -> list[tuple[bool, int]]:
+        found = [pod for name in SERVICES for pod in pods(name)]
+        return [(is_ready(pod), pod["status"]["containerStatuses"][0]["restartCount"]) for pod in found]
+
+    before = conditions()
+    assert all(was_ready for was_ready, _ in before)
     kubectl("scale", "statefulset/rollcall", "--replicas=0")
     until("the leases are overdue", lambda: all_say("unless the cluster is down"))
-    for pod in (pod for name in SERVICES for pod in pods(name)):
-        assert is_ready(pod)
-        assert pod["status"]["containerStatuses"][0]["restartCount"] == 0
+    assert conditions() == before
     kubectl("scale", "statefulset/rollcall", "--replicas=3")
     rolled_out("rollcall")
     until("the logs tell of the end", lambda: all_say(" is registered"))
@@ -90,7 +94,7 @@ def faulty_setting(load: Workloads) -> None:
     for name, mend in mends.items():
         with load.without_failures(f"a faulty setting, and {name}"):
             helm("upgrade", "settings.ttl_ms_default=20s")
-            until("the last pod refuses it", lambda: "ttl_ms_default" in kubectl("logs", "rollcall-2", "--previous"))
+            until("the last pod refuses it", lambda: "`20s` is no whole number" in kubectl("logs", "rollcall-2"))
             mend()
             rolled_out("rollcall")
     kubectl("delete", "quota", "limits")
@@ -136,7 +140,8 @@ def drains(load: Workloads) -> None:
         until("Kubernetes notices", lambda: sum(map(is_ready, pods("rollcall"))) == 2)
         with refused(f"while these are down: {leader}."):
             helm("upgrade", "settings.ttl_ms_default=25000")
-    assert outcomes["write"].pause_s < WRITE_PAUSE_S_MAX
+    # The Service has the dead pod until Kubernetes notices, so a third of its connections hang meanwhile.
+    assert outcomes["write by the SDK"].pause_s < WRITE_PAUSE_S_MAX
     changes = ask("history", "--limit=1000", pod=survivor)["changes"]
     expired = [it["service"]["url"] for it in changes if it["update_type"] == "expired"]
     assert expired

@@ -45,6 +45,7 @@ def main(directory: Path) -> None:
     attempts: dict[str, Callable[[], object]] = {
         "lookup": lambda: fetch(f"{API}/services?name=prober&consistency=linearizable"),
         "write": lambda: fetch(f"{API}/services/register", written | {"metadata": {"at": time.time()}}),
+        "write by the SDK": lambda: client.register_once("written", "http://a", id=f"by-sdk-{machine}", ttl=3600),
         "dns": lambda: socket.getaddrinfo("prober.service.rollcall.internal.", 80, socket.AF_INET),
         "call web": lambda: fetch(client.pick(name="web", strategy="weighted").url),
         "call translator": lambda: fetch(client.pick(name="translator", strategy="weighted").url + "/openapi.json"),

@@ -14,6 +14,8 @@ from release import CHART, DEADLINE_S, ROOT
 
 SCRIPT = str(Path(__file__).with_name("machines"))
 MACHINES = ["machine-1", "machine-2", "machine-3"]
+KINDS = 6
+"""Of the requests that `prober.py` makes."""
 ENDPOINT = "http://rollcall.default.svc:7900"
 
 
@@ -153,14 +155,14 @@ class Workloads:
         whole = log.read_text().split("\n")[:-1] if log.exists() else []
         return [line for line in map(json.loads, whole) if line["began"] >= since]
 
-    def until_all_succeed(self, machines: list[str] = MACHINES, kinds: int = 5) -> None:
-        """Waits until so many kinds of requests have not failed for some seconds."""
+    def until_all_succeed(self) -> None:
+        """Waits until no request has failed for some seconds."""
 
         def is_steady(machine: str) -> bool:
             lines = self._lines(machine, time.time() - 8)
-            return len({it["kind"] for it in lines} - {it["kind"] for it in lines if it["error"]}) >= kinds
+            return len({it["kind"] for it in lines} - {it["kind"] for it in lines if it["error"]}) == KINDS
 
-        until("requests succeed", lambda: all(map(is_steady, machines)))
+        until("requests succeed", lambda: all(map(is_steady, MACHINES)))
 
     @contextmanager
     def watch(self, what: str, machines: list[str] = MACHINES) -> Iterator[dict[str, Outcome]]:
@@ -188,5 +190,5 @@ class Workloads:
         """No request of any kind may fail."""
         with self.watch(what) as outcomes:
             yield
-        assert len(outcomes) == 5, outcomes
+        assert len(outcomes) == KINDS, outcomes
         assert not any(outcome.errors for outcome in outcomes.values()), f"requests failed: {what}"

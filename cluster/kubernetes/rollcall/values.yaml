@@ -99,6 +99,7 @@ listenHost: 0.0.0.0
 env: []
 
 # Lets the nodes answer DNS, by the Services NAME-dns and NAME-dns-NUMBER, to which the cluster's DNS can forward.
+# With `auth`, name the tenants that it may show in settings.dns_tenants.
 dns:
   enabled: false
   # The resolvers that the network policy admits, to this port only. Empty: CoreDNS in kube-system.

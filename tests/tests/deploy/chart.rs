@@ -50,7 +50,7 @@ fn chart_takes_every_option_and_refuses_other_values() {
         "tls": {"enabled": true, "clientCertificates": true, "issuer": {"kind": "ClusterIssuer", "name": "internal"}},
         "auth": true,
         "tokenSecret": "rollcall-token",
-        "settings": {"ttl_ms_max": 90_000_000, "tenants": ["a", "b"], "dns_listen": "0.0.0.0:8600"},
+        "settings": {"ttl_ms_max": 90_000_000, "tenants": ["a", "b"], "dns_listen": "0.0.0.0:8600", "dns_tenants": "a"},
         "env": [{"name": "ROLLCALL_JOIN_TOKEN", "valueFrom": {"secretKeyRef": {"name": "join", "key": "token"}}}],
         "ports": [{"name": "dns", "port": 8600, "protocol": "UDP"}],
         "volumes": [{"name": "backups", "persistentVolumeClaim": {"claimName": "backups"}}],
@@ -71,6 +71,7 @@ fn chart_takes_every_option_and_refuses_other_values() {
     });
     let refused = [
         (json!({"replica": 5}), "'replica' not allowed"),
+        (json!({"dns": {"enabled": true}, "auth": true}), "settings.dns_tenants"),
         (json!({"replicas": 0}), "replicas"),
         (json!({"tls": {"enabled": true}}), "set auth or tls.clientCertificates"),
         (json!({"settings": {"join": "a:1"}}), "settings.join: the chart sets this itself"),

@@ -11,6 +11,9 @@
 {{- fail "with tls.enabled, set auth or tls.clientCertificates: a node must know its clients" }}
 {{- end }}
 {{- if and .Values.firstTokenSecret (not .Values.auth) }}{{ fail "with firstTokenSecret, set auth" }}{{ end }}
+{{- if and (.Values.dns).enabled .Values.auth (not (.Values.settings).dns_tenants) (not (contains "ROLLCALL_DNS_TENANTS" (toJson .Values.env))) }}
+{{- fail "with dns.enabled and auth, name the tenants that DNS may show in settings.dns_tenants, such as `default`: DNS has no tokens" }}
+{{- end }}
 {{- if gt (len $name) 40 }}
 {{- fail (printf "%s has more than 40 characters, too many for the names of pods and certificates: set fullnameOverride" $name) }}
 {{- end }}

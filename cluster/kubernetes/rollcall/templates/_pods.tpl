@@ -51,11 +51,8 @@ securityContext:
 
 {{- /* The value, or else `evenly`. But a running release keeps the rule that its pods have, because they may fit no other. */}}
 {{- define "rollcall.separateMachines" }}
-{{- $running := (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "rollcall.fullname" .)).spec }}
-{{- $rule := empty $running | ternary "evenly" "preferred" }}
-{{- range (($running).template).spec | default dict | dig "topologySpreadConstraints" list }}
-{{- if and (eq .topologyKey "kubernetes.io/hostname") (eq .whenUnsatisfiable "DoNotSchedule") }}{{ $rule = "evenly" }}{{ end }}
-{{- end }}
+{{- $recorded := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-pods" (include "rollcall.fullname" .)) }}
+{{- $rule := .Release.IsInstall | ternary "evenly" (dig "data" "separateMachines" "preferred" $recorded) }}
 {{- .Values.separateMachines | default $rule }}
 {{- end }}
 
@@ -70,7 +67,9 @@ pods on a single machine.
 {{- $even := dict "topologyKey" "kubernetes.io/hostname" "maxSkew" 1 "whenUnsatisfiable" "DoNotSchedule" }}
 {{- $_ := set $even "labelSelector" (dict "matchLabels" (dict "app" $name)) }}
 {{- $adds := eq $separate "evenly" }}
-{{- range $pod.topologySpreadConstraints }}{{ if eq .topologyKey $even.topologyKey }}{{ $adds = false }}{{ end }}{{ end }}
+{{- range $pod.topologySpreadConstraints }}
+{{- if and (eq .topologyKey $even.topologyKey) (eq .whenUnsatisfiable $even.whenUnsatisfiable) }}{{ $adds = false }}{{ end }}
+{{- end }}
 {{- if $adds }}{{ $_ := set $pod "topologySpreadConstraints" (append ($pod.topologySpreadConstraints | default list) $even) }}{{ end }}
 {{- include "rollcall.spread" (list $pod $name (eq $separate "required" | ternary "required" "preferred")) }}
 {{- end }}

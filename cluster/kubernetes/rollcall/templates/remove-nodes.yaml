@@ -36,6 +36,7 @@ metadata:
     {{- include "rollcall.labels" . | nindent 4 }}
 data:
   pods: {{ $pods }}
+  separateMachines: {{ include "rollcall.separateMachines" . }}
 {{- range $job, $hooks := $jobs }}
 ---
 apiVersion: batch/v1

@@ -112,8 +112,8 @@ spec:
   podManagementPolicy: Parallel
   # Before an update restarts the next pod, the services have time to direct clients to this one.
   minReadySeconds: 5
-  {{- /* With the default partition named, Helm owns it, and can remove it for OnDelete. */}}
-  updateStrategy: {{ eq (.Values.updateStrategy | default "") "OnDelete" | ternary "{type: OnDelete}" "{type: RollingUpdate, rollingUpdate: {partition: 0}}" }}
+  {{- /* Kubernetes adds a partition by itself, and refuses it beside OnDelete. */}}
+  updateStrategy: {{ eq (.Values.updateStrategy | default "") "OnDelete" | ternary "{type: OnDelete, rollingUpdate: null}" "{type: RollingUpdate, rollingUpdate: {partition: 0}}" }}
   selector:
     matchLabels: {app: {{ $name }}}
   template:
