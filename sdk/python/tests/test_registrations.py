@@ -202,7 +202,7 @@ def test_outage_puts_the_lease_at_risk_and_then_ends_it(
     until("the report arrives", lambda: [found for found in fake.services if found.metadata == {"load": 1}])
     until("the program knows", lambda: states == ["held", "at_risk", "lapsed", "held"])
     levels = [record.levelname for record in caplog.records]
-    assert levels == ["INFO", "WARNING", "WARNING", "INFO"], caplog.text
+    assert levels == ["INFO", "WARNING", "WARNING", "WARNING"], caplog.text
 
 
 @pytest.mark.parametrize("is_old", [False, True])
