@@ -9,7 +9,7 @@ from pathlib import Path
 
 from control_plane import run
 from release import CHART, ROOT, refused
-from workloads import (
+from traffic import (
     ENDPOINT,
     MACHINES,
     SCRIPT,

@@ -105,8 +105,14 @@ async fn change(node: &Node, by: &RequestCaller, kind: OrderKind, request: Reque
     let Coverage { instances, out_of_service, hidden_services } = node.coverage(by, &filter).await;
     let other_tenants = node.neighbours(by, &filter).await.into_iter().map(neighbour_out).collect();
     let revision = node.read(by, |view| view.revision());
-    let answer =
-        build!(FilterOrderOutcome { changed, instances, out_of_service, hidden_services, other_tenants, revision: revision.0 });
+    let answer = build!(FilterOrderOutcome {
+        changed,
+        instances,
+        out_of_service,
+        hidden_services,
+        other_tenants,
+        revision: revision.0
+    });
     let mut response = json(StatusCode::OK, &answer);
     set_revision_header(&mut response, revision);
     Ok(response)
