@@ -197,7 +197,8 @@ def main() -> None:
     names = arguments.scenarios or ["released-chart", *SCENARIOS]
     if unknown := set(names) - {"released-chart", *SCENARIOS}:
         parser.error(f"unknown scenarios: {', '.join(unknown)}")
-    with tempfile.TemporaryDirectory() as directory:
+    # After a failure, the probers still write there.
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
         load = Workloads(arguments.program.resolve(), Path(directory))
         if "released-chart" in names:
             names.remove("released-chart")
@@ -210,6 +211,7 @@ def main() -> None:
             load.start_probers()
         for name in names:
             SCENARIOS[name](load)
+        kubectl("delete", "daemonset", "prober", "--cascade=foreground", "--ignore-not-found")
     print("All scenarios passed.")
 
 
