@@ -35,9 +35,6 @@ const INFO_TIMEOUT: Duration = Duration::from_millis(50);
 const VOTE_TIMEOUT: Duration = Duration::from_millis(200);
 const VOTE_ROUND_TRIPS: u32 = 2;
 
-/// How often a candidate repeats its pre-vote within one heartbeat interval after the lease.
-const PRE_VOTE_REPEATS: u32 = 4;
-
 /// After these attempts the election timeout decides.
 const ATTEMPTS_MAX: u32 = 5;
 
@@ -54,10 +51,12 @@ pub(crate) async fn drive(core: Arc<Core>) {
     core.stop.run_until_cancelled(watching).await;
 }
 
-/// Asks for pre-votes when a leader has been silent for its lease. A leader stops sending when its lease ends, so a
-/// longer wait could not save it.
+/// Asks for pre-votes once for each silence of a leader. A leader stops sending when its lease ends, so a longer wait
+/// could not save it.
 pub(crate) async fn stand_when_lease_ends(core: Arc<Core>) {
-    let silence_max = Duration::from_millis(core.options.election_timeout_ms_max);
+    // The other voters may have heard the leader one append later, and refuse until their lease ends too.
+    let silence_max =
+        Duration::from_millis(core.options.election_timeout_ms_max + core.options.heartbeat_interval_ms);
     let watching = async {
         core.comparisons.first_round.cancelled().await;
         let mut handled = None;
@@ -84,20 +83,13 @@ async fn ask_in_turn(core: &Core, leader: NodeId) {
     }
     let Some(better) = better_candidates(core, leader).await else { return };
     let timeout = core.patience().wait(VOTE_TIMEOUT, VOTE_ROUND_TRIPS);
-    let heartbeat_interval = Duration::from_millis(core.options.heartbeat_interval_ms);
-    if has_new_leader(core, leader, better.iter().map(|_| heartbeat_interval + timeout).sum()).await {
-        return;
-    }
-    // The other voters may have heard the leader one append later, and refuse until their lease ends too.
-    for _ in 0..=PRE_VOTE_REPEATS {
-        // A vote for a candidate makes openraft forget the leader. That election must get its time.
-        if core.leader_to_ask() != Some(leader) {
-            return;
-        }
-        if let Err(error) = core.raft.trigger().elect(true).await {
-            return tracing::debug!(%error, "cannot stand for election");
-        }
-        tokio::time::sleep(heartbeat_interval / PRE_VOTE_REPEATS).await;
+    let is_decided = has_new_leader(core, leader, better.iter().map(|_| timeout).sum()).await;
+    // A vote for a candidate makes openraft forget the leader. That election must get its time.
+    if !is_decided
+        && core.leader_to_ask() == Some(leader)
+        && let Err(error) = core.raft.trigger().elect(true).await
+    {
+        tracing::debug!(%error, "cannot stand for election");
     }
 }
 
