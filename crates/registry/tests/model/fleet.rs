@@ -136,6 +136,9 @@ fn picks_follow_scores_loads_and_weights() {
         assert!(!picked.is_empty() && picked == expected, "{:?}", strategy(0));
     };
     picks(|_| PickStrategy::Best, vec![all[0].lease]);
+    let proximity = |each: &Instance| state.scores(&query, [each])[0].proximity;
+    let highest = all.iter().map(|each| proximity(each)).max();
+    all.retain(|each| Some(proximity(each)) == highest);
     picks(PickStrategy::RoundRobin, all.iter().map(|each| each.lease).collect());
     let shares = all.iter().flat_map(|each| vec![each.lease; each.registration().weight as usize]);
     picks(PickStrategy::Weighted, shares.collect());

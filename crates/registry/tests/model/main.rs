@@ -277,9 +277,12 @@ impl<'a> World<'a> {
         let picked = |strategy| self.state.pick(query, strategy).map(|picked| picked.view.instance.id().to_owned());
         let id = |entry: &&model::Entry| entry.registration.id.as_str().to_owned();
         assert_eq!(picked(PickStrategy::Best), all.first().map(id));
-        let in_turn = (0..all.len() as u64).filter_map(|n| picked(PickStrategy::RoundRobin(n)));
-        let by_lot = (0..all.len() as u64).filter_map(|n| picked(PickStrategy::Weighted(n)));
-        let mut expected: Vec<_> = all.iter().map(id).collect();
+        let proximity = |entry: &&model::Entry| tenant_settings::proximity(&query.ranking.requester, entry);
+        let highest = all.iter().map(proximity).max();
+        let mut expected: Vec<_> = all.iter().filter(|entry| Some(proximity(entry)) == highest).map(id).collect();
+        let turns = 0..expected.len() as u64;
+        let in_turn = turns.clone().filter_map(|n| picked(PickStrategy::RoundRobin(n)));
+        let by_lot = turns.filter_map(|n| picked(PickStrategy::Weighted(n)));
         expected.sort();
         for mut each in [in_turn.collect::<Vec<_>>(), by_lot.collect()] {
             each.sort();

@@ -260,21 +260,25 @@ impl Model {
             Status::Error => 100,
             Status::Offline => 0,
         };
-        let Location { region, zone, .. } = &ranking.requester;
-        let same = |own: &Option<Box<str>>, other: &Option<Box<str>>| Some(own.as_ref()? == other.as_ref()?);
-        let (region, zone) = (same(region, &registration.extras.region), same(zone, &registration.extras.zone));
-        let proximity = match (region, zone) {
-            (Some(true) | None, Some(true)) => 1_000,
-            (Some(true), _) => 800,
-            (Some(false), _) | (None, Some(false)) => 200,
-            (None, None) => 500,
-        };
+        let proximity = proximity(&ranking.requester, entry);
         let owner = registration.owner.as_deref().and_then(|owner| OwnerName::parse(owner).ok());
         let trust = owner.and_then(|owner| self.settings.trust.get(&(tenant.clone(), owner)));
         let trust = trust.map_or(500, |trust| u64::from(trust.hundredths()));
         let parts = [capability, health, proximity, trust];
         let sum: u64 = weights.iter().zip(parts).map(|(weight, part)| weight * part).sum();
         (sum * 1_000 / weights.iter().sum::<u64>()) as u32
+    }
+}
+
+pub(crate) fn proximity(requester: &Location, Entry { registration, .. }: &Entry) -> u64 {
+    let Location { region, zone, .. } = requester;
+    let same = |own: &Option<Box<str>>, other: &Option<Box<str>>| Some(own.as_ref()? == other.as_ref()?);
+    let (region, zone) = (same(region, &registration.extras.region), same(zone, &registration.extras.zone));
+    match (region, zone) {
+        (Some(true) | None, Some(true)) => 1_000,
+        (Some(true), _) => 800,
+        (Some(false), _) | (None, Some(false)) => 200,
+        (None, None) => 500,
     }
 }
 
