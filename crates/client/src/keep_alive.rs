@@ -204,7 +204,7 @@ impl Registration {
             let error = match self.register(&client).await {
                 Ok(registered) => {
                     if !logged.is_empty() {
-                        // At the level of the trouble, so that whoever has read of that also reads of its end.
+                        // This is a warning, so that a log that shows the failure also shows the recovery.
                         tracing::warn!(id = registered.registration_id, "a node has accepted the registration");
                     }
                     return Ok(registered);

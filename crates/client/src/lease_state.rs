@@ -81,7 +81,7 @@ impl StateReport {
         self.state = state;
         let reason = error.map(|error| with_sources(error));
         match state {
-            // At the level of the trouble, so that whoever has read of that also reads of its end.
+            // This is a warning, so that a log that shows the failure also shows the recovery.
             LeaseState::Held => tracing::warn!(id, "the instance is registered, and its lease is renewed again"),
             LeaseState::AtRisk => tracing::warn!(id, error = reason, "no node accepts heartbeats"),
             LeaseState::Lapsed if error.is_some() => tracing::warn!(id, error = reason, "{UNRENEWED}"),

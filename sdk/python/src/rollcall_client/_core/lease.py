@@ -136,7 +136,7 @@ class Lease:
             return
         level, message = MESSAGES[state]
         if state == "held" and self.state != "waiting":
-            # Whoever has read of the trouble also reads of its end.
+            # A log that shows the failure must also show the recovery.
             level = logging.WARNING
         elif state == "lapsed" and self.lease_id is not None and error is not None:
             message = UNRENEWED
