@@ -65,6 +65,16 @@ def test_log_reminds_a_program_that_has_dropped_its_client(
     core.close()
 
 
+def test_closed_client_reminds_of_nothing(faked: Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    client = faked.client()
+    refused = client.register("translator", URL, ttl=0.001, wait=False)
+    until("the log has an error", lambda: errors(caplog))
+    client.close()
+    # The client's thread ends only a moment later, and would log each reminder that is due until then.
+    assert client._core.leases.is_empty
+    assert refused.state == "refused"
+
+
 def test_lasting_outage_is_an_error(
     faked: Cluster, fake: FakeCluster, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -218,6 +218,8 @@ class Leases:
                 await self.close(lease, until)
 
         await asyncio.gather(*map(close, tuple(self._kept)))
+        # A refused instance is no longer kept, and the loop may run on for a moment after the client is closed.
+        self._reminder.forget_all()
 
     def _batches(self, leases: Sequence[Lease]) -> list[list[Lease]]:
         """Divides leases among requests. The leases of a request are of one cluster."""

@@ -53,6 +53,11 @@ class Reminder:
             self._timer = None
         self._on_ended()
 
+    def forget_all(self) -> None:
+        """The program has closed the client."""
+        for lease in tuple(self._causes):
+            self.forget(lease)
+
     def _remind(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(REMIND_EVERY, self._remind)
         # The program may have answered a refusal by another registration.
