@@ -179,6 +179,19 @@ def test_stale_directory_leaves_the_newer_file_of_another(file: Path, stub: Star
     assert age_of(file) < 900
 
 
+@pytest.mark.parametrize(
+    "bookmark", ["", 'event: bookmark\nid: 0-7\ndata: {"staleness_ms": 905000}\n\n'], ids=["still", "back"]
+)
+def test_changes_from_a_stale_node_are_saved(stub: Start, tmp_path: Path, bookmark: str) -> None:
+    """The time at which that node was current stands still. It seems to go back if the first answer was slow."""
+    file, node = tmp_path / "web.json", stub(lambda *_: STALE + event_stream(service("web-1")))
+    with Client(node.endpoint) as client, client.directory(name="web", cache_file=file):
+        node.push(bookmark)
+        change = {"update_type": "registered", "service": service("web-2")}
+        node.push(f"event: change\nid: 0-8\ndata: {json.dumps(change)}\n\n")
+        until("the change is saved", lambda: "web-2" in file.read_text())
+
+
 def test_file_of_a_task_ends_when_nothing_fits(stub: Start, tmp_path: Path) -> None:
     file = tmp_path / "file"
     with FakeCluster(), Client(closed_endpoint()) as client:

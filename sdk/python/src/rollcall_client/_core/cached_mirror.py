@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import math
 import threading
 from collections.abc import Sequence
 from time import monotonic
@@ -23,6 +24,9 @@ SAVE_PAUSE = 0.5
 
 SAVE_SHARE = 0.1
 """A large directory that changes all the time spends at most this share of the time on its file."""
+
+CLOCK_NOISE = 0.1
+"""The file has its time by the wall clock, so a time does not come back from it exactly as it was written."""
 
 
 def is_denial(nodes: Nodes, error: RollcallError | None) -> bool:
@@ -54,6 +58,7 @@ class CachedMirror(Mirror):
         self._is_from_file = False
         self._is_unsaved = False
         self._is_denied = False
+        self._written_current_at = -math.inf
 
     async def open(self, timeout: float) -> None:
         """Waits for all matching instances, or takes those of the file if no node has newer ones."""
@@ -107,12 +112,14 @@ class CachedMirror(Mirror):
             if is_unsaved and is_denied:
                 self._file.withdraw(self._nodes.token.last)
             elif is_unsaved and current_at is not None:
-                # Another process may have reached a better node.
+                # Another process may have reached a better node. But this directory's own file never holds a change
+                # back: the time of a stale node stands still, and the delays of its answers move it back and forth.
                 saved = None if self.staleness is None else self._file.read(token)
-                if saved is None or saved.current_at <= current_at:
+                if saved is None or saved.current_at <= max(current_at, self._written_current_at + CLOCK_NOISE):
                     self._file.write(
                         State(services, self._followed.result if self._followed else None, current_at), token
                     )
+                    self._written_current_at = current_at
 
     async def flush(self) -> None:
         """Does as `save` in a thread, so that a slow disk delays no heartbeat."""
