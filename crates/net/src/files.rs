@@ -10,8 +10,9 @@ use crate::connections::ConnectionLimit;
 /// With so many files, each share has its full size. With fewer, all shrink in proportion.
 const FILES_ENOUGH: usize = 10_000;
 
-/// For a process without a limit. Linux allows no more.
-const FILES_MAX: usize = 1 << 30;
+/// For a process without a limit. Linux allows no more. macOS has no hard limit by default, but may refuse a soft one
+/// beyond its `OPEN_MAX`.
+const FILES_MAX: usize = if cfg!(target_os = "macos") { 10_240 } else { 1 << 30 };
 
 /// Without `connections_max`. Each connection takes 10 to 25 kB, and many machines have more files than memory.
 const CONNECTIONS_DEFAULT: usize = 30_000;
@@ -59,11 +60,13 @@ impl FileBudget {
     /// Raises the soft limit on open files, usually 1,024, to the hard one, and divides that.
     pub fn of_process(connections_max: Option<usize>) -> Self {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-        if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        // No limit is `None`, and stays.
+        let raised = current.map(|current| current.max(maximum.unwrap_or(FILES_MAX as u64)));
+        if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: raised, maximum }) {
             tracing::warn!(%error, current, "cannot raise the limit on open files");
         }
         let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
-        Self::new(files.unwrap_or(FILES_MAX).min(FILES_MAX), connections_max)
+        Self::new(files.unwrap_or(FILES_MAX), connections_max)
     }
 
     fn new(files: usize, connections_max: Option<usize>) -> Self {

@@ -32,6 +32,7 @@ pub mod files;
 pub mod fuzz;
 mod http1;
 mod http2;
+mod keepalive;
 pub mod limits;
 pub mod listener;
 pub mod log_limit;

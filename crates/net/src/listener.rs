@@ -12,7 +12,6 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use hyper::body::Body;
 use hyper::{Request, Response};
-use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::coop;
 use tokio::time::Instant;
@@ -24,6 +23,7 @@ use crate::client_stream::ClientStream;
 use crate::connections::{ClientConnection, Connections, Slot};
 use crate::http1::{self, Ending};
 use crate::http2;
+use crate::keepalive;
 use crate::limits::{DRAIN_TIMEOUT, FIRST_HEADER_TIMEOUT, WRITE_TIMEOUT};
 use crate::tls::{self, AcceptError, Acceptor};
 
@@ -35,10 +35,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// lowers this to `net.core.somaxconn`.
 const BACKLOG: i32 = 65_535;
 
-/// The kernel probes an idle client after this time, and then at these intervals: three times within
-/// [`WRITE_TIMEOUT`]. Without probes, a vanished client would hold its connection as long as a silent one.
+/// The kernel probes an idle client after this time, and so three times within [`WRITE_TIMEOUT`]. Without probes, a
+/// vanished client would hold its connection as long as a silent one.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(15);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What a client connection may be used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -249,12 +248,7 @@ async fn http_connection<B>(
 /// Disables Nagle's algorithm, and has the kernel detect a vanished client, whether or not data is in flight.
 fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, KEEPALIVE_AFTER)?;
-    sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
-    // Without this timeout, the kernel would retransmit for about a quarter of an hour.
-    sockopt::set_tcp_user_timeout(stream, u32::try_from(WRITE_TIMEOUT.as_millis()).unwrap_or(u32::MAX))?;
-    Ok(())
+    keepalive::close_if_silent(stream, KEEPALIVE_AFTER, WRITE_TIMEOUT)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! `rollcall cluster backup`.
 
 use std::io::{self, IsTerminal};
+use std::os::unix::fs::FileTypeExt;
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
@@ -48,11 +49,12 @@ async fn back_up(global: &Global, args: &Backup) -> Result<(), Failure> {
             }
             return Ok(());
         }
-        Target::Stream(stream) => match stream.sync_all() {
-            // A pipe cannot be flushed to a disk.
-            Err(error) if error.kind() != io::ErrorKind::InvalidInput => return Err(write(error)),
-            _ => {}
-        },
+        Target::Stream(stream) => {
+            // A pipe cannot be flushed to a disk, and each system says so by another error.
+            if stream.metadata().map_err(write)?.file_type().is_block_device() {
+                stream.sync_all().map_err(write)?;
+            }
+        }
         Target::File(partial) => {
             refuse_to_overwrite(args)?;
             partial.finish().map_err(write)?;

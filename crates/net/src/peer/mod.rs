@@ -30,6 +30,7 @@ use rollcall_replica::Patience;
 use tokio::io::AsyncWriteExt;
 use tokio_util::codec::LengthDelimitedCodec;
 
+use crate::keepalive;
 use crate::limits::PEER_BODY_BYTES_MAX;
 use crate::tls::Writer;
 
@@ -49,12 +50,14 @@ const LENGTH_BYTES: usize = 4;
 /// host.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 const SILENCE_ROUND_TRIPS: u32 = 6;
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(5);
 
 /// A frame that makes no progress for this long is abandoned, together with its connection.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 const STALL_ROUND_TRIPS: u32 = 4;
 
 /// How much unsent data the kernel buffers: little, so that the writer notices when the peer stops reading.
+#[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// The status of a response.
@@ -135,16 +138,12 @@ async fn with_stall_timeout<T>(patience: Patience, step: impl Future<Output = io
 
 /// Disables Nagle's algorithm, and has the kernel detect a vanished peer on an idle connection.
 fn set_socket_options(stream: &tokio::net::TcpStream, patience: Patience) {
-    use rustix::net::sockopt;
     let silence_max = patience.wait(SILENCE_MAX, SILENCE_ROUND_TRIPS);
-    let silence_ms_max = u32::try_from(silence_max.as_millis()).unwrap_or(u32::MAX);
-    let prepared = stream
-        .set_nodelay(true)
-        .and_then(|()| Ok(sockopt::set_socket_keepalive(stream, true)?))
-        .and_then(|()| Ok(sockopt::set_tcp_keepidle(stream, Duration::from_secs(5))?))
-        .and_then(|()| Ok(sockopt::set_tcp_keepintvl(stream, Duration::from_secs(5))?))
-        .and_then(|()| Ok(sockopt::set_tcp_user_timeout(stream, silence_ms_max)?))
-        .and_then(|()| socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX));
+    let prepared =
+        stream.set_nodelay(true).and_then(|()| keepalive::close_if_silent(stream, KEEPALIVE_AFTER, silence_max));
+    // Elsewhere, the writer notices a peer that has stopped reading only when the kernel's whole buffer is full.
+    #[cfg(target_os = "linux")]
+    let prepared = prepared.and_then(|()| socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX));
     if let Err(error) = prepared {
         tracing::debug!(%error, "cannot set a peer connection's options");
     }

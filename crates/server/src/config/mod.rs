@@ -169,8 +169,7 @@ impl Config {
             if is_loopback(host) || name_of_host(host).is_some() {
                 return None;
             }
-            let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
-            name_of_host(machine.trim()).map(str::to_owned)
+            name_of_host(rustix::system::uname().nodename().to_str().ok()?).map(str::to_owned)
         })
     }
 
