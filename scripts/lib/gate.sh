@@ -12,6 +12,7 @@ want_tools_of_the_gate() {
   need_manifest_lints
   want_shellcheck
   want_python_sdk_tools
+  want_uv || say "uv could not be installed; the test of the wheel will be skipped."
   want_typescript_tools
   want_cargo_deny
   want_proxies_and_promtool

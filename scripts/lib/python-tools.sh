@@ -86,21 +86,28 @@ want_python_tools() {
   rm -f "$log"
 }
 
+# Installs uv once, and puts it on the path. Fails if it cannot be installed.
+want_uv() {
+  local home="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/uv" package=uv==0.13.15 index
+  if [[ ! -r "$home/installed" || "$(<"$home/installed")" != "$package" ]]; then
+    make_python "$home" && "$home/bin/python" -m pip install -q "$package" || return
+    # A folder of its own, because the environment's Python must not hide the user's.
+    mkdir "$home/programs" && ln -s ../bin/uv ../bin/uvx "$home/programs" || return
+    say "$package" >"$home/installed"
+  fi
+  [[ ":$PATH:" == *":$home/programs:"* ]] || export PATH="$home/programs:$PATH"
+  # uv does not read pip's configuration.
+  index=$(python3 -m pip config get global.index-url 2>/dev/null) || index=""
+  [[ -z "$index" ]] || export UV_DEFAULT_INDEX="$index"
+}
+
 # install_packages ENVIRONMENT PACKAGES…: uses uv if it can be installed, because pip takes minutes for some of these packages.
 install_packages() {
-  local python="$1/bin/python" uv="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/uv" index into=()
+  local python="$1/bin/python" into=()
   # Such an environment has no site-packages of its own (see make_new_python).
   [[ ! -d "$1/packages" ]] || into=(--target "$1/packages")
   shift
-  if [[ ! -x "$uv/bin/uv" ]]; then
-    make_python "$uv" && "$uv/bin/python" -m pip install -q uv==0.13.15 || true
-  fi
-  if [[ -x "$uv/bin/uv" ]]; then
-    # uv does not read pip's configuration.
-    index=$(python3 -m pip config get global.index-url 2>/dev/null) || index=""
-    [[ -z "$index" ]] || export UV_DEFAULT_INDEX="$index"
-    "$uv/bin/uv" pip install -q --python "$python" "${into[@]}" "$@" && return
-  fi
+  want_uv && uv pip install -q --python "$python" "${into[@]}" "$@" && return
   "$python" -m pip install -q "$@"
 }
 

@@ -1,4 +1,4 @@
-# Sourced by scripts/package. Installs what only packages need: a compiler for other systems, Rust's library for their processors, an
+# Sourced by the scripts that build for other systems. Installs what only they need: a compiler, Rust's library for those systems, an
 # emulator, and a tool for profiles. It also tries the program that was built.
 # shellcheck shell=bash
 
@@ -9,7 +9,7 @@ tools="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall"
 
 # Zig is a C and C++ compiler that has the headers and symbols of each glibc. cargo-zigbuild lets cargo use it.
 need_zig() {
-  want_python_tools zig "which compiles for old and other systems" "without it, no package can be built" \
+  want_python_tools zig "which compiles for old and other systems" "without it, nothing can be built for them" \
     cargo-zigbuild==0.24.0 ziglang==0.17.0
   [[ -r "$tools/zig/installed" ]] || exit 1
   export CARGO_ZIGBUILD_PYTHON_PATH="$tools/zig/bin/python"
@@ -26,12 +26,19 @@ zig_compiler() {
 
 has_rust_for() { compgen -G "$("${RUSTC:-rustc}" --print target-libdir --target "$1")/libstd-*.rlib" >/dev/null; }
 
-# Lets cargo compile for a target. If rustup cannot download Rust's library for it, takes a whole Rust from Debian.
+# Lets cargo compile for a target. If rustup cannot download Rust's library for it, takes a whole Rust from Debian, or for macOS
+# from conda-forge.
 need_rust_for() {
   unset RUSTC
   has_rust_for "$1" && return 0
   say "Installing Rust's library for $1."
   if command -v rustup >/dev/null && timeout 300 rustup target add "$1" >/dev/null 2>&1; then return 0; fi
+  if [[ $1 == *-apple-darwin ]]; then
+    from_conda_forge_as "rust-$1" "because rustup cannot download that library" rustc rust=1.96.0 "rust-std-$1=1.96.0" ||
+      die "there is no Rust library for $1; install rustup, micromamba, mamba or conda"
+    export RUSTC="$tools/rust-$1/bin/rustc"
+    return
+  fi
   export RUSTC="$tools/rust/bin/rustc"
   [[ -x "$RUSTC" ]] && has_rust_for "$1" && return 0
   say "rustup cannot download it, so this build uses Rust from Debian: 150 MB, once."

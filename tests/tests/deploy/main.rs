@@ -13,3 +13,4 @@ mod rocksdb;
 mod service_accounts;
 mod skips;
 mod systemd;
+mod wheel;
