@@ -1,5 +1,6 @@
 //! The node: its state, how it starts and stops, and how it admits callers.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
@@ -104,6 +105,13 @@ impl Default for NodeConfig {
 /// then. Cheap to clone.
 #[derive(Clone)]
 pub struct Node(Arc<Shared>);
+
+/// Collectors of metrics hold a node, and must be `Debug`.
+impl fmt::Debug for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Node").finish_non_exhaustive()
+    }
+}
 
 struct Shared {
     config: NodeConfig,

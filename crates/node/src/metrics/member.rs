@@ -18,13 +18,8 @@ use crate::time::wall;
 /// Upper bounds of [`Tally::renewed`], in thousandths of a TTL.
 const MARGIN_PERMILLE: [u64; MARGIN_PARTS + 1] = [0, 100, 200, 300, 400, 500, 600, 700, 800, 900, 1_000];
 
+#[derive(Debug)]
 pub(super) struct Collected(pub(super) Node);
-
-impl fmt::Debug for Collected {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Collected").finish_non_exhaustive()
-    }
-}
 
 impl Collector for Collected {
     fn encode(&self, encoder: DescriptorEncoder) -> fmt::Result {

@@ -20,13 +20,8 @@ const DOWN_MAX: usize = 1_000;
 /// How many names to read in search of visible services.
 const NAMES_MAX: usize = 10 * SERVICES_MAX;
 
+#[derive(Debug)]
 pub(super) struct Collected(pub(super) Node);
-
-impl fmt::Debug for Collected {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Collected").finish_non_exhaustive()
-    }
-}
 
 /// What every client that may read the metrics could look up too.
 struct Shown {

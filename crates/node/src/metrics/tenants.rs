@@ -13,13 +13,8 @@ use crate::node::Node;
 /// The first tenants by name. Each one adds series that the metrics database must store.
 const TENANTS_MAX: usize = 100;
 
+#[derive(Debug)]
 pub(super) struct Collected(pub(super) Node);
-
-impl fmt::Debug for Collected {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Collected").finish_non_exhaustive()
-    }
-}
 
 impl Collector for Collected {
     fn encode(&self, encoder: DescriptorEncoder) -> fmt::Result {

@@ -13,13 +13,8 @@ use crate::node::Node;
 use crate::read::Reader;
 use crate::time::wall;
 
+#[derive(Debug)]
 pub(super) struct Collected(pub(super) Node);
-
-impl fmt::Debug for Collected {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Collected").finish_non_exhaustive()
-    }
-}
 
 impl Collector for Collected {
     fn encode(&self, encoder: DescriptorEncoder) -> fmt::Result {
