@@ -2,24 +2,14 @@
 
 import sys
 import tempfile
-import time
-from collections.abc import Callable
 
 from control_plane import Json, Namespace
-from release import CHART, DEADLINE_S, ROOT, refused
+from release import CHART, ROOT, refused, until
 
 READY = {"Ready": True, "ContainersReady": True}
 CRASHING = {"Ready": False, "ContainersReady": False}
 ON_A_DEAD_MACHINE = {"Ready": False, "ContainersReady": True}
 CHANGE = "settings.ttl_ms_default=20000"
-
-
-def until(what: str, condition: Callable[[], object]) -> None:
-    """Waits for a true value."""
-    end = time.monotonic() + DEADLINE_S
-    while not condition():
-        assert time.monotonic() < end, f"no success within {DEADLINE_S} s: {what}"
-        time.sleep(0.1)
 
 
 class Shop:

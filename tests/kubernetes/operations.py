@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from control_plane import run
-from release import CHART, ROOT, refused
+from release import CHART, ROOT, refused, unpack_chart
 from traffic import (
     ENDPOINT,
     MACHINES,
@@ -166,10 +166,7 @@ def lose_quorum(load: Workloads, machine: str, alive: list[str]) -> None:
 
 def released_chart(load: Workloads) -> None:
     """A release of 0.5 gets this chart and image with its values, and goes back."""
-    archive = load.directory / "released.tar"
-    run("git", "-C", str(ROOT), "archive", "-o", str(archive), "7aa480f7", CHART)
-    run("tar", "-xf", str(archive), "-C", str(load.directory))
-    helm("install", "image=localhost/rollcall:0.5,separateMachines=required", load.directory / CHART)
+    helm("install", "image=localhost/rollcall:0.5,separateMachines=required", unpack_chart("0.5", load.directory))
     rolled_out("rollcall")
     ask("register", "--id=kept", "--name=kept", "--url=http://a", "--ttl=1h")
     steps: dict[str, Callable[[], str]] = {

@@ -5,7 +5,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TypeVar
 
@@ -14,9 +14,31 @@ from pods import PAUSE_S, Pods, call
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = "cluster/kubernetes/rollcall"
+COMMITS = {"0.2": "bacd0dd4", "0.3": "c0a7fbf0", "0.4": "1da849ce", "0.5": "7aa480f7"}
 DEADLINE_S = 300
 
 T = TypeVar("T")
+
+
+def until(
+    what: str, condition: Callable[[], object], pause_s: float = 0.1, ignored: tuple[type[Exception], ...] = ()
+) -> None:
+    """Waits for a true value. An error that is to be ignored counts as false."""
+    end = time.monotonic() + DEADLINE_S
+    while True:
+        with suppress(*ignored):
+            if condition():
+                return
+        assert time.monotonic() < end, f"no success within {DEADLINE_S} s: {what}"
+        time.sleep(pause_s)
+
+
+def unpack_chart(version: str, directory: Path) -> Path:
+    """Unpacks the chart of an earlier version below this directory, and returns its folder."""
+    archive = directory / "released.tar"
+    run("git", "-C", str(ROOT), "archive", "-o", str(archive), COMMITS[version], CHART)
+    run("tar", "-xf", str(archive), "-C", str(directory))
+    return directory / CHART
 
 
 @contextmanager

@@ -12,9 +12,7 @@ from pathlib import Path
 
 from control_plane import Namespace, run
 from pods import Pods
-from release import CHART, ROOT, Release, refused
-
-COMMITS = {"0.2": "bacd0dd4", "0.3": "c0a7fbf0", "0.4": "1da849ce", "0.5": "7aa480f7"}
+from release import CHART, ROOT, Release, refused, unpack_chart
 
 
 def short(release: Release) -> None:
@@ -123,17 +121,9 @@ def refusals(release: Release) -> None:
     assert release.settled(3) == before
 
 
-def released_chart(release: Release, version: str) -> Path:
-    """Unpacks the chart of an earlier version."""
-    archive = release.pods.directory / "released.tar"
-    run("git", "-C", str(ROOT), "archive", "-o", str(archive), COMMITS[version], CHART)
-    run("tar", "-xf", str(archive), "-C", str(archive.parent))
-    return archive.parent / CHART
-
-
 def upgrade(release: Release, version: str = "0.2") -> None:
     """A release of an earlier chart gets today's chart and image, goes back, and gets them one after the other."""
-    released = released_chart(release, version)
+    released = unpack_chart(version, release.pods.directory)
     release.helm("install", "shop", str(released), "--set", f"image={release.image}:{version}")
     before = release.settled(3)
     with release.heartbeats():
@@ -167,7 +157,7 @@ def upgrade_from_0_5(release: Release) -> None:
 def dependency(release: Release) -> None:
     """As a dependency, the chart leaves the release's name to its parent, unless version 0.2 took it."""
     parent = release.pods.directory / "parent"
-    child = shutil.copytree(released_chart(release, "0.2"), parent / "charts/rollcall")
+    child = shutil.copytree(unpack_chart("0.2", release.pods.directory), parent / "charts/rollcall")
     (parent / "Chart.yaml").write_text("{apiVersion: v2, name: parent, version: 1.0.0}")
     # No machine has this label, because only the names matter.
     (parent / "values.yaml").write_text("rollcall: {image: 'a:1', replicas: 1, podSpec: {nodeSelector: {a: b}}}")

@@ -4,19 +4,24 @@ import json
 import re
 import sys
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
+import release
 from control_plane import CommandError, Json, run
-from release import CHART, DEADLINE_S, ROOT
+from release import CHART, ROOT
 
 SCRIPT = str(Path(__file__).with_name("machines"))
 MACHINES = ["machine-1", "machine-2", "machine-3"]
 KINDS = 6
 """Of the requests that `prober.py` makes."""
 ENDPOINT = "http://rollcall.default.svc:7900"
+
+until = partial(release.until, pause_s=1, ignored=(CommandError,))
+"""A command that fails counts as false, because the API server or the pod may be away."""
 
 
 def example(page: str, language: str, part: str) -> str:
@@ -49,17 +54,6 @@ def recipe_of_the_guide(directory: Path) -> Json:
     head = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\n"
     file.write_text(head + example("docs/guides/deploy.md", "yaml", "startupProbe"))
     return dict(json.loads(kubectl("create", "--dry-run=client", "--output=json", f"--filename={file}")))
-
-
-def until(what: str, condition: Callable[[], object]) -> None:
-    """Waits for a true value. A command that fails counts as false."""
-    end = time.monotonic() + DEADLINE_S
-    while True:
-        with suppress(CommandError):
-            if condition():
-                return
-        assert time.monotonic() < end, f"no success within {DEADLINE_S} s: {what}"
-        time.sleep(1)
 
 
 def pods(app: str) -> list[Json]:
