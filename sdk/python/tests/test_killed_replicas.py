@@ -18,9 +18,9 @@ import pytest
 import requests
 from mcp.client.sse import sse_client
 from mcp.client.streamable_http import streamable_http_client
-from support.program import PROGRAMS, run, run_command
+from support.program import PROGRAMS, run_command
 from support.until import until
-from test_pages import CODE, EXAMPLES, execute
+from test_pages import CODE
 
 from rollcall_client import Client, Directory, Service
 
@@ -241,22 +241,3 @@ def test_url_of_a_card_outlives_its_replica(replicas: Replicas, client: Client) 
     code = CODE["agents-2"].replace("print(", "for _ in range(20): print(")
     asyncio.run(eval(compile(code, "recipe", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), scope))
     assert (len(calls), len(set(calls[:10])), len(set(calls[10:]))) == (20, 3, 2)
-
-
-def test_example_of_the_readme_survives_a_kill(
-    client: Client, endpoints: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    (code,) = re.findall(r"```python\n(.*?)```", (EXAMPLES.parents[1] / "README.md").read_text(), flags=re.DOTALL)
-    with ExitStack() as block:
-        agents = [block.enter_context(run(EXAMPLES / "plain.py", endpoints, PORT="0")) for _ in range(2)]
-        until("both are registered", lambda: len(client.find()) == 2)
-
-        def typed() -> Iterator[str]:
-            yield "cat"
-            agents[0].process.kill()
-            agents[0].process.wait()
-            yield from ("cat", "cat", "cat", "")
-
-        lines = typed()
-        monkeypatch.setattr("builtins.input", lambda _prompt: next(lines))
-        assert execute(code) == "cat: 1\n" * 4

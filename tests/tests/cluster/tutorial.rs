@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rollcall_tests::{Missing, Port, binary_path, clean_command, pace, skip, workspace};
+use rollcall_tests::{Missing, Port, binary_path, clean_command, pace, python_tool, skip, workspace};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 
 const DEADLINE: Duration = Duration::from_secs(90);
-const PORTS: [&str; 11] = ["7900", "7901", "7910", "7911", "7920", "7921", "8600", "8610", "8620", "8081", "8082"];
+const PORTS: [&str; 12] =
+    ["7900", "7901", "7910", "7911", "7920", "7921", "8600", "8610", "8620", "8081", "8082", "8083"];
 
 /// The README's reader has these nodes from `./scripts/run`, which would build the program and choose its own ports.
 const NODES_OF_THE_SCRIPT: &str = "```console
@@ -37,11 +38,14 @@ struct Step {
     output: String,
 }
 
+fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
+    page.split(&format!("```{language}\n")).skip(1).filter_map(|rest| rest.split("```").next()).collect()
+}
+
 /// The commands of the blocks in the language `console`.
 fn steps(page: &str) -> Vec<Step> {
-    let blocks = page.split("```console\n").skip(1).filter_map(|rest| rest.split("```").next());
     let mut steps = Vec::new();
-    for line in blocks.collect::<String>().replace("\\\n", "").lines() {
+    for line in blocks(page, "console").concat().replace("\\\n", "").lines() {
         match line.strip_prefix("$ ") {
             Some(command) => steps.push(Step { command: command.to_owned(), output: String::new() }),
             None => steps.last_mut().expect("a command before its output").output += &format!("{line}\n"),
@@ -99,7 +103,9 @@ impl Shell {
 
     /// Returns whether the command succeeded, and its standard output.
     async fn run(&mut self, command: &str) -> (bool, String) {
-        let typed = format!("{{ {command}\n}} </dev/null >output 2>>errors.log; echo $?\n");
+        let directory = self.directory.display();
+        let typed =
+            format!("{{ {command}\n}} </dev/null >'{directory}/output' 2>>'{directory}/errors.log'; echo $?\n");
         self.bash.stdin.as_mut().expect("a pipe").write_all(typed.as_bytes()).await.expect("the shell reads");
         let Ok(Ok(Some(code))) = tokio::time::timeout(DEADLINE, self.exit_codes.next_line()).await else {
             panic!("the shell did not complete `{command}`");
@@ -116,7 +122,8 @@ impl Shell {
                 return;
             }
             if shown.is_empty() || Instant::now() > end {
-                let (_, logs) = self.run("tail ./*.log").await;
+                let tail = format!("tail ./*.log '{}/errors.log'", self.directory.display());
+                let (_, logs) = self.run(&tail).await;
                 panic!("`{command}` (succeeded: {succeeded}) printed\n{output}\nThe page shows\n{shown}\n{logs}");
             }
         }
@@ -127,6 +134,21 @@ impl Shell {
         assert!(!steps.is_empty(), "this text has no commands:\n{page}");
         for step in &steps {
             self.follow(step).await;
+        }
+    }
+
+    /// Types the blocks in the language `sh`, for which a page shows no output.
+    async fn prepare(&mut self, page: &str, ports: &[Port]) {
+        for line in blocks(&with_addresses(page, ports), "sh").concat().lines() {
+            self.follow(&Step { command: format!("{{ {line}; }} >/dev/null"), output: String::new() }).await;
+        }
+    }
+
+    /// Saves each block of Python under the name in its first line.
+    async fn save_programs(&mut self, page: &str, ports: &[Port]) {
+        for program in blocks(&with_addresses(page, ports), "python") {
+            let name = program.lines().next().and_then(|line| line.strip_prefix("# ")).expect("the name of a file");
+            assert!(self.run(&format!("cat >{name} <<'END'\n{program}END")).await.0);
         }
     }
 }
@@ -152,23 +174,44 @@ async fn commands_print_what_the_page_shows() {
 }
 
 #[tokio::test]
-async fn three_steps_of_the_readme_print_what_it_shows() {
+async fn examples_of_the_readme_print_what_it_shows() {
     if let Some(tool) = first_missing(&["awk", "curl", "python3"]) {
-        return skip("the README's steps", Missing::Tool(tool));
+        return skip("the README's examples", Missing::Tool(tool));
     }
     let ports = PORTS.map(|_| Port::reserve());
     let page = fs::read_to_string(workspace().join("README.md")).expect("the page");
+    let (_, examples) = page.split_once("## Try it in three steps").expect("the three steps");
+    let (three_steps, agent) = examples.split_once("## Find an agent").expect("the example with an agent");
     // Here the reader copies a command from the script's output, which kills the first node.
-    let (before, after) = page.split_once("`Kill a node`").expect("the step that kills a node");
+    let (before, after) = three_steps.split_once("`Kill a node`").expect("the step that kills a node");
     let script = fs::read_to_string(workspace().join("scripts/run")).expect("the script");
     assert!(script.contains("say \"Kill a node"), "the script does not print the line that the README names");
 
     let directory = tempfile::tempdir().expect("a directory");
     let mut shell = Shell::start(directory.path()).await;
     shell.follow_page(NODES_OF_THE_SCRIPT, &ports).await;
+    // With this `HOME`, the README's `PATH` does not lead to the program of an earlier `./scripts/run`.
+    let enter_checkout = format!("export HOME=$PWD TMPDIR=$PWD; cd '{}'", workspace().display());
+    assert!(shell.run(&enter_checkout).await.0);
+    shell.prepare(before, &ports).await;
     shell.follow_page(before, &ports).await;
     assert!(shell.run("kill -9 $NODE1").await.0, "the first node has ended by itself");
     shell.follow_page(after, &ports).await;
+
+    if let Some(python) = python_tool("python-sdk", "python") {
+        // pip downloads nothing, because it finds the other packages in the gate's environment.
+        let use_installed_packages = format!(
+            "PATH='{}':$PATH; export PIP_NO_INDEX=1 PIP_NO_BUILD_ISOLATION=0 \
+             PYTHONPATH=$(python3 -c 'import site; print(site.getsitepackages()[0])')",
+            python.parent().expect("a folder").display()
+        );
+        assert!(shell.run(&use_installed_packages).await.0);
+        shell.prepare(agent, &ports).await;
+        shell.save_programs(agent, &ports).await;
+        shell.follow_page(agent, &ports).await;
+    } else {
+        skip("the README's agent", Missing::Tool("the packages of the Python SDK"));
+    }
     shell.run("kill -9 $(jobs -pr); wait").await;
 }
 

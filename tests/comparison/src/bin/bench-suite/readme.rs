@@ -1,10 +1,9 @@
-//! Tests that the tables in the README's section "Figures" show the figures of `docs/BENCHMARKS.md`, rounded.
+//! Tests that the table in the README's section "Figures" shows the figures of `docs/BENCHMARKS.md`, rounded.
 
 use std::path::Path;
 
 /// The columns of the tables in `docs/BENCHMARKS.md`, after the title.
 const ROLLCALL: usize = 0;
-const SPREAD: usize = 1;
 const ETCD: usize = 2;
 
 /// The title of a row in `docs/BENCHMARKS.md`, and the columns that the README takes from it.
@@ -19,7 +18,6 @@ const ROWS: &[(&str, &[Source])] = &[
             ("rolling deploy of 3 replicas: all calls through a directory", &[ROLLCALL]),
         ],
     ),
-    ("still offered", &[("kill -9 of 1 of 3 replicas: still offered for", &[ROLLCALL, ETCD])]),
     (
         "Python SDK",
         &[
@@ -27,21 +25,9 @@ const ROWS: &[(&str, &[Source])] = &[
             ("kill -9 of 1 of 3 replicas: all calls through a directory", &[ROLLCALL]),
         ],
     ),
-    (
-        "never retries",
-        &[
-            ("kill -9 of 1 of 3 replicas: failed calls by picks, without retries", &[ROLLCALL]),
-            ("kill -9 of 1 of 3 replicas: all calls by picks", &[ROLLCALL]),
-        ],
-    ),
     ("`kill -9` of the leader", &[("write gap after kill -9 of the leader", &[ROLLCALL, ETCD])]),
     ("leader freezes", &[("write gap after the leader freezes", &[ROLLCALL, ETCD])]),
-    ("CPU", &[("10,000 instances: busy cores of all nodes", &[ROLLCALL])]),
-    ("leases that expire", &[("10,000, leader killed: expired leases", &[ROLLCALL])]),
-    ("must reconnect", &[("10,000, leader killed: heartbeat that must connect, p99", &[ROLLCALL, SPREAD])]),
-    ("peak memory", &[("10,000, leader killed: peak memory of a node", &[ROLLCALL])]),
     ("registrations", &[("register, 256 sessions", &[ROLLCALL, ETCD])]),
-    ("lookups", &[("local lookup of 100", &[ROLLCALL, ETCD])]),
     ("one heartbeat", &[("heartbeat alone at the leader, p50", &[ROLLCALL, ETCD])]),
 ];
 

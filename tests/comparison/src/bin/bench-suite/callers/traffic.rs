@@ -1,4 +1,4 @@
-//! The two callers that the README shows. One uses a directory of the Python SDK. The other lets a node pick an
+//! The two callers of the benchmark. One uses a directory of the Python SDK. The other lets a node pick an
 //! instance for each call, and never tries again.
 
 use std::error::Error;
