@@ -6,8 +6,9 @@ use std::process::Stdio;
 use rollcall_tests::{Missing, binary_path, python_command, python_tool, skip, typescript_node, workspace};
 
 /// The tests that start further interpreters.
-const WITH_PROGRAMS: [&str; 6] = [
+const WITH_PROGRAMS: [&str; 7] = [
     "test_examples.py",
+    "test_integration_recipe.py",
     "test_killed_replicas.py",
     "test_package.py",
     "test_processes.py",
