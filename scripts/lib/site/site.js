@@ -45,6 +45,7 @@
     [/\bcert(s?)\b/g, "certificate$1"],
     [/\b(mac|os ?x)\b/g, "macos"],
     [/\bgolang\b/g, "go"],
+    [/\bverbose (?=log)/g, "debug "],
     [/\blicenc/g, "licens"],
   ];
 
