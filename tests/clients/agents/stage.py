@@ -7,7 +7,7 @@ instance = stage.wait_until_active(replica, port)
 
 import re
 import socket
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 from harness.cluster import Cluster
 from harness.manual import Manual
-from harness.processes import ROOT, FailedError, Launch, Process, until
+from harness.processes import ROOT, FailedError, Launch, Process, reserve_port, until
 
 from . import packages
 
@@ -30,6 +30,15 @@ def replace_once(text: str, old: str, new: str) -> str:
     if text.count(old) != 1:
         raise FailedError(f"the recipe has `{old}` {text.count(old)} times, and the scenario needs it once")
     return text.replace(old, new)
+
+
+@dataclass(frozen=True)
+class Replica:
+    """A server that runs, and is active."""
+
+    process: Process
+    port: int
+    instance: Any
 
 
 @dataclass
@@ -116,6 +125,12 @@ class Stage:
             return instance
 
         return until(f"{process.log.stem} is active", active_instance, deadline_s=60)
+
+    def start_replicas(self, launch: Callable[[int], Launch], count: int) -> list[Replica]:
+        """Starts servers side by side, and returns once all are active. `launch` gets the port of each."""
+        ports = [reserve_port() for _ in range(count)]
+        processes = {port: self.start(f"replica-{port}", launch(port)) for port in ports}
+        return [Replica(process, port, self.wait_until_active(process, port)) for port, process in processes.items()]
 
     def close(self) -> None:
         """Kills all processes. The logs stay."""

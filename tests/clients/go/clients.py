@@ -144,9 +144,7 @@ class Grpc(GoClient):
 
     def caller(self, site: Site) -> Launch:
         """Writes the bootstrap file."""
-        bootstrap = site.directory / "bootstrap.json"
-        bootstrap.write_text(site.block("grpc-bootstrap"))
-        return self._launch("caller", site, {"GRPC_XDS_BOOTSTRAP": str(bootstrap)})
+        return self._launch("caller", site, site.write_grpc_bootstrap())
 
     def server(self, site: Site) -> Launch:
         """Speaks gRPC."""

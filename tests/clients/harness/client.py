@@ -66,6 +66,12 @@ class Site:
         """Returns a block of the manual, ready for this program."""
         return self.fill(self.manual.block(name, is_secure=self.cluster.is_secure), also)
 
+    def write_grpc_bootstrap(self) -> dict[str, str]:
+        """Writes the manual's bootstrap file for xDS, and returns the variable by which gRPC finds it."""
+        bootstrap = self.directory / "bootstrap.json"
+        bootstrap.write_text(self.block("grpc-bootstrap"))
+        return {"GRPC_XDS_BOOTSTRAP": str(bootstrap)}
+
 
 @dataclass(frozen=True)
 class Limit:

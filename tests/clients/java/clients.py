@@ -156,9 +156,7 @@ class Grpc(Client):
 
     def caller(self, site: Site) -> Launch:
         """Writes the bootstrap file."""
-        bootstrap = site.directory / "bootstrap.json"
-        bootstrap.write_text(site.block("grpc-bootstrap"))
-        return Launch([*self._command, str(site.port)], {"GRPC_XDS_BOOTSTRAP": str(bootstrap)})
+        return Launch([*self._command, str(site.port)], site.write_grpc_bootstrap())
 
     def server(self, site: Site) -> Launch:
         """Speaks gRPC."""

@@ -9,8 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from harness.processes import until
 from harness.verdict import Verdict
 
-from agents.providers.provider import Replica
-from agents.stage import Stage
+from agents.stage import Replica, Stage
 
 from . import replicas
 from .callers import Caller, Recipe, Turn

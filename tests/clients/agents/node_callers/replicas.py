@@ -5,11 +5,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.processes import Launch, reserve_port
+from harness.processes import Launch
 
 from agents import packages, release
-from agents.providers.provider import Replica
-from agents.stage import Stage, at_loopback, replace_once
+from agents.providers.recipes import NODE_MCP_1_TRANSPORT, node_route_with_sessions
+from agents.stage import Replica, Stage, at_loopback, replace_once
 
 _WORK = """
 import { existsSync } from "node:fs";
@@ -28,20 +28,6 @@ _TOOLS = """
   mcp.registerTool("translate", translate, answer);
   mcp.registerTool("OTHER", { description: "Names the users" }, () => ({ content: [] }));
   return mcp;"""
-
-_SESSIONS = """
-const sessions = new Map();
-app.all("/mcp", async (request, response) => {
-  let transport = sessions.get(request.get("mcp-session-id"));
-  if (!transport) {
-    const onsessioninitialized = (id) => sessions.set(id, transport);
-    const sessionIdGenerator = () => crypto.randomUUID();
-    transport = new StreamableHTTPServerTransport({ sessionIdGenerator, onsessioninitialized });
-    await newMcpServer().connect(transport);
-  }
-  await transport.handleRequest(request, response, request.body);
-});
-"""
 
 _EXECUTOR = """
 import { restHandler } from "@a2a-js/sdk/server/express";
@@ -92,7 +78,9 @@ def mcp_server(stage: Stage, port: int, version: Version, *, generation: int, ha
     if generation == 1:
         imports, _, route = stage.block("node-mcp-1", port).partition("\n\n")
         code = re.sub(r"(import .*@modelcontextprotocol.*\n)+", f"{imports}\n", code)
-        code = _replace_span(code, "const handle =", "request.body));", _SESSIONS if has_sessions else route)
+        if has_sessions:
+            route = node_route_with_sessions("StreamableHTTPServerTransport", NODE_MCP_1_TRANSPORT)
+        code = _replace_span(code, "const handle =", "request.body));", route)
     tools = _TOOLS.replace("OTHER", version.other_tool)
     code = at_loopback(_WORK, port) + _replace_span(code, '  mcp.registerTool("translate"', "return mcp;", tools)
     if not version.registers_as_released:
@@ -118,6 +106,4 @@ def a2a_agent(stage: Stage, port: int, version: Version, *, prefers_rest: bool) 
 
 def start(stage: Stage, server: Server, version: Version, count: int) -> list[Replica]:
     """Returns once all are active."""
-    ports = [reserve_port() for _ in range(count)]
-    processes = {port: stage.start(f"replica-{port}", server(stage, port, version)) for port in ports}
-    return [Replica(process, port, stage.wait_until_active(process, port)) for port, process in processes.items()]
+    return stage.start_replicas(lambda port: server(stage, port, version), count)

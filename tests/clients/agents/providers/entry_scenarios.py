@@ -7,11 +7,11 @@ from urllib.parse import urlsplit
 from harness.processes import until
 from harness.verdict import Verdict
 
-from agents.stage import Stage
+from agents.stage import Replica, Stage
 
 from . import entries
 from .calls import COMPLETED, require_results, start_callers
-from .provider import SERVICES, TASKS, Provider, Replica
+from .provider import SERVICES, TASKS, Provider
 from .supervised import SUPERVISED
 
 

@@ -2,11 +2,11 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Literal
 
-from harness.processes import Launch, Process, reserve_port
+from harness.processes import Launch, reserve_port
 
-from agents.stage import Stage
+from agents.stage import Replica, Stage
 
 Protocol = Literal["mcp", "a2a"]
 
@@ -14,15 +14,6 @@ SERVICES = {"mcp": "translator", "a2a": "planner"}
 """As the manual's commands and recipes name them."""
 
 TASKS = {"mcp": "translate a word into French", "a2a": "plan a trip"}
-
-
-@dataclass(frozen=True)
-class Replica:
-    """A provider that runs, and is active."""
-
-    process: Process
-    port: int
-    instance: Any
 
 
 @dataclass(frozen=True)

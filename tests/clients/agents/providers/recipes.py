@@ -14,6 +14,8 @@ from .provider import SERVICES, Protocol, Provider
 
 python_with_mcp_1 = functools.partial(packages.python_with, packages.PINS / "requirements-mcp-1.txt")
 
+NODE_MCP_1_TRANSPORT = "@modelcontextprotocol/sdk/server/streamableHttp.js"
+
 BEGUN = "the call has begun"
 """The slow tools and tasks print this."""
 
@@ -205,6 +207,11 @@ class PythonAgentRecipe(Recipe):
         return replace_once(code, start, start + _PYTHON_SLOW_TASK) if self.is_slow else code
 
 
+def node_route_with_sessions(transport: str, module: str) -> str:
+    """Returns a route for `/mcp` that keeps sessions, by the transport of this name in this module."""
+    return _NODE_SESSIONS.replace("TRANSPORT", transport).replace("MODULE", module)
+
+
 class NodeRecipe(Recipe):
     """For both versions of MCP's SDK, and for A2A's."""
 
@@ -221,7 +228,7 @@ class NodeRecipe(Recipe):
             code = replace_once(code, "  return mcp;", f"{_NODE_HUGE_TOOLS}  return mcp;")
         if self.has_sessions:
             transport = "NodeStreamableHTTPServerTransport" if self.knows_2026 else "StreamableHTTPServerTransport"
-            route = _NODE_SESSIONS.replace("TRANSPORT", transport).replace("MODULE", self.library)
+            route = node_route_with_sessions(transport, self.library)
             code = replace_once(code, 'app.all("/mcp"', f'{route}app.all("/mcp"')
         return code
 
@@ -243,7 +250,7 @@ RECIPES = {
         Recipe("python-mcp-1", "mcp.server.fastmcp", knows_2026=False),
         PythonAgentRecipe("python-a2a", speaks="a2a"),
         NodeRecipe("node-mcp", "@modelcontextprotocol/node"),
-        NodeRecipe("node-mcp-1", "@modelcontextprotocol/sdk/server/streamableHttp.js", knows_2026=False),
+        NodeRecipe("node-mcp-1", NODE_MCP_1_TRANSPORT, knows_2026=False),
         NodeRecipe("node-a2a", speaks="a2a"),
     ]
 }

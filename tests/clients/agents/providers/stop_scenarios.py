@@ -6,10 +6,10 @@ import time
 from harness.processes import FailedError, Process, until, wait_for
 from harness.verdict import Verdict
 
-from agents.stage import Stage
+from agents.stage import Replica, Stage
 
 from .calls import CALLERS, COMPLETED, LEGACY, require_results, results_of, start_callers
-from .provider import Provider, Replica
+from .provider import Provider
 from .recipes import ASK_NOW, BEGUN
 
 PAUSE_S = 6.5

@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from harness.processes import Launch, Process, reserve_port
+from harness.processes import Launch
 
 from agents import release
 from agents.providers.recipes import python_with_mcp_1
-from agents.stage import Stage, at_loopback, replace_once
+from agents.stage import Replica, Stage, at_loopback, replace_once
 
 WORKING = Path(__file__).parent / "servers/working.py"
 
@@ -33,14 +33,6 @@ TURN = """        words = context.get_user_input().split()
 
 
 @dataclass(frozen=True)
-class Replica:
-    """A server that runs."""
-
-    process: Process
-    port: int
-
-
-@dataclass(frozen=True)
 class Server:
     """Its `launch` gets the port, and whether this is the new version, in which the second tool has another name."""
 
@@ -51,11 +43,7 @@ class Server:
     def start(self, stage: Stage, count: int, *, is_new: bool) -> list[Replica]:
         """Returns once all are active."""
         stage.write(WORKING.name, WORKING.read_text())
-        ports = [reserve_port() for _ in range(count)]
-        replicas = [Replica(stage.start(f"replica-{port}", self.launch(stage, port, is_new)), port) for port in ports]
-        for replica in replicas:
-            stage.wait_until_active(replica.process, replica.port)
-        return replicas
+        return stage.start_replicas(lambda port: self.launch(stage, port, is_new), count)
 
 
 def _other_name(is_new: bool) -> str:

@@ -10,10 +10,10 @@ from concurrent.futures import ThreadPoolExecutor
 from harness.processes import reserve_port, until
 from harness.verdict import Verdict
 
-from agents.stage import Stage
+from agents.stage import Replica, Stage
 
 from .caller import NO_TELEMETRY, Caller, Outcome, Recipe, frameworks
-from .replicas import MCP_SERVERS, Replica, Server
+from .replicas import MCP_SERVERS, Server
 
 CALLS = 300
 
