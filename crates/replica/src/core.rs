@@ -1,6 +1,6 @@
 //! The state that the tasks of a member share: who leads, what time it is, and how fresh this node is.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use openraft::alias::CommittedLeaderIdOf;
@@ -81,6 +81,8 @@ pub(crate) struct Core {
     pub committed: AtomicU64,
     /// The latest cluster time up to which leases may expire.
     pub expiry_limit: AtomicU64,
+    /// Whether the membership has had this member's own addresses since its start.
+    pub has_announced: AtomicBool,
     pub stamps: Stamps,
     /// Notified when a connection closes on which a leader sent appends.
     pub contact_lost: Notify,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -215,6 +215,7 @@ impl Replica {
             received_clock: Mutex::new(None),
             committed: AtomicU64::new(0),
             expiry_limit: AtomicU64::new(u64::MAX),
+            has_announced: AtomicBool::new(false),
             stamps: Stamps::new(rand::random(), Instant::now()),
             contact_lost: Notify::new(),
             meters,
@@ -335,9 +336,15 @@ impl Replica {
     /// The log index of the committed membership and its client addresses, those of voters first. None unless the index
     /// is higher than `known`.
     pub fn client_addresses_after(&self, known: Option<u64>) -> Option<(u64, Vec<String>)> {
+        let has_announced = self.core.has_announced.load(Ordering::Acquire);
         let committed = self.core.raft.metrics().borrow_watched().committed_membership_config.clone();
         let index = committed.log_id().as_ref().map(|id| id.index()).filter(|index| Some(*index) > known)?;
         let membership = committed.membership();
+        // A restored node starts with an address that the restore may have guessed, until it has announced its own. As
+        // the only member, it can correct that at once: no other node tells clients a list with this index.
+        if !has_announced && membership.nodes().map(|(id, _)| *id).eq([self.core.node_id]) {
+            return Some((index, vec![self.core.options.api_address.clone()]));
+        }
         let members =
             membership.voter_ids().chain(membership.non_write_voter_ids()).filter_map(|id| membership.get_node(&id));
         Some((index, members.map(|member| member.api_address.clone()).collect()))

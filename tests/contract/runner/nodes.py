@@ -70,15 +70,15 @@ class Node:
         self.name, self.host, self.cluster = name, host, cluster
         self.address = (host, HIDDEN_PORT if cluster.has_fronts else PORT)
         self.peer_address = f"{host}:{RELAY_PORT if cluster.has_relays else PEER_PORT}"
-        self.advertised_address = f"{name if cluster.advertises_names else host}:{PORT}"
         self.is_healthy = False
         cluster.nodes.append(self)
 
     async def start(self, processes: Processes, *flags: str) -> None:
         """Does not wait until the node is ready."""
+        advertised = self.name if self.cluster.advertises_names else self.host
         settings = (
             f"--data-dir {self.name} --node-name {self.name} --ttl-ms-default {TTL_MS} "
-            f"--listen {self.host}:{self.address[1]} --advertise {self.advertised_address} "
+            f"--listen {self.host}:{self.address[1]} --advertise {advertised}:{PORT} "
             f"--peer-listen {self.host}:{PEER_PORT} --peer-advertise {self.peer_address}"
         )
         if self.cluster.has_fronts:

@@ -15,6 +15,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::{ChangeMembers, Membership};
@@ -58,6 +59,7 @@ pub(crate) async fn drive(core: Arc<Core>) {
         if own.matches(known) {
             // An old membership proves nothing. From here on, only the operator changes these values.
             if core.staleness().is_some() {
+                core.has_announced.store(true, Ordering::Release);
                 return;
             }
             continue;

@@ -1,6 +1,7 @@
 //! Backups over HTTP, and how a restored node treats old cursors and resume points.
 
 use reqwest::Method;
+use rollcall_api::MemberList;
 use rollcall_server::Settings;
 use rollcall_server::config::NodeRole;
 use rollcall_server::offline::{self, Member};
@@ -201,6 +202,29 @@ async fn p9_restore_invalidates_resume_points_and_cursors() {
     assert_eq!(events.next().await.unwrap().id, "1-3");
     let written = node.register(json!({"id": "after", "name": "web", "url": "http://a"})).await;
     assert_eq!((written.status, written.revision()), (201, 4));
+    node.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn p20_restored_node_never_tells_clients_the_address_in_its_data() {
+    let node = Node::start().await;
+    let (_, bytes) = backup(&node).await;
+    node.stop().await.unwrap();
+
+    let dir = tempfile::tempdir().unwrap();
+    offline::restore(&bytes[..], dir.path(), member(), None).unwrap();
+    // Recording the name makes a second membership, which usually has the old address too.
+    let node = Node::spawn(dir.path(), Settings { node_name: Some("r1".to_owned()), ..Settings::default() }).await;
+    let own_address = node.base.trim_start_matches("http://");
+    node.until("the membership has the node's address, and clients get a list", async || {
+        let request = node.request(Method::GET, "/api/services").header("rollcall-members", "none");
+        let Ok(list) = serde_json::from_str::<MemberList>(answer(request).await.header("rollcall-members")) else {
+            return false;
+        };
+        assert_eq!(list.addresses, [own_address]);
+        node.get("/api/cluster/status").await.body["members"][0]["api_address"] == own_address
+    })
+    .await;
     node.stop().await.unwrap();
 }
 

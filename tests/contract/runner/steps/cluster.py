@@ -139,16 +139,8 @@ async def _recover(world: World, name: str) -> None:
 
 async def _start_alone(world: World, name: str) -> None:
     cluster = replace(world.home, nodes=[])
-    node = Node(name, world.hosts[name], cluster)
-    await world.start(node)
+    await world.start(Node(name, world.hosts[name], cluster))
     await until(cluster.expect_complete)
-
-    # The node starts with the address in its data, and tells clients its own a moment later.
-    async def check() -> None:
-        told = (await node.ask("GET /api/services")).headers.get("rollcall-members")
-        expect(not told or f'"{node.advertised_address}"' in told, f"the list is {told}")
-
-    await until(check)
 
 
 @step(r"nothing was ever registered at (\w+)")
