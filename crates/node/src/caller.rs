@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rollcall_net::connections::ClientConnection;
-use rollcall_registry::{AccessRole, Actor, Filter, Grant, Names, Reach, ServiceName, TenantId, Viewer, WriteScope};
+use rollcall_registry::{AccessRole, Actor, Filter, Grant, Names, ServiceName, TenantId, Viewer, WriteScope};
 use rollcall_replica::BatchTimings;
 use tokio::time::Instant;
 
@@ -118,7 +118,7 @@ impl Caller {
     }
 
     pub(crate) fn reaches_all_tenants(&self) -> bool {
-        self.principal().is_none_or(|principal| principal.reach == Reach::All)
+        self.identity.reaches_all_tenants()
     }
 
     pub(crate) fn request_id(&self) -> &str {

@@ -1,30 +1,26 @@
-//! The node: its state, how it starts and stops, and how it admits callers.
+//! The node: its state, and how it starts and stops.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::{BoxFuture, FutureExt};
-use http::HeaderMap;
 use rollcall_check::addresses::Network;
 use rollcall_net::Warning;
 use rollcall_net::files::FileBudget;
-use rollcall_net::tls::{ClientCertificate, Tls};
-use rollcall_registry::{Epoch, Scopes, SignatureMode, State, TenantId, Viewer, WallTime};
+use rollcall_net::tls::Tls;
+use rollcall_registry::{Epoch, SignatureMode, State, TenantId, WallTime};
 use rollcall_replica::{Check, NodeId, PendingNode, Replica, SubmitError};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::access::{
-    self, Auth, FirstToken, Gate, Identity, JwtConfig, JwtConfigError, Load, Need, RequiredReach, StreamGuards,
-    TokenTasks, forbidden,
-};
+use crate::access::{self, Auth, FirstToken, Gate, JwtConfig, JwtConfigError, StreamGuards, TokenTasks};
 use crate::alerts::{self, AlertSource, Deliveries, WebhookClient};
 use crate::answers::AnswerCache;
 use crate::backups::{BackupConfig, Backups};
-use crate::caller::{Caller, RequestContext, TENANT_DEFAULT};
+use crate::caller::Caller;
 use crate::catalog::Catalogs;
 use crate::checks::{CheckConfig, Checker};
 use crate::clusters::Refresh;
@@ -37,10 +33,10 @@ use crate::limits::BACKUPS_MAX;
 use crate::member_list::MemberLists;
 use crate::metrics::Counters;
 use crate::pick::RoundRobin;
-use crate::quotas::{Quotas, RequestKind};
+use crate::quotas::Quotas;
 use crate::readers::Pool;
 use crate::relevance::{DocumentReader, DocumentTexts, TextIndexes};
-use crate::scopes::{AliasReader, FULL_SCOPES_LEVEL};
+use crate::scopes::AliasReader;
 use crate::service_names::ServiceLists;
 use crate::time::wall;
 use crate::view::Search;
@@ -416,92 +412,6 @@ impl Node {
         let certificates = self.0.certificates.get().map(Tls::warnings);
         let certificates = certificates.into_iter().flatten();
         now.chain(self.0.warnings.get().into_iter().flatten().cloned()).chain(certificates).collect()
-    }
-
-    /// Returns the caller's identity if the token has the needed rights. The caller is anonymous if the endpoint
-    /// needs no token, or authentication is off. `headers` are those of the request, and must not contradict the
-    /// token.
-    pub async fn identify(
-        &self,
-        need: Option<Need>,
-        token: Option<&str>,
-        certificate: Option<&ClientCertificate>,
-        headers: &HeaderMap,
-    ) -> Result<Identity, Error> {
-        let Some(need) = need.filter(|_| self.requires_auth()) else { return Ok(Identity::anonymous()) };
-        match &self.try_running()?.gate {
-            Some(gate) => gate.authorize(need, token, certificate, headers).await,
-            None => Ok(Identity::anonymous()),
-        }
-    }
-
-    /// Reads a JSON Web Token although authentication is off. Some protocols' own servers require one. None if
-    /// authentication is on, or if the node has no keys.
-    pub async fn identify_by_jwt(&self, headers: &HeaderMap) -> Result<Option<Identity>, Error> {
-        if self.requires_auth() {
-            return Ok(None);
-        }
-        Ok(self.0.auth.principal(headers).await?.map(Identity::from_optional_jwt))
-    }
-
-    /// Like [`Self::accept`], for ports whose clients cannot send a token. If authentication is on, such callers reach
-    /// only these tenants, and see their public and internal instances.
-    pub fn accept_anonymous(&self, context: RequestContext, tenants: &[TenantId]) -> Result<Caller, Error> {
-        if !self.requires_auth() {
-            return self.accept(Identity::anonymous(), context);
-        }
-        let tenant = context.tenant.as_ref().map_or(TENANT_DEFAULT, TenantId::as_str);
-        if !tenants.iter().any(|allowed| allowed.as_str() == tenant) {
-            return Err(forbidden("clients of this port may not query this tenant"));
-        }
-        let caller = self.accept(Identity::anonymous(), context)?;
-        Ok(Caller { viewer: Viewer::Unnamed, ..caller })
-    }
-
-    /// Counts a request to its tenant's quota, and returns its caller.
-    pub fn accept(&self, identity: Identity, context: RequestContext) -> Result<Caller, Error> {
-        let Running { quotas, replica, .. } = self.try_running()?;
-        let tenant = identity.tenant(context.tenant.clone())?;
-        let tenant = tenant.map_or_else(|| TenantId::parse(TENANT_DEFAULT), Ok).expect("the default is a tenant");
-        let is_known = self.0.config.tenants.is_empty() || self.0.config.tenants.contains(&tenant);
-        if !is_known && context.reach != RequiredReach::Cluster {
-            return Err(Error::UnknownTenant(tenant));
-        }
-        match context.load {
-            Load::Always => {}
-            Load::Heartbeat => quotas.count_request(&tenant, RequestKind::Heartbeat)?,
-            Load::Read | Load::Diagnostics | Load::Write => {
-                quotas.count_request(&tenant, self.allowance(&identity))?
-            }
-        }
-        let viewer = identity.viewer(self.requires_auth());
-        let deadline = Instant::now() + context.timeout;
-        let has_scopes = identity.principal().is_some_and(|principal| principal.scopes != Scopes::default());
-        let has_first_scopes = has_scopes && replica.feature_level() < FULL_SCOPES_LEVEL;
-        Ok(Caller { identity, tenant, viewer, has_first_scopes, deadline, context })
-    }
-
-    /// Like [`Self::identify`] and [`Self::accept`] together, for ports without headers.
-    pub async fn admit(&self, need: Need, token: Option<&str>, context: RequestContext) -> Result<Caller, Error> {
-        self.accept(self.identify(Some(need), token, None, &HeaderMap::new()).await?, context)
-    }
-
-    /// The same caller in another tenant, for protocols that learn the tenant late. The request also counts to that
-    /// tenant's quota.
-    pub fn in_tenant(&self, by: &Caller, tenant: TenantId) -> Result<Caller, Error> {
-        let context = RequestContext { tenant: Some(tenant), ..by.context.clone() };
-        let caller = self.accept(by.identity.clone(), context)?;
-        Ok(caller.with_deadline(by.deadline))
-    }
-
-    /// Whether a caller has no token although this node checks tokens. Anybody can then name a tenant.
-    pub(crate) fn lacks_token(&self, identity: &Identity) -> bool {
-        self.requires_auth() && identity.principal().is_none()
-    }
-
-    /// What a caller's requests count to, except for heartbeats.
-    pub(crate) fn allowance(&self, identity: &Identity) -> RequestKind {
-        if self.lacks_token(identity) { RequestKind::Anonymous } else { RequestKind::Other }
     }
 
     /// Lets the node say what it waits for until it is a member. Only the first call counts.

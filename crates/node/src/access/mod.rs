@@ -7,10 +7,11 @@
 //! If authentication is off, callers are anonymous and the request names the tenant. A protocol can still [read a
 //! JSON Web Token](crate::Node::identify_by_jwt) if the node has keys for them. Soorma's own server does so too.
 //!
-//! Read in this order: `need`, `principal`, `rights`, `headers`, `gate`, `claims`, `jwt`, `keys`, `key_server` and
-//! `remote_keys`. Then `pattern`, `rule`, `bindings` and `manage_bindings` for binding rules; `stream_guard`,
-//! `token_tasks`, `key_tasks`.
+//! Read in this order: `need`, `principal`, `rights`, `headers`, `gate`, `admission`, `claims`, `jwt`, `keys`,
+//! `key_server` and `remote_keys`. Then `pattern`, `rule`, `bindings` and `manage_bindings` for binding rules;
+//! `stream_guard`, `token_tasks`, `key_tasks`.
 
+mod admission;
 mod bindings;
 mod claims;
 mod first_token;

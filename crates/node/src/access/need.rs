@@ -16,6 +16,8 @@ pub struct Need {
 pub enum RequiredReach {
     /// The tenant of the request.
     Tenant,
+    /// Any. The request is about all that the token is for: its own tenant, or the cluster.
+    Own,
     /// All tenants, although the request is about one. Tenants cannot decide this about themselves.
     AnyTenant,
     /// All tenants. The request is about the cluster.

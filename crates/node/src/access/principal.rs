@@ -41,6 +41,10 @@ impl Identity {
         }
     }
 
+    pub(crate) fn reaches_all_tenants(&self) -> bool {
+        self.principal().is_none_or(|principal| principal.reach == Reach::All)
+    }
+
     /// Whether the token determines the tenant, whatever tenant the request names.
     pub fn determines_tenant(&self) -> bool {
         matches!(&self.0, IdentityKind::OptionalJwt(principal) if principal.reach != Reach::All)
@@ -149,7 +153,7 @@ impl Principal {
 
     /// Checks that the token has the rights that an endpoint needs.
     pub(super) fn check(&self, need: Need) -> Result<(), Error> {
-        let is_global = need.reach != RequiredReach::Tenant;
+        let is_global = matches!(need.reach, RequiredReach::AnyTenant | RequiredReach::Cluster);
         let has_verb = need.verb.is_none_or(|verb| self.has_verb(verb));
         let is_enough = self.role >= need.role && has_verb && (!is_global || self.reach == Reach::All);
         if is_enough {

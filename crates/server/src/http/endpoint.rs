@@ -179,7 +179,7 @@ impl Access {
     pub(crate) const OPERATE: Self = token(AccessRole::Operator, Verb::Operate, RequiredReach::Tenant);
     /// For counts over all instances of a tenant, including those that the caller may not see.
     pub(crate) const AUDIT: Self = token(AccessRole::Operator, Verb::Read, RequiredReach::Tenant);
-    pub(crate) const ADMINISTER: Self = token(AccessRole::Admin, Verb::Administer, RequiredReach::Tenant);
+    pub(crate) const ADMINISTER: Self = token(AccessRole::Admin, Verb::Administer, RequiredReach::Own);
     /// For what a tenant may not decide about itself.
     pub(crate) const OPERATE_ANY: Self = token(AccessRole::Operator, Verb::Operate, RequiredReach::AnyTenant);
     /// For counts and digests over all tenants.

@@ -1,6 +1,7 @@
 //! Access rights on a node that requires tokens.
 
 use reqwest::{Method, RequestBuilder};
+use rollcall_registry::TenantId;
 use rollcall_server::Settings;
 use serde_json::{Value, json};
 
@@ -228,6 +229,20 @@ async fn p10_a_token_is_for_its_own_tenant() {
     assert_eq!(get(&node, &admin, "/api/services").await.body["total_count"], 0);
     let meant = node.request(Method::GET, "/api/services").header("x-tenant-id", "red").bearer_auth(&admin);
     assert_eq!(answer(meant).await.body["total_count"], 3);
+}
+
+#[tokio::test]
+async fn administrator_of_all_tenants_manages_tokens_without_the_default_tenant() {
+    let tenants = Some(vec![TenantId::parse("staging").unwrap()]);
+    let (node, admin) = start_with_auth_and(Settings { tenants, ..Settings::default() }).await;
+    let agent = make_token(&node, &admin, json!({ "role": "agent", "tenant": "staging" })).await;
+    assert_eq!(post(&node, &agent, "/api/services/register", &web("web-1")).await.status, 201);
+    assert_eq!(get(&node, &admin, "/api/tokens").await.status, 200);
+    assert_eq!(ask(&node, &admin, Method::DELETE, &format!("/api/tokens/{}", id_of(&agent))).await.status, 200);
+
+    assert_refused(&get(&node, &admin, "/api/services").await, 403, "unknown_tenant");
+    let stranger = make_token(&node, &admin, json!({ "role": "admin", "tenant": "other" })).await;
+    assert_refused(&get(&node, &stranger, "/api/tokens").await, 403, "unknown_tenant");
 }
 
 #[tokio::test]
