@@ -1,5 +1,6 @@
 //! Signals, and child processes that must not outlive this one.
 
+use std::io::{self, IsTerminal};
 use std::process::{ExitStatus, Stdio};
 use std::task::Poll;
 use std::time::Duration;
@@ -24,6 +25,14 @@ impl Signals {
     /// SIGINT and SIGTERM, which ask this program to end.
     pub(crate) fn new() -> Result<Self, Failure> {
         Self::of(&[Signal::INT, Signal::TERM])
+    }
+
+    /// The same, and the other signals by which a terminal ends its programs. On Linux, the children of this program end
+    /// with it anyway, but not in order.
+    pub(crate) fn of_terminal() -> Result<Self, Failure> {
+        // Under `nohup`, neither stream is a terminal, and SIGHUP must stay ignored.
+        let hangup = (io::stdout().is_terminal() || io::stderr().is_terminal()).then_some(Signal::HUP);
+        Self::of(&[&[Signal::INT, Signal::TERM, Signal::QUIT], hangup.as_slice()].concat())
     }
 
     /// The signals by which servers reload their configuration, reopen their logs or print their threads.
@@ -68,6 +77,10 @@ impl ChildProcess {
         let (group, child) =
             orphans::start(&mut command).map_err(|source| Failure::Spawn { program: program.clone(), source })?;
         Ok(Self { program, group, child })
+    }
+
+    pub(crate) fn pid(&self) -> i32 {
+        self.group.as_raw_pid()
     }
 
     /// Sends a signal to the program and to all processes of its group.

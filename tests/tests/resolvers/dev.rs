@@ -2,40 +2,73 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::Path;
 
 use reqwest::Method;
-use rollcall_tests::{Api, Missing, Port, rollcall, skip, wait_until};
-use rustix::process::Signal;
+use rollcall_tests::{Api, Missing, Port, Process, rollcall, skip, succeeds, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::DEADLINE;
 use crate::programs::{dig, is_installed, start};
 
-/// Reserves the client port of a node, and the next port, which is for other nodes. Returns the client address too.
-fn reserve_ports() -> ([Port; 2], SocketAddr) {
-    let address = |port: &Port| port.address().parse::<SocketAddr>().expect("an address");
+/// Reserves consecutive ports, and returns the first address too.
+fn reserve_ports(count: u16) -> (Vec<Port>, SocketAddr) {
     loop {
-        let ports = [Port::reserve(), Port::reserve()];
-        let client = address(&ports[0]);
-        if address(&ports[1]).port() == client.port() + 1 {
-            return (ports, client);
+        let ports: Vec<_> = (0..count).map(|_| Port::reserve()).collect();
+        if ports.windows(2).all(|pair| pair[1].number() == pair[0].number() + 1) {
+            let first = ports[0].address().parse().expect("an address");
+            return (ports, first);
         }
     }
 }
 
-#[tokio::test]
-async fn dev_checks_applications_and_answers_dns() {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let (_reserved, address) = reserve_ports();
+/// Returns the process, and what it has printed once the cluster was ready.
+async fn start_dev(directory: &Path, nodes: &str, port: u16) -> (Process, Value) {
     let mut command = rollcall();
-    command.args(["dev", "--nodes", "1", "--port", &address.port().to_string(), "-o", "json", "--data-dir"]);
-    command.arg(directory.path().join("data"));
-    let mut cluster = start(command, directory.path(), "dev");
-    let output = directory.path().join("dev.log");
-    let ready: Value = wait_until("the cluster is ready", DEADLINE, || async {
-        serde_json::from_str(&std::fs::read_to_string(&output).ok()?).ok()
+    command.args(["dev", "--nodes", nodes, "--port", &port.to_string(), "-o", "json", "--data-dir"]);
+    command.arg(directory.join("data"));
+    let cluster = start(command, directory, "dev");
+    let ready = wait_until("the cluster is ready", DEADLINE, || async {
+        serde_json::from_str(&std::fs::read_to_string(directory.join("dev.log")).ok()?).ok()
+    });
+    (cluster, ready.await)
+}
+
+#[tokio::test]
+async fn dev_checks_applications_answers_dns_and_outlasts_a_node() {
+    // One after the other, because two clusters that start at once may choose the same port for DNS.
+    checks_applications_and_answers_dns().await;
+    goes_on_until_its_last_node_ends().await;
+}
+
+async fn goes_on_until_its_last_node_ends() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (ports, address) = reserve_ports(22);
+    let (mut cluster, ready) = start_dev(directory.path(), "3", address.port()).await;
+    let kill = |index: usize| {
+        let pid = ready["pids"][index].as_i64().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+        kill_process(pid.expect("a process id"), Signal::KILL).expect("the node runs");
+    };
+
+    kill(0);
+    wait_until("the command tells of it", DEADLINE, || async {
+        let printed = std::fs::read_to_string(directory.path().join("dev.log")).ok()?;
+        printed.contains("warning: node 1 ended").then_some(())
     })
     .await;
+    let register = ["register", "--name", "web", "--url", "http://web", "--timeout", "60s", "--endpoint"];
+    succeeds(rollcall().args(register).arg(ports[10].address()));
+
+    kill(1);
+    kill(2);
+    assert_eq!(cluster.wait_for_exit(DEADLINE).await.code(), Some(1));
+}
+
+async fn checks_applications_and_answers_dns() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (_reserved, address) = reserve_ports(2);
+    let (mut cluster, ready) = start_dev(directory.path(), "1", address.port()).await;
     assert_eq!(ready["endpoints"], json!([format!("http://{address}")]));
 
     // Some applications for Consul ask for such a check, and end if the node refuses it.

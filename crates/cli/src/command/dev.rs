@@ -2,9 +2,10 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use rollcall_client::Client;
@@ -36,37 +37,72 @@ struct Node {
     process: ChildProcess,
 }
 
+struct Ended {
+    number: u16,
+    status: ExitStatus,
+    log: PathBuf,
+}
+
+impl Ended {
+    fn failure(self) -> Failure {
+        Failure::NodeEnded { node: self.number, status: self.status, log: self.log }
+    }
+}
+
 #[derive(Serialize)]
 struct Ready {
     nodes: usize,
     endpoints: Vec<String>,
     dns: Vec<String>,
+    pids: Vec<i32>,
     data_dir: PathBuf,
 }
 
 pub(super) async fn run(global: &Global, args: &Dev) -> Result<(), Failure> {
-    let mut signals = Signals::new()?;
+    let mut signals = Signals::of_terminal()?;
     std::fs::create_dir_all(&args.data_dir)
         .map_err(|source| Failure::Create { path: args.data_dir.clone(), source })?;
     let mut nodes = Vec::new();
-    let result = match start(args, &mut nodes) {
-        Ok(()) => {
-            let ready = Ready {
-                nodes: nodes.len(),
-                endpoints: nodes.iter().map(|node| format!("http://{}", node.client_address)).collect(),
-                dns: nodes.iter().filter_map(|node| node.dns_address.clone()).collect(),
-                data_dir: args.data_dir.clone(),
-            };
-            tokio::select! {
-                result = announce(global, &ready) => result,
-                failure = wait_for_first_end(&mut nodes) => Err(failure),
-                _ = signals.next() => Ok(()),
-            }
-        }
-        Err(failure) => Err(failure),
+    let result = tokio::select! {
+        result = run_nodes(global, args, &mut nodes) => result,
+        _ = signals.next() => Ok(()),
     };
     stop(nodes).await?;
     result
+}
+
+/// Returns only after a failure. `nodes` then has those that still run.
+async fn run_nodes(global: &Global, args: &Dev, nodes: &mut Vec<Node>) -> Result<(), Failure> {
+    let had_data = args.data_dir.join("node-1").exists();
+    start(args, nodes)?;
+    let ready = Ready {
+        nodes: nodes.len(),
+        endpoints: nodes.iter().map(|node| format!("http://{}", node.client_address)).collect(),
+        dns: nodes.iter().filter_map(|node| node.dns_address.clone()).collect(),
+        pids: nodes.iter().map(|node| node.process.pid()).collect(),
+        data_dir: args.data_dir.clone(),
+    };
+    let started = tokio::select! {
+        result = announce(global, &ready) => result,
+        ended = take_next_to_end(nodes) => Err(ended?.failure()),
+    };
+    if started.is_err() && had_data {
+        let data_dir = args.data_dir.display();
+        output::note(&format!(
+            "note: {data_dir} has a cluster already; if that still runs, or had another --port or --nodes, choose \
+             another --data-dir"
+        ));
+    }
+    started?;
+    // People kill nodes to see that the cluster goes on.
+    loop {
+        let ended = take_next_to_end(nodes).await?;
+        if nodes.is_empty() {
+            return Err(ended.failure());
+        }
+        let Ended { number, status, log } = ended;
+        output::warn(&format!("node {number} ended ({status}), and the others go on; its log is {}", log.display()));
+    }
 }
 
 fn start(args: &Dev, nodes: &mut Vec<Node>) -> Result<(), Failure> {
@@ -135,14 +171,17 @@ fn own_addresses() -> String {
 
 /// Reports a port in use before any node starts. Another cluster may run here already.
 fn check_free(address: &str) -> Result<(), Failure> {
-    TcpListener::bind(address).map(drop).map_err(|source| Failure::Listen { address: address.to_owned(), source })
+    // Other systems let a program bind a port on loopback although another program listens there on all addresses.
+    let is_shadowed = !cfg!(target_os = "linux") && TcpStream::connect(address).is_ok();
+    let bound = if is_shadowed { Err(io::ErrorKind::AddrInUse.into()) } else { TcpListener::bind(address) };
+    bound.map(drop).map_err(|source| Failure::Listen { address: address.to_owned(), source })
 }
 
 /// Another cluster, or Consul, may use the first ports.
 fn free_dns_port(min: u16, own_ports: &RangeInclusive<u16>) -> Option<u16> {
     let is_free = |port: &u16| {
-        let address = (Ipv4Addr::LOCALHOST, *port);
-        !own_ports.contains(port) && TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
+        let address = format!("127.0.0.1:{port}");
+        !own_ports.contains(port) && check_free(&address).is_ok() && UdpSocket::bind(&address).is_ok()
     };
     (min..min.saturating_add(1_000)).find(is_free)
 }
@@ -152,7 +191,7 @@ fn open_log(path: &Path) -> Result<File, Failure> {
     file.map_err(|source: io::Error| Failure::Create { path: path.to_owned(), source })
 }
 
-/// Prints the endpoints when the cluster is ready, and then never returns.
+/// Prints the endpoints when the cluster is ready.
 async fn announce(global: &Global, ready: &Ready) -> Result<(), Failure> {
     let client =
         Client::builder().endpoints(&ready.endpoints).build().map_err(|source| Failure::Endpoints { source })?;
@@ -166,25 +205,24 @@ async fn announce(global: &Global, ready: &Ready) -> Result<(), Failure> {
             ready.dns.first().and_then(|address| address.split_once(':')).map_or_else(String::new, |(ip, port)| {
                 format!("find a service by name: dig @{ip} -p {port} NAME.service.rollcall.internal\n")
             });
+        let kill = match ready.pids[..] {
+            [first, _, _, ..] => format!("Kill a node, and the others go on: kill -9 {first}\n"),
+            _ => String::new(),
+        };
         format!(
-            "ready: {} {nodes}, data and logs in {data_dir}; Ctrl-C ends them\n{dig}export ROLLCALL_ENDPOINTS={endpoints}\n",
+            "ready: {} {nodes}, data and logs in {data_dir}; Ctrl-C ends them\n{dig}{kill}\
+             export ROLLCALL_ENDPOINTS={endpoints}\n",
             ready.nodes
         )
-    })?;
-    std::future::pending().await
+    })
 }
 
-/// Waits until a node ends. That is a failure, because no node was asked to end.
-async fn wait_for_first_end(nodes: &mut [Node]) -> Failure {
-    let ends = nodes.iter_mut().map(|node| {
-        Box::pin(async {
-            match node.process.wait().await {
-                Ok(status) => Failure::NodeEnded { node: node.number, status, log: node.log.clone() },
-                Err(failure) => failure,
-            }
-        })
-    });
-    futures_util::future::select_all(ends).await.0
+/// Waits until a node ends, and removes it from the list: another process may now get its id.
+async fn take_next_to_end(nodes: &mut Vec<Node>) -> Result<Ended, Failure> {
+    let ends = nodes.iter_mut().map(|node| Box::pin(node.process.wait()));
+    let (status, index, _) = futures_util::future::select_all(ends).await;
+    let Node { number, log, .. } = nodes.remove(index);
+    Ok(Ended { number, status: status?, log })
 }
 
 /// Stops all nodes at once. The last node then does not wait for a successor.
