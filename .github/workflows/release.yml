@@ -38,7 +38,7 @@ jobs:
       - uses: actions/upload-artifact@v4
         with: {name: packages, path: dist}
 
-  # Building an image runs programs of its processor.
+  # Building an image runs programs of its processor, and so does the trial of the packages.
   image-aarch64:
     needs: packages
     runs-on: ubuntu-24.04-arm
@@ -46,6 +46,9 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/download-artifact@v5
         with: {name: packages, path: dist}
+      - uses: astral-sh/setup-uv@v7
+      - working-directory: dist
+        run: ../scripts/release/try-packages rollcall-aarch64-linux.tar.gz rollcall_registry-*_aarch64.whl rollcall_client-*.whl
       - run: |
           version=${GITHUB_REF_NAME#v}
           program="rollcall-$version-aarch64-linux/rollcall"

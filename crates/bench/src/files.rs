@@ -2,6 +2,9 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+/// Only macOS has no hard limit, and it may refuse a soft one beyond this.
+const OPEN_MAX: u64 = 10_240;
+
 /// How many files this process may open once it has raised its limit.
 pub(crate) fn open_files_max() -> u64 {
     raise_open_files();
@@ -11,6 +14,7 @@ pub(crate) fn open_files_max() -> u64 {
 /// Raises the soft limit on open files to the hard one: many workloads need more connections than the usual 1,024. If
 /// this fails, the error shows when connections cannot be opened.
 pub fn raise_open_files() {
-    let limit = getrlimit(Resource::Nofile);
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let raised = current.map(|current| current.max(maximum.unwrap_or(OPEN_MAX)));
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: raised, maximum });
 }

@@ -10,6 +10,7 @@ from importlib.metadata import distributions
 from pathlib import Path
 
 import pytest
+from packaging.version import Version
 
 import rollcall_client
 
@@ -50,7 +51,7 @@ def git(repository: Path, *arguments: str) -> None:
 
 def test_wheel_and_sdist_have_what_they_need(tmp_path: Path) -> None:
     python("-m", "hatchling", "build", "-d", str(tmp_path))
-    name = f"rollcall_client-{VERSION}"
+    name = f"rollcall_client-{Version(VERSION)}"
     assert {file.name for file in tmp_path.iterdir()} == {f"{name}-py3-none-any.whl", f"{name}.tar.gz"}
     with zipfile.ZipFile(tmp_path / f"{name}-py3-none-any.whl") as wheel:
         files = wheel.namelist()
