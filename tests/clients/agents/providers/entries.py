@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterator
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from agents.stage import Stage
 
@@ -40,7 +40,8 @@ def descriptions(stage: Stage, speaks: Protocol) -> Any:
         "servers": stage.ask("GET", "/v0.1/servers"),
         "cards": [card_at(stage, agent["url"]) for agent in found["agents"] if speaks == "a2a"],
     }
-    text = json.dumps(answers).replace(instance["id"], "ID")
+    # A generated id begins with the name, which may have a space.
+    text = json.dumps(answers).replace(instance["id"], "ID").replace(quote(instance["id"], safe=""), "ID")
     return json.loads(text.replace(f"/ns/{stage.tenant}/", "/ns/TENANT/"))
 
 
