@@ -56,7 +56,7 @@ def main(chromium: str) -> None:
     """Prints the rank of each answer."""
     faults = []
     with sync_playwright() as playwright:
-        page = playwright.chromium.launch(executable_path=chromium, args=["--no-sandbox"]).new_page()
+        page = playwright.chromium.launch(executable_path=chromium).new_page()
         page.goto((SITE / "index.html").as_uri())
         page.locator("#mdbook-search-toggle").click()
         # mdBook loads its index now, and ignores keys until then.
