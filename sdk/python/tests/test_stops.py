@@ -90,6 +90,28 @@ def test_program_without_a_handler_exits_after_the_pause(client: Client) -> None
     assert client.find(consistency="linearizable") == []
 
 
+def test_held_sigterm_does_not_interrupt_the_cleanup_after_ctrl_c(client: Client) -> None:
+    code = f"""
+import time
+from rollcall_client import Client, stop_on_sigterm
+{LONG_PAUSE}
+try:
+    with Client() as client, client.register("plain", "http://10.0.0.7:8080") as me:
+        client.register("has-its-answer", "http://10.0.0.7:8081")
+        me.wait()
+finally:
+    time.sleep(0.5)
+    print("has cleaned up")
+"""
+    with run_command([sys.executable, "-c", code], [os.environ["ROLLCALL_ENDPOINTS"]], {}) as program:
+        client.pick(name="has-its-answer", wait=DEADLINE)
+        program.signal(signal.SIGTERM)
+        until("it stops", lambda: client.find(name="plain", status="degraded"))
+        program.signal(signal.SIGINT)
+        status, output = program.finish()
+    assert (status, "has cleaned up" in output.splitlines()) == (-signal.SIGINT, True), output
+
+
 def test_ctrl_c_ends_the_pause(client: Client) -> None:
     with stopping("plain", LONG_PAUSE, client) as program:
         until("it stops", lambda: client.find(status="degraded"))

@@ -92,11 +92,15 @@ class DelayedSigterm:
 
     def _stop(self, pause: float) -> None:
         stops: list[Future[None]] = []
+        pause_ends_at = monotonic() + pause
         try:
             for client in open_clients():
                 with suppress(RuntimeError):  # the program has just closed it
                     stops.append(client.start(client.leases.stop(pause)))
-            wait(stops, pause + 1)
+            ended, _ = wait(stops, pause + 1)
+            # The program has closed a client, probably after Ctrl-C. A signal now would interrupt its cleanup.
+            if any(stop.cancelled() or stop.exception() for stop in ended):
+                self._gives_up.wait(pause_ends_at - monotonic())
         finally:
             if self._pause_is_over.acquire(blocking=False):
                 self._finish_calls()
