@@ -221,7 +221,8 @@ impl<'a, T> Race<'a, T> {
         }
         let has_spare = self.has_sent() && self.attempts.len() > self.sent;
         if pace.take_extra(endpoint, *since, has_spare) {
-            self.early_until.get_or_insert(due_at);
+            // The slow endpoint gets its whole share, also if it is still connecting.
+            self.early_until.get_or_insert(pace.patience().map_or(due_at, |patience| *since + patience));
             return None;
         }
         Some(due_at.min(now + HEDGE_CHECK))

@@ -195,7 +195,8 @@ class Race:
             return min(due_at, since + WAIT_MIN) - now
         has_spare = self._awaited is not None and not all(each.may_send.is_set() for each in self._entries.values())
         if this_round.take_extra(endpoint, since, has_spare):
-            self._early_until = self._early_until or due_at
+            # The slow endpoint gets its whole share, also if it is still connecting.
+            self._early_until = self._early_until or since + this_round.patience()
             return 0.0
         return min(due_at - now, HEDGE_CHECK)
 
