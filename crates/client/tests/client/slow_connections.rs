@@ -74,7 +74,7 @@ async fn p19_stale_node_does_not_win_while_a_current_one_connects() {
     let current = answering("current", [1, 0, 8, 0]).await;
     let stale = answering("old", [1, 0, 7, 20_000]).await;
     // The handshake takes longer than a head start and a comparison of the nodes together.
-    let client = client_of(vec![(&current, SLOW * 2), (&stale, Duration::ZERO)]).await;
+    let client = client_of(vec![(&current, SLOW * 4), (&stale, Duration::ZERO)]).await;
     assert_eq!(get(&client).await, "current");
 }
 
