@@ -218,7 +218,7 @@ class Leases:
                 await self.close(lease, until)
 
         await asyncio.gather(*map(close, tuple(self._kept)))
-        # A refused instance is no longer kept, and the loop may run on for a moment after the client is closed.
+        # Refused instances are not in `_kept`, and the loop may run on for a moment after the client is closed.
         self._reminder.forget_all()
 
     def _batches(self, leases: Sequence[Lease]) -> list[list[Lease]]:
