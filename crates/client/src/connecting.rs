@@ -102,6 +102,8 @@ pub(crate) trait Pace {
     fn head_start(&self) -> Duration;
     /// Once an attempt has sent the request. None if it must end first.
     fn patience(&self) -> Option<Duration>;
+    /// Whether an endpoint is left.
+    fn has_next(&self) -> bool;
     /// Whether the request may go on before these times are over.
     fn is_hedged(&self) -> bool;
     /// Whether it does so now, after it has waited for this endpoint since that time. With `has_spare`, an attempt that
@@ -119,8 +121,9 @@ pub(crate) struct Race<'a, T> {
     next: Next,
     /// The last attempt that began or sent the request, and when it did.
     latest: Option<(Endpoint, Instant)>,
-    /// If a lookup has gone on early: until when the first slow endpoint would have had it alone.
-    early_until: Option<Instant>,
+    /// The end of the share of the first slow endpoint that a lookup has passed.
+    share_ends_at: Option<Instant>,
+    has_hedged: bool,
 }
 
 /// When the next attempt is due.
@@ -136,7 +139,7 @@ enum Next {
 
 impl<'a, T> Race<'a, T> {
     pub(crate) fn new() -> Self {
-        Self { attempts: Vec::new(), sent: 0, next: Next::Now, latest: None, early_until: None }
+        Self { attempts: Vec::new(), sent: 0, next: Next::Now, latest: None, share_ends_at: None, has_hedged: false }
     }
 
     /// Begins an attempt, unless an earlier one at this endpoint has not ended.
@@ -153,14 +156,14 @@ impl<'a, T> Race<'a, T> {
         self.attempts.iter().any(|(known, _)| known == endpoint)
     }
 
-    /// Whether a lookup has gone on early, and the slow endpoint may still answer within its share.
+    /// Whether a lookup has sent an extra request, and the slow endpoint may still answer within its share.
     pub(crate) fn is_early(&self) -> bool {
-        self.early_until().is_some()
+        self.has_hedged && self.share_ends_at().is_some()
     }
 
-    /// The end of that share.
-    pub(crate) fn early_until(&self) -> Option<Instant> {
-        self.early_until.filter(|until| !self.attempts.is_empty() && Instant::now() < *until)
+    /// Until when a slow endpoint that the lookup has passed may still answer within its share.
+    pub(crate) fn share_ends_at(&self) -> Option<Instant> {
+        self.share_ends_at.filter(|until| !self.attempts.is_empty() && Instant::now() < *until)
     }
 
     /// How many attempts have not ended.
@@ -211,21 +214,25 @@ impl<'a, T> Race<'a, T> {
     /// When to look again whether the next attempt is due. None if it is.
     fn wake_at(&mut self, due_at: Instant, pace: &impl Pace) -> Option<Instant> {
         let now = Instant::now();
-        if now >= due_at {
-            return None;
-        }
         let may_hedge = pace.is_hedged() && !matches!(self.next, Next::At(_));
-        let Some((endpoint, since)) = self.latest.as_ref().filter(|_| may_hedge) else { return Some(due_at) };
-        if now < *since + WAIT_MIN {
-            return Some(due_at.min(*since + WAIT_MIN));
-        }
-        let has_spare = self.has_sent() && self.attempts.len() > self.sent;
-        if pace.take_extra(endpoint, *since, has_spare) {
-            // The slow endpoint gets its whole share, also if it is still connecting.
-            self.early_until.get_or_insert(pace.patience().map_or(due_at, |patience| *since + patience));
+        let Some((endpoint, since)) = self.latest.as_ref().filter(|_| may_hedge) else {
+            return (now < due_at).then_some(due_at);
+        };
+        if now < due_at {
+            if now < *since + WAIT_MIN {
+                return Some(due_at.min(*since + WAIT_MIN));
+            }
+            let has_spare = self.has_sent() && self.attempts.len() > self.sent;
+            if !pace.take_extra(endpoint, *since, has_spare) {
+                return Some(due_at.min(now + HEDGE_CHECK));
+            }
+            self.has_hedged = true;
+        } else if !matches!(self.next, Next::AfterHeadStart(_)) || !pace.has_next() || endpoint.hangs() {
             return None;
         }
-        Some(due_at.min(now + HEDGE_CHECK))
+        // The slow endpoint keeps its share, whether hedging or the end of its head start lets the lookup go on.
+        self.share_ends_at.get_or_insert(pace.patience().map_or(due_at, |patience| *since + patience));
+        None
     }
 
     fn poll_attempts(&mut self, context: &mut Context<'_>, pace: &impl Pace) -> Option<T> {

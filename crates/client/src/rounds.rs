@@ -145,12 +145,16 @@ impl Pace for Round<'_> {
         (self.request.repeat == Repeat::Safe).then(|| self.share().min(share_max))
     }
 
+    fn has_next(&self) -> bool {
+        !self.rest().is_empty()
+    }
+
     fn is_hedged(&self) -> bool {
         self.request.is_hedged()
     }
 
     fn take_extra(&self, endpoint: &Endpoint, since: Instant, has_spare: bool) -> bool {
-        if !has_spare && self.rest().is_empty() {
+        if !has_spare && !self.has_next() {
             return false;
         }
         // Another lookup may have paid to find out that the node is silent, and that the next one answers.
@@ -375,7 +379,7 @@ async fn outwait_stale<'a, A: ResponseKind, F: Future<Output = Reply<A>> + Send 
     attempt: impl Fn(Endpoint) -> F,
 ) -> Reply<A> {
     let stale = reply.shown().filter(|shown| shown.is_stale());
-    let Some((stale, until)) = stale.zip(race.early_until()) else { return reply };
+    let Some((stale, until)) = stale.zip(race.share_ends_at()) else { return reply };
     let current = async {
         while race.unfinished() > 0 {
             match race.next(&*round).await {

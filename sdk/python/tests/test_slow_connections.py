@@ -1,6 +1,5 @@
 """A connection may take all the time of its call, and delays the next node only by its head start."""
 
-import json
 import os
 import select
 import socket
@@ -78,18 +77,6 @@ def test_handshake_may_take_longer_than_the_share_of_its_node(stub: Start, slow:
     node = stub(answer)
     with Client([slow(node, 5), slow(node, NEVER), slow(node, NEVER)], timeout=14) as client:
         assert client.find() == []
-
-
-def test_stale_node_does_not_win_while_a_current_one_connects(stub: Start, slow: Slow) -> None:
-    """The handshake takes longer than a head start and a comparison of the nodes together."""
-
-    def node(id: str, staleness_ms: int) -> Stub:
-        head = f"HTTP/1.1 200 x\r\nrollcall-staleness-ms: {staleness_ms}\r\ncontent-type: application/json\r\n"
-        return stub(lambda *_: f"{head}connection: close\r\n\r\n{json.dumps({'services': [service(id)]})}".encode())
-
-    endpoints = [slow(node("current", 0), 4), slow(node("old", 20_000), 0)]
-    with Client(endpoints, fixed_endpoints=True, timeout=60) as client:
-        assert [found.id for found in client.find()] == ["current"]
 
 
 def test_write_is_sent_by_only_one_of_several_slow_connections(stub: Start, slow: Slow) -> None:

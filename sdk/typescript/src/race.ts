@@ -87,10 +87,18 @@ export class Race {
     const turn = new Scope([this.#scope.signal], remaining === 1 ? CONNECT_MS : shareMs);
     this.#lanes.set(endpoint, lane);
     void this.#persist(endpoint, lane, turn);
-    if (this.#request.isHedged && remaining > 1) void this.#hedge(endpoint, lane, turn, now() + shareMs);
+    const shareEnd = now() + shareMs;
+    const mayPass = this.#request.isHedged && remaining > 1;
+    if (mayPass) void this.#hedge(endpoint, lane, turn, shareEnd);
     await sleep(hasHung(endpoint) ? TRUST_MS : CONNECT_MS, turn.signal);
     if (lane.isSent) await sleep(shareMs, turn.signal);
+    else if (mayPass && !turn.signal.aborted && !hasHung(endpoint)) this.#notePassed(endpoint, shareEnd);
     turn.abort();
+  }
+
+  /** The slow endpoint keeps its share, whether hedging or a missing connection lets the lookup go on. */
+  #notePassed(endpoint: Endpoint, shareEnd: number): void {
+    if (!this.#slow) [this.#slow, this.#slowUntil] = [endpoint, shareEnd];
   }
 
   /** Ends an endpoint's turn as soon as the lookup may send an extra request. */
@@ -98,7 +106,7 @@ export class Race {
     while (!turn.signal.aborted) {
       const leftMs = lane.waitingSince + WAIT_MS_MIN - now();
       if (leftMs <= 0 && this.#nodes.hedging.takeExtra(endpoint, lane.waitingSince)) {
-        if (!this.#slow) [this.#slow, this.#slowUntil] = [endpoint, shareEnd];
+        this.#notePassed(endpoint, shareEnd);
         return turn.abort();
       }
       await sleep(leftMs > 0 ? leftMs : HEDGE_CHECK_MS, turn.signal);

@@ -11,7 +11,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 use crate::directory::until;
-use crate::stale::{answering, get};
 use crate::stub::{Reaction, Stub, problem, reached};
 use crate::watch::{events, node};
 
@@ -24,18 +23,13 @@ async fn wait_for(delay: Duration) {
 
 /// A client with one endpoint for each delay of the TLS handshake. All lead to the stub.
 async fn client(stub: &Stub, delays: &[Duration]) -> Client {
-    client_of(delays.iter().map(|delay| (stub, *delay)).collect()).await
-}
-
-/// The same with a stub for each endpoint.
-async fn client_of(endpoints: Vec<(&Stub, Duration)>) -> Client {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
     let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
     let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
     let config = Arc::new(config.with_single_cert(vec![made.cert.der().clone()], key).expect("its own key"));
     let mut builder = Client::builder().fixed_endpoints(true).ca(made.cert.pem()).timeout(Duration::from_secs(60));
-    for (stub, delay) in endpoints {
+    for &delay in delays {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         builder = builder.endpoint(listener.local_addr().expect("an address").to_string());
         let (acceptor, target) = (TlsAcceptor::from(config.clone()), stub.endpoint.replace("http://", ""));
@@ -67,15 +61,6 @@ async fn directory_connects_over_a_slow_handshake() {
     let directory = Directory::start(&client(&stub, &[NEVER, SLOW]).await, Filters::default());
     until("it has an outcome", || directory.is_ready() || directory.error().is_some()).await;
     assert!(directory.is_ready(), "{:?}", directory.error());
-}
-
-#[tokio::test]
-async fn p19_stale_node_does_not_win_while_a_current_one_connects() {
-    let current = answering("current", [1, 0, 8, 0]).await;
-    let stale = answering("old", [1, 0, 7, 20_000]).await;
-    // The handshake takes longer than a head start and a comparison of the nodes together.
-    let client = client_of(vec![(&current, SLOW * 4), (&stale, Duration::ZERO)]).await;
-    assert_eq!(get(&client).await, "current");
 }
 
 #[tokio::test]

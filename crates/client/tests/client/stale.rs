@@ -24,11 +24,11 @@ fn answer(id: &str, [cluster, epoch, revision, staleness_ms]: [u64; 4]) -> React
     Reaction::Answer(status, body)
 }
 
-pub(crate) async fn answering(id: &'static str, state: [u64; 4]) -> Stub {
+async fn answering(id: &'static str, state: [u64; 4]) -> Stub {
     Stub::start(move |_, _| answer(id, state)).await
 }
 
-pub(crate) async fn get(client: &Client) -> String {
+async fn get(client: &Client) -> String {
     match client.get("a", Consistency::default()).await {
         Err(error) if error.status() == Some(404) => String::new(),
         found => found.expect("an answer").id,

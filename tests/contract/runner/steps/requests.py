@@ -1,5 +1,6 @@
 """Steps that create clients, and let them send single requests."""
 
+import asyncio
 import time
 from collections import defaultdict
 
@@ -94,6 +95,18 @@ async def _find(world: World, soon: str, own: str, ids: str, is_stale: str) -> N
         expect(is_right and answer["stale"] == bool(is_stale), f"the answer is {answer}")
 
     await world.each("find", lambda client: until(lambda: check(client)) if soon else check(client))
+
+
+@step(r"lookup finds ([\w ]+), although (\w+) drops packets for the first (\d+) s")
+async def _find_at_slow(world: World, ids: str, name: str, seconds: str) -> None:
+    listener = world.fronts[name].listener
+
+    async def recover() -> None:
+        await asyncio.sleep(int(seconds))
+        await listener.open()
+
+    listener.drop_packets()
+    await asyncio.gather(recover(), _find(world, "", "", ids, ""))
 
 
 @step(r"(\d+) lookups at once succeed(?: within (\d+) s)?")

@@ -53,6 +53,10 @@ class Round:
         self._begun_at = monotonic()
         return rest[0]
 
+    def has_next(self) -> bool:
+        """Whether an endpoint is left."""
+        return bool(self._rest())
+
     def head_start_ends_at(self) -> float:
         """Until when the last endpoint may connect alone."""
         last = self._begun[-1]
@@ -71,7 +75,7 @@ class Round:
 
     def take_extra(self, endpoint: Endpoint, since: float, has_spare: bool) -> bool:
         """Whether a lookup goes on now. With `has_spare`, an attempt that has begun could take it."""
-        return (has_spare or bool(self._rest())) and self._hedging.take_extra(endpoint, since)
+        return (has_spare or self.has_next()) and self._hedging.take_extra(endpoint, since)
 
     def _rest(self) -> list[Endpoint]:
         endpoints = self._endpoints.given if self._request.is_for_given_node else self._endpoints.in_order()
@@ -105,13 +109,14 @@ class Race:
         """When the next attempt is due. None for the end of the last one's head start."""
         self._latest: tuple[Endpoint, float] | None = None
         """The last attempt that began or sent the request, and when it did. None during a pause."""
-        self._early_until: float | None = None
-        """If a lookup has gone on early: until when the first slow endpoint would have had it alone."""
+        self._share_ends_at: float | None = None
+        """The end of the share of the first slow endpoint that a lookup has passed."""
+        self._has_hedged = False
 
     @property
     def is_early(self) -> bool:
-        """Whether a lookup has gone on early, and the slow endpoint may still answer within its share."""
-        return bool(self._entries) and self._early_until is not None and monotonic() < self._early_until
+        """Whether a lookup has sent an extra request, and the slow endpoint may still answer within its share."""
+        return self._has_hedged and self._share_left() > 0
 
     @property
     def is_empty(self) -> bool:
@@ -170,10 +175,10 @@ class Race:
 
     async def outwait_stale(self, answer: Answer, this_round: Round, enter: Callable[[Endpoint], None]) -> Answer:
         """A stale node must not win a lookup by being quicker than a slow one, which still gets its share."""
-        if answer.stale_since is None or self._early_until is None or not self.is_early:
+        if answer.stale_since is None or (share_left := self._share_left()) <= 0:
             return answer
         with suppress(TimeoutError):
-            async with asyncio.timeout(self._early_until - monotonic()):
+            async with asyncio.timeout(share_left):
                 while self._entries:
                     if ended := await self.next(this_round):
                         if ended[1].exception() is None and ended[1].result().is_current_for(answer):
@@ -184,21 +189,28 @@ class Race:
                         self.pause(HEDGE_CHECK)
         return answer
 
+    def _share_left(self) -> float:
+        return self._share_ends_at - monotonic() if self._entries and self._share_ends_at is not None else 0.0
+
     def _time_to_wait(self, this_round: Round) -> float:
         """How long until it must look again whether the next attempt is due. Not positive if it is."""
         now = monotonic()
         due_at = this_round.head_start_ends_at() if self._due_at is None else self._due_at
-        if due_at <= now or not this_round.is_hedged or self._latest is None:
+        if not this_round.is_hedged or self._latest is None:
             return due_at - now
         endpoint, since = self._latest
-        if now < since + WAIT_MIN:
-            return min(due_at, since + WAIT_MIN) - now
-        has_spare = self._awaited is not None and not all(each.may_send.is_set() for each in self._entries.values())
-        if this_round.take_extra(endpoint, since, has_spare):
-            # The slow endpoint gets its whole share, also if it is still connecting.
-            self._early_until = self._early_until or since + this_round.patience()
+        if now < due_at:
+            if now < since + WAIT_MIN:
+                return min(due_at, since + WAIT_MIN) - now
+            has_spare = bool(self._awaited) and not all(each.may_send.is_set() for each in self._entries.values())
+            if not this_round.take_extra(endpoint, since, has_spare):
+                return min(due_at - now, HEDGE_CHECK)
+            self._has_hedged = True
+        elif self._due_at is not None or not this_round.has_next() or endpoint.hangs:
             return 0.0
-        return min(due_at - now, HEDGE_CHECK)
+        # The slow endpoint keeps its share, whether hedging or the end of its head start lets the lookup go on.
+        self._share_ends_at = self._share_ends_at or since + this_round.patience()
+        return 0.0
 
     def _take_ended(self) -> tuple[Endpoint, asyncio.Task[Answer]] | None:
         for endpoint, entry in self._entries.items():
