@@ -101,7 +101,11 @@ async fn run_nodes(global: &Global, args: &Dev, nodes: &mut Vec<Node>) -> Result
             return Err(ended.failure());
         }
         let Ended { number, status, log } = ended;
-        output::warn(&format!("node {number} ended ({status}), and the others go on; its log is {}", log.display()));
+        let outcome = match nodes.len() > ready.nodes / 2 {
+            true => "and the others go on",
+            false => "and no majority is left for writes; press Ctrl-C, and run this command again",
+        };
+        output::warn(&format!("node {number} ended ({status}), {outcome}; its log is {}", log.display()));
     }
 }
 
