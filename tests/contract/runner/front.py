@@ -50,6 +50,7 @@ class Front:
         self.node = node
         self.listener = Listener((host, PORT), self._serve)
         self.tls: ssl.SSLContext | None = None
+        self.keeps_connections = True
         self.faults: dict[str, str] = {}
         self.requests: list[Message] = []
         self.streams: list[Message] = []
@@ -64,6 +65,8 @@ class Front:
             request = await Message.read(reader)
             self.requests.append(request)
             await self._answer(request, reader, writer)
+            if not self.keeps_connections:
+                return
 
     async def _answer(self, request: Message, reader: Reader, writer: Writer) -> None:
         fault = self._fault(request)
@@ -90,6 +93,8 @@ class Front:
                 response.headers = {
                     name: text for name, text in response.headers.items() if not name.startswith(ours)
                 }
+            if not self.keeps_connections:
+                response.headers["connection"] = "close"
             writer.write(bytes(response))
             if "transfer-encoding" in response.headers:
                 self.streams.append(request)

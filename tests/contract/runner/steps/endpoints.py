@@ -60,6 +60,13 @@ async def _switch(world: World, names: str, state: str) -> None:
                 front.listener.drop_packets()
 
 
+@step(rf"{SERVERS}: keeps no connections")
+async def _keep_none(world: World, names: str) -> None:
+    """So each request must connect. A client may send its request on a connection that has only just been broken."""
+    for front in _fronts(world, names):
+        front.keeps_connections = False
+
+
 @step(r"count from here")
 async def _forget(world: World) -> None:
     for front in world.fronts.values():
