@@ -23,7 +23,7 @@ class Agent(BaseHTTPRequestHandler):
         try:
             task = json.loads(self.rfile.read(int(self.headers.get("Content-Length", 0))))
             status, answer = 200, count_words(task["text"])
-        except (ValueError, LookupError, TypeError, AttributeError):
+        except ValueError, LookupError, TypeError, AttributeError:
             status, answer = 400, 'send {"text": "…"}'
         body = json.dumps(answer, ensure_ascii=False).encode()
         self.send_response(status)

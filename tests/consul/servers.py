@@ -77,7 +77,7 @@ def _running(command: list[str], log: Path, is_ready: Callable[[], bool]) -> Ite
                 try:
                     if is_ready():
                         break
-                except (OSError, http.client.HTTPException):
+                except OSError, http.client.HTTPException:
                     pass
                 if process.poll() is not None or time.monotonic() > deadline:
                     raise SystemExit(f"{command[0]} did not start:\n{log.read_text()}")

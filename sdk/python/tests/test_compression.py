@@ -4,6 +4,7 @@ import json
 import subprocess
 import sys
 import tracemalloc
+from compression import zstd
 
 import httpx2
 import pytest
@@ -11,11 +12,6 @@ from conftest import Cluster
 from support.stub import Start, service
 
 from rollcall_client import Client
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 PAGE = {"services": [service("a")], "total_count": 1, "revision": 7}
 HEAD = b"HTTP/1.1 200 OK\r\ncontent-encoding: zstd\r\nconnection: close\r\n\r\n"
@@ -70,7 +66,7 @@ def test_python_without_zstd_asks_for_plain_pages(stub: Start) -> None:
     program = f"""
 import sys
 sys.path[:] = {sys.path!r}
-sys.modules["backports.zstd"] = sys.modules["compression.zstd"] = None
+sys.modules["compression.zstd"] = None
 from rollcall_client import Client
 Client({node.endpoint!r}).find()
 """

@@ -9,9 +9,6 @@ import subprocess
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
-from typing import TypeVar
-
-T = TypeVar("T")
 
 DEADLINE = 60
 """Seconds for one condition. That is far longer than any takes."""
@@ -36,13 +33,13 @@ def expect(holds: object, otherwise: str) -> None:
         raise NotYetError(otherwise)
 
 
-async def until(check: Callable[[], Awaitable[T]]) -> T:
+async def until[T](check: Callable[[], Awaitable[T]]) -> T:
     """Repeats the check until it passes, and returns its result."""
     end = time.monotonic() + DEADLINE
     while True:
         try:
             return await check()
-        except (NotYetError, OSError, EOFError):
+        except NotYetError, OSError, EOFError:
             if time.monotonic() > end:
                 raise
         await asyncio.sleep(0.25)

@@ -32,10 +32,10 @@ class Cluster:
     advertises_names: bool
     flags: list[str] = field(default_factory=list)
     tls: ssl.SSLContext | None = None
-    nodes: list["Node"] = field(default_factory=list)
+    nodes: list[Node] = field(default_factory=list)
 
     @property
-    def healthy_node(self) -> "Node":
+    def healthy_node(self) -> Node:
         """A node that the scenario has not hurt."""
         return next(node for node in reversed(self.nodes) if node.is_healthy)
 

@@ -21,7 +21,7 @@ class Message:
     body: bytes = b""
 
     @staticmethod
-    async def read(reader: Reader) -> "Message":
+    async def read(reader: Reader) -> Message:
         """Leaves a body without a length in the reader."""
         first = await reader.readexactly(1)
         if not first.isalpha():

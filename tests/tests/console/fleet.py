@@ -7,7 +7,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 
 class Health(BaseHTTPRequestHandler):
-    server: "Program"
+    server: Program
 
     def do_GET(self) -> None:
         self.send_response_only(self.server.status)

@@ -67,7 +67,7 @@ def _protobuf_card(message: object) -> object:
     try:
         # The agent serves its card by this function, which adds the members that clients of A2A 0.3 need.
         to_dict = import_module("a2a.server.request_handlers.response_helpers").agent_card_to_dict
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         to_dict = import_module("google.protobuf.json_format").MessageToDict
     return to_dict(message)
 

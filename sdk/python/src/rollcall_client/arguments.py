@@ -101,7 +101,7 @@ Params = tuple[tuple[str, str], ...]
 """The query of a URL."""
 
 
-def check_names(function: str, given: Mapping[str, object], known: type[Fields] | type[Filters]) -> None:
+def check_names(function: str, given: Mapping[str, object], known: type[Fields | Filters]) -> None:
     """Raises `TypeError` for an argument that does not exist, as Python does for its own."""
     names = known.__annotations__
     for name in given:

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Coroutine, Generator, Mapping
 from types import TracebackType
-from typing import Any, Generic, Literal, TypeVar, Unpack
+from typing import Any, Literal, Unpack
 
 from . import arguments
 from ._core import calls, notify, waiting
@@ -18,10 +18,8 @@ from .service import SearchResult, Service
 from .settings import StrPath
 from .watch import AsyncWatch
 
-T = TypeVar("T", bound=AsyncClosing)
 
-
-class Opening(Generic[T]):
+class Opening[T: AsyncClosing]:
     """What `register` and `directory` return: use it with `await` or with `async with`, never with both."""
 
     def __init__(self, opened: Coroutine[Any, Any, T]) -> None:

@@ -102,7 +102,7 @@ class _Base:
         host: str | None = None,
         pin: Pin = False,
         pool_maxsize: int = 10,
-    ) -> "Adapter":
+    ) -> "Adapter":  # noqa: UP037 - `inspect.signature` and `mock.create_autospec` would look for the bare name.
         """Does as `transport`, for the package requests. It keeps `pool_maxsize` connections to each server.
 
         >>> import requests

@@ -60,7 +60,7 @@ class Settings:
         timeout: float,
         token_file: StrPath | None = None,
         fixed_endpoints: bool | None = None,
-    ) -> "Settings":
+    ) -> Settings:
         """Completes the arguments of a client from the environment, and checks them."""
         authority = _path(ca, "ROLLCALL_CA")
         certificate, key = _path(client_cert, "ROLLCALL_CLIENT_CERT"), _path(client_key, "ROLLCALL_CLIENT_KEY")

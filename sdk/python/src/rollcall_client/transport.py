@@ -61,7 +61,7 @@ class Transport(httpx2.BaseTransport, httpx2.AsyncBaseTransport):
     def _pool(self, pools: PerProcess[dict[type, Pool]], kind: type[Pool]) -> Pool:
         return pools.get().get(kind) or pools.get().setdefault(kind, kind(**self._options))
 
-    async def _exchange(self, request: httpx2.Request, sender: "_AsyncSender") -> httpx2.Response:
+    async def _exchange(self, request: httpx2.Request, sender: _AsyncSender) -> httpx2.Response:
         url = Url.parse(str(request.url))
         if url is None:
             return await sender.pass_on()

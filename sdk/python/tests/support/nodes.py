@@ -43,7 +43,7 @@ class Node:
         try:
             with urllib.request.urlopen(f"{self.endpoint}/readyz", timeout=5) as answer:
                 return bool(answer.status == 200)
-        except (urllib.error.URLError, ConnectionError, TimeoutError):
+        except urllib.error.URLError, ConnectionError, TimeoutError:
             return False
 
     def is_running(self) -> bool:

@@ -57,7 +57,7 @@ def run_command(
     settings = {
         "ROLLCALL_ENDPOINTS": ",".join(endpoints),
         "PYTHONUNBUFFERED": "1",
-        # Python 3.12 and newer warn about each fork of a program with threads.
+        # Python warns about each fork of a program with threads.
         "PYTHONWARNINGS": "ignore::DeprecationWarning",
         **variables,
     }

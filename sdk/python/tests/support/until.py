@@ -1,8 +1,5 @@
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 DEADLINE = 60.0
 """Longer than any condition takes, even on a busy machine."""
@@ -11,7 +8,7 @@ PAUSE_MIN, PAUSE_MAX = 0.01, 0.1
 """The pause between two looks doubles from the first value to the second, because many of them ask a node."""
 
 
-def until(what: str, holds: Callable[[], T | bool | None]) -> T:
+def until[T](what: str, holds: Callable[[], T | bool | None]) -> T:
     """Waits for a condition, and returns what it returned. No other function of the tests sleeps."""
     end, pause = time.monotonic() + DEADLINE, PAUSE_MIN
     while True:

@@ -71,7 +71,7 @@ def unspecified_family(url: str) -> int | None:
             # URLs also allow short forms, such as `0`.
             return None if any(socket.inet_aton(host.removesuffix("."))) else socket.AF_INET
         address = ipaddress.IPv6Address(host)
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return None
     return socket.AF_INET6 if (address.ipv4_mapped or address).is_unspecified else None
 

@@ -91,7 +91,7 @@ class Refusal:
     problem: Mapping[str, Any]
 
     @classmethod
-    def read(cls, response: httpx2.Response) -> "Refusal":
+    def read(cls, response: httpx2.Response) -> Refusal:
         """Reads the problem in an answer. Only nodes send one."""
         try:
             problem: Any = json.loads(response.content)

@@ -39,7 +39,7 @@ def _follows_signal(error: BaseException | None) -> bool:
 
 def uncaught() -> BaseException | None:
     """Returns the exception that ends the interpreter. Python keeps no `SystemExit`."""
-    error: BaseException | None = getattr(sys, "last_exc", None) or getattr(sys, "last_value", None)
+    error: BaseException | None = getattr(sys, "last_exc", None)
     # Interactive shells and test runners also store exceptions there, and then go on.
     if error is None or error.__traceback__ is None or hasattr(sys, "ps1"):
         return None

@@ -72,15 +72,15 @@ class Endpoint:
         """Notes whether a current node has answered."""
         self._answered_at = monotonic() if has_answered else -math.inf
 
-    def has_address_of(self, other: "Endpoint") -> bool:
+    def has_address_of(self, other: Endpoint) -> bool:
         """Whether both lead to the same socket."""
         return self.address is not None and (self.address, self.port) == (other.address, other.port)
 
-    def has_host_of(self, other: "Endpoint") -> bool:
+    def has_host_of(self, other: Endpoint) -> bool:
         """Whether both URLs have the same host and port."""
         return (self.host, self.port) == (other.host, other.port)
 
-    def stands_for(self, other: "Endpoint") -> bool:
+    def stands_for(self, other: Endpoint) -> bool:
         """Whether trying both would gain nothing. A certificate may be valid for only one of two names."""
         return self.has_host_of(other) or (self.url.startswith("http:") and self.has_address_of(other))
 
@@ -205,7 +205,7 @@ class Endpoints:
             members = _Members(sent["cluster"], int(sent["epoch"]), int(sent["index"]))
             addresses = list(map(str, sent["addresses"]))
             check_header("cluster", members.cluster)
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             log.debug("ignoring a list of members from %s", source)
             return
         if self._members is None:

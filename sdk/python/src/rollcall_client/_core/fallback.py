@@ -6,7 +6,7 @@ import random
 from collections.abc import Coroutine, Iterable
 from contextlib import suppress
 from time import monotonic
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx2
 
@@ -17,8 +17,6 @@ from .request import PROBE, USER_AGENT
 from .staleness import Answer
 from .tasks import discard
 from .transport import AttemptError, Budget
-
-T = TypeVar("T")
 
 PROBE_TIME = 2.0
 """The longest wait for probes whose silence decides something."""
@@ -136,7 +134,7 @@ class Fallback:
         return endpoint if answer.cluster and await self.may_leave(own, endpoint, PROBE_TIME) else None
 
 
-async def _first(probes: Iterable[Coroutine[Any, Any, T | None]]) -> T | None:
+async def _first[T](probes: Iterable[Coroutine[Any, Any, T | None]]) -> T | None:
     """Runs all at once, and returns the first result."""
     tasks = [asyncio.create_task(probe) for probe in probes]
     try:

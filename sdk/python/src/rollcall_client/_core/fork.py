@@ -10,9 +10,7 @@ import sys
 import threading
 from collections.abc import Callable
 from functools import cache
-from typing import Generic, Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Protocol
 
 lock = threading.RLock()
 """Held while something changes that a forked child continues to use. A fork waits for it.
@@ -28,7 +26,7 @@ class Forkable(Protocol):
         """Forgets everything that belongs to the parent process, and returns it."""
 
 
-class PerProcess(Generic[T]):
+class PerProcess[T]:
     """A value that each process creates at its first use. A child keeps that of its parent, and never touches it."""
 
     def __init__(self, create: Callable[[], T]) -> None:
@@ -53,7 +51,7 @@ _of_parent: list[object] = []
 _process = os.getpid()
 """The process to which `lock` and `running` belong."""
 
-_new_locks: "dict[int, threading.RLock]" = {}
+_new_locks: dict[int, threading.RLock] = {}
 
 
 def notice() -> None:

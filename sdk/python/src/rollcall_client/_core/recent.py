@@ -1,17 +1,14 @@
 """A table that cannot grow without bound."""
 
 from collections import OrderedDict
-from typing import Generic, TypeVar
 
 from . import fork
-
-T = TypeVar("T")
 
 ENTRIES_MAX = 10_000
 """More sessions than a process has connections for, in a few megabytes."""
 
 
-class Recent(Generic[T]):
+class Recent[T]:
     """Forgets the entry that was not used for the longest time. Any thread may use it."""
 
     def __init__(self) -> None:

@@ -123,7 +123,7 @@ class Registrar:
                 await self._report_crash(lease, lease.lease_id, until)
             left = calls.time_left(until)
             await calls.deregister(self._nodes, lease.id, lease.lease_id, signature, left, lease.cluster)
-        except (NotFoundError, ConflictError):
+        except NotFoundError, ConflictError:
             # The instance has expired, or another program has registered it. Either way this registration is gone.
             # Another cluster keeps its instances, and the lease runs out where it was granted.
             return

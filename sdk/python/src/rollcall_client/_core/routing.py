@@ -75,7 +75,7 @@ class Router:
         """Whether the directory's first attempt to get its instances is still under way."""
         return self._current().is_starting
 
-    def route(self, mcp: McpRequest) -> "Route | None":
+    def route(self, mcp: McpRequest) -> Route | None:
         """Returns None for a request to another host. Raises `NobodyFitsError` if no instance can take it."""
         mirror, url = self._current(), mcp.request.url
         a2a = A2aRequest(self.memory.a2a, mcp.request)

@@ -58,7 +58,7 @@ def _load(reported: object) -> int:
     """How busy an instance is, in thousandths. The cluster has the same rule (`crates/api/src/selection.rs`)."""
     try:
         load = float(reported) if isinstance(reported, str) or is_number(reported) else LOAD_UNKNOWN
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         load = LOAD_UNKNOWN
     return int(min(load if load >= 0 else LOAD_UNKNOWN, 1.0) * 1000 + 0.5)
 

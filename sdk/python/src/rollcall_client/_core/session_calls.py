@@ -34,7 +34,7 @@ def call_that_may_ask(body: bytes) -> Message | None:
     """Returns None for answers, notifications, lists and pings, and for a body that is no JSON-RPC."""
     try:
         parsed: Any = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     batch: Any = parsed if body.lstrip().startswith(b"[") else [parsed]
     for message in batch:

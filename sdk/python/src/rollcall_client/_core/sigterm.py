@@ -35,7 +35,7 @@ class DelayedSigterm:
     instances, lets the streamed calls finish, and then sends the signal again.
     """
 
-    latest: ClassVar["DelayedSigterm | None"] = None
+    latest: ClassVar[DelayedSigterm | None] = None
 
     def __init__(self, handler: Handler, pause: float) -> None:
         self.handler = handler
@@ -129,7 +129,7 @@ def _follow_uvicorn() -> None:
         # Many programs and libraries import it only when they start their server.
         server_class = import_module("uvicorn.server").Server
         startup = server_class.startup
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return
     if hasattr(startup, "delays_sigterm"):
         return

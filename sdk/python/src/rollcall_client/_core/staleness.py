@@ -37,7 +37,7 @@ class Answer:
     """If the node is stale: when it last was current, by the monotonic clock."""
 
     @classmethod
-    def read(cls, endpoint: Endpoint, response: httpx2.Response) -> "Answer":
+    def read(cls, endpoint: Endpoint, response: httpx2.Response) -> Answer:
         """Reads the headers of a response that has just arrived."""
         texts = (response.headers.get(f"rollcall-{name}", "") for name in ("epoch", "revision", "staleness-ms"))
         epoch, revision, staleness_ms = (int(text) if text.isdecimal() else None for text in texts)
@@ -50,7 +50,7 @@ class Answer:
         """Whether a node has read its state for it, as also for a "not found"."""
         return self.is_current or self.stale_since is not None
 
-    def is_current_for(self, stale: "Answer") -> bool:
+    def is_current_for(self, stale: Answer) -> bool:
         """A restore makes another cluster with a higher epoch. A node may have founded any other by mistake."""
         return self.is_current and (
             is_same_cluster(self.cluster, stale.cluster) or self.position[0] > stale.position[0]

@@ -2,11 +2,9 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from .staleness import Answer
-
-T = TypeVar("T")
 
 
 async def discard(tasks: Iterable[asyncio.Task[Any]]) -> None:
@@ -19,7 +17,7 @@ async def discard(tasks: Iterable[asyncio.Task[Any]]) -> None:
             await result.response.aclose()
 
 
-async def in_thread(function: Callable[[], T]) -> T:
+async def in_thread[T](function: Callable[[], T]) -> T:
     """Calls a function that may block."""
     try:
         result = asyncio.get_running_loop().run_in_executor(None, function)

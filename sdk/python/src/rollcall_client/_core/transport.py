@@ -57,7 +57,7 @@ def factory(settings: Settings) -> Factory:
 
 @cache
 def compression_headers() -> Mapping[str, str]:
-    """Asks for a compressed answer if httpx2 can read zstd. That depends on Python and on the installed packages."""
+    """Asks for a compressed answer if httpx2 can read zstd. Python can be built without it."""
     with httpx2.Client(transport=httpx2.BaseTransport(), trust_env=False) as client:
         return {"Accept-Encoding": "zstd"} if "zstd" in client.headers["Accept-Encoding"] else {}
 

@@ -24,11 +24,11 @@ class Url:
     query: tuple[str, ...]
 
     @staticmethod
-    def parse(text: str, relative_to: "Url | None" = None) -> "Url | None":
+    def parse(text: str, relative_to: Url | None = None) -> Url | None:
         """Returns None for what no HTTP client can call."""
         try:
             url = httpx2.URL(str(relative_to)).join(text) if relative_to else httpx2.URL(text)
-        except (httpx2.InvalidURL, ValueError):
+        except httpx2.InvalidURL, ValueError:
             return None
         if url.scheme not in ("http", "https") or not url.raw_host:
             return None
@@ -51,7 +51,7 @@ class Url:
         is_marked = self.query and self.query[-1].startswith(REDIRECTED)
         return unquote(self.query[-1].removeprefix(REDIRECTED)) if is_marked else None
 
-    def without_instance(self) -> "Url":
+    def without_instance(self) -> Url:
         """The URL without the mark of a redirect."""
         return self if self.instance is None else replace(self, query=self.query[:-1])
 
@@ -65,11 +65,11 @@ class Url:
     def __str__(self) -> str:
         return self.origin + self.path + ("?" + "&".join(self.query) if self.query else "")
 
-    def at(self, other: "Url") -> "Url":
+    def at(self, other: Url) -> Url:
         """The same path and query at the origin of another URL."""
         return replace(self, scheme=other.scheme, host=other.host)
 
-    def below(self, base: "Url") -> "Url":
+    def below(self, base: Url) -> Url:
         """Where a request to the directory's name goes at the instance with this URL."""
         if self.path == "/":
             path = base.path
@@ -79,13 +79,13 @@ class Url:
             path = base.path.rstrip("/") + self.path
         return base.with_target(path, self.query)
 
-    def moved(self, old: "Url", new: "Url") -> "Url":
+    def moved(self, old: Url, new: Url) -> Url:
         """Where a request below the URL of one instance goes at another. Their queries may have their own keys."""
         rest = self.path.removeprefix(old.path.rstrip("/"))
         path = new.path if self.path == old.path or not rest else new.path.rstrip("/") + rest
         return new.with_target(path, tuple(pair for pair in self.query if pair not in old.query))
 
-    def with_target(self, path: str, query: tuple[str, ...]) -> "Url":
+    def with_target(self, path: str, query: tuple[str, ...]) -> Url:
         """The same URL with another path, and further parameters."""
         return replace(self, path=path, query=(*(pair for pair in self.query if pair not in query), *query))
 

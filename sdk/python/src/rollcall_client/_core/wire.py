@@ -5,11 +5,9 @@ import re
 from collections.abc import Coroutine, Mapping, MutableMapping
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 from .urls import Url
-
-T = TypeVar("T")
 
 POLL_PAUSE = 0.01
 """How often a request looks whether it can go on. It may wait for any thread or loop, so no event would serve."""
@@ -67,7 +65,7 @@ class Wire(Protocol):
         ...
 
 
-def run_blocking(work: Coroutine[Any, Any, T]) -> T:
+def run_blocking[T](work: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine whose `Wire` blocks, so that it never waits for a loop."""
     try:
         work.send(None)
@@ -85,7 +83,7 @@ def json_object(text: bytes) -> Mapping[str, Any]:
     """Parses an object. Anything else gives an empty one."""
     try:
         return as_object(json.loads(text))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
 
 
