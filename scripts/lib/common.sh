@@ -4,6 +4,8 @@
 # All checkouts share one target directory, so the crates from crates.io are compiled once for each profile.
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/target}"
 
+checkout_root=$(CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+
 source "$(dirname "${BASH_SOURCE[0]}")/conda.sh"
 
 say() { printf '%s\n' "$*"; }
@@ -109,9 +111,27 @@ want_system_program() {
 
 download_package() { apt-get download -q "$1" || { ((EUID == 0)) && apt-get update -q && apt-get download -q "$1"; }; }
 
-# make_python HOME [PYTHON]: creates an environment with pip. Debian's Python gets pip from a separate package, which this only unpacks.
+# Prints the path of the Python that .python-version names. If this machine has none, a newer python3 serves.
+find_python() (
+  # The programs of pyenv choose their version by the working directory, which a script may have changed.
+  cd "$checkout_root" && version=$(<.python-version) || return
+  for name in "python$version" python3; do
+    "$name" -c "import sys; sys.exit(1) if sys.version_info < (${version/./, }) else print(sys.executable)" 2>/dev/null && return
+  done
+  say "Python $version or newer is missing." >&2
+  return 1
+)
+
+# has_current_python HOME: whether this environment has the version of Python that make_python would give it now.
+has_current_python() {
+  local python
+  python=$(find_python 2>/dev/null) && [[ "$("$1/bin/python" --version 2>/dev/null)" == "$("$python" --version)" ]]
+}
+
+# make_python HOME: creates an environment with pip. Debian's Python gets pip from a separate package, which this only unpacks.
 make_python() (
-  home=$1 python=${2:-python3}
+  home=$1
+  python=$(find_python) || return
   ! "$python" -c 'import ensurepip' 2>/dev/null || exec "$python" -m venv --clear "$home"
   "$python" -m venv --clear --without-pip "$home" && enter_scratch || return
   download_package python3-pip-whl && dpkg-deb --extract ./*.deb . || return

@@ -39,7 +39,7 @@ want_tools_of_the_gate() {
   want_browser
   want_mdbook || say "mdBook could not be installed from conda-forge; the site will not be built."
   want_system_program java default-jre-headless "the comparison with ZooKeeper will be skipped"
-  want_system_program uwsgi_python3 uwsgi-plugin-python3 "the test of the Python SDK under uWSGI will be skipped"
+  want_uwsgi
   want_system_program rsync rsync "the tests of nodes on machines will be skipped"
   want_system_program systemd-analyze systemd "the check of the unit will be skipped"
   find_etcd

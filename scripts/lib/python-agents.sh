@@ -3,17 +3,17 @@
 # shellcheck shell=bash
 
 # The only package that the SDK needs.
-sdk_package=httpx2==2.18.1
+sdk_package=httpx2==2.19.0
 sdk_home="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/run"
 install_s_max=0
 a2a_pid="" a2a_url=""
 sdk_pid="" sdk_url=""
 
-is_installed() { [[ -x "$sdk_home/bin/python" && "$(cat "$sdk_home/installed" 2>/dev/null)" == "$sdk_package" ]]; }
+is_installed() { [[ "$(cat "$sdk_home/installed" 2>/dev/null)" == "$sdk_package" ]] && has_current_python "$sdk_home"; }
 
 # Begins to install the package, once. It is ready long before a first build is.
 begin_installation() {
-  ! is_installed && python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || return 0
+  ! is_installed && find_python >/dev/null 2>&1 || return 0
   # After a failure, later starts do not wait.
   [[ -e "$sdk_home.log" ]] || install_s_max=60
   mkdir -p "${sdk_home%/*}"
@@ -35,12 +35,13 @@ end_installation() {
 }
 
 launch_python_agents() {
-  if ! command -v python3 >/dev/null; then
-    say "The A2A agent and the agent with the Python SDK are left out, because python3 is missing."
+  local python
+  if ! python=$(find_python 2>/dev/null); then
+    say "The A2A agent and the agent with the Python SDK are left out, because they need Python $(<.python-version) or newer."
     return
   fi
   a2a_url="http://127.0.0.1:$((base + 54))"
-  in_background "$directory/a2a.log" python3 -u examples/a2a/plain.py --port "${a2a_url##*:}" "${endpoints[@]}"
+  in_background "$directory/a2a.log" "$python" -u examples/a2a/plain.py --port "${a2a_url##*:}" "${endpoints[@]}"
   a2a_pid=$started_pid
   python_pids+=("$a2a_pid")
   end_installation
@@ -52,10 +53,8 @@ launch_python_agents() {
     python_pids+=("$sdk_pid")
   elif [[ -n "$installer_pid" ]] && kill -0 "$installer_pid" 2>/dev/null; then
     say "The agent with the Python SDK is left out this time, because $sdk_package is still being installed."
-  elif [[ -n "$installer_pid" ]]; then
-    say "The agent with the Python SDK is left out, because $sdk_package could not be installed; see $sdk_home.log."
   else
-    say "The agent with the Python SDK is left out, because it needs Python 3.11."
+    say "The agent with the Python SDK is left out, because $sdk_package could not be installed; see $sdk_home.log."
   fi
 }
 

@@ -3,7 +3,6 @@
 import os
 import re
 import secrets
-import shutil
 import signal
 import socket
 import sys
@@ -17,6 +16,9 @@ from support.program import PROGRAMS, Program, run_command
 from support.until import DEADLINE, until
 
 from rollcall_client import Client
+
+# A uWSGI from elsewhere may embed another version of Python.
+UWSGI = Path(sys.executable).with_name("uwsgi")
 
 SLOW_ROUTE = """
 from fastapi import Request, Response
@@ -32,7 +34,7 @@ async def slow(request: Request) -> Response:
 @pytest.fixture
 def client(endpoints: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Client]:
     monkeypatch.setenv("ROLLCALL_TENANT", f"t-{secrets.token_hex(4)}")
-    # Debian's uWSGI has its own interpreter, which needs the packages of this one.
+    # uWSGI embeds its own interpreter, which needs the packages of this one.
     packages = [path for path in sys.path if path.endswith(("-packages", "src"))]
     monkeypatch.setenv("PYTHONPATH", os.pathsep.join([str(tmp_path), str(PROGRAMS), *packages]))
     monkeypatch.setenv("HOME", str(tmp_path))
@@ -45,10 +47,12 @@ def serve(line: str, endpoints: list[str]) -> Generator[tuple[Program, HTTPConne
     """Starts a server. It gets a port that is open already, so requests wait for its start."""
     with socket.create_server(("127.0.0.1", 0)) as port:
         command = line.format(fd=port.fileno()).split()
-        if command[0] != "uwsgi_python3":
+        if command[0] != "uwsgi":
             pytest.importorskip(command[0])
             command = [sys.executable, "-m", *command]
-        elif not shutil.which(command[0]):
+        elif UWSGI.exists():
+            command[0] = str(UWSGI)
+        else:
             pytest.skip("uWSGI is not installed")
         connection = HTTPConnection("127.0.0.1", port.getsockname()[1], timeout=DEADLINE)
         with run_command(command, endpoints, {}, [port.fileno()]) as program, closing(connection):
@@ -60,7 +64,7 @@ def serve(line: str, endpoints: list[str]) -> Generator[tuple[Program, HTTPConne
     "line",
     [
         "gunicorn --preload --bind fd://{fd} wsgi",
-        "uwsgi_python3 --master --enable-threads --need-app --http-socket fd://{fd} --module wsgi",
+        "uwsgi --master --enable-threads --need-app --http-socket fd://{fd} --module wsgi",
     ],
     ids=["gunicorn", "uwsgi"],
 )

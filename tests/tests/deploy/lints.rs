@@ -10,7 +10,8 @@ use tempfile::TempDir;
 const LIST: &str = "scripts/lib/lint/exceptions.txt";
 
 /// The program and its configuration. The scratch repository ignores them, so that only a test's files are checked.
-const COPIED: [&str; 7] = [
+const COPIED: [&str; 8] = [
+    ".python-version",
     "ruff.toml",
     "rustfmt.toml",
     "scripts/lib",
