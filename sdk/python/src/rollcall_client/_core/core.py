@@ -55,13 +55,15 @@ class Core:
             fork.running.add(self)
         guarded = self._guard(call)
         try:
+            # A task that is cancelled before its first step runs none of its code. So the guard takes that step here.
+            guarded.send(None)
             with fork.lock:
                 future = thread.submit(guarded)
             # Without the lock: a new thread may first collect garbage, and run finalizers that need it.
             thread.start()
         except BaseException:
             # A signal can interrupt this before or after the loop got the call. Only the loop can tell.
-            thread.call(lambda: _close_if_not_begun(guarded, call))
+            thread.call(lambda: _close_if_not_begun(call))
             raise
         if self.is_closed:
             thread.stop()
@@ -161,6 +163,7 @@ class Core:
 
     async def _guard(self, call: Coroutine[Any, Any, T]) -> T:
         try:
+            await asyncio.sleep(0)  # `start` runs this far, which needs no loop
             return await call
         except asyncio.CancelledError:
             if self.is_closed and (task := asyncio.current_task()):
@@ -169,13 +172,14 @@ class Core:
                 # A program that still waits must not think that it has cancelled the call.
                 raise RuntimeError(CLOSED) from None
             raise
+        finally:
+            _close_if_not_begun(call)
 
 
-def _close_if_not_begun(*coroutines: Coroutine[Any, Any, Any]) -> None:
-    """Closes those that no task has begun. Otherwise Python warns that they were never awaited."""
-    for coroutine in coroutines:
-        if inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED:
-            coroutine.close()
+def _close_if_not_begun(call: Coroutine[Any, Any, Any]) -> None:
+    """Closes a call that no task has begun. Otherwise Python warns that it was never awaited."""
+    if inspect.getcoroutinestate(call) == inspect.CORO_CREATED:
+        call.close()
 
 
 def open_clients() -> list[Core]:
