@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import inspect
 import threading
 import weakref
 from concurrent.futures import Future
@@ -47,6 +48,35 @@ def test_call_that_is_cancelled_just_before_the_end_logs_nothing(caplog: pytest.
 
     until("asyncio has had its chance to complain about the task", is_collected)
     assert [record.message for record in caplog.records if record.name == "asyncio"] == []
+
+
+def test_call_that_is_cancelled_before_it_begins_is_closed() -> None:
+    """Otherwise Python warns that it was never awaited."""
+    is_blocked, is_cancelled = threading.Event(), threading.Event()
+
+    async def block_the_loop() -> None:
+        is_blocked.set()
+        is_cancelled.wait()
+
+    with Client("http://fake.example:7900") as client:
+        client._core.start(block_the_loop())
+        is_blocked.wait()
+        call = asyncio.sleep(600)
+        client._core.start(call).cancel()
+        is_cancelled.set()
+        until("the call is closed", lambda: inspect.getcoroutinestate(call) == inspect.CORO_CLOSED)
+
+
+def test_call_fails_if_no_thread_can_start(monkeypatch: pytest.MonkeyPatch, fake: FakeCluster) -> None:
+    def refuse(_thread: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    with Client() as client:
+        with monkeypatch.context() as patch:
+            patch.setattr(threading.Thread, "start", refuse)
+            with pytest.raises(RuntimeError, match="can't start new thread"):
+                client.find()
+        assert client.find() == []
 
 
 def thread_of(client: Client) -> threading.Thread:

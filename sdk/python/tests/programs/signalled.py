@@ -34,13 +34,7 @@ def call_with_interrupt(call: Callable[[], object], point: int) -> bool:
 def interrupt_first_call(point: int) -> bool:
     """The first call of a client also starts its thread."""
     with Client() as new:
-        try:
-            was_interrupted = call_with_interrupt(partial(new.find, name="signalled"), point)
-        except RuntimeError as error:
-            # At a few points, Python's own `Thread.start` replaces an interrupt with this error.
-            if str(error) != "release unlocked lock" or not isinstance(error.__context__, KeyboardInterrupt):
-                raise
-            was_interrupted = True
+        was_interrupted = call_with_interrupt(partial(new.find, name="signalled"), point)
         assert len(new.find(name="signalled")) == 1
     return was_interrupted
 

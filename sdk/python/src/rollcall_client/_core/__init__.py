@@ -5,6 +5,7 @@ The numbers of rules mean those of `docs/reference/client-rules.md`.
 | read in this order | what it does |
 |---|---|
 | `thread`, `lookup` | run the event loop; find the addresses of hosts |
+| `interrupts` | keeps Ctrl-C from leaving a lock held |
 | `request`, `endpoints` | what to send; where to send it, and in which order |
 | `transport`, `pools` | exchange one request and its response; keep the connections to each address |
 | `sender`, `fallback` | decide whether a response is an answer; probe learned and given endpoints |

@@ -7,12 +7,13 @@ connections, and must never free them either: that would end them for the parent
 import logging
 import os
 import sys
-import threading
 from collections.abc import Callable
 from functools import cache
 from typing import Protocol
 
-lock = threading.RLock()
+from .interrupts import ReentrantLock
+
+lock = ReentrantLock()
 """Held while something changes that a forked child continues to use. A fork waits for it.
 
 The garbage collector may run finalizers of the program while a thread holds it, so the same thread can take it again.
@@ -51,7 +52,7 @@ _of_parent: list[object] = []
 _process = os.getpid()
 """The process to which `lock` and `running` belong."""
 
-_new_locks: dict[int, threading.RLock] = {}
+_new_locks: dict[int, ReentrantLock] = {}
 
 
 def notice() -> None:
@@ -64,7 +65,7 @@ def notice() -> None:
     if process == _process:
         return
     # A thread of the parent may hold the old lock. All threads of the child get the same new one.
-    lock = _new_locks.setdefault(process, threading.RLock())
+    lock = _new_locks.setdefault(process, ReentrantLock())
     with lock:
         while process != _process and running:
             _of_parent.append(running.pop().leave_to_parent())

@@ -11,6 +11,7 @@ from queue import SimpleQueue
 from time import monotonic
 
 from . import fork
+from .interrupts import start_thread
 from .lease import FINAL, LeaseState
 
 log = logging.getLogger("rollcall_client")
@@ -43,7 +44,7 @@ def in_thread(on_state: OnState) -> Callable[[LeaseState], None]:
     thread = threading.Thread(target=run, name="rollcall-on-state", daemon=True)
     fork.notice()
     _threads.add(thread)
-    thread.start()
+    start_thread(thread)
     return states.put
 
 

@@ -9,6 +9,7 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, TypeVar
 
+from .interrupts import start_thread
 from .lookup import LOOKUP_WAIT, Addresses, look_up
 
 T = TypeVar("T")
@@ -67,7 +68,7 @@ class LoopThread:
         first of them takes the loop.
         """
         if not self._has_thread.locked():
-            threading.Thread(target=self._run, name="rollcall-client", daemon=True).start()
+            start_thread(threading.Thread(target=self._run, name="rollcall-client", daemon=True))
 
     def submit(self, coroutine: Coroutine[Any, Any, T]) -> Future[T]:
         """Starts a coroutine in the loop. To cancel it, cancel the future."""
