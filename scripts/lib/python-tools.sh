@@ -38,10 +38,11 @@ want_python_sdk_tools() {
 # uWSGI embeds the Python that compiles it, so it goes into the SDK's environment. It is a step of its own, because it needs a C compiler
 # and Python's library, and the other tests do not.
 want_uwsgi() {
-  local home="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/python-sdk"
+  local home="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/python-sdk" log
   has_python_tools python-sdk || return 0
-  install_packages "$home" uwsgi==2.0.31 ||
-    say "uWSGI could not be compiled; the test of the Python SDK under uWSGI will be skipped."
+  log=$(install_packages "$home" uwsgi==2.0.31 2>&1) && return 0
+  tail -n 5 <<<"$log"
+  say "uWSGI could not be compiled; the test of the Python SDK under uWSGI will be skipped."
 }
 
 # cargo-deny checks licences and sources against deny.toml. We download it, because compiling it takes as long as RocksDB.
