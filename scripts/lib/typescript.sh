@@ -3,10 +3,11 @@
 
 typescript_cache="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall"
 
-# Node has the oldest major version that the SDK supports. Deno only checks the types, because it brings those of Node's modules.
+# Deno only checks the types, because it brings those of Node's modules. conda-forge's TypeScript is older than the one in the SDK's
+# package.json, which scripts/clients builds with, so the SDK must compile with both.
 want_typescript_tools() {
   from_conda_forge_as typescript "which check and test the TypeScript SDK" "node npm tsc biome deno" \
-    nodejs=20 typescript=5.9.3 biome=2.4.10 deno=2.8.0 ||
+    nodejs=26.10 typescript=5.9.3 biome=2.4.10 deno=2.8.0 ||
     say "The tools of the TypeScript SDK could not be installed from conda-forge; that SDK will be skipped."
 }
 
@@ -21,6 +22,7 @@ with_typescript_tools() {
 in_typescript_sdk() (cd sdk/typescript && with_typescript_tools "$@")
 
 # Builds sdk/typescript/dist, with the form for CommonJS in its folder cjs. scripts/tools/lint checks the types.
+# The build passes `--types null`, because @types/node, which tsconfig.json names, comes only from npm.
 build_typescript_sdk() {
   rm -rf sdk/typescript/dist
   in_typescript_sdk npm run --silent build

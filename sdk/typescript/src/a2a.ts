@@ -161,7 +161,7 @@ function httpInterfaces(card: JsonObject): URL[] {
     .flat()
     .map(asObject)
     .filter(({ protocolBinding, transport }) => !/grpc/i.test(String(protocolBinding ?? transport)))
-    .flatMap(({ url }) => (typeof url === "string" && URL.canParse(url) ? [new URL(url)] : []));
+    .flatMap(({ url }) => (typeof url === "string" ? (URL.parse(url) ?? []) : []));
 }
 
 function subjectOf({ url, json }: CallRequest): Subject | undefined {

@@ -14,7 +14,7 @@ const parsed = new WeakMap<Instance, Address>();
 export function addressOf(instance: Instance): Address {
   let address = parsed.get(instance);
   if (!address) {
-    const url = URL.canParse(instance.url) ? new URL(instance.url) : undefined;
+    const url = URL.parse(instance.url);
     address = { protocol: url?.protocol ?? "", host: url?.host ?? "", isUsable: !!url && isUsable(url) };
     parsed.set(instance, address);
   }

@@ -81,10 +81,8 @@ export class Directory {
   async fillInBackground(find: (signal: AbortSignal) => Promise<Target>): Promise<void> {
     const { signal } = this.#scope;
     const { log, release } = this.#settings;
-    let onOutcome = (): void => {};
-    this.#firstAttempt = new Promise((resolve) => {
-      onOutcome = resolve;
-    });
+    const { promise: firstAttempt, resolve: onOutcome } = Promise.withResolvers<void>();
+    this.#firstAttempt = firstAttempt;
     let target: Target | undefined;
     let warnedAt = -Infinity;
     for (let failures = 1; !signal.aborted; failures++) {

@@ -55,8 +55,8 @@ function isLoopback(address: string): boolean {
 
 function isUnspecified(host: string): boolean {
   // `URL` gives all spellings of an address one form.
-  const url = `http://${host}`;
-  return URL.canParse(url) && ["0.0.0.0", "[::]", "[::ffff:0:0]"].includes(new URL(url).hostname);
+  const url = URL.parse(`http://${host}`);
+  return url !== null && ["0.0.0.0", "[::]", "[::ffff:0:0]"].includes(url.hostname);
 }
 
 /** Sends nothing: for UDP, `connect` only chooses the route. */

@@ -15,7 +15,8 @@ export class Routes {
   }
 
   remember(instance: Instance): void {
-    if (URL.canParse(instance.url)) this.#instances.set(prefixOf(new URL(instance.url)), instance);
+    const url = URL.parse(instance.url);
+    if (url) this.#instances.set(prefixOf(url), instance);
   }
 
   /** Returns nothing for a request to another host. */

@@ -155,7 +155,7 @@ export class ServerMonitor {
 }
 
 function urlOf({ url }: Registration): URL | undefined {
-  return URL.canParse(url) ? new URL(url) : undefined;
+  return URL.parse(url) ?? undefined;
 }
 
 /** A timeout or another error does not show that nothing listens. */

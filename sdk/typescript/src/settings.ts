@@ -101,8 +101,8 @@ function parseEndpoint(text: string, hasAuthority: boolean): URL {
   const invalid = (why: string): Error => new SettingsError(`the endpoint "${text}" is not the URL of a node: ${why}`);
   if (text.startsWith("mdns:")) throw invalid("this SDK does not search the local network");
   const whole = text.includes("://") ? text : `${hasAuthority ? "https" : "http"}://${text}`;
-  if (!URL.canParse(whole)) throw invalid("it has no valid host and port");
-  const url = new URL(whole);
+  const url = URL.parse(whole);
+  if (!url) throw invalid("it has no valid host and port");
   if (!/^https?:$/.test(url.protocol)) throw invalid("the scheme is neither https nor http");
   // Otherwise a missing `s` would send the token in clear text.
   if (hasAuthority && url.protocol === "http:") throw invalid("a certificate authority is given, so use https");

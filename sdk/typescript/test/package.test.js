@@ -36,7 +36,8 @@ test("the archive loads as CommonJS, and each form knows the errors of the other
       }
     });`;
   writeFileSync(join(cwd, "program.cjs"), program);
-  await run(t, [process.execPath, "--no-experimental-require-module", "program.cjs"], { cwd });
+  // Node can require an ES module, but Jest cannot without settings. The package has its CommonJS form for that.
+  await run(t, [process.execPath, "--no-require-module", "program.cjs"], { cwd });
   const installed = join(cwd, "node_modules/rollcall-client");
   const { require, types } = JSON.parse(readFileSync(join(installed, "package.json"))).exports["."];
   for (const file of [require.types, types]) assert.match(readFileSync(join(installed, file), "utf8"), /Client/);
