@@ -13,22 +13,20 @@ use_conda_tools() {
   export PATH="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/conda/envs/$1/bin:$PATH"
 }
 
-need_client_tools() {
-  is_at_least 3.11 "$(python3 --version 2>&1)" || use_conda_tools clients-python python3 python=3.11
-  want_program haproxy usr/sbin/haproxy "the clients cannot run"
-  command -v haproxy >/dev/null || die "HAProxy is missing; install it and try again"
-  is_at_least 1.26 "$(go version 2>/dev/null)" || use_conda_tools clients-go "go gofmt" go-nocgo=1.26
-  if ! is_at_least 20 "$(node --version 2>/dev/null)" || ! command -v npm >/dev/null; then
-    use_conda_tools clients-node "node npm" nodejs=20
-  fi
-  if ! is_at_least 17 "$(javac -version 2>/dev/null)" || ! command -v mvn >/dev/null; then
-    use_conda_tools clients-java "java javac keytool mvn" openjdk=17 maven
-    export JAVA_HOME="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/conda/envs/clients-java/lib/jvm"
-  fi
+need_client_python() {
+  is_at_least 3.14 "$(python3 --version 2>&1)" || use_conda_tools clients-python python3 python=3.14
 }
 
-# Prints the path of a Node for the agent frameworks. All else stays on the machine's own, so that the SDK's oldest one is tested too.
-find_node_for_frameworks() {
-  is_at_least 22.13 "$(node --version 2>/dev/null)" || use_conda_tools clients-node-24 node nodejs=24 >&2
-  command -v node
+need_client_tools() {
+  need_client_python
+  want_program haproxy usr/sbin/haproxy "the clients cannot run"
+  command -v haproxy >/dev/null || die "HAProxy is missing; install it and try again"
+  is_at_least 1.27 "$(go version 2>/dev/null)" || use_conda_tools clients-go "go gofmt" go-nocgo=1.27
+  if ! is_at_least 26 "$(node --version 2>/dev/null)" || ! command -v npm >/dev/null; then
+    use_conda_tools clients-node "node npm" nodejs=26
+  fi
+  if ! is_at_least 25 "$(javac -version 2>/dev/null)" || ! is_at_least 3.10 "$(mvn --batch-mode --version 2>/dev/null)"; then
+    use_conda_tools clients-java "java javac keytool mvn" openjdk=25 maven=3.10
+    export JAVA_HOME="${XDG_CACHE_HOME:-$HOME/.cache}/rollcall/conda/envs/clients-java/lib/jvm"
+  fi
 }

@@ -28,7 +28,7 @@ class Node:
 
     _process: Process
 
-    def __init__(self, name: str, cluster: "Cluster") -> None:
+    def __init__(self, name: str, cluster: Cluster) -> None:
         self.name = name
         self.port = _reserve_two_ports()
         self.address = f"127.0.0.1:{self.port}"

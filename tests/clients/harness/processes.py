@@ -15,9 +15,6 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
-
-T = TypeVar("T")
 
 ROOT = Path(__file__).resolve().parents[3]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "rollcall/clients"
@@ -32,7 +29,7 @@ _NO_CLOUD = {"METADATA_SERVER_DETECTION": "none", "GCE_METADATA_HOST": "127.0.0.
 
 _reservations: list[socket.socket] = []
 _port_numbers = itertools.count(os.getpid() * 37)
-_started: list["Process"] = []
+_started: list[Process] = []
 _is_interrupted = threading.Event()
 
 
@@ -46,7 +43,7 @@ def wait_for(seconds: float) -> None:
         raise FailedError("the run was interrupted")
 
 
-def until(expectation: str, check: Callable[[], T | None], deadline_s: float = DEADLINE_S) -> T:
+def until[T](expectation: str, check: Callable[[], T | None], deadline_s: float = DEADLINE_S) -> T:
     """Repeats the check until its result is true, and returns that. An error of the network counts as false."""
     end = time.monotonic() + deadline_s
     while True:

@@ -1,6 +1,7 @@
 """Builds the Java programs into the project's cache, and gives the commands that start them.
 
-Maven only resolves the libraries. javac compiles, and the program starts from a plain class path.
+Maven only checks the versions of the tools, and resolves the libraries. javac compiles, and the program starts from a
+plain class path.
 """
 
 import shutil
@@ -12,11 +13,11 @@ from harness.processes import build_once, run_tool
 
 SOURCES = Path(__file__).resolve().parent
 
-LIST_LIBRARIES = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath"
+LIST_LIBRARIES = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath"
 # Many JVMs start at once on few cores, and none of them runs long enough to gain from the optimising compiler.
 CHEAP_JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx192m", "-XX:-UsePerfData"]
 # The libraries name class path entries and annotations that they do not bring, and no annotation needs a processor.
-JAVAC = ["javac", "--release", "17", "-parameters", "-proc:none", "-Xlint:all,-path,-classfile", "-Werror"]
+JAVAC = ["javac", "--release", "25", "-parameters", "-proc:none", "-Xlint:all,-path,-classfile", "-Werror"]
 
 # With these arguments, a Spring program ends before it opens a port, and has no registry that it could ask.
 SPRING_REHEARSAL = (
@@ -60,7 +61,8 @@ class Program:
 
     def _build(self, home: Path) -> None:
         profile_options = [f"-P{profile}" for profile in self.profiles]
-        run_tool(["mvn", "-B", "-q", *profile_options, LIST_LIBRARIES, "-Dmdep.outputFile=libraries"], home)
+        goals = ["validate", LIST_LIBRARIES]
+        run_tool(["mvn", "-B", "-q", *profile_options, *goals, "-Dmdep.outputFile=libraries"], home)
         libraries = (home / "libraries").read_text().strip()
 
         run_tool([*JAVAC, "-cp", libraries, "-d", "classes", *home.glob("*.java")], home)

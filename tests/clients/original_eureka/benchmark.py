@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from harness import web_server
 from harness.cluster import Cluster
@@ -19,8 +18,6 @@ from harness.processes import ROOT, Launch, Process, reserve_port, until, wait_f
 from .original import Original
 from .shop import NEW, Jvm
 from .side import STEADY, Side
-
-T = TypeVar("T")
 
 # The results depend on where an event falls in the periods of callers, caches, renewals and the eviction task. The
 # callers and the replicas' starts, and so their renewals, spread over periods of 10 and 30 s. The two kills fall into
@@ -86,7 +83,7 @@ def _settings_of_manual() -> str:
     return re.sub(r"http://[^/]+/", "http://127.0.0.1:0/", block)
 
 
-def _in_turn(sides: list[Side], turns: Iterable[T], distance_s: float, action: Callable[[Side, T], None]) -> None:
+def _in_turn[T](sides: list[Side], turns: Iterable[T], distance_s: float, action: Callable[[Side, T], None]) -> None:
     """Begins each turn at its time, at all sides at once, even if the turn before it has not ended."""
     first_at = time.monotonic()
     results = []

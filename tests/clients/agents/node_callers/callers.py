@@ -1,13 +1,12 @@
 """Runs a recipe of the page, with a scripted model, and gives it orders."""
 
-import functools
 import json
 from dataclasses import dataclass
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
-from harness.processes import ROOT, FailedError, Launch, Process, reserve_port, run_tool, until
+from harness.processes import FailedError, Launch, Process, reserve_port, until
 
 from agents import packages
 from agents.stage import Stage
@@ -28,20 +27,13 @@ def modules() -> Path:
     return packages.node_modules(HERE)
 
 
-@functools.cache
-def node_program() -> str:
-    """Returns a Node that is new enough for all frameworks."""
-    script = "source scripts/lib/common.sh && source scripts/lib/client-tools.sh && find_node_for_frameworks"
-    return run_tool(["bash", "-c", script], ROOT).splitlines()[-1]
-
-
 def start_program(stage: Stage, code: str, *arguments: str) -> Process:
     """Starts a program that has the frameworks, and can connect only to loopback."""
     for source in (HERE / "programs").iterdir():
         stage.write(f"caller/{source.name}", source.read_text())
     _, *program = stage.node("caller/main.mjs", code, *arguments, modules=modules()).command
     guard = stage.directory / "caller/loopback-only.mjs"
-    return stage.start("caller", Launch([node_program(), "--import", guard, *program], _NO_TELEMETRY))
+    return stage.start("caller", Launch(["node", "--import", guard, *program], _NO_TELEMETRY))
 
 
 @dataclass(frozen=True)

@@ -7,11 +7,11 @@ from agents import packages
 from agents.suite import Scenario, Suite
 
 from .application import starts_first
-from .callers import Recipe, modules, node_program
+from .callers import Recipe, modules
 from .lifetime import stays_open
 from .replicas import a2a_agent, mcp_server, released_modules
 
-NEEDS: list[Callable[[], object]] = [node_program, modules, packages.node_modules, released_modules]
+NEEDS: list[Callable[[], object]] = [modules, packages.node_modules, released_modules]
 
 MCP_RECIPES = {
     "mcp": Recipe("node-calls-mcp", "mcp.mjs", "mcp"),
