@@ -25,6 +25,11 @@ HERE = Path(__file__).resolve().parent
 EUREKA_SERVER = "eureka-server"
 """The comparison with the original, which is a program of its own."""
 
+CORES = os.process_cpu_count() or 1
+
+HEAVY_CLIENTS_MAX = 3 * CORES // 2
+"""Half of the default for `--jobs`. When all jobs start Spring's JVMs at once, callers time out for lack of CPU."""
+
 
 def find_clients() -> dict[str, Client]:
     """Imports the clients of all languages."""
@@ -44,7 +49,7 @@ def parse_options() -> tuple[argparse.Namespace, list[str]]:
     parser = argparse.ArgumentParser(prog="./scripts/clients", allow_abbrev=False)
     parser.add_argument("clients", nargs="*", metavar="CLIENT")
     parser.add_argument("--scenario", action="append")
-    parser.add_argument("--jobs", type=int, default=3 * (os.cpu_count() or 1))
+    parser.add_argument("--jobs", type=int, default=3 * CORES)
     parser.add_argument("--program", type=Path)
     parser.add_argument("--manual", type=Path, default=ROOT / "docs")
     parser.add_argument("--plain", action="store_true")
@@ -177,6 +182,19 @@ def run_suites(suites: list[Suite], manual: Manual, options: argparse.Namespace,
     return verdicts
 
 
+def group_into_jobs(clients: list[Client]) -> list[list[Client]]:
+    """The heavy clients share a few jobs. These come first, because they take longest."""
+    heavy_clients = [client for client in clients if client.is_heavy]
+    heavy_jobs = [heavy_clients[first::HEAVY_CLIENTS_MAX] for first in range(HEAVY_CLIENTS_MAX)]
+    light_jobs = [[client] for client in clients if not client.is_heavy]
+    return heavy_jobs + light_jobs
+
+
+def run_job(clients: list[Client], manual: Manual, options: argparse.Namespace, logs: Path) -> list[Verdict]:
+    """Runs one client after the other."""
+    return [verdict for client in clients for verdict in ClientRun(client, manual, options, logs).run()]
+
+
 def run_clients(clients: list[Client], suites: list[Suite], options: argparse.Namespace) -> list[Verdict]:
     """Builds one client after the other, and then runs several at once. The suites follow."""
     manual = Manual(options.manual.resolve())
@@ -189,7 +207,7 @@ def run_clients(clients: list[Client], suites: list[Suite], options: argparse.Na
     built = [client for client, build in zip(clients, builds, strict=True) if not build.faults]
     with ThreadPoolExecutor(options.jobs) as pool:
         try:
-            for run in [pool.submit(ClientRun(client, manual, options, logs).run) for client in built]:
+            for run in [pool.submit(run_job, job, manual, options, logs) for job in group_into_jobs(built)]:
                 verdicts += run.result()
             verdicts += run_suites(suites, manual, options, logs)
         finally:

@@ -101,6 +101,9 @@ class Client:
     needs_fresh_caller = False
     """If a limit of the client grows with the failures that a caller has seen, each scenario starts a new one."""
 
+    is_heavy = False
+    """Whether each of its programs needs a core for many seconds to start. Only a few such clients run at once."""
+
     caller_service: str | None = None
     """The name under which the caller registers, if it does. It then has an agent's token for that name."""
 
@@ -110,10 +113,10 @@ class Client:
     limits: Mapping[str, Limit] = {}
     """By `SCENARIO.FIGURE` as a run prints them, such as `frozen-node.learns_s`."""
 
-    extra_scenarios: Mapping[str, Callable[["World", "Verdict"], None]] = {}
+    extra_scenarios: Mapping[str, Callable[[World, Verdict], None]] = {}
     """They run after the common ones, in the secure cluster. `scenarios.last_instance` is there for gRPC."""
 
-    plain_scenarios: Mapping[str, Callable[["World", "Verdict"], None]] = {}
+    plain_scenarios: Mapping[str, Callable[[World, Verdict], None]] = {}
     """They run after `plain`, in its cluster without TLS and tokens."""
 
     def versions(self) -> dict[str, str]:

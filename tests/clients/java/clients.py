@@ -25,6 +25,7 @@ NO_HOST_NAME_LIMIT = Limit(2, 2, "cannot call a service whose listed name is no 
 class Spring(Client):
     """What applications and gateways share. Their arguments hold only names and addresses, and forbid retries."""
 
+    is_heavy = True
     _command: list[str]
 
     def __init__(self, kind: str, registry: str, generation: str) -> None:
