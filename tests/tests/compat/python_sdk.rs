@@ -22,6 +22,13 @@ const FILES: [&str; 4] = ["test_registrations.py", "test_search.py", "test_watch
 const WITHOUT_SHORT_LEASES: &str =
     "not (lease_is_renewed or survives_a_blocked_loop or lost_lease or newer_registration)";
 
+/// The tests of the releases leave an error of `urllib` unclosed, and their SDKs a call that is cancelled before it
+/// begins. Today's Python warns of both, and these tests treat warnings as errors.
+const KNOWN_WARNINGS: [&str; 2] = [
+    "-Wignore:Implicitly cleaning up <HTTPError:ResourceWarning",
+    "-Wignore:coroutine 'Inbox.wait' was never awaited:RuntimeWarning",
+];
+
 /// Tries the heartbeats in their place, with a longer lease.
 const HEARTBEAT_TEST: &str = r#"
 from conftest import Cluster
@@ -70,7 +77,7 @@ impl Sdk {
         command.args(["-m", "pytest", "-q", "-k", &format!("{chosen} and {WITHOUT_SHORT_LEASES}")]).args(FILES);
         let heartbeats = self.directory.path().join("sdk/python/tests/test_heartbeat.py");
         std::fs::write(&heartbeats, HEARTBEAT_TEST).expect("a new file");
-        command.arg(heartbeats);
+        command.arg(heartbeats).args(KNOWN_WARNINGS);
         let said = run(command.env("ROLLCALL_BIN", binary_path("rollcall", "rollcall", "ROLLCALL_BIN")));
         assert!(!said.contains(" skipped"), "{}: {said}", self.release.version);
     }

@@ -43,6 +43,9 @@ class Node:
         try:
             with urllib.request.urlopen(f"{self.endpoint}/readyz", timeout=5) as answer:
                 return bool(answer.status == 200)
+        except urllib.error.HTTPError as refusal:
+            refusal.close()
+            return False
         except urllib.error.URLError, ConnectionError, TimeoutError:
             return False
 
