@@ -39,7 +39,7 @@ services:
       context: .
       dockerfile: cluster/Dockerfile
       args:
-        BUILDER: ${ROLLCALL_BUILDER:-rust:1.95-bookworm}
+        BUILDER: ${ROLLCALL_BUILDER:-rust:1.100-bookworm}
         BASE: ${ROLLCALL_BASE:-debian:bookworm-slim}
         ROLLCALL_COMMIT: ${ROLLCALL_COMMIT:-}
     environment:

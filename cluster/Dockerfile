@@ -2,7 +2,7 @@
 #   docker build -f cluster/Dockerfile -t rollcall .     compiles the program, as `docker compose up` does if it finds no image
 #   ./scripts/image                                      takes the program that was built on this machine
 # Both images must be of the same release of Debian, because the program is linked in one and gets its libraries from the other.
-ARG BUILDER=rust:1.95-bookworm
+ARG BUILDER=rust:1.100-bookworm
 ARG BASE=debian:bookworm-slim
 
 FROM ${BUILDER} AS program

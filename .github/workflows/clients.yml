@@ -35,7 +35,7 @@ jobs:
       # The suites take the SDKs and the recipes of the last release from the history.
       - uses: actions/checkout@v5
         with: {fetch-depth: 0}
-      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - run: rustup toolchain install 1.100.1 --profile minimal && rustup default 1.100.1
       # For RocksDB, and for Go if the runner's is too old.
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}

@@ -28,7 +28,7 @@ jobs:
         with: {fetch-depth: 0}
       - if: steps.cache.outputs.cache-hit != 'true'
         run: |
-          rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+          rustup toolchain install 1.100.1 --profile minimal && rustup default 1.100.1
           ./scripts/release/build-release ${{ matrix.version }}
       - uses: actions/upload-artifact@v4
         with:
@@ -43,7 +43,7 @@ jobs:
       # Tests of compatibility read earlier releases from the history.
       - uses: actions/checkout@v5
         with: {fetch-depth: 0}
-      - run: rustup toolchain install 1.95.0 --profile default && rustup default 1.95.0
+      - run: rustup toolchain install 1.100.1 --profile default && rustup default 1.100.1
       # For RocksDB, Consul, Helm and Kubernetes.
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}

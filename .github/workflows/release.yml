@@ -24,7 +24,7 @@ jobs:
       - uses: actions/checkout@v5
       - name: Compare the tag with the version
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: rustup toolchain install 1.95.0 --profile default && rustup default 1.95.0
+      - run: rustup toolchain install 1.100.1 --profile default && rustup default 1.100.1
       # For the tools of the TypeScript SDK.
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}

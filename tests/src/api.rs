@@ -160,6 +160,7 @@ impl Api {
 
     /// The ids of all instances that match, at one revision. An error is the first answer with another status than
     /// 200.
+    #[expect(clippy::result_large_err, reason = "tests read the refusal, and its size costs them nothing")]
     pub async fn ids(&self, query: &str) -> Result<Vec<String>, Answer> {
         let (mut ids, mut cursor) = (Vec::new(), String::new());
         loop {

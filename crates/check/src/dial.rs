@@ -44,7 +44,7 @@ const HOSTS_MAX: usize = 100_000;
 const TURN_WAIT_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// Allowed addresses.
-type Addresses = SmallVec<[SocketAddr; 1]>;
+type Addresses = SmallVec<SocketAddr, 1>;
 
 pub type Connection = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 

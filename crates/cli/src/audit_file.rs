@@ -40,12 +40,12 @@ fn is_torn(path: &Path) -> io::Result<bool> {
     if !std::fs::metadata(path)?.is_file() {
         return Ok(false);
     }
-    let (mut file, mut last) = (File::open(path)?, [b'\n']);
+    let (mut file, mut last) = (File::open(path)?, *b"\n");
     if file.seek(SeekFrom::End(0))? > 0 {
         file.seek(SeekFrom::End(-1))?;
         file.read_exact(&mut last)?;
     }
-    Ok(last != [b'\n'])
+    Ok(last != *b"\n")
 }
 
 impl Write for AuditFile {

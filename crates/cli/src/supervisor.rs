@@ -92,7 +92,7 @@ fn makes_progress(node: &Mutex<Option<PingSender>>) -> Option<bool> {
 /// Reports whether the node is ready, for as long as this future is polled.
 pub(crate) async fn report_readiness(probe: &Probe) -> Infallible {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
-        return std::future::pending().await;
+        std::future::pending::<()>().await;
     }
     let mut polls = tokio::time::interval(POLL_INTERVAL);
     let (mut was_ready, mut reported) = (false, None);

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::select;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -259,7 +259,7 @@ impl FaultInjector {
             // Any number of nodes, except all of them.
             let most = (free.len() - 1).max(1);
             let count = self.random.random_range(1..=most);
-            return free.choose_multiple(&mut self.random, count).copied().collect();
+            return free.sample(&mut self.random, count).copied().collect();
         }
         vec![node]
     }

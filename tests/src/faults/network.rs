@@ -16,7 +16,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, OFlags};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
@@ -163,9 +163,9 @@ impl Network {
     pub fn set(&self, link: impl Fn(usize, usize) -> Link) {
         let mut rules = self.rules();
         let count = self.namespaces.len();
-        for from in 0..count {
+        for (from, links) in rules.links[..count].iter_mut().enumerate() {
             for to in (0..count).filter(|to| *to != from) {
-                rules.links[from][to] = link(from, to);
+                links[to] = link(from, to);
             }
         }
     }

@@ -83,11 +83,11 @@ async fn p13_nodes_join_by_a_token_made_at_any_node_and_by_no_other() {
     );
 
     // Tokens survive a restart of all nodes.
-    for index in 0..3 {
-        cluster.nodes[index].kill9();
+    for node in &mut cluster.nodes[..3] {
+        node.kill9();
     }
-    for index in 0..3 {
-        cluster.nodes[index].start();
+    for node in &mut cluster.nodes[..3] {
+        node.start();
     }
     let listed = wait_until("a node lists the tokens", DEADLINE, || async {
         let answer = cluster.nodes[1].api.try_get("/api/cluster/tokens").await.ok()?;

@@ -264,11 +264,11 @@ async fn p1_all_nodes_restart_one_after_the_other_and_no_request_fails() {
             (acknowledged, failed)
         });
     }
-    for index in 0..3 {
-        cluster.nodes[index].term();
-        assert!(cluster.nodes[index].wait_for_exit(DEADLINE).await.success(), "{}", cluster.nodes[index].log_tail());
-        cluster.nodes[index].start();
-        cluster.nodes[index].ready(DEADLINE).await;
+    for node in &mut cluster.nodes[..3] {
+        node.term();
+        assert!(node.wait_for_exit(DEADLINE).await.success(), "{}", node.log_tail());
+        node.start();
+        node.ready(DEADLINE).await;
     }
     stop.store(true, Ordering::Relaxed);
     let retried = load.stop().await;

@@ -26,8 +26,8 @@ async fn state_at_all_nodes(cluster: &Cluster, id: &str) -> Value {
 
 /// A test in `signed` calls this function. Kills the leader, and then all nodes. In the end, all run.
 pub(crate) async fn orders_survive_restarts_and_deregistration(cluster: &mut Cluster) {
-    for n in 0..3 {
-        cluster.nodes[n].api.register(&format!("shop-{n}"), 600_000).await;
+    for (n, node) in cluster.nodes[..3].iter().enumerate() {
+        node.api.register(&format!("shop-{n}"), 600_000).await;
     }
     let follower = cluster.follower().await;
     put(&cluster.nodes[follower].api, "/api/services/shop-0/maintenance", &json!({"reason": "a new disk"})).await;

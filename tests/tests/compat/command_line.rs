@@ -227,6 +227,6 @@ async fn files_of_the_release_are_unchanged(release: Release) {
     assert_eq!(sums.lines().count(), plain_files.count() + packed_files.count(), "a file has no sum");
     for line in sums.lines() {
         let (sum, name) = line.split_once("  ").expect("a sum and a name");
-        assert_eq!(format!("{:x}", Sha256::digest(release.bytes(name))), sum, "{name} was changed");
+        assert_eq!(hex::encode(Sha256::digest(release.bytes(name))), sum, "{name} was changed");
     }
 }

@@ -190,7 +190,7 @@ impl Interface {
     fn add_impl(&mut self, block: &ItemImpl) {
         let Type::Path(owner) = &*block.self_ty else { return };
         let owner = text(&owner.path.segments.last().map(|segment| &segment.ident));
-        if let Some((_, path, _)) = &block.trait_ {
+        if let Some((path, _)) = &block.trait_ {
             self.add(&owner, format!("implements {}", text(&path.segments.last())));
         }
         for item in &block.items {
@@ -225,8 +225,9 @@ fn parse(file: &Path) -> Vec<Item> {
 /// Without the names of the arguments, which no caller writes.
 fn signature(Signature { asyncness, ident, generics, inputs, output, .. }: &Signature) -> String {
     let types = inputs.iter().map(|input| match input {
-        FnArg::Receiver(receiver) => &receiver.ty,
-        FnArg::Typed(argument) => &argument.ty,
+        // The `mut` of `mut self` is no part of the type.
+        FnArg::Receiver(receiver) => syn::Receiver { mutability: None, ..receiver.clone() }.into_token_stream(),
+        FnArg::Typed(argument) => argument.ty.to_token_stream(),
     });
     let bounds = &generics.where_clause;
     quote::quote!(#asyncness fn #ident #generics (#(#types),*) #output #bounds).to_string()

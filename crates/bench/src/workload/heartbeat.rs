@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hyper::Uri;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rollcall_api::{HeartbeatsRequest, HeartbeatsResponse};

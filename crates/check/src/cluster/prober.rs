@@ -213,7 +213,7 @@ impl Prober {
     fn advance(&mut self, now: Ms, id: TargetId) {
         let Some(target) = self.targets.get(id) else { return };
         let round = target.round.get_or_insert_with(|| Round::new(now));
-        let mut nodes: SmallVec<_> = self.peers.able(now).collect();
+        let mut nodes: SmallVec<_, _> = self.peers.able(now).collect();
         // Each round asks the others in another order, so that one that reaches the instance is found in the end.
         let turn = (id + round.began / Ms::from(target.plan.interval_ms).max(1)) % nodes.len().max(1) as u64;
         nodes.rotate_left(turn as usize);

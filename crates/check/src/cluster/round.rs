@@ -11,7 +11,7 @@ const OPEN_MAX: usize = 3;
 /// The nodes that can make attempts.
 pub(super) struct Candidates {
     /// The first is asked first.
-    pub(super) nodes: SmallVec<[NodeId; 5]>,
+    pub(super) nodes: SmallVec<NodeId, 5>,
     /// False if so many are silent that the fault may be this node's own.
     pub(super) are_all: bool,
 }

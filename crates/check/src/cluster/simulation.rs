@@ -5,7 +5,7 @@ mod scenarios;
 use std::collections::BTreeMap;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rollcall_registry::registration::JsonText;
 use rollcall_registry::{
     Check, CheckDefinition, CheckSource, CheckState, ClusterTime, Command, Condition, FeatureLevel, Instance,

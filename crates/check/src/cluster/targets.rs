@@ -22,7 +22,7 @@ pub enum Insertion {
 struct TenantTargets {
     count: usize,
     /// With the number of the scan that last set them. No list is empty.
-    by_key: BTreeMap<Key, (SmallVec<[TargetId; 2]>, u64)>,
+    by_key: BTreeMap<Key, (SmallVec<TargetId, 2>, u64)>,
 }
 
 #[derive(Debug)]
@@ -122,7 +122,7 @@ impl Targets {
         self.last_id
     }
 
-    fn take(&mut self, key: &(TenantId, Subject)) -> SmallVec<[TargetId; 2]> {
+    fn take(&mut self, key: &(TenantId, Subject)) -> SmallVec<TargetId, 2> {
         let Some(tenant) = self.tenants.get_mut(&key.0) else { return SmallVec::new() };
         let (ids, _) = tenant.by_key.remove(key).unwrap_or_default();
         tenant.count -= ids.len();

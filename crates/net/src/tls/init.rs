@@ -417,7 +417,7 @@ fn today() -> Date {
 }
 
 fn day_of(time: Timestamp) -> Date {
-    time.to_zoned(jiff::tz::TimeZone::UTC).date()
+    time.to_zoned_datetime(jiff::tz::TimeZone::UTC).date()
 }
 
 fn distinguished_name(name: &str) -> DistinguishedName {

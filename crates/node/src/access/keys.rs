@@ -32,6 +32,8 @@ const JWKS_KEYS_MAX: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
 pub enum JwtConfigError {
+    #[error("the secret is no key for HS256")]
+    Secret(#[source] jsonwebtoken::errors::Error),
     #[error("read the key file {path}")]
     ReadPem {
         path: PathBuf,
@@ -66,6 +68,7 @@ impl JwtConfigError {
     /// The faulty setting.
     pub(super) fn key(&self) -> &'static str {
         match self {
+            Self::Secret(_) => "jwt_secret",
             Self::ReadPem { .. } | Self::Pem { .. } => "jwt_public_key_file",
             Self::ReadSet { .. } | Self::KeySet(_) | Self::SetFile { .. } => "jwt_jwks",
             Self::Client(_) => "jwt_jwks_url",
@@ -109,6 +112,7 @@ pub(super) struct Keys {
 impl Keys {
     pub(super) fn load(config: &JwtConfig) -> Result<Self, JwtConfigError> {
         let secret = config.secret.as_ref().map(|secret| DecodingKey::from_secret(secret.expose().as_bytes()));
+        let secret = secret.transpose().map_err(JwtConfigError::Secret)?;
         let pem = config.public_key_file.clone().map(|path| match text_file::read_pem(&path) {
             Ok(pem) => parse_pem(&pem).map_err(|source| JwtConfigError::Pem { path, source }),
             Err(source) => Err(JwtConfigError::ReadPem { path, source }),

@@ -44,7 +44,7 @@ fn claims(more: Value) -> Value {
 }
 
 fn hs256(claims: &Value) -> String {
-    encode(&Header::new(Algorithm::HS256), claims, &EncodingKey::from_secret(SECRET.as_bytes())).unwrap()
+    encode(&Header::new(Algorithm::HS256), claims, &EncodingKey::from_secret(SECRET.as_bytes()).unwrap()).unwrap()
 }
 
 fn rs256(claims: &Value, kid: Option<&str>) -> String {
@@ -149,14 +149,18 @@ async fn jwt_with_wrong_signature_is_refused() {
     let good = hs256(&claims(json!({})));
     let (head, signature) = good.rsplit_once('.').unwrap();
     let flipped: String = signature.chars().rev().collect();
-    let other = encode(&Header::default(), &claims(json!({})), &EncodingKey::from_secret(b"another secret")).unwrap();
+    let other = encode(&Header::default(), &claims(json!({})), &EncodingKey::from_secret(b"another secret").unwrap())
+        .unwrap();
     for token in [format!("{head}.{flipped}"), format!("{head}."), head.to_owned(), "x".to_owned(), other] {
         assert_eq!(tenant(&config, &token).await, invalid(), "{token}");
     }
     let none = "eyJhbGciOiJub25lIiwidHlwIjoiSldUIn0.eyJleHAiOjk5OTk5OTk5OTksInBsYXRmb3JtX3RlbmFudF9pZCI6ImFjbWUifQ.";
     assert_eq!(tenant(&config, none).await, invalid());
-    let hs512 =
-        encode(&Header::new(Algorithm::HS512), &claims(json!({})), &EncodingKey::from_secret(SECRET.as_bytes()));
+    let hs512 = encode(
+        &Header::new(Algorithm::HS512),
+        &claims(json!({})),
+        &EncodingKey::from_secret(SECRET.as_bytes()).unwrap(),
+    );
     assert_eq!(tenant(&config, &hs512.unwrap()).await, invalid());
 }
 
@@ -181,7 +185,7 @@ async fn expired_or_incomplete_jwt_is_refused() {
     let parts = [json!({"alg": "HS256", "typ": "JWT", "crit": ["b64"], "b64": false}), claims(json!({}))];
     let parts = parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()));
     let signed = parts.join(".");
-    let key = EncodingKey::from_secret(SECRET.as_bytes());
+    let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
     let signature = jsonwebtoken::crypto::sign(signed.as_bytes(), &key, Algorithm::HS256).unwrap();
     assert_eq!(tenant(&by_secret(), &format!("{signed}.{signature}")).await, invalid());
     let mut without = claims(json!({}));
@@ -229,8 +233,11 @@ async fn public_key_does_not_verify_hs256() {
     let config = JwtConfig { public_key_file: Some(path), ..JwtConfig::default() };
     assert_eq!(tenant(&config, &rs256(&claims(json!({})), None)).await, Ok("acme".to_owned()));
     // Signed with the public key as the secret.
-    let forged =
-        encode(&Header::new(Algorithm::HS256), &claims(json!({})), &EncodingKey::from_secret(PUBLIC_PEM.as_bytes()));
+    let forged = encode(
+        &Header::new(Algorithm::HS256),
+        &claims(json!({})),
+        &EncodingKey::from_secret(PUBLIC_PEM.as_bytes()).unwrap(),
+    );
     let unverifiable = Err("JWT validation not configured".to_owned());
     assert_eq!(tenant(&config, &forged.unwrap()).await, unverifiable);
     assert_eq!(tenant(&by_secret(), &rs256(&claims(json!({})), None)).await, unverifiable);

@@ -37,7 +37,7 @@ impl SharedBodies {
     /// Returns the same text as a body that counts with `own_bytes`. None if there is no room for it.
     pub(super) fn share(&self, text: &Bytes, own_bytes: usize) -> Option<Bytes> {
         let add = |bytes: usize| bytes.checked_add(own_bytes).filter(|bytes| *bytes <= self.bytes_max);
-        self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         Some(Bytes::from_owner(SharedBody { text: text.clone(), own_bytes, all_bytes: self.bytes.clone() }))
     }
 

@@ -28,7 +28,7 @@ pub struct Changes {
     frames: Bytes,
     /// The revision of each change, and where it ends in `frames`. Without an encoding, these positions only count
     /// memory.
-    ends: SmallVec<[(Revision, u32); 2]>,
+    ends: SmallVec<(Revision, u32), 2>,
     /// The changes themselves, if there is no encoding. May begin with changes that no longer belong to this value.
     typed: Option<Arc<[Change<'static>]>>,
 }
@@ -113,7 +113,7 @@ fn typed(event: &Event) -> Option<Change<'static>> {
 pub(super) struct Feed {
     pub(super) query: FeedQuery,
     buffer: Arc<Mutex<Buffer>>,
-    groups: Mutex<SmallVec<[Arc<WatcherGroup>; 1]>>,
+    groups: Mutex<SmallVec<Arc<WatcherGroup>, 1>>,
     /// The memory of all feeds of the node.
     total_bytes: Arc<AtomicUsize>,
 }
@@ -149,7 +149,7 @@ impl Buffer {
         let Some(skipped) = next.checked_sub(self.first_number) else { return Fetched::Lost };
         let mut bytes = 0;
         let waiting = self.commits.iter().skip(usize::try_from(skipped).expect("no more than are kept"));
-        let fetched: SmallVec<[Changes; 1]> = waiting
+        let fetched: SmallVec<Changes, 1> = waiting
             .take_while(|commit| {
                 let fits = bytes == 0 || bytes + commit.bytes() <= bytes_max;
                 bytes += commit.bytes();
@@ -168,7 +168,7 @@ impl Buffer {
 #[derive(Debug)]
 pub(super) enum Fetched {
     /// In their order. Never empty.
-    Commits(SmallVec<[Changes; 1]>),
+    Commits(SmallVec<Changes, 1>),
     /// The watcher has everything up to this revision.
     UpToDate(Revision),
     /// The watcher was too slow, or the registry was replaced.
@@ -209,7 +209,7 @@ impl Feed {
     }
 
     /// All watchers, in groups.
-    pub(super) fn groups(&self) -> SmallVec<[Arc<WatcherGroup>; 1]> {
+    pub(super) fn groups(&self) -> SmallVec<Arc<WatcherGroup>, 1> {
         self.groups.lock().clone()
     }
 

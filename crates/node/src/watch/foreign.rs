@@ -6,7 +6,7 @@
 //! instances. It keeps its position in this cluster's own changes.
 
 use rollcall_registry::{InstanceId, Revision, State};
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use tokio::sync::watch;
 
 use super::FeedQuery;
@@ -130,7 +130,7 @@ impl ForeignWatcher {
             .iter()
             .filter_map(|changed| Some(changed.event(&query.encoding, &moment, changed.update_for(query)?)))
             .collect();
-        Changes::from_events(&events).map(|changes| WatchEvent::Changes(smallvec![changes]))
+        Changes::from_events(&events).map(|changes| WatchEvent::Changes(SmallVec::from([changes])))
     }
 
     /// Returns the next changes that may concern the query, and the number of the last one that was read. None if the

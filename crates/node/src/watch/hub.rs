@@ -173,7 +173,7 @@ impl Feeds {
     }
 
     /// The feeds that a change may concern, each once.
-    fn concerned(&self, changed: &ChangeRecord) -> SmallVec<[FeedId; 16]> {
+    fn concerned(&self, changed: &ChangeRecord) -> SmallVec<FeedId, 16> {
         let mut feeds = SmallVec::new();
         let Some(interests) = self.interests.get(changed.tenant()) else { return feeds };
         if let Some(before) = &changed.before {
@@ -384,7 +384,7 @@ impl Shared {
     ) {
         let mut changed_feeds: Vec<FeedId> = Vec::new();
         for changed in changes {
-            let mut events: SmallVec<[(UpdateType, *const (), Event); 2]> = SmallVec::new();
+            let mut events: SmallVec<(UpdateType, *const (), Event), 2> = SmallVec::new();
             for id in feeds.concerned(changed) {
                 let slot = &mut feeds.slots[id];
                 let Some(update) = changed.update_for(&slot.feed.query) else { continue };

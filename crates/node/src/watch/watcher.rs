@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rollcall_net::client_stream::ClientStream;
 use rollcall_registry::{Epoch, ForeignOrigin, InstanceView, Page, Position, Query, Ranking, Revision, Sort, State};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
@@ -50,7 +50,7 @@ pub enum WatchEvent {
     /// The snapshot is complete.
     Synced(Revision),
     /// Changes in their order, either of this cluster or of other clusters.
-    Changes(SmallVec<[Changes; 1]>),
+    Changes(SmallVec<Changes, 1>),
     /// The watcher has all changes up to this revision.
     Bookmark(Revision),
     /// The watcher was cut off after this revision, and must start again. This is the last event.
@@ -278,7 +278,7 @@ impl Watcher {
             }));
             self.position = changes.last().map_or(self.position, |changed| changed.revision);
         }
-        let event = Changes::from_events(&events).map(|changes| WatchEvent::Changes(smallvec![changes]));
+        let event = Changes::from_events(&events).map(|changes| WatchEvent::Changes(SmallVec::from([changes])));
         let Some((subscription, _)) = joined.filter(|(_, start)| self.position >= *start) else { return event };
         self.phase = Phase::Live(subscription);
         match event {
@@ -303,7 +303,7 @@ impl Watcher {
                     let known = self.position;
                     self.position = commits.last().map_or(known, |last| known.max(last.last()));
                     // The feed may start before the revision of the snapshot.
-                    let new: SmallVec<_> = commits.into_iter().filter_map(|commit| commit.after(known)).collect();
+                    let new: SmallVec<_, _> = commits.into_iter().filter_map(|commit| commit.after(known)).collect();
                     if new.is_empty() {
                         continue;
                     }

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::index::property::Property;
 use crate::registration::RegistrationView;
@@ -84,18 +84,20 @@ impl FoldedText {
     }
 
     /// An instance matches if it has one of these properties.
-    pub(crate) fn properties(&self) -> SmallVec<[Property<'_>; 4]> {
+    pub(crate) fn properties(&self) -> SmallVec<Property<'_>, 4> {
         match self {
-            Self::Name(label) => smallvec![Property::Name(label), Property::FoldedName(label)],
-            Self::Tag(label) => smallvec![Property::Tag(label), Property::FoldedTag(label)],
-            Self::Capability(label) => smallvec![Property::Capability(label), Property::FoldedCapability(label)],
-            Self::NameOrCapability(label) => smallvec![
+            Self::Name(label) => SmallVec::from([Property::Name(label), Property::FoldedName(label)]),
+            Self::Tag(label) => SmallVec::from([Property::Tag(label), Property::FoldedTag(label)]),
+            Self::Capability(label) => {
+                SmallVec::from([Property::Capability(label), Property::FoldedCapability(label)])
+            }
+            Self::NameOrCapability(label) => SmallVec::from([
                 Property::Name(label),
                 Property::FoldedName(label),
                 Property::Capability(label),
                 Property::FoldedCapability(label),
-            ],
-            Self::NameInAnyCase(name) => smallvec![Property::Name(name), Property::LowerCaseName(name)],
+            ]),
+            Self::NameInAnyCase(name) => SmallVec::from([Property::Name(name), Property::LowerCaseName(name)]),
         }
     }
 
@@ -192,7 +194,7 @@ mod tests {
                 prop_assert_eq!(filter.matches(&instance), has_name, "{} for {}", name, text);
                 found.extend(has_name.then_some(slot));
             }
-            let ids = BTreeMap::<InstanceId, SmallVec<[Slot; 1]>>::new();
+            let ids = BTreeMap::<InstanceId, SmallVec<Slot, 1>>::new();
             prop_assert!(filter.find(&index, &ids).slots().iter().eq(found));
         }
     }

@@ -91,7 +91,7 @@ impl Key {
 }
 
 /// The hashes of the keys of one instance.
-pub(crate) type KeyHashes = SmallVec<[u64; 4]>;
+pub(crate) type KeyHashes = SmallVec<u64, 4>;
 
 pub(crate) fn key_hashes(options: &Options, instance: &Instance) -> KeyHashes {
     hashes_from(options, instance, |_| true)

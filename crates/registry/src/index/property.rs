@@ -194,9 +194,7 @@ pub(crate) fn content_key(seeds: &Seeds, instance: &Instance) -> (u64, u32) {
     let words = words.into_iter().chain(flags).fold(0, |all, word| all << 8 | u128::from(word));
     let mut content = [0; size_of::<[u128; 8]>()];
     let numbers = texts.into_iter().map(|text| text.map_or(0, hash)).chain([words]);
-    content.chunks_exact_mut(size_of::<u128>()).zip(numbers).for_each(|(part, number)| {
-        part.copy_from_slice(&number.to_le_bytes());
-    });
+    content.as_chunks_mut().0.iter_mut().zip(numbers).for_each(|(part, number)| *part = number.to_le_bytes());
     key_of(xxh3_128_with_seed(&content, seed))
 }
 

@@ -1,7 +1,7 @@
 //! A set of slots: a sorted list while it is small, and a bitmap otherwise.
 
 use roaring::{MultiOps, RoaringBitmap};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::index::Slot;
 
@@ -12,7 +12,7 @@ const FEW_MAX: usize = 128;
 #[derive(Clone, Debug)]
 pub(crate) enum Slots {
     /// In ascending order.
-    Few(SmallVec<[Slot; 4]>),
+    Few(SmallVec<Slot, 4>),
     Many(RoaringBitmap),
 }
 
@@ -116,7 +116,7 @@ impl Slots {
     pub(crate) fn union(any_of: &[Posting<'_>]) -> Self {
         match any_of {
             [] => Self::default(),
-            [Posting::One(slot)] => Self::Few(smallvec![*slot]),
+            [Posting::One(slot)] => Self::Few(SmallVec::from([*slot])),
             [Posting::List(slots)] => (*slots).clone(),
             _ => {
                 let mut union = RoaringBitmap::default();

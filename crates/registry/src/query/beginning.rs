@@ -63,7 +63,7 @@ impl OrderedIds for BTreeMap<ById, Slot> {
 }
 
 /// Several peers can have an instance with the same id.
-impl OrderedIds for BTreeMap<InstanceId, SmallVec<[Slot; 1]>> {
+impl OrderedIds for BTreeMap<InstanceId, SmallVec<Slot, 1>> {
     fn add_beginning_with(&self, text: &str, slots: &mut RoaringBitmap) {
         let following = self.range::<str, _>((Included(text), Unbounded));
         slots.extend(
@@ -103,7 +103,7 @@ mod tests {
             names in proptest::collection::vec("([abAB.-]{1,4}|[aAΣσςİiı\u{307}ẞßK]{1,3})", 1..20),
             text in "([abAB.-]{0,3}|[aAΣσςİiı\u{307}ẞßK]{1,2}|i-[0-9]?)",
         ) {
-            let (mut index, mut ids) = (Index::new(7), BTreeMap::<InstanceId, SmallVec<[Slot; 1]>>::new());
+            let (mut index, mut ids) = (Index::new(7), BTreeMap::<InstanceId, SmallVec<Slot, 1>>::new());
             let filter = Filter { beginning: Some(Box::<str>::from(&*text).into()), ..Filter::default() };
             let mut expected = Vec::new();
             for (slot, name) in (0..).zip(&names) {

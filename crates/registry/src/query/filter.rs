@@ -3,7 +3,7 @@
 use roaring::RoaringBitmap;
 use semver::{Version, VersionReq};
 use serde::{Deserialize, Serialize};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::history::Loads;
 use crate::index::Index;
@@ -285,16 +285,13 @@ impl Filter {
 
     /// Properties of which each match has at least one. They come from the clause that usually matches the fewest
     /// instances. Empty if no clause is selective.
-    pub(crate) fn selective_properties(&self) -> SmallVec<[Property<'_>; 2]> {
-        fn any<'a>(
-            values: &'a [Box<str>],
-            property: impl Fn(&'a str) -> Property<'a>,
-        ) -> SmallVec<[Property<'a>; 2]> {
+    pub(crate) fn selective_properties(&self) -> SmallVec<Property<'_>, 2> {
+        fn any<'a>(values: &'a [Box<str>], property: impl Fn(&'a str) -> Property<'a>) -> SmallVec<Property<'a>, 2> {
             values.iter().map(|value| property(value)).collect()
         }
         let labels = self.selector.0.iter().map(|requirement| match requirement {
             Requirement::In { key, values } => any(values, |value| Property::Label(key, value)),
-            Requirement::Exists { key } => smallvec![Property::LabelKey(key)],
+            Requirement::Exists { key } => SmallVec::from([Property::LabelKey(key)]),
             Requirement::NotIn { .. } | Requirement::Missing { .. } => SmallVec::new(),
         });
         let folded = self.folded.first().map(FoldedText::properties).unwrap_or_default();
@@ -312,7 +309,7 @@ impl Filter {
         clauses.into_iter().chain(labels).find(|properties| !properties.is_empty()).unwrap_or_default()
     }
 
-    fn clauses<'a>(&'a self, index: &'a Index) -> SmallVec<[Clause<'a>; 8]> {
+    fn clauses<'a>(&'a self, index: &'a Index) -> SmallVec<Clause<'a>, 8> {
         let mut clauses = SmallVec::new();
         macro_rules! any_of {
             ($wanted:expr, $property:expr) => {
@@ -391,14 +388,14 @@ impl Filter {
 
 /// A condition that an instance meets if it has one of some properties.
 struct Clause<'a> {
-    any_of: SmallVec<[Posting<'a>; 2]>,
+    any_of: SmallVec<Posting<'a>, 2>,
     /// At most so many groups of instances meet it.
     len: u64,
 }
 
 impl<'a> Clause<'a> {
     fn new<'t>(index: &'a Index, properties: impl IntoIterator<Item = Property<'t>>) -> Self {
-        let any_of: SmallVec<[Posting<'a>; 2]> =
+        let any_of: SmallVec<Posting<'a>, 2> =
             properties.into_iter().filter_map(|property| index.posting(property)).collect();
         let len = any_of.iter().map(|posting| posting.len()).sum();
         Self { any_of, len }

@@ -21,7 +21,7 @@ pub struct FilterIndex<K> {
 #[derive(Debug)]
 struct Entry<K> {
     property: (u64, u32),
-    keys: SmallVec<[K; 2]>,
+    keys: SmallVec<K, 2>,
 }
 
 impl<K: Copy + Eq> FilterIndex<K> {
@@ -97,7 +97,7 @@ impl<K: Copy + Eq> FilterIndex<K> {
 }
 
 /// The filter's most selective properties, without duplicates.
-fn selective_properties(filter: &Filter) -> SmallVec<[Property<'_>; 2]> {
+fn selective_properties(filter: &Filter) -> SmallVec<Property<'_>, 2> {
     let mut properties = filter.selective_properties();
     properties.sort_unstable();
     properties.dedup();

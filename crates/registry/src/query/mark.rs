@@ -18,7 +18,7 @@ const PROPERTY_BITS: u64 = 40;
 #[derive(Debug, Default)]
 pub(crate) struct MarkFilter {
     /// The mark must have one of these names. Empty means any.
-    names: SmallVec<[u64; 4]>,
+    names: SmallVec<u64, 4>,
     properties: u64,
 }
 

@@ -91,7 +91,7 @@ mod tests {
 
     use proptest::prelude::*;
     use proptest::{collection::vec, option, sample::select};
-    use smallvec::{SmallVec, smallvec};
+    use smallvec::SmallVec;
 
     use super::*;
     use crate::registration::{Registration, Status, Visibility};
@@ -164,12 +164,12 @@ mod tests {
             distance in 1..30usize, changed in 1..50usize, filters in vec(filter(), 4),
         ) {
             let (mut index, mut all) = (Index::new(7), BTreeMap::new());
-            let mut ids = BTreeMap::<InstanceId, SmallVec<[u32; 1]>>::new();
+            let mut ids = BTreeMap::<InstanceId, SmallVec<u32, 1>>::new();
             let contents = batches.iter().flat_map(|(count, content)| std::iter::repeat_n(*content, *count));
             for (slot, content) in (0..).step_by(distance).zip(contents) {
                 all.insert(slot, instance(slot, content));
                 index.insert(slot, &all[&slot]);
-                ids.insert(InstanceId::from_checked(all[&slot].id()), smallvec![slot]);
+                ids.insert(InstanceId::from_checked(all[&slot].id()), SmallVec::from([slot]));
             }
             for slot in all.keys().copied().step_by(changed).collect::<Vec<_>>() {
                 let before = all.insert(slot, instance(slot, batches[0].1)).unwrap();

@@ -75,7 +75,7 @@ pub struct ForeignEntries {
 struct ForeignTenant {
     index: Index,
     /// The slots of each id. Several peers can have an instance with the same id.
-    ids: BTreeMap<InstanceId, SmallVec<[Slot; 1]>>,
+    ids: BTreeMap<InstanceId, SmallVec<Slot, 1>>,
 }
 
 /// What one peer stores here.

@@ -336,7 +336,7 @@ impl Model {
             }
             DefinitionChange::Compatibility { name, mode } => {
                 let content = DefinitionContent::Compatibility { name: name.clone(), mode: *mode };
-                (content.key(), Some(content).filter(|_| *mode != Compatibility::None))
+                (content.key(), (*mode != Compatibility::None).then_some(content))
             }
             DefinitionChange::Remove(key) => (key.clone(), None),
         };

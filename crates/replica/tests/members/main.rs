@@ -123,7 +123,7 @@ impl Transport for Endpoint {
             return Err(lost("the peer was not asked".to_owned()));
         }
         let lose = |left: usize| left.checked_sub(1);
-        if route == PeerRoute::Vote && self.network.votes_to_lose.fetch_update(SeqCst, SeqCst, lose).is_ok() {
+        if route == PeerRoute::Vote && self.network.votes_to_lose.try_update(SeqCst, SeqCst, lose).is_ok() {
             return Err(lost("the voter was not asked".to_owned()));
         }
         let stalled_at = self.network.stalled_at.lock().clone().filter(|_| route == PeerRoute::Propose);
@@ -146,7 +146,7 @@ impl Transport for Endpoint {
         };
         let answer = tokio::time::timeout(timeout, delivery).await;
         self.member(address).map_err(|_| lost("the answer was lost".to_owned()))?;
-        if route == PeerRoute::Propose && self.network.answers_to_lose.fetch_update(SeqCst, SeqCst, lose).is_ok() {
+        if route == PeerRoute::Propose && self.network.answers_to_lose.try_update(SeqCst, SeqCst, lose).is_ok() {
             return Err(lost("the answer was lost".to_owned()));
         }
         answer

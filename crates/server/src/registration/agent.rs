@@ -94,7 +94,7 @@ pub(crate) fn id_from(name: &str, url: &str) -> InstanceId {
     const HASH_DIGITS: usize = 12;
     let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
     let name: String = name.chars().take(NAME_CHARS_MAX).map(plain).collect();
-    let hash = format!("{:x}", Sha256::digest(url.as_bytes()));
+    let hash = hex::encode(Sha256::digest(url.as_bytes()));
     InstanceId::parse(&format!("{name}-{}", &hash[..HASH_DIGITS])).expect("plain characters are a valid id")
 }
 

@@ -117,7 +117,7 @@ fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
         return Some(Duration::from_secs(seconds));
     }
     let until: Timestamp = DateTimeParser::new().parse_timestamp(text).ok()?;
-    SystemTime::from(until).duration_since(now).ok()
+    SystemTime::try_from(until).ok()?.duration_since(now).ok()
 }
 
 #[cfg(test)]

@@ -110,7 +110,8 @@ async fn one_rule_confines_each_account_and_no_claim_widens_it() {
     for (claims, claim) in cases {
         assert_unknown(&get(&node, &signer.token(claims), "/api/whoami").await, &format!("claim `{claim}`"));
     }
-    let by_public_key = Signer(EncodingKey::from_secret(signer.set().to_string().as_bytes()), Algorithm::HS256);
+    let by_public_key =
+        Signer(EncodingKey::from_secret(signer.set().to_string().as_bytes()).unwrap(), Algorithm::HS256);
     for (other, reason) in
         [(Signer::new(), "signature"), (Signer::rsa(Algorithm::RS512), "RS512"), (by_public_key, "HS256")]
     {

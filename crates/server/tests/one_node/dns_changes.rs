@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use domain::base::iana::{OptRcode, Rtype};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use reqwest::Method;
 use rollcall_registry::TenantId;
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! What the search by task finds, and with which scores. The cases are model-labelled.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rollcall_node::relevance::WEAK_BELOW;
 use serde_json::{Value, json};
 

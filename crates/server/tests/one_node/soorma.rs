@@ -354,7 +354,7 @@ async fn p10_tokens_keep_tenants_apart() {
     let node = Node::start_with(settings).await;
     let token = |tenant: &str| {
         let claims = json!({ "exp": jsonwebtoken::get_current_timestamp() + 600, "platform_tenant_id": tenant });
-        let key = jsonwebtoken::EncodingKey::from_secret(secret.as_bytes());
+        let key = jsonwebtoken::EncodingKey::from_secret(secret.as_bytes()).expect("a secret");
         jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key).unwrap()
     };
     let (red, blue) = (token("red"), token("blue"));

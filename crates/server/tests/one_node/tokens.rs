@@ -129,7 +129,7 @@ async fn token_request_names_every_fault() {
 }
 
 fn jwt(claims: &Value) -> String {
-    let key = jsonwebtoken::EncodingKey::from_secret(SECRET.as_bytes());
+    let key = jsonwebtoken::EncodingKey::from_secret(SECRET.as_bytes()).expect("a secret");
     jsonwebtoken::encode(&jsonwebtoken::Header::default(), claims, &key).expect("a token")
 }
 
@@ -160,10 +160,10 @@ async fn json_web_token_works_on_every_route() {
     let (_, payload) =
         jwt(&good).split_once('.').map(|(a, b)| (a.to_owned(), b.rsplit_once('.').unwrap().0.to_owned())).unwrap();
     let none = format!("eyJhbGciOiJub25lIiwidHlwIjoiSldUIn0.{payload}.");
-    let key = jsonwebtoken::EncodingKey::from_secret(b"another secret of theirs");
+    let key = jsonwebtoken::EncodingKey::from_secret(b"another secret of theirs").expect("a secret");
     let forged = jsonwebtoken::encode(&jsonwebtoken::Header::default(), &good, &key).unwrap();
     let header = jsonwebtoken::Header::new(jsonwebtoken::Algorithm::HS512);
-    let key = jsonwebtoken::EncodingKey::from_secret(SECRET.as_bytes());
+    let key = jsonwebtoken::EncodingKey::from_secret(SECRET.as_bytes()).expect("a secret");
     let hs512 = jsonwebtoken::encode(&header, &good, &key).unwrap();
     let over = jwt(&json!({ "exp": exp - 700, "tenant_id": "acme", "role": "admin" }));
     for token in [format!("{head}."), head.to_owned(), none, forged, hs512, over, "x.y.z".to_owned()] {

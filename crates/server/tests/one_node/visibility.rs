@@ -18,7 +18,7 @@ fn token(subject: Option<&str>, role: Option<&str>) -> String {
     if let Some(role) = role {
         claims["role"] = role.into();
     }
-    let key = jsonwebtoken::EncodingKey::from_secret(SECRET.as_bytes());
+    let key = jsonwebtoken::EncodingKey::from_secret(SECRET.as_bytes()).expect("a secret");
     jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key).expect("a token")
 }
 

@@ -80,8 +80,8 @@ impl Platform for Kubernetes {
             let (machines, changed) = (Machines::new(&client), Notify::new());
             let reading = scopes.iter().map(|scope| scope.follow(&changed).boxed_local());
             tokio::select! {
-                (never, ..) = select_all(reading) => Ok(never),
-                never = machines.follow(&changed) => Ok(never),
+                (never, ..) = select_all(reading) => match never {},
+                never = machines.follow(&changed) => match never {},
                 ended = publish_changes(&scopes, &machines, &changed, identity.as_deref(), publish) => ended,
                 ended = pinging => ended,
             }

@@ -98,7 +98,7 @@ async fn measure((voters, learners): (usize, usize), seed: u64) -> [f64; 2] {
     };
     write(0).await;
     let writes = async {
-        for value in 1.. {
+        for value in 1..=u64::MAX {
             until(WRITE_PAUSE).await;
             write(value).await;
         }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use reqwest::Method;
 use rollcall_tests::mesh::{Instances, Mesh, NAMES, list_instances, register_all};
 use rollcall_tests::{Api, ClientStats, Clients, wait_for, wait_until};

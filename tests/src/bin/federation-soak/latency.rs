@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rollcall_tests::mesh::{Mesh, NAMES, public_instance};
 use rollcall_tests::{ClientStats, Clients, wait_for, wait_until};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hyper::Method;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
 use crate::http::{Call, uri};

@@ -72,7 +72,7 @@ pub(super) fn name(id: &str) -> Cow<'_, str> {
     if is_plain && !is_hashed(id) {
         return id.into();
     }
-    let hash = format!("{:x}", Sha256::digest(id.as_bytes()));
+    let hash = hex::encode(Sha256::digest(id.as_bytes()));
     format!("{HASHED}{}", &hash[..HASH_DIGITS]).into()
 }
 

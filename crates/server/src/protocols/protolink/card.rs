@@ -312,8 +312,8 @@ pub(super) fn id_from_url(url: &str) -> InstanceId {
     const HASHED: &str = "urn:sha256:";
     let plain = Some(url).filter(|url| !url.starts_with(HASHED)).and_then(|url| InstanceId::parse(url).ok());
     plain.unwrap_or_else(|| {
-        let hash = Sha256::digest(url.as_bytes());
-        InstanceId::parse(&format!("{HASHED}{hash:x}")).expect("a hash is a valid id")
+        let hash = hex::encode(Sha256::digest(url.as_bytes()));
+        InstanceId::parse(&format!("{HASHED}{hash}")).expect("a hash is a valid id")
     })
 }
 

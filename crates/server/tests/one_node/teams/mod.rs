@@ -166,7 +166,7 @@ impl Trial<'_> {
     fn jwt(&self) -> String {
         let claims = json!({"exp": jsonwebtoken::get_current_timestamp() + 600, "sub": "ann", "role": "agent",
             "platform_tenant_id": self.tenant});
-        let key = jsonwebtoken::EncodingKey::from_secret(JWT_SECRET.as_bytes());
+        let key = jsonwebtoken::EncodingKey::from_secret(JWT_SECRET.as_bytes()).expect("a secret");
         jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key).expect("a token")
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rollcall_bench::args::{Common, Rate, Sessions, Window, parse_positive_duration};
 use rollcall_bench::documents::Documents;
 use rollcall_bench::{Done, Load, Processes, Report, Session, Span};
