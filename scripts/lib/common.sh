@@ -162,17 +162,15 @@ unpack_program() (
   printf '#!/bin/sh\nLD_LIBRARY_PATH=%q exec %q "$@"\n' "$home" "$home/$name" >"$tools/$name" && chmod +x "$tools/$name"
 )
 
-# use_debian RELEASE [ARCHITECTURE…]: sets `apt` to the command apt-get for another release of Debian. It keeps its lists in the working
-# directory, and does not touch the packages of this machine.
+# use_debian RELEASE: sets `apt` to the command apt-get for another release of Debian. It keeps its lists in the working directory,
+# and does not touch the packages of this machine.
 use_debian() {
-  local release=$1 architecture
-  shift
+  local release=$1
   mkdir -p lists/partial && touch status
   # shellcheck disable=SC2016 # apt expands it
   printf 'deb %s %s main\n' "$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' | grep -m 1 '/debian/*$')" "$release" >sources
   apt=(apt-get -q -o APT::Sandbox::User=root -o "Dir::Etc::sourcelist=$PWD/sources" -o Dir::Etc::sourceparts=- -o "Dir::State::lists=$PWD/lists"
     -o "Dir::State::status=$PWD/status" -o "Dir::Cache=$PWD" -o Acquire::IndexTargets::deb::DEP-11::DefaultEnabled=false)
-  for architecture; do apt+=(-o "APT::Architectures::=$architecture"); done
   "${apt[@]}" update
 }
 
