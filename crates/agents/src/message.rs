@@ -2,10 +2,10 @@
 //! tools stay text, only one of them is a tree at a time, and no tree is large.
 
 use rmcp::model::Tool;
+use rollcall_api::json::Raw;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 use crate::ReadError;
 
@@ -33,7 +33,7 @@ struct Envelope<T> {
 #[derive(Deserialize)]
 struct Page<'t> {
     #[serde(borrow)]
-    tools: Vec<&'t RawValue>,
+    tools: Vec<Raw<'t>>,
 }
 
 /// None if the text is no response.
@@ -41,8 +41,8 @@ pub(crate) fn parse_response(text: &[u8]) -> Result<Option<Answer>, ReadError> {
     let Ok(text) = str::from_utf8(text) else { return Ok(None) };
     let page = serde_json::from_str::<Envelope<Page<'_>>>(text).ok().and_then(|envelope| envelope.result);
     let tools = page.as_ref().map_or(&[][..], |page| &page.tools);
-    let start = |tool: &RawValue| tool.get().as_ptr().addr() - text.as_ptr().addr();
-    let (from, to) = tools.last().map_or((0, 0), |last| (start(tools[0]), start(last) + last.get().len()));
+    let start = |tool: Raw<'_>| tool.get().as_ptr().addr() - text.as_ptr().addr();
+    let (from, to) = tools.last().map_or((0, 0), |&last| (start(tools[0]), start(last) + last.get().len()));
     let rest = [&text[..from], &text[to..]].concat();
     if tools.len() > TOOLS_MAX || has_more_values(&rest, OTHER_VALUES_MAX) {
         let is_response = serde_json::from_str::<Envelope<IgnoredAny>>(&rest).is_ok_and(|it| it.method.is_none());

@@ -2,12 +2,14 @@
 //!
 //! `serde_json::Value` takes an object whose first member is [`RESERVED_NAME`] for an instruction to parse that
 //! member's text. It then fails or yields another value, so one registration would make a whole list unreadable.
+//! `serde_json::value::RawValue` refuses a text that has such an object anywhere.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use serde::de::{Error, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
 /// The name that serde_json uses for its own purposes.
@@ -65,6 +67,55 @@ impl Shape for Map<String, Value> {
 impl Shape for BTreeMap<String, Value> {
     fn from_value<E: Error>(value: Value) -> Result<Self, E> {
         Map::from_value(value).map(Self::from_iter)
+    }
+}
+
+/// A value as it stands in the text. Does as `&serde_json::value::RawValue`, and reserves no name.
+///
+/// It asks serde_json for the text as `RawValue` does, by [`RESERVED_NAME`]. So it works with no other format.
+#[derive(Clone, Copy, Debug)]
+pub struct Raw<'t>(&'t str);
+
+impl<'t> Raw<'t> {
+    /// `null`
+    pub const NULL: Self = Self("null");
+    /// `{}`
+    pub const EMPTY_OBJECT: Self = Self("{}");
+    /// `[]`
+    pub const EMPTY_LIST: Self = Self("[]");
+
+    /// The value's part of the text, without blanks around it.
+    pub fn get(self) -> &'t str {
+        self.0
+    }
+}
+
+impl Serialize for Raw<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut marked = serializer.serialize_struct(RESERVED_NAME, 1)?;
+        marked.serialize_field(RESERVED_NAME, self.0)?;
+        marked.end()
+    }
+}
+
+impl<'de: 't, 't> Deserialize<'de> for Raw<'t> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_newtype_struct(RESERVED_NAME, MarkedText).map(Self)
+    }
+}
+
+struct MarkedText;
+
+impl<'de> Visitor<'de> for MarkedText {
+    type Value = &'de str;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a value in a JSON text")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut marked: A) -> Result<&'de str, A::Error> {
+        let text = marked.next_entry::<IgnoredAny, _>()?.map(|(_, text)| text);
+        text.ok_or_else(|| A::Error::missing_field(RESERVED_NAME))
     }
 }
 

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
-use serde_json::value::RawValue;
+use rollcall_api::json::Raw;
 
 use super::SignKey;
 
@@ -179,10 +179,10 @@ fn parse_pair(text: &str) -> Result<(String, serde_json::Value), String> {
 
 /// Whether each number in a JSON text keeps its spelling. `[1.10]` would become `[1.1]`.
 fn keeps_numbers(json: &str) -> bool {
-    if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(json) {
+    if let Ok(items) = serde_json::from_str::<Vec<Raw<'_>>>(json) {
         return items.iter().all(|item| keeps_numbers(item.get()));
     }
-    if let Ok(members) = serde_json::from_str::<HashMap<String, &RawValue>>(json) {
+    if let Ok(members) = serde_json::from_str::<HashMap<String, Raw<'_>>>(json) {
         return members.values().all(|member| keeps_numbers(member.get()));
     }
     json.trim_start().starts_with('"')
@@ -218,6 +218,7 @@ mod tests {
             ("true", json!(true)),
             (r#"{"cpu": 2}"#, json!({"cpu": 2})),
             (r#"["a", "b"]"#, json!(["a", "b"])),
+            (r#"[{"$serde_json::private::RawValue": 1}]"#, json!([{rollcall_api::json::RESERVED_NAME: 1}])),
             (
                 r#"{"a \" 1.10": [-2.5, null, true], "b": "\u0031.10"}"#,
                 json!({"a \" 1.10": [-2.5, null, true], "b": "1.10"}),

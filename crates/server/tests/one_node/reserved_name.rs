@@ -39,3 +39,18 @@ async fn reserved_name_breaks_no_list() {
         assert!(status.is_success() && text.contains(expected), "{path}: {text}");
     }
 }
+
+#[tokio::test]
+async fn protolink_card_keeps_the_reserved_name() {
+    let node = Node::start().await;
+    let odd = json!({RESERVED_NAME: "x"});
+    let skill = json!({"id": "s", "input_schema": odd, "examples": [odd]});
+    let card = json!({"name": "odd", "description": "d", "url": "http://127.0.0.1:1", "skills": [skill]});
+    let registered = node.post("/agents", &card).await;
+    assert_eq!(registered.status, 200, "{registered:?}");
+
+    let response = node.request(Method::GET, "/agents").send().await.expect("the node answers");
+    let text = response.text().await.expect("a text");
+    assert!(text.contains(&format!(r#""input_schema":{odd}"#)), "{text}");
+    assert!(text.contains(&format!(r#""examples":[{odd}]"#)), "{text}");
+}

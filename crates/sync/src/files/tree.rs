@@ -3,11 +3,10 @@
 use std::fmt::{self, Display};
 use std::str::FromStr;
 
-use rollcall_client::api::json;
+use rollcall_client::api::json::{self, Raw};
 use serde::Deserializer;
 use serde::de::{MapAccess, Visitor};
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 /// Why a file is broken.
 #[derive(Debug, PartialEq, Eq)]
@@ -52,7 +51,7 @@ impl Tree {
     }
 
     /// A raw value is a part of the file's text, so its address gives its line.
-    fn from_raw(raw: &RawValue, line_ends: &[usize]) -> Result<Self, serde_json::Error> {
+    fn from_raw(raw: Raw<'_>, line_ends: &[usize]) -> Result<Self, serde_json::Error> {
         let (text, inner) = (raw.get(), |raw| Self::from_raw(raw, line_ends));
         let data = if text.starts_with('{') {
             let members = serde_json::Deserializer::from_str(text).deserialize_map(RawMembers)?.into_iter();
@@ -215,7 +214,7 @@ pub(super) fn folded(key: &str) -> String {
 struct RawMembers;
 
 impl<'de> Visitor<'de> for RawMembers {
-    type Value = Vec<(String, &'de RawValue)>;
+    type Value = Vec<(String, Raw<'de>)>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
@@ -223,5 +222,16 @@ impl<'de> Visitor<'de> for RawMembers {
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Self::Value, A::Error> {
         std::iter::from_fn(|| members.next_entry().transpose()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_reserves_no_name() {
+        let value = serde_json::json!({"meta": [{json::RESERVED_NAME: "x"}]});
+        assert_eq!(Tree::from_json(&value.to_string()).unwrap().to_json(), value);
     }
 }

@@ -5,6 +5,7 @@
 //! such as an unknown capability, or a number instead of a text. The error names every fault.
 
 use rollcall_api::CapabilityDetail;
+use rollcall_api::json::Raw;
 use rollcall_registry::ids::check_name;
 use rollcall_registry::registration::{Capability, Extras};
 use rollcall_registry::{
@@ -12,7 +13,6 @@ use rollcall_registry::{
 };
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
-use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
 use crate::http::{Failure, Faults, Fields, LEVELS_MAX, parse_json, strip_bom};
@@ -91,7 +91,7 @@ pub(super) struct Document<'a> {
     pub(super) skills: Vec<SkillDocument<'a>>,
     pub(super) input_formats: Formats<'a>,
     pub(super) output_formats: Formats<'a>,
-    pub(super) security_schemes: &'a RawValue,
+    pub(super) security_schemes: Raw<'a>,
     pub(super) tags: Vec<&'a str>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub(super) additional_interfaces: &'a [Interface],
@@ -101,10 +101,10 @@ pub(super) struct Document<'a> {
 pub(super) struct SkillDocument<'a> {
     pub(super) id: &'a str,
     pub(super) description: &'a str,
-    pub(super) input_schema: &'a RawValue,
-    pub(super) output_schema: &'a RawValue,
+    pub(super) input_schema: Raw<'a>,
+    pub(super) output_schema: Raw<'a>,
     pub(super) tags: &'a [String],
-    pub(super) examples: &'a RawValue,
+    pub(super) examples: Raw<'a>,
 }
 
 #[derive(Serialize)]
@@ -112,7 +112,7 @@ pub(super) struct SkillDocument<'a> {
 pub(super) enum Formats<'a> {
     List(&'a [String]),
     /// A list as JSON.
-    Raw(&'a RawValue),
+    Raw(Raw<'a>),
     Default([&'static str; 1]),
 }
 
@@ -137,17 +137,17 @@ struct Verbatim<'a> {
     #[serde(borrow, default)]
     skills: Option<Vec<VerbatimSkill<'a>>>,
     #[serde(borrow, default, rename = "securitySchemes")]
-    security_schemes: Option<&'a RawValue>,
+    security_schemes: Option<Raw<'a>>,
 }
 
 #[derive(Default, Deserialize)]
 struct VerbatimSkill<'a> {
     #[serde(borrow, default)]
-    input_schema: Option<&'a RawValue>,
+    input_schema: Option<Raw<'a>>,
     #[serde(borrow, default)]
-    output_schema: Option<&'a RawValue>,
+    output_schema: Option<Raw<'a>>,
     #[serde(borrow, default)]
-    examples: Option<&'a RawValue>,
+    examples: Option<Raw<'a>>,
 }
 
 #[derive(Debug)]
@@ -196,10 +196,10 @@ impl Card {
         let skills = self.skills.iter().zip(&verbatim_skills).map(|(skill, verbatim)| SkillDocument {
             id: &skill.id,
             description: &skill.description,
-            input_schema: verbatim.input_schema.unwrap_or(card_view::empty_object()),
-            output_schema: verbatim.output_schema.unwrap_or(card_view::empty_object()),
+            input_schema: verbatim.input_schema.unwrap_or(Raw::EMPTY_OBJECT),
+            output_schema: verbatim.output_schema.unwrap_or(Raw::EMPTY_OBJECT),
             tags: &skill.tags,
-            examples: verbatim.examples.unwrap_or(card_view::empty_list()),
+            examples: verbatim.examples.unwrap_or(Raw::EMPTY_LIST),
         });
         let document = Document {
             name: &self.name,
@@ -213,8 +213,8 @@ impl Card {
             input_formats: Formats::new(self.input_formats.as_deref()),
             output_formats: Formats::new(self.output_formats.as_deref()),
             security_schemes: match &self.security_schemes {
-                Some(Value::Null) => RawValue::NULL,
-                Some(_) | None => verbatim.security_schemes.unwrap_or(card_view::empty_object()),
+                Some(Value::Null) => Raw::NULL,
+                Some(_) | None => verbatim.security_schemes.unwrap_or(Raw::EMPTY_OBJECT),
             },
             tags: self.tags.iter().map(String::as_str).collect(),
             additional_interfaces: &self.interfaces,

@@ -4,9 +4,9 @@
 use std::borrow::Cow;
 
 use rollcall_registry::registration::{CapabilityView, RegistrationView};
+use rollcall_api::json::Raw;
 use rollcall_registry::{Instance, MetadataValue, Protocol};
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use super::card::{
     CARD_SETTINGS, CardSetting, CardSettings, Document, FORMAT, Formats, PROTOCOL_VERSION, SkillDocument, TRANSPORT,
@@ -32,14 +32,6 @@ pub(super) fn stored_document(card: &str) -> Box<str> {
     format!("{CARD_PREFIX}{card}").into()
 }
 
-pub(super) fn empty_object() -> &'static RawValue {
-    serde_json::from_str("{}").expect("it is JSON")
-}
-
-pub(super) fn empty_list() -> &'static RawValue {
-    serde_json::from_str("[]").expect("it is JSON")
-}
-
 /// An instance as a card.
 pub(super) struct CardView<'a> {
     instance: &'a Instance,
@@ -52,9 +44,9 @@ struct Detail<'a> {
     #[serde(borrow, default)]
     description: Option<Cow<'a, str>>,
     #[serde(borrow, default)]
-    input_schema: Option<&'a RawValue>,
+    input_schema: Option<Raw<'a>>,
     #[serde(borrow, default)]
-    output_schema: Option<&'a RawValue>,
+    output_schema: Option<Raw<'a>>,
 }
 
 impl<'a> CardView<'a> {
@@ -139,7 +131,7 @@ impl<'a> CardView<'a> {
             skills: capabilities.iter().map(|(capability, detail)| skill(capability, detail)).collect(),
             input_formats: self.list(key::INPUT_FORMATS),
             output_formats: self.list(key::OUTPUT_FORMATS),
-            security_schemes: empty_object(),
+            security_schemes: Raw::EMPTY_OBJECT,
             tags: self.registration.tags.collect(),
             additional_interfaces: &[],
         };
@@ -153,13 +145,13 @@ fn detail(capability: CapabilityView<'_>) -> Detail<'_> {
 }
 
 fn skill<'a>(capability: &CapabilityView<'a>, detail: &'a Detail<'a>) -> SkillDocument<'a> {
-    let schema = |schema: Option<&'a RawValue>| schema.filter(|schema| schema.get().starts_with('{'));
+    let schema = |schema: Option<Raw<'a>>| schema.filter(|schema| schema.get().starts_with('{'));
     SkillDocument {
         id: capability.name,
         description: detail.description.as_deref().unwrap_or_default(),
-        input_schema: schema(detail.input_schema).unwrap_or(empty_object()),
-        output_schema: schema(detail.output_schema).unwrap_or(empty_object()),
+        input_schema: schema(detail.input_schema).unwrap_or(Raw::EMPTY_OBJECT),
+        output_schema: schema(detail.output_schema).unwrap_or(Raw::EMPTY_OBJECT),
         tags: &[],
-        examples: empty_list(),
+        examples: Raw::EMPTY_LIST,
     }
 }
