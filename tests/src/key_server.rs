@@ -16,7 +16,8 @@ pub struct SigningKey(String, EncodingKey);
 
 impl SigningKey {
     pub fn new(name: &str) -> Self {
-        Self(name.to_owned(), EncodingKey::from_ec_der(&rcgen::KeyPair::generate().expect("a key").serialize_der()))
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
+        Self(name.to_owned(), EncodingKey::from_ec_der(&pair.serialize_der()))
     }
 
     /// A token that is valid for a year, and so through any jump of a node's clock.

@@ -24,7 +24,8 @@ struct Signer(EncodingKey, Algorithm);
 
 impl Signer {
     fn new() -> Self {
-        Self(EncodingKey::from_ec_der(&KeyPair::generate().expect("a key").serialize_der()), Algorithm::ES256)
+        let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
+        Self(EncodingKey::from_ec_der(&pair.serialize_der()), Algorithm::ES256)
     }
 
     fn rsa(algorithm: Algorithm) -> Self {

@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn p11_validation_of_exponential_size_is_stopped() {
+    async fn p11_validation_that_takes_too_long_is_stopped() {
         let mut definitions = serde_json::Map::new();
         for n in 0..40 {
             let next = json!({ "$ref": format!("#/$defs/a{}", n + 1) });
@@ -262,6 +262,12 @@ mod tests {
         let validators = Validators::default();
         assert_eq!(
             validators.validate(&tenant(), &schema.to_string(), json!(1)).await,
+            Ok(vec![Violation::unexplained()]),
+            "the validator remembers the verdict of each reference, but not its violations"
+        );
+        let bounds: Vec<_> = (0..OBJECTS_MAX / 2 - 1).map(|n| json!({ "items": { "maximum": n } })).collect();
+        assert_eq!(
+            validators.validate(&tenant(), &json!({ "allOf": bounds }).to_string(), json!(vec![0; 300_000])).await,
             Err(SchemaError::TooMuchWork)
         );
         assert_eq!(
