@@ -185,7 +185,7 @@ own_the_target() {
     read -r _ last <"$mark"
     [[ "$(ls -di "$last" 2>/dev/null)" == "$(<"$mark")" ]] && cmp -s clippy.toml "$last/clippy.toml" || last=""
     # An earlier time would hide a change from what was compiled here, so only a checkout that is younger than every build gets one.
-    [[ -d target || -n "$(find "$CARGO_TARGET_DIR"/*/.fingerprint -name 'dep-*' -newer LICENSE 2>&1)" ]] || is_new=true
+    [[ -d target || -n "$(find "$CARGO_TARGET_DIR"/*/build -path '*/fingerprint/*' -name 'dep-*' -newer LICENSE 2>&1)" ]] || is_new=true
     while IFS= read -r -d '' file; do
       if [[ -z "$last" || "$file" =~ ^(crates/[^/]*/)?tests/ ]] || ! cmp -s "$file" "$last/$file"; then
         touch "$file"

@@ -146,10 +146,9 @@ pub fn binary_path(name: &str, package: &str, variable: &str) -> PathBuf {
     let path = named.unwrap_or_else(|| {
         let own = std::env::current_exe().expect("the path of this program");
         let directory = own.parent().expect("a program is in a directory");
-        // A test is in target/PROFILE/deps, and programs are in target/PROFILE.
-        let profile =
-            if directory.ends_with("deps") { directory.parent().expect("a target directory") } else { directory };
-        profile.join(name)
+        // A test is in target/PROFILE/build/PACKAGE/HASH/out, and programs are in target/PROFILE.
+        let profile = directory.ancestors().nth(if directory.ends_with("out") { 4 } else { 0 });
+        profile.expect("a target directory").join(name)
     });
     let profile = if cfg!(debug_assertions) { "" } else { " --release" };
     assert!(

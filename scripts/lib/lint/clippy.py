@@ -22,12 +22,12 @@ UNSEEN = (
 def dep_info_of(artifact: dict[str, Any]) -> list[Path]:
     """Returns the compiler's list of sources for this very artifact. The target directory also has stale lists."""
     built = Path(artifact["filenames"][0])
-    if artifact["profile"]["test"] and built.parent.name == "deps":
+    if artifact["profile"]["test"] or artifact["target"]["kind"] == ["custom-build"]:
         return [built.with_suffix(".d")]
-    if artifact["target"]["kind"] not in (["example"], ["custom-build"]):
+    if artifact["target"]["kind"] != ["example"]:
         return []
-    # For these, cargo names only a copy without the hash that the compiler's files have in their names.
-    candidates = built.parent.glob(f"{artifact['target']['name'].replace('-', '_')}-*.d")
+    # For an example, cargo names only its copy in PROFILE/examples.
+    candidates = built.parent.parent.glob(f"build/*/*/out/{artifact['target']['name'].replace('-', '_')}.d")
     return [path for path in candidates if path.with_suffix("").exists() and filecmp.cmp(path.with_suffix(""), built)]
 
 
