@@ -1,4 +1,4 @@
-# Sourced by scripts/clients. Finds or installs what builds and runs the client libraries of other projects.
+# Sourced by the scripts for clients. Finds or installs what builds and runs the client libraries of other projects.
 # shellcheck shell=bash
 
 # is_at_least VERSION TEXT: whether the first version in the text is this one or a later one.
@@ -17,11 +17,15 @@ need_client_python() {
   is_at_least 3.14 "$(python3 --version 2>&1)" || use_conda_tools clients-python python3 python=3.14
 }
 
+need_go() {
+  is_at_least 1.27 "$(go version 2>/dev/null)" || use_conda_tools clients-go "go gofmt" go-nocgo=1.27
+}
+
 need_client_tools() {
   need_client_python
   want_program haproxy usr/sbin/haproxy "the clients cannot run"
   command -v haproxy >/dev/null || die "HAProxy is missing; install it and try again"
-  is_at_least 1.27 "$(go version 2>/dev/null)" || use_conda_tools clients-go "go gofmt" go-nocgo=1.27
+  need_go
   if ! is_at_least 26 "$(node --version 2>/dev/null)" || ! command -v npm >/dev/null; then
     use_conda_tools clients-node "node npm" nodejs=26
   fi
