@@ -17,6 +17,8 @@ jobs:
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
       - run: rustup toolchain install 1.100.1 --profile minimal && rustup default 1.100.1
       # For cargo-deny.
       - uses: mamba-org/setup-micromamba@v2

@@ -35,6 +35,8 @@ jobs:
       # The suites take the SDKs and the recipes of the last release from the history.
       - uses: actions/checkout@v5
         with: {fetch-depth: 0}
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
       - run: rustup toolchain install 1.100.1 --profile minimal && rustup default 1.100.1
       # For RocksDB, and for Go if the runner's is too old.
       - uses: mamba-org/setup-micromamba@v2

@@ -43,6 +43,8 @@ jobs:
       # Tests of compatibility read earlier releases from the history.
       - uses: actions/checkout@v5
         with: {fetch-depth: 0}
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
       - run: rustup toolchain install 1.100.1 --profile default && rustup default 1.100.1
       # For RocksDB, Consul, Helm and Kubernetes.
       - uses: mamba-org/setup-micromamba@v2

@@ -24,6 +24,8 @@ jobs:
       - uses: actions/checkout@v5
       - name: Compare the tag with the version
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
       - run: rustup toolchain install 1.100.1 --profile default && rustup default 1.100.1
       # For the tools of the TypeScript SDK.
       - uses: mamba-org/setup-micromamba@v2
@@ -46,6 +48,8 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/download-artifact@v5
         with: {name: packages, path: dist}
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
       - uses: astral-sh/setup-uv@v7
       - working-directory: dist
         run: ../scripts/release/try-packages rollcall-aarch64-linux.tar.gz rollcall_registry-*_aarch64.whl rollcall_client-*.whl

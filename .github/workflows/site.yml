@@ -18,6 +18,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       # For mdBook.
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}
       - run: ./scripts/site "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
