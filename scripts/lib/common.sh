@@ -114,11 +114,11 @@ download_package() { apt-get download -q "$1" || { ((EUID == 0)) && apt-get upda
 # Prints the path of the Python that .python-version names. If this machine has none, a newer python3 serves.
 find_python() (
   # The programs of pyenv choose their version by the working directory, which a script may have changed.
-  cd "$checkout_root" && version=$(<.python-version) || return
-  for name in "python$version" python3; do
-    "$name" -c "import sys; sys.exit(1) if sys.version_info < (${version/./, }) else print(sys.executable)" 2>/dev/null && return
+  cd "$checkout_root" && wanted=$(<.python-version) || return
+  for name in "python$wanted" python3; do
+    "$name" -c "import sys; sys.exit(1) if sys.version_info < (${wanted/./, }) else print(sys.executable)" 2>/dev/null && return
   done
-  say "Python $version or newer is missing." >&2
+  say "Python $wanted or newer is missing." >&2
   return 1
 )
 

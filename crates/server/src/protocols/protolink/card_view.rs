@@ -3,8 +3,8 @@
 
 use std::borrow::Cow;
 
-use rollcall_registry::registration::{CapabilityView, RegistrationView};
 use rollcall_api::json::Raw;
+use rollcall_registry::registration::{CapabilityView, RegistrationView};
 use rollcall_registry::{Instance, MetadataValue, Protocol};
 use serde::Deserialize;
 
