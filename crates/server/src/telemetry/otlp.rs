@@ -101,7 +101,7 @@ fn headers(text: &str) -> Option<HeaderMap> {
     let pair = |pair: &str| {
         let (name, value) = pair.split_once('=')?;
         let value = percent_decoded(value.trim())?;
-        Some((name.trim().parse::<HeaderName>().ok()?, HeaderValue::try_from(value).ok()?))
+        Some((name.trim().parse::<HeaderName>().ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
     };
     text.split(',').filter(|part| !part.trim().is_empty()).map(pair).collect()
 }
@@ -160,10 +160,14 @@ mod tests {
         assert_eq!(settings(&[secure]).unwrap().unwrap().url.as_str(), "https://c:4318/v1/traces");
         let asked_for = settings(&[("OTEL_TRACES_EXPORTER", "otlp")]).unwrap().unwrap();
         assert_eq!(asked_for.url.as_str(), "http://localhost:4318/v1/traces");
-        let more =
-            [("OTEL_EXPORTER_OTLP_HEADERS", "a=1, b = x%20y"), ("OTEL_EXPORTER_OTLP_TIMEOUT", "250"), ENDPOINT];
+        let more = [
+            ("OTEL_EXPORTER_OTLP_HEADERS", "a=1, b = x%20y,c=Z%C3%BCrich"),
+            ("OTEL_EXPORTER_OTLP_TIMEOUT", "250"),
+            ENDPOINT,
+        ];
         let ExporterSettings { headers, timeout, .. } = settings(&more).unwrap().unwrap();
         assert_eq!((headers["a"].to_str().unwrap(), headers["b"].to_str().unwrap()), ("1", "x y"));
+        assert_eq!(headers["c"].as_bytes(), "Zürich".as_bytes());
         assert_eq!(timeout, Duration::from_millis(250));
         let unlimited = settings(&[ENDPOINT, ("OTEL_EXPORTER_OTLP_TIMEOUT", "0")]).unwrap().unwrap();
         assert_eq!(unlimited.timeout, Backoff::default().total);

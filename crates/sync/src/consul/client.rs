@@ -261,7 +261,7 @@ impl Consul {
 
     async fn send_with(&self, token: &str, mut request: RequestBuilder, path: &[&str]) -> Result<Response, Error> {
         if !token.is_empty() {
-            let mut value = HeaderValue::from_str(token).map_err(|_| Error::Text { what: "token" })?;
+            let mut value = HeaderValue::from_bytes(token.as_bytes()).map_err(|_| Error::Text { what: "token" })?;
             value.set_sensitive(true);
             request = request.header("x-consul-token", value);
         }

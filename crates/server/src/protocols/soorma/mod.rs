@@ -59,7 +59,7 @@ pub struct Origin(HeaderValue);
 impl settings::Value for Origin {
     fn parse(text: &str) -> Result<Self, String> {
         let is_one = text.split_once("://").is_some_and(|(_, host)| !host.is_empty() && !host.contains('/'));
-        let origin = HeaderValue::from_str(text).ok().filter(|_| is_one).map(Self);
+        let origin = HeaderValue::from_bytes(text.as_bytes()).ok().filter(|_| is_one).map(Self);
         origin.ok_or_else(|| format!("`{}` must be SCHEME://HOST[:PORT]", text.escape_debug()))
     }
 }
