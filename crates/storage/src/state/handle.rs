@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use rollcall_registry::{ClusterTime, Digest, FeatureLevel, State, Term};
 use tokio::sync::watch;
 
@@ -17,6 +17,10 @@ use crate::types::{LogEntry, LogId, Reply, StoredMembership, lowest_feature_leve
 
 /// How many digests are kept: a minute and a half at 100 entries per second.
 const DIGESTS_MAX: usize = 8192;
+
+/// How often apply hands its lock to waiting readers. Otherwise it takes the lock for the next entry before they have
+/// woken, and they may wait for a whole batch. To hand it over after each entry would make apply wait for them instead.
+const HANDOVER_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A handle to the replicated state in memory. Cheap to clone.
 ///
@@ -29,6 +33,7 @@ struct Shared {
     replicated: RwLock<ReplicatedState>,
     applied: watch::Sender<u64>,
     applying_since: Mutex<Option<Instant>>,
+    handed_over_at: Mutex<Instant>,
     meters: StateMeters,
 }
 
@@ -114,9 +119,15 @@ impl ReplicatedState {
 impl StateHandle {
     pub(super) fn new(replicated: ReplicatedState) -> Self {
         let applied = watch::Sender::new(replicated.applied.map_or(0, |applied| applied.index));
-        let applying_since = Mutex::new(None);
+        let (applying_since, handed_over_at) = (Mutex::new(None), Mutex::new(Instant::now()));
         let meters = StateMeters { apply: Histogram::for_durations(), checkpoint: Histogram::for_durations() };
-        Self(Arc::new(Shared { replicated: RwLock::new(replicated), applied, applying_since, meters }))
+        Self(Arc::new(Shared {
+            replicated: RwLock::new(replicated),
+            applied,
+            applying_since,
+            handed_over_at,
+            meters,
+        }))
     }
 
     /// Calls `f` with the current state. `f` holds a shared lock that blocks apply, so it should only collect `Arc`s.
@@ -193,8 +204,14 @@ impl StateHandle {
 
     pub(super) fn apply(&self, entry: LogEntry) -> Reply {
         let begun = Instant::now();
-        let reply = self.0.replicated.write().apply(entry);
-        self.0.meters.apply.observe_duration(begun.elapsed());
+        let mut replicated = self.0.replicated.write();
+        let reply = replicated.apply(entry);
+        let (ended, mut handed_over_at) = (Instant::now(), self.0.handed_over_at.lock());
+        if ended.duration_since(*handed_over_at) >= HANDOVER_INTERVAL {
+            *handed_over_at = ended;
+            RwLockWriteGuard::unlock_fair(replicated);
+        }
+        self.0.meters.apply.observe_duration(ended.duration_since(begun));
         reply
     }
 
