@@ -17,9 +17,9 @@ jobs:
     timeout-minutes: 10
     steps:
       - uses: actions/checkout@v5
-      # For mdBook.
       - uses: actions/setup-python@v6
         with: {python-version-file: .python-version}
+      # For mdBook.
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}
       - run: ./scripts/site "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
