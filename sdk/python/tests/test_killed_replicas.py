@@ -67,6 +67,11 @@ def replicas(launch: Callable[[str], list[list[str]]], client: Client) -> Replic
 
 def kill(pid: str) -> None:
     os.kill(int(pid), signal.SIGKILL)
+    wait_for_end(pid)
+
+
+def wait_for_end(pid: str) -> None:
+    """A dying process closes its sockets one by one, so it can still take a call that it never answers."""
     until("its connections are closed", lambda: not Path("/proc", pid).exists())
 
 
@@ -131,6 +136,7 @@ def test_mcp_recipe_outlives_a_call_whose_replica_dies(replicas: Replicas, kind:
     async def program(names: dict[str, Any]) -> None:
         with pytest.raises(mcp.MCPError):
             await names["tools"].call_tool("translate", {"word": f"die {note}"})
+        wait_for_end(note.read_text().split()[0])
         later = {pid_in(await names["tools"].call_tool("translate", {"word": "a"})) for _ in range(4)}
         assert len(note.read_text().split()) == 1, "the call was repeated"
         assert len(later) == (1 if kind == "stateful" else 2)
