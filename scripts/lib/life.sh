@@ -16,7 +16,7 @@ is_gone_everywhere() {
   local node
   for node in "${endpoints[@]}"; do
     "$bin" discover --tag demo --timeout 2s --endpoint "$node" 2>/dev/null |
-      awk -v id="$1" '$1 == id { seen = 1 } END { exit NR == 0 || seen }' || return 1
+      awk -v id="$1" '$NF == id { seen = 1 } END { exit NR == 0 || seen }' || return 1
   done
 }
 
