@@ -1,10 +1,11 @@
+use std::cell::RefCell;
 use std::io::Write;
 use std::net::TcpListener;
 use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use crate::support::{Stub, discovered, node, problem, reserve, rollcall, run, service};
+use crate::support::{Running, Stub, discovered, node, problem, reserve, rollcall, run, service, wait_until};
 
 #[test]
 fn discover_prints_a_table_or_json() {
@@ -251,16 +252,21 @@ fn bench_needs_a_node_and_failover_needs_consent() {
     assert_eq!(code, Some(6), "{err}");
 }
 
-#[test]
-fn doctor_fails_if_it_could_check_no_node() {
-    let (member, _reserved) = crate::support::reserve_address();
-    let status = json!({
+/// The status of a cluster whose only member leads, and has this address.
+fn status_of_one(member: &str) -> Value {
+    json!({
         "cluster_id": "c", "epoch": 0, "node_id": 1, "leader_id": 1, "term": 1, "revision": 1, "applied_index": 7,
         "committed_index": 7, "cluster_time_ms": 5, "members": [{
             "node_id": 1, "role": "voter", "api_address": member, "peer_address": member, "reachable": true,
             "applied_index": 7, "lag_entries": 0, "feature_level": 6,
         }],
-    });
+    })
+}
+
+#[test]
+fn doctor_fails_if_it_could_check_no_node() {
+    let (member, _reserved) = crate::support::reserve_address();
+    let status = status_of_one(&member);
     // The first request is for the node, and the second for the cluster.
     let requests = std::cell::Cell::new(0);
     let stub = Stub::start(move |_| match requests.replace(requests.get() + 1) {
@@ -269,4 +275,21 @@ fn doctor_fails_if_it_could_check_no_node() {
     });
     let (code, out, err) = run(&mut rollcall(&["cluster", "doctor", "--endpoint", &stub.endpoint]));
     assert!(code == Some(9) && out.contains("no node could be checked"), "{code:?} {out}{err}");
+}
+
+#[test]
+fn doctor_does_not_wait_for_a_leader_that_was_lost_after_its_status() {
+    let (endpoint, listener) = reserve();
+    let status = status_of_one(endpoint.trim_start_matches("http://"));
+    let stub = Stub::at((endpoint, listener), move |request| match request {
+        "GET /api/cluster/status" => (200, status.clone()),
+        "GET /api/tokens" => (503, problem(503, "no_leader")),
+        _ => (404, problem(404, "not_found")),
+    });
+    let mut command = rollcall(&["cluster", "doctor", "--timeout", "10m", "--endpoint", &stub.endpoint]);
+    let doctor = RefCell::new(Running(command.stdout(Stdio::piped()).spawn().expect("the program starts")));
+    stub.until("GET /api/tokens");
+    wait_until("the doctor ends", || doctor.borrow_mut().0.try_wait().expect("a child").is_some());
+    let report = std::io::read_to_string(doctor.borrow_mut().0.stdout.take().expect("a pipe")).expect("text");
+    assert!(report.contains("not checked: the tokens"), "{report}");
 }

@@ -104,9 +104,8 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
             format!("node {}, which this machine cannot reach at {}", member.node_id, member.api_address)
         }),
     );
-    // This read waits for a leader.
-    let reader = if cluster.leader_id.is_some() { client } else { &impatient(client) };
-    let tokens = match reader.access_tokens().await {
+    // This read waits for a leader, and the one in the status may be gone by now. Meanwhile all other facts grow old.
+    let tokens = match client.with_timeout(timeout.min(client.timeout())).access_tokens().await {
         Ok(answer) => answer.tokens,
         Err(error) => {
             missing.push(format!("the tokens: {}", with_sources(&error)));
