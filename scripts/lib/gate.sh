@@ -86,6 +86,9 @@ run_gate() {
   cargo test --workspace --doc --locked --quiet
   step "the archives of the Rust SDK"
   check_rust_sdk
+  # Not among the tests, because it has time limits and chooses its ports without reserving them.
+  step "the demonstration of scripts/run"
+  scripts/run --check
   step "tests"
   keep_files_in_memory
   cargo nextest run --workspace --locked --no-fail-fast
