@@ -50,5 +50,5 @@ impl fmt::Debug for Bearer {
 }
 
 fn header(token: &str) -> Option<HeaderValue> {
-    HeaderValue::from_str(&format!("Bearer {token}")).ok()
+    HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()).ok()
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::RequestBuilder;
-use reqwest::header::{CONTENT_TYPE, HeaderValue};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use rollcall_api::header::{CLUSTER, MEMBERS, REQUEST_TIMEOUT_MS, TENANT_ID};
 use tokio::time::{Instant, timeout_at};
 
@@ -16,6 +16,7 @@ use crate::granting_cluster::GrantingCluster;
 use crate::own_writes::{OwnWrite, REVISION_NOT_REACHED, REVISION_WAIT};
 use crate::request::Request;
 use crate::response::{Failure, Reply, ResponseKind, timed_out, transport_failure, unsent};
+use crate::token::authorization;
 
 /// What a response takes on its way from a busy node.
 pub(crate) const RESPONSE_TIME: Duration = Duration::from_millis(100);
@@ -199,8 +200,10 @@ impl Attempt<'_> {
 
     async fn send<A: ResponseKind>(&mut self, token: Option<Arc<str>>) -> Result<A, Failure> {
         let (url, times) = (self.endpoint.url(), self.times);
-        let built = self.build().map_err(|source| unsent(url, source))?;
-        let built = token.into_iter().fold(built, RequestBuilder::bearer_auth);
+        let mut built = self.build().map_err(|source| unsent(url, source))?;
+        if let Some(token) = token {
+            built = built.header(AUTHORIZATION, authorization(&token).expect("a client has only tokens that fit"));
+        }
         (self.cluster, self.members) = (None, None);
         let exchange = Box::pin(async {
             let sent = connecting::send(built, times.deadline).await;

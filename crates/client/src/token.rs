@@ -101,6 +101,14 @@ impl fmt::Debug for Token {
     }
 }
 
+/// The value of the header `Authorization`. None if a header cannot carry the token.
+pub(crate) fn authorization(token: &str) -> Option<HeaderValue> {
+    // As bytes, because a proxy may want a token beyond ASCII, which `from_str` refuses.
+    let mut value = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()).ok()?;
+    value.set_sensitive(true);
+    Some(value)
+}
+
 fn is_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
@@ -129,8 +137,7 @@ impl GivenToken {
             Self::Token(token) => token,
             Self::File(path) => Token::from_file(&path).map_err(|source| BuildError::TokenFile { path, source })?,
         };
-        HeaderValue::from_str(&token.current())
-            .map_err(|_| BuildError::Header { what: "token", header: "Authorization" })?;
+        authorization(&token.current()).ok_or(BuildError::Header { what: "token", header: "Authorization" })?;
         Ok(token)
     }
 }

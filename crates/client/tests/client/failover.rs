@@ -104,14 +104,14 @@ async fn request_carries_token_tenant_and_timeout() {
     let stub = Stub::answering(404, problem(404, "not_found", None)).await;
     let client = Client::builder()
         .endpoint(&stub.endpoint)
-        .token("secret")
+        .token("Zürich")
         .tenant("acme")
         .timeout(Duration::from_secs(50))
         .build()
         .expect("a client");
     client.get("web-1", Consistency::default()).await.expect_err("not found");
     let seen = stub.seen();
-    assert_eq!(seen[0].header("authorization"), Some("Bearer secret"));
+    assert_eq!(seen[0].header("authorization"), Some("Bearer Zürich"));
     assert_eq!(seen[0].header("x-tenant-id"), Some("acme"));
     let node_timeout_ms: u64 = seen[0].header("x-request-timeout-ms").expect("a deadline").parse().expect("a number");
     assert!((10_000..50_000).contains(&node_timeout_ms), "{node_timeout_ms}");
