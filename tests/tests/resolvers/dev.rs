@@ -51,21 +51,22 @@ async fn goes_on_until_its_last_node_ends() {
         kill_process(pid.expect("a process id"), Signal::KILL).expect("the node runs");
     };
 
-    let warning_of = async |node: &str| {
+    let warning_of = async |index: usize| {
+        let warning = format!("warning: the node at {} ended", ports[index * 10].address());
         wait_until("the command tells of it", DEADLINE, || async {
             let printed = std::fs::read_to_string(directory.path().join("dev.log")).ok()?;
-            printed.lines().find(|line| line.contains(&format!("warning: {node} ended"))).map(str::to_owned)
+            printed.lines().find(|line| line.contains(&warning)).map(str::to_owned)
         })
         .await
     };
 
     kill(0);
-    assert!(warning_of("node 1").await.contains("the others go on"));
+    assert!(warning_of(0).await.contains("the others go on"));
     let register = ["register", "--name", "web", "--url", "http://web", "--timeout", "60s", "--endpoint"];
     succeeds(rollcall().args(register).arg(ports[10].address()));
 
     kill(1);
-    assert!(warning_of("node 2").await.contains("no majority is left"));
+    assert!(warning_of(1).await.contains("no majority is left"));
     kill(2);
     assert_eq!(cluster.wait_for_exit(DEADLINE).await.code(), Some(1));
 }

@@ -39,6 +39,7 @@ struct Node {
 
 struct Ended {
     number: u16,
+    client_address: String,
     status: ExitStatus,
     log: PathBuf,
 }
@@ -100,12 +101,14 @@ async fn run_nodes(global: &Global, args: &Dev, nodes: &mut Vec<Node>) -> Result
         if nodes.is_empty() {
             return Err(ended.failure());
         }
-        let Ended { number, status, log } = ended;
+        let Ended { client_address, status, log, .. } = ended;
         let outcome = match nodes.len() > ready.nodes / 2 {
             true => "and the others go on",
             false => "and no majority is left for writes; press Ctrl-C, and run this command again",
         };
-        output::warn(&format!("node {number} ended ({status}), {outcome}; its log is {}", log.display()));
+        // The cluster numbers its nodes in the order in which they joined, which need not be that of their start.
+        let log = log.display();
+        output::warn(&format!("the node at {client_address} ended ({status}), {outcome}; its log is {log}"));
     }
 }
 
@@ -225,8 +228,8 @@ async fn announce(global: &Global, ready: &Ready) -> Result<(), Failure> {
 async fn take_next_to_end(nodes: &mut Vec<Node>) -> Result<Ended, Failure> {
     let ends = nodes.iter_mut().map(|node| Box::pin(node.process.wait()));
     let (status, index, _) = futures_util::future::select_all(ends).await;
-    let Node { number, log, .. } = nodes.remove(index);
-    Ok(Ended { number, status: status?, log })
+    let Node { number, client_address, log, .. } = nodes.remove(index);
+    Ok(Ended { number, client_address, status: status?, log })
 }
 
 /// Stops all nodes at once. The last node then does not wait for a successor.
