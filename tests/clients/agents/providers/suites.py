@@ -58,7 +58,6 @@ def _long_calls() -> dict[str, Scenario]:
 
 def _short_stops() -> dict[str, Scenario]:
     scenarios: dict[str, Scenario] = {}
-    idle = stop_scenarios.idle_stream_holds_nothing_up
     question = stop_scenarios.question_is_answered
     for name, recipe in RECIPES.items():
         if recipe.speaks == "a2a":
@@ -66,16 +65,28 @@ def _short_stops() -> dict[str, Scenario]:
         with_sessions = recipe.slow(has_sessions=True).provider
         scenarios[f"{name}-ask-2025"] = partial(question, with_sessions, LEGACY)
         scenarios[f"{name}-busy-2025"] = partial(stop_scenarios.busy_session_ends, with_sessions)
-        scenarios[f"{name}-idle-2025"] = partial(idle, with_sessions, LEGACY)
         if recipe.knows_2026:
             scenarios[f"{name}-ask-2026"] = partial(question, recipe.slow().provider, MODERN)
-            scenarios[f"{name}-idle-2026"] = partial(idle, recipe.provider, MODERN)
     for name, program in PYTHON_SERVERS.items():
         scenarios[f"{name}-trap"] = partial(stop_scenarios.long_call_is_cut, program.changed(str))
         if program.recipe.speaks == "mcp":
             scenarios[f"{name}-ask"] = partial(question, program.with_sdk, LEGACY)
-            scenarios[f"{name}-idle"] = partial(idle, program.with_sdk, LEGACY)
     scenarios["run-go-mcp-trap"] = partial(stop_scenarios.long_call_is_cut, SUPERVISED["run-go-mcp"])
+    return scenarios
+
+
+def _idle_stops() -> dict[str, Scenario]:
+    scenarios: dict[str, Scenario] = {}
+    idle = stop_scenarios.idle_stream_holds_nothing_up
+    for name, recipe in RECIPES.items():
+        if recipe.speaks == "a2a":
+            continue
+        scenarios[f"{name}-idle-2025"] = partial(idle, recipe.slow(has_sessions=True).provider, LEGACY)
+        if recipe.knows_2026:
+            scenarios[f"{name}-idle-2026"] = partial(idle, recipe.provider, MODERN)
+    for name, program in PYTHON_SERVERS.items():
+        if program.recipe.speaks == "mcp":
+            scenarios[f"{name}-idle"] = partial(idle, program.with_sdk, LEGACY)
     return scenarios
 
 
@@ -102,6 +113,9 @@ SUITES = [
     Suite("agents-found", _entries(), NEEDS, at_once=3),
     Suite("agents-by-address", _comparisons(), NEEDS, at_once=3, node_settings=("check_allow=127.0.0.0/8",)),
     Suite("agents-stop", _short_stops(), NEEDS, at_once=4),
+    # These measure how soon a process ends. Python needs half a second of a processor to unload FastMCP, and several
+    # times as long while other scenarios start their programs.
+    Suite("agents-idle-stop", _idle_stops(), NEEDS, at_once=1),
     Suite("agents-long-calls", _long_calls(), NEEDS, at_once=len(_long_calls())),
     Suite("agents-old-nodes", _with_old_nodes(), [release.program, *NEEDS], at_once=3, node_program=release.program),
     Suite("agents-old-programs", _with_old_programs(), [upgrade_scenarios.released_node_modules, *NEEDS], at_once=3),
