@@ -27,6 +27,7 @@ releases! {
     v0_3: "0.3.0", commit "c0a7fbf0", level 7;
     v0_4: "0.4.0", commit "1da849ce", level 8;
     v0_5: "0.5.0", commit "7aa480f7", level 9;
+    v0_6: "0.6.0", commit "ec0e6e57", level 10;
 }
 
 pub(crate) const V0_2: Release = RELEASES[1];
