@@ -8,7 +8,7 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
     format!("{} ({}, feature level {FEATURE_LEVEL})", env!("CARGO_PKG_VERSION"), env!("BUILT_FROM"))
 });
 
-/// For example `0.6.0 (commit 0123456789ab, feature level 10)`.
+/// For example `0.7.0 (commit 0123456789ab, feature level 11)`.
 pub(crate) fn version() -> &'static str {
     &VERSION
 }

@@ -307,7 +307,7 @@ number! {
 ///
 /// A new cluster has this level at once, and an upgraded one after the operator has finished the upgrade. Until then
 /// nodes refuse commands of this level, and every older feature must work without them.
-pub const FEATURE_LEVEL: FeatureLevel = FeatureLevel(10);
+pub const FEATURE_LEVEL: FeatureLevel = FeatureLevel(11);
 
 impl ClusterTime {
     pub fn plus_ms(self, ms: u64) -> Self {
