@@ -14,7 +14,7 @@ for_each_release!(p1_p2_data_of_the_release_opens_whole);
 /// meaning.
 async fn p1_p2_data_of_the_release_opens_whole(release: Release) {
     let data = ReleaseData::unpack(release).await;
-    for (name, before) in release.json("said/kept.json").as_object().expect("an object") {
+    for (name, before) in release.json("kept.json").as_object().expect("an object") {
         let now = match name.ends_with(".backup") {
             true => data.run(&["cluster", "verify", name]).await,
             false => data.run(&["cluster", "recover", "--data-dir", name, "--dry-run"]).await,
