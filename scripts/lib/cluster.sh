@@ -126,17 +126,18 @@ start_cluster() {
   say "Their data and logs are in ./$directory."
 }
 
-# Starts an agent: `rollcall register` runs a program, registers it, sends its heartbeats, and exits with it.
+# Starts an agent: `rollcall run` starts a program, registers it, sends its heartbeats, and exits with it. These agents have no
+# callers that must move away, so they stop without a pause.
 start_agent() {
   local id=$1 name=$2 capability=$3 port=$4 program
   if command -v python3 >/dev/null; then
-    program=(python3 -m http.server "$port" --bind 127.0.0.1 --directory "$directory/www")
+    program=(-- python3 -m http.server "$port" --bind 127.0.0.1 --directory "$directory/www")
   else
-    program=(sleep 86400)
+    program=(--no-wait -- sleep 86400)
   fi
-  in_background "$directory/$id.log" "$bin" register --keep-alive --id "$id" --name "$name" --type agent \
+  in_background "$directory/$id.log" "$bin" run --stop-pause 0 --id "$id" --name "$name" --type agent \
     --url "http://127.0.0.1:$port" --capability "$capability" --version 1.4.2 --metadata env=demo --tag demo \
-    --ttl-ms "$agent_ttl_ms" -- "${program[@]}"
+    --ttl "${agent_ttl_ms}ms" "${program[@]}"
   agent_pids+=("$started_pid")
   agent_ids+=("$id")
 }

@@ -54,7 +54,7 @@ check_leader_killed() {
   started=$(now_ms)
   crash "${node_pids[number - 1]}"
   "$bin" register --endpoint "${survivors[0]}" --id written-after --name check --url http://127.0.0.1:1 \
-    --ttl-ms 60000 --timeout "${write_ms_max}ms" >/dev/null ||
+    --ttl 60s --timeout "${write_ms_max}ms" >/dev/null ||
     fail "a write at ${survivors[0]} within $write_ms_max ms of the leader's death"
   took=$(($(now_ms) - started))
   ((took <= write_ms_max)) || fail "a write within $write_ms_max ms of the leader's death, not $took ms"

@@ -153,7 +153,7 @@ impl Agent {
     async fn keep_alive(self, given: fn(usize) -> Given, token: String) {
         self.supervise(given(self.first), |given| {
             let mut command = self.world.rollcall(given);
-            command.args(["register", "--keep-alive", "--visibility", "internal", "--ttl-ms", &TTL_MS.to_string()]);
+            command.args(["register", "--keep-alive", "--visibility", "internal", "--ttl", &format!("{TTL_MS}ms")]);
             command.args(["--id", &self.id(), "--name", &self.service, "--url", &self.url()]);
             command.env("ROLLCALL_TOKEN", &token);
             command

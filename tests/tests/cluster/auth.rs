@@ -23,7 +23,7 @@ fn fails(mut command: Command, code: i32) -> String {
     error
 }
 
-const WEB: [&str; 8] = ["--name", "web", "--url", "http://a", "--ttl-ms", "600000", "--type", "service"];
+const WEB: [&str; 8] = ["--name", "web", "--url", "http://a", "--ttl", "10m", "--type", "service"];
 
 #[tokio::test]
 async fn cluster_with_tokens_works() {

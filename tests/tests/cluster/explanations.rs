@@ -44,7 +44,7 @@ impl User {
 
     /// The URL is that of the node, which has `/livez`.
     fn registers(&self, id: &str, flags: &str) {
-        let ttl = if flags.contains("--ttl-ms") { "" } else { "--ttl-ms 600000" };
+        let ttl = if flags.contains("--ttl") { "" } else { "--ttl 10m" };
         self.runs(&format!("register --id {id} --name ocr --url http://{} {ttl} {flags}", self.endpoint));
     }
 
@@ -123,14 +123,14 @@ async fn reader_sees_the_cause_that_decides() {
     reader.reads("get c -o json", 0, &[r#""by": "client""#]).await;
     reader.reads("discover -o json", 0, &[r#""state": "unchecked""#]).await;
 
-    admin.registers("d", "--ttl-ms 1000 --reap-after-ms 600000");
+    admin.registers("d", "--ttl 1s --reap-after 10m");
     reader
         .reads("get d", 0, &["its lease expired: the last heartbeat was at or before ", "; it is removed at "])
         .await;
     admin.runs("checks reset");
     let closed = Port::reserve();
     let check = format!(r#"--health-check {{"url":"http://{}","renews":true}}"#, closed.address());
-    admin.registers("e", &format!("--ttl-ms 2000 --reap-after-ms 600000 {check}"));
+    admin.registers("e", &format!("--ttl 2s --reap-after 10m {check}"));
     reader
         .reads("get e", 0, &["its lease expired", "its health check fails: ", "connection refused", "\nsince "])
         .await;
@@ -161,7 +161,7 @@ async fn history_says_why_an_instance_is_gone() {
     let never = reader.reads("get never", 3, &["whole history", "--tenant", "--federated"]).await;
     assert_eq!(reader.reads("get secret", 3, &[]).await, never.replace("never", "secret"));
 
-    admin.registers("b", "--ttl-ms 1000 --reap-after-ms 1000");
+    admin.registers("b", "--ttl 1s --reap-after 1s");
     reader.reads("get b", 3, &["its lease expired: no heartbeat came for 1 s", "had been offline since"]).await;
 
     for n in 0..20 {

@@ -262,7 +262,7 @@ async fn agents_move_without_a_lost_lease(east: &Cluster, west: &Cluster) {
         command.args(["--endpoint", link.address(), "register", "--keep-alive", "--id", agent, "--name", "agent"]);
         command.args(["--url", "http://a", "--visibility", "public"]);
         // If a lease expires in one cluster, the registry still knows its number.
-        command.args(["--ttl-ms", "9000", "--reap-after-ms", "600000"]);
+        command.args(["--ttl", "9s", "--reap-after", "10m"]);
         process.start(command, &east.directory().join(agent));
     }
     for cluster in [east, west] {

@@ -71,7 +71,7 @@ async fn mcp_server_gains_a_tool_is_killed_and_returns_after_a_failover() {
         let address = ports[n].address();
         wait_until("the server listens", DEADLINE, || async { TcpStream::connect(&address).await.ok() }).await;
         let mut register = rollcall();
-        register.args(["register", "--mcp", &format!("http://{address}/{path}"), "--id", ids[n], "--ttl-ms", "3000"]);
+        register.args(["register", "--mcp", &format!("http://{address}/{path}"), "--id", ids[n], "--ttl", "3s"]);
         register.arg("--endpoint").args(urls(&cluster).next());
         let output = run_program(register).await;
         assert!(output.ends_with("with 120 tools\n"), "{output}");

@@ -51,7 +51,7 @@ async fn client_finds_announced_nodes_and_moves_to_the_next() {
     assert!(code == Some(6) && error.contains("no node announced itself"), "{code:?} {error}");
 
     let mut cluster = Cluster::start_with(3, &["--mdns"]).await;
-    succeeds(&["register", "--id", "a", "--name", "web", "--url", "http://a", "--ttl-ms", "600000"]);
+    succeeds(&["register", "--id", "a", "--name", "web", "--url", "http://a", "--ttl", "10m"]);
     assert_eq!(cluster.nodes[0].api.ids("consistency=linearizable").await.expect("a list"), ["a"]);
     let ready = succeeds(&["cluster", "wait", "--ready", "--voters", "3"]);
     assert!(ready.contains("ready"), "{ready}");
@@ -239,7 +239,7 @@ fn announce(daemon: &ServiceDaemon, name: &str, port: u16, colour: &str) -> Stri
 
 fn import(output: &Path, endpoint: &str) -> Process {
     let (mut import, mut command): (Process, Command) = (Process::default(), rollcall());
-    command.args(["--endpoint", endpoint, "mdns", "import", "_ipp._tcp", "_http._tcp", "--ttl-ms", "3000"]);
+    command.args(["--endpoint", endpoint, "mdns", "import", "_ipp._tcp", "_http._tcp", "--ttl", "3s"]);
     import.start(command, output);
     import
 }

@@ -102,8 +102,8 @@ async fn p2_a_quota_is_counted_exactly_by_all_nodes_together_and_outlives_them(m
     // After a deregistration, one more registration succeeds.
     let removed = own[0]["id"].as_str().expect("an id");
     succeeds(user(&cluster, &acme, &format!("deregister {removed}")));
-    succeeds(user(&cluster, &acme, "register --id late --name web --url http://a --ttl-ms 600000"));
-    fails(user(&cluster, &acme, "register --id later --name web --url http://a --ttl-ms 600000"), 6);
+    succeeds(user(&cluster, &acme, "register --id late --name web --url http://a --ttl 10m"));
+    fails(user(&cluster, &acme, "register --id later --name web --url http://a --ttl 10m"), 6);
     let shown: Value =
         serde_json::from_str(&succeeds(user(&cluster, &admin, "--tenant acme tenant quota show -o json")))
             .expect("JSON");
@@ -111,7 +111,7 @@ async fn p2_a_quota_is_counted_exactly_by_all_nodes_together_and_outlives_them(m
     // A tenant cannot remove its own quota.
     assert!(fails(user(&cluster, &acme, "tenant quota clear"), 5).contains("over all tenants"));
     succeeds(user(&cluster, &admin, "--tenant acme tenant quota clear"));
-    succeeds(user(&cluster, &acme, "register --id later --name web --url http://a --ttl-ms 600000"));
+    succeeds(user(&cluster, &acme, "register --id later --name web --url http://a --ttl 10m"));
 }
 
 async fn p3_a_tenant_that_floods_every_node_keeps_its_leases_and_disturbs_nobody(cluster: &Cluster) {
@@ -207,14 +207,14 @@ async fn cluster_works_with_all_security_features() {
 
     let key = cluster.directory().join("ann.pem").display().to_string();
     succeeds(user(&cluster, &agent, &format!("sign keygen {key}")));
-    let signed = format!("--name web --owner ann --ttl-ms 600000 --sign-key {key}");
+    let signed = format!("--name web --owner ann --ttl 10m --sign-key {key}");
     let mut register = user(&cluster, &agent, &format!("register --id signed --url http://old {signed}"));
     register.arg("-o").arg("json");
     succeeds(register);
     cluster.catch_up().await;
     let old = cluster.nodes[0].api.clone().with_token(&agent).get("/api/services/signed/signature").await.ok();
     succeeds(user(&cluster, &agent, &format!("register --id signed --url http://new {signed}")));
-    succeeds(user(&cluster, &agent, "register --id plain --name web --url http://plain --ttl-ms 600000"));
+    succeeds(user(&cluster, &agent, "register --id plain --name web --url http://plain --ttl 10m"));
     succeeds(user(&cluster, &agent, "heartbeat plain"));
     assert!(succeeds(user(&cluster, &reader, "discover --name web --consistency linearizable")).contains("2 of 2"));
     cluster.catch_up().await;
@@ -224,17 +224,17 @@ async fn cluster_works_with_all_security_features() {
     // The leader is killed. No write is lost, and the other nodes accept writes.
     let leader = cluster.leader().await;
     cluster.nodes[leader].kill9();
-    succeeds(user(&cluster, &agent, "register --id third --name web --url http://third --ttl-ms 600000"));
+    succeeds(user(&cluster, &agent, "register --id third --name web --url http://third --ttl 10m"));
     cluster.nodes[leader].start();
     cluster.ready().await;
     // A silent instance expires.
-    succeeds(user(&cluster, &agent, "register --id brief --name web --url http://brief --ttl-ms 1000"));
+    succeeds(user(&cluster, &agent, "register --id brief --name web --url http://brief --ttl 1s"));
     wait_until("the silent instance has expired", DEADLINE, || async {
         let api = cluster.nodes[leader].api.clone().with_token(&agent);
         (api.ids("consistency=linearizable").await.ok()? == ["plain", "signed", "third"]).then_some(())
     })
     .await;
-    succeeds(user(&cluster, &agent, "register --id fourth --name web --url http://fourth --ttl-ms 600000"));
+    succeeds(user(&cluster, &agent, "register --id fourth --name web --url http://fourth --ttl 10m"));
     let page = cluster.nodes[0].api.clone().with_token(&agent).get("/api/services?limit=1").await.ok();
     let cursor = page["next_cursor"].as_str().expect("more pages").to_owned();
     let resume = page["revision"].as_u64().expect("a revision");

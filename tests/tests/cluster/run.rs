@@ -1,4 +1,4 @@
-//! When `rollcall run` and `rollcall register --keep-alive` offer a program, and which signals it gets.
+//! When `rollcall run` offers a program, and which signals it gets.
 
 use std::fs;
 use std::net::TcpListener;
@@ -27,7 +27,6 @@ exit 7
 "#;
 
 const RUN: &str = "run --no-wait --stop-pause 1h";
-const KEEP_ALIVE: &str = "register --keep-alive --url http://127.0.0.1:1";
 
 struct Wrapped<'a> {
     cluster: &'a Cluster,
@@ -149,42 +148,37 @@ async fn sigterm_reaches_the_program_after_the_pause_and_its_group_after_its_end
 }
 
 #[tokio::test]
-async fn ctrl_c_and_keep_alive_stop_without_a_pause() {
+async fn ctrl_c_stops_without_a_pause() {
     let cluster = Cluster::start(1).await;
-    for (line, signal, said) in [(RUN, Signal::INT, "program got INT"), (KEEP_ALIVE, Signal::TERM, "child got TERM")]
-    {
-        let mut web = Wrapped::offered(&cluster, line).await;
-        web.process.signal(signal);
-        web.says(said).await;
-        web.is("maintenance").await;
-        assert_eq!((web.end().await, web.instance().await), (Some(7), None), "{line}");
-        assert_eq!(web.crash().await, Value::Null, "{line}");
-    }
+    let mut web = Wrapped::offered(&cluster, RUN).await;
+    web.process.signal(Signal::INT);
+    web.says("program got INT").await;
+    web.is("maintenance").await;
+    assert_eq!((web.end().await, web.instance().await), (Some(7), None));
+    assert_eq!(web.crash().await, Value::Null);
 }
 
 #[tokio::test]
 async fn reload_signals_reach_the_program_alone() {
     let cluster = Cluster::start(1).await;
-    for line in [KEEP_ALIVE, RUN] {
-        let mut web = Wrapped::offered(&cluster, line).await;
-        for (signal, name) in
-            [(Signal::HUP, "HUP"), (Signal::QUIT, "QUIT"), (Signal::USR1, "USR1"), (Signal::USR2, "USR2")]
-        {
-            web.process.signal(signal);
-            web.says(&format!("program got {name}")).await;
-        }
-        web.is("active").await;
-        assert_eq!(web.end().await, Some(7));
-        assert_eq!(web.crash().await, "exit code 7", "{line}");
-        assert!(!web.log().contains("child got HUP"), "{}", web.log());
+    let mut web = Wrapped::offered(&cluster, RUN).await;
+    for (signal, name) in
+        [(Signal::HUP, "HUP"), (Signal::QUIT, "QUIT"), (Signal::USR1, "USR1"), (Signal::USR2, "USR2")]
+    {
+        web.process.signal(signal);
+        web.says(&format!("program got {name}")).await;
     }
+    web.is("active").await;
+    assert_eq!(web.end().await, Some(7));
+    assert_eq!(web.crash().await, "exit code 7");
+    assert!(!web.log().contains("child got HUP"), "{}", web.log());
 }
 
 #[tokio::test]
 async fn nohup_still_protects_the_program() {
     let (cluster, mut nohup) = (Cluster::start(1).await, clean_command(Path::new("nohup")));
     nohup.arg(rollcall().get_program());
-    let web = Wrapped::start(&cluster, nohup, KEEP_ALIVE).await;
+    let web = Wrapped::start(&cluster, nohup, RUN).await;
     web.is("active").await;
     web.process.signal(Signal::HUP);
     web.process.signal(Signal::USR1);
@@ -193,13 +187,20 @@ async fn nohup_still_protects_the_program() {
 }
 
 #[tokio::test]
-async fn program_that_was_killed_while_it_stopped_is_offered_after_a_restart() {
+async fn instance_that_was_killed_while_it_stopped_is_offered_after_the_same_registration() {
     let cluster = Cluster::start(1).await;
-    let mut old = Wrapped::offered(&cluster, KEEP_ALIVE).await;
+    let content = "--url http://127.0.0.1:1 --ttl 30s";
+    let mut old = Wrapped::offered(&cluster, &format!("run --no-wait --stop-pause 0 {content}")).await;
     old.process.signal(Signal::TERM);
     let before = old.is("maintenance").await;
     old.process.kill9();
-    let after = Wrapped::offered(&cluster, KEEP_ALIVE).await.is("active").await;
+    // Unlike `rollcall run`, this command adds nothing to the registration, and so renews the old lease.
+    let mut register = rollcall();
+    register.args(format!("register --keep-alive --id web-1 --name web {content}").split(' '));
+    register.args(["--endpoint", &cluster.nodes[0].client_address()]);
+    let mut successor = Process::default();
+    successor.start(register, &cluster.directory().join("successor"));
+    let after = old.is("active").await;
     assert_eq!(after["lease"]["id"], before["lease"]["id"]);
     assert_eq!(after["metadata"]["rollcall-stopping"], "");
 }

@@ -29,7 +29,7 @@ async fn cluster_with_tls_works() {
 
 async fn clients_are_served(cluster: &mut Cluster) {
     succeeds(user(cluster, &["cluster", "wait", "--ready", "--voters", "3"]));
-    succeeds(user(cluster, &["register", "--id", "a", "--name", "web", "--url", "http://a", "--ttl-ms", "600000"]));
+    succeeds(user(cluster, &["register", "--id", "a", "--name", "web", "--url", "http://a", "--ttl", "10m"]));
     succeeds(user(cluster, &["heartbeat", "a"]));
     for node in &cluster.nodes {
         wait_until("the node lists the instance", DEADLINE, || async {
@@ -41,7 +41,7 @@ async fn clients_are_served(cluster: &mut Cluster) {
     // The leader is killed and returns. No write is lost.
     let leader = cluster.leader().await;
     cluster.nodes[leader].kill9();
-    succeeds(user(cluster, &["register", "--id", "b", "--name", "web", "--url", "http://b", "--ttl-ms", "600000"]));
+    succeeds(user(cluster, &["register", "--id", "b", "--name", "web", "--url", "http://b", "--ttl", "10m"]));
     cluster.nodes[leader].start();
     cluster.ready().await;
     let found = succeeds(user(cluster, &["discover", "--name", "web", "--consistency", "linearizable"]));
@@ -49,7 +49,7 @@ async fn clients_are_served(cluster: &mut Cluster) {
     cluster.assert_equal_digests().await;
 
     // Expiry and backups work over TLS too.
-    succeeds(user(cluster, &["register", "--id", "c", "--name", "web", "--url", "http://c", "--ttl-ms", "1000"]));
+    succeeds(user(cluster, &["register", "--id", "c", "--name", "web", "--url", "http://c", "--ttl", "1s"]));
     let follower = cluster.follower().await;
     wait_until("the silent instance has expired", DEADLINE, || async {
         (cluster.nodes[follower].api.ids("consistency=linearizable").await.ok()? == ["a", "b"]).then_some(())

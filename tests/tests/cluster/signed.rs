@@ -67,14 +67,14 @@ async fn p1_p2_owner_keys_reach_every_node_and_survive_restarts() {
 }
 
 #[tokio::test]
-async fn keep_alive_signs_registration_and_deregistration() {
+async fn run_signs_registration_and_deregistration() {
     let cluster = Cluster::start(1).await;
     let key = cluster.directory().join("ann.pem").to_str().expect("a path").to_owned();
     succeeds(&cluster, &["sign", "keygen", &key]);
     succeeds(&cluster, &["signatures", "required"]);
     for _ in 0..2 {
-        let arguments = ["register", "--id", "web-1", "--name", "web", "--url", "http://a", "--owner", "ann"];
-        let with = ["--sign-key", &key, "--keep-alive", "--", "true"];
+        let arguments = ["run", "--id", "web-1", "--name", "web", "--url", "http://a", "--owner", "ann"];
+        let with = ["--sign-key", &key, "--no-wait", "--", "true"];
         // All arguments after `--` belong to the program, so the endpoint is a variable.
         let mut command: Command = rollcall();
         command.args(arguments).args(with).env("ROLLCALL_ENDPOINTS", cluster.nodes[0].client_address());

@@ -68,7 +68,7 @@ fn p18_p19_commands_leave_a_node_that_is_cut_off() {
         let (cluster, network) = (&testbed.cluster, testbed.network.as_ref().expect("a network"));
         let first = cluster.follower().await;
         let (_programs, mut agent) = (follow(cluster, first).await, Process::default());
-        let register = "register --id kept --name db --url http://db --ttl-ms 5000 --keep-alive";
+        let register = "register --id kept --name db --url http://db --ttl 5s --keep-alive";
         agent.start(command(cluster, first, register), &cluster.directory().join("agent"));
         until(cluster, "watch", "kept").await;
 

@@ -74,7 +74,7 @@ impl Machines {
     }
 
     fn register(&self, number: usize, id: &str) {
-        self.run(number, &format!("rollcall register --id {id} --name web --url http://web --ttl-ms 600000"));
+        self.run(number, &format!("rollcall register --id {id} --name web --url http://web --ttl 10m"));
     }
 
     fn assert_complete(&self, number: usize) {

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 const DEADLINE: Duration = Duration::from_secs(90);
 const HOSTS: [&str; 6] = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5", "10.0.0.6"];
 
-const REGISTER: &str = "register --id web-1 --name web --url http://10.0.0.1:1 --ttl-ms 600000";
+const REGISTER: &str = "register --id web-1 --name web --url http://10.0.0.1:1 --ttl 10m";
 
 const SSH: &str = r#"#!/bin/sh
 [ "$1" = -l ] && shift 2

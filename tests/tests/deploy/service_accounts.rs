@@ -107,7 +107,7 @@ async fn account_registers_only_its_own_service_and_keeps_the_lease_with_a_new_t
         let refusal = site.expect(token_file, &format!("{register} {rest}"), 5);
         assert!(refusal.contains(named), "{rest}: {refusal}");
     }
-    let _kept = site.start("cart", &format!("{register} cart --id cart-1 --ttl-ms 15000 --keep-alive"));
+    let _kept = site.start("cart", &format!("{register} cart --id cart-1 --ttl 15s --keep-alive"));
     let instance = || site.json("admin", "get cart-1 --tenant shop");
     let registered = wait_until("cart is registered", DEADLINE, || async { instance() }).await;
 

@@ -87,7 +87,7 @@ async fn run_sends_heartbeats_while_its_output_is_unread() {
     let pipe = LogPipe::new(&log);
     pipe.set_hanging(true);
     let (mut process, mut command) = (Process::default(), rollcall());
-    command.args(["run", "--endpoint", &cluster.endpoints(), "--id", "web", "--name", "web", "--ttl-ms", "3000"]);
+    command.args(["run", "--endpoint", &cluster.endpoints(), "--id", "web", "--name", "web", "--ttl", "3s"]);
     command.args([
         "--url",
         &format!("http://{}", cluster.nodes[0].client_address()),

@@ -85,9 +85,9 @@ impl World {
         for node in &self.cluster.nodes {
             command.args(["--endpoint", &format!("http://{}", node.client_address())]);
         }
-        let (url, ttl_ms) = (format!("http://{}", backend.address), TTL.as_millis().to_string());
+        let url = format!("http://{}", backend.address);
         command.args(["register", "--keep-alive", "--id", &backend.id, "--name", SERVICE, "--url", &url]);
-        command.args(["--ttl-ms", &ttl_ms]);
+        command.args(["--ttl", &format!("{}ms", TTL.as_millis())]);
         let process = start(command, self.cluster.directory(), &backend.id);
         self.instances.push((backend, Some(process)));
     }

@@ -35,7 +35,7 @@ impl Node {
         let node = Self { endpoint: endpoint.expect("the log has the address"), _running: running };
         assert_eq!(node.run(&["cluster", "wait", "--ready"]).0, Some(0));
         for id in ["a", "b", "c"] {
-            let register = ["register", "--id", id, "--name", "web", "--url", "http://a", "--ttl-ms", "600000"];
+            let register = ["register", "--id", id, "--name", "web", "--url", "http://a", "--ttl", "10m"];
             assert_eq!(node.run(&register).0, Some(0));
         }
         node

@@ -13,7 +13,7 @@ fn registered_checks_run_until_an_operator_takes_their_instances_out() {
     let ask = |line: &str| run(rollcall(&["--endpoint", &address]).args(line.split(' ')));
     wait_until("the node answers", || ask("checks show").0 == Some(0));
 
-    let register = format!("register --name web --url http://{address} --ttl-ms 600000");
+    let register = format!("register --name web --url http://{address} --ttl 10m");
     for checks in [
         format!("--id good --check /livez --check tcp://{address}"),
         r#"--id bad --check {"path":"/missing"} --check /livez"#.to_owned(),

@@ -9,13 +9,14 @@ use serde_json::Value;
 use crate::support::{Running, Stub, answer, node, problem, reserve, rollcall, run, wait_until};
 
 const REGISTER: [&str; 6] = ["register", "--name", "web", "--url", "http://a", "--keep-alive"];
+const RUN: [&str; 8] = ["run", "--name", "web", "--url", "http://a", "--no-wait", "--stop-pause", "0"];
 
 /// Prints `trapped` when it handles SIGTERM, and then exits with 9 at that signal.
 const TRAPPED: &str = "trap 'exit 9' TERM; echo trapped; while :; do sleep 0.05; done";
 
-/// `rollcall register --keep-alive` with a shell script.
+/// `rollcall run` with a shell script.
 fn wrapper(endpoint: &str, script: &str) -> Command {
-    let mut command = rollcall(&[&REGISTER[..], &["--endpoint", endpoint, "--", "sh", "-c", script]].concat());
+    let mut command = rollcall(&[&RUN[..], &["--endpoint", endpoint, "--", "sh", "-c", script]].concat());
     command.stdout(Stdio::piped());
     command
 }
@@ -25,7 +26,7 @@ impl Running {
         Self(wrapper(&stub.endpoint, script).spawn().expect("the program starts"))
     }
 
-    /// Starts `rollcall register --keep-alive` without a program.
+    /// Starts `rollcall register --keep-alive`.
     fn without_program(stub: &Stub) -> Self {
         let arguments = [&REGISTER[..], &["--endpoint", &stub.endpoint]].concat();
         Self(rollcall(&arguments).stdout(Stdio::null()).spawn().expect("the program starts"))
@@ -179,16 +180,7 @@ fn second_signal_ends_keep_alive_during_an_outage() {
 #[test]
 fn refused_registration_stops_the_program() {
     let stub = Stub::start(|_| (403, problem(403, "unknown_tenant")));
-    let arguments = [&REGISTER[..], &["--endpoint", &stub.endpoint, "--", "sleep", "1000"]].concat();
+    let arguments = [&RUN[..], &["--endpoint", &stub.endpoint, "--", "sleep", "1000"]].concat();
     let (code, _, err) = run(&mut rollcall(&arguments));
     assert_eq!(code, Some(5), "{err}");
-}
-
-#[test]
-fn program_that_cannot_start_is_not_registered() {
-    let stub = node();
-    let arguments = [&REGISTER[..], &["--endpoint", &stub.endpoint, "--", "/no/such/program"]].concat();
-    let (code, _, err) = run(&mut rollcall(&arguments));
-    assert_eq!(code, Some(1), "{err}");
-    assert!(stub.requests.try_recv().is_err());
 }

@@ -145,7 +145,7 @@ fn checks_are_set_and_their_results_shown() {
     {
         assert!(usual.contains(part), "{part} in {usual}");
     }
-    let all = say(&["checks", "set", "all", "--interval-ms", "5000"]);
+    let all = say(&["checks", "set", "all", "--interval", "5s"]);
     assert!(all.contains("all instances whose URL") && all.contains("5000 ms, or as the registration says"), "{all}");
     assert_eq!(say(&["checks", "reset"]), usual);
     let shown = say(&["get", "web-1"]);
@@ -249,7 +249,7 @@ fn protection_is_set_and_shown() {
         assert_eq!(code, Some(0), "{arguments:?}: {err}");
         out
     };
-    let shown = say(&["protection", "set", "--share", "0.3", "--window-ms", "5000"]);
+    let shown = say(&["protection", "set", "--share", "0.3", "--window", "5s"]);
     let expected = "begins    if more than 0.3 of at least 10 leases would expire within 5000 ms\n\
                     removes   60 suspects in a minute\n\
                     in force  since 2026-01-01T00:00:00Z\n\

@@ -76,7 +76,7 @@ fn token_that_is_renewed_late_loses_no_lease_and_no_change() {
     site.project(&first);
     fs::write(site.path("list.j2"), "{% for s in services('web') %}{{ s.id }} {% endfor %}.").expect("a file");
     let _commands = [
-        site.spawn("kept", "register --id web-1 --name web --url http://127.0.0.1:1 --ttl-ms 18000 --keep-alive"),
+        site.spawn("kept", "register --id web-1 --name web --url http://127.0.0.1:1 --ttl 18s --keep-alive"),
         site.spawn("watched", "watch"),
         site.spawn("rendered", "template list.j2:list"),
     ];
@@ -88,7 +88,7 @@ fn token_that_is_renewed_late_loses_no_lease_and_no_change() {
     let instance = || serde_json::from_str::<Value>(&site.ok("admin", "get web-1 -o json")).expect("JSON");
     let before = instance();
     site.until("watched", "token_expired");
-    site.ok("admin", "register --id web-2 --name web --url http://127.0.0.1:2 --ttl-ms 300000");
+    site.ok("admin", "register --id web-2 --name web --url http://127.0.0.1:2 --ttl 5m");
     site.until("kept", "token_expired");
 
     site.project(&second);
@@ -151,7 +151,7 @@ fn bench_continues_its_requests_and_watches_with_the_next_token() {
     let [first, second] = [(); 2].map(|()| site.ok("admin", "token create --role operator --tenant *"));
     site.project(&first);
     let _watch = site.spawn("watched", "watch");
-    site.ok("admin", "register --id web-1 --name web --url http://127.0.0.1:1 --ttl-ms 300000");
+    site.ok("admin", "register --id web-1 --name web --url http://127.0.0.1:1 --ttl 5m");
     site.until("watched", "web-1");
     let mut bench = site.spawn("report", "bench watch --rate 20 --warm-up 1s --duration 3s");
     wait_until("changes follow the ten registrations", || site.read("watched").lines().count() > 20);

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use crate::support::{Running, reserve_address, rollcall, run, wait_until};
 
 /// A busy machine must not make the agent miss all heartbeats of one lease.
-const TTL_MS: &str = "10000";
+const TTL: &str = "10s";
 
 struct Node {
     address: String,
@@ -43,8 +43,8 @@ impl Node {
         serde_json::from_str(&out).unwrap_or_else(|error| panic!("{line}: {error}: {out}"))
     }
 
-    fn register(&self, id: &str, ttl_ms: &str) {
-        self.ask(&format!("register --id {id} --name web --url http://127.0.0.1:1 --ttl-ms {ttl_ms}"));
+    fn register(&self, id: &str, ttl: &str) {
+        self.ask(&format!("register --id {id} --name web --url http://127.0.0.1:1 --ttl {ttl}"));
     }
 
     /// The ID of each instance with the number of its lease, in the order of the IDs.
@@ -89,17 +89,17 @@ fn p1_p4_p5_p20_cluster_and_its_agent_outlive_the_leader() {
     let mut leader = nodes.remove(leader.expect("the leader is one of the nodes"));
 
     // The agent is told only the address of the node that will die.
-    let mut agent = rollcall(&["register", "--keep-alive", "--id", "agent", "--name", "web", "--ttl-ms", TTL_MS]);
+    let mut agent = rollcall(&["register", "--keep-alive", "--id", "agent", "--name", "web", "--ttl", TTL]);
     agent.args(["--url", "http://127.0.0.1:1", "--endpoint", &leader.address]);
     let mut agent = Running(agent.stdout(Stdio::piped()).spawn().expect("the program starts"));
     // It prints a line when it has the node's answer, from which it learns the other members.
     let mut output = BufReader::new(agent.0.stdout.take().expect("a pipe")).lines();
     output.next().expect("the agent registers").expect("a line of text");
-    leader.register("lasting", "600000");
+    leader.register("lasting", "10m");
     let leases_before = leader.leases();
 
     leader.process = None;
-    nodes[0].register("silent", TTL_MS);
+    nodes[0].register("silent", TTL);
     assert_eq!(nodes[1].ids(), ["agent", "lasting", "silent"]);
 
     // Both have the same TTL. So once this lease has expired, the agent has renewed its own at another node.

@@ -115,8 +115,9 @@ fn watch_and_keep_alive_fail_at_an_unknown_authority() {
     serve.args(["--tls-cert", &path(&other, "n1/tls.pem"), "--tls-key", &path(&other, "n1/tls.key")]);
     let _node = Running(serve.spawn().expect("the program starts"));
     let ca = path(&trusted, "client-ca.pem");
-    let register = ["register", "--name", "web", "--url", "http://a", "--keep-alive", "--", "sleep", "1000"];
-    for command in [&["watch"][..], &register] {
+    let register = ["register", "--name", "web", "--url", "http://a", "--keep-alive"];
+    let wrapper = ["run", "--name", "web", "--url", "http://a", "--no-wait", "--", "sleep", "1000"];
+    for command in [&["watch"][..], &register, &wrapper] {
         let (code, _, err) = run(&mut rollcall(&[&["--ca", &ca, "--endpoint", &address], command].concat()));
         assert_eq!(code, Some(6), "{err}");
         assert!(err.contains("name the authority of its certificate"), "{err}");
