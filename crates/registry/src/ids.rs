@@ -309,6 +309,18 @@ number! {
 /// nodes refuse commands of this level, and every older feature must work without them.
 pub const FEATURE_LEVEL: FeatureLevel = FeatureLevel(11);
 
+/// The level of the previous release. This program opens the data of every level, but takes writes only from this one
+/// on, and runs beside no program with a lower one.
+pub const FEATURE_LEVEL_MIN: FeatureLevel = FEATURE_LEVEL.previous();
+
+impl FeatureLevel {
+    /// The level of the release before the one with this level.
+    #[must_use]
+    pub const fn previous(self) -> Self {
+        Self(self.0.saturating_sub(1))
+    }
+}
+
 impl ClusterTime {
     pub fn plus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms))

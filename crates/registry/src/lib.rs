@@ -97,8 +97,9 @@ pub use federation::{
 pub use health::{CheckScope, Health, Observed, Order, OrderKind, Orders, TenantChecks, Verdict};
 pub use history::{Change, ChangeKind, HistoryLimits};
 pub use ids::{
-    BindingName, ClusterTime, DefinitionName, Edition, Epoch, FEATURE_LEVEL, FeatureLevel, InstanceId, LeaseId,
-    NameError, OwnerName, PeerName, PrincipalId, Revision, ServiceName, TargetName, TenantId, Term, WallTime,
+    BindingName, ClusterTime, DefinitionName, Edition, Epoch, FEATURE_LEVEL, FEATURE_LEVEL_MIN, FeatureLevel,
+    InstanceId, LeaseId, NameError, OwnerName, PeerName, PrincipalId, Revision, ServiceName, TargetName, TenantId,
+    Term, WallTime,
 };
 pub use index::folding::{FoldedText, fold};
 pub use index::host::HostKind;
