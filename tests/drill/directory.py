@@ -9,7 +9,6 @@ from rollcall_client import Client
 with Client(timeout=60) as client, client.directory(name=sys.argv[1], status="active") as directory:
     while True:
         services = [{"url": service.url} for service in directory.services]
-        # The SDKs up to 0.3 lack this attribute.
-        is_stale = getattr(directory, "staleness", None) is not None
+        is_stale = directory.staleness is not None
         print(json.dumps({"services": services, "stale": is_stale}), flush=True)
         time.sleep(1)

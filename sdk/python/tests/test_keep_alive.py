@@ -199,8 +199,8 @@ def test_lease_is_at_risk_while_nodes_refuse_heartbeats(stub: Start) -> None:
     ("refusal", "are_single"),
     [
         (None, False),
-        # A node of an older version.
-        ((404, "no_such_route"), True),
+        # A node may refuse the batch as a whole, and still take each single request.
+        ((413, "body_too_large"), True),
         # These leases belong to other instances there, which must stay.
         ((421, "other_cluster"), False),
     ],

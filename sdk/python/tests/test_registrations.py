@@ -205,15 +205,15 @@ def test_outage_puts_the_lease_at_risk_and_then_ends_it(
     assert levels == ["INFO", "WARNING", "WARNING", "WARNING"], caplog.text
 
 
-@pytest.mark.parametrize("is_old", [False, True])
+@pytest.mark.parametrize("refuses_reports", [False, True])
 def test_next_heartbeat_delivers_the_reports_that_found_no_node(
-    fake: FakeCluster, faked: Cluster, monkeypatch: pytest.MonkeyPatch, is_old: bool
+    fake: FakeCluster, faked: Cluster, monkeypatch: pytest.MonkeyPatch, refuses_reports: bool
 ) -> None:
     renew, counts = fake._registry.renew, list[int]()
 
     def receive(tenant: str, leases: Iterable[int], reports: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-        if is_old and reports:
-            raise ProblemError(400, "invalid_request", "reports unknown field", {"reports": "unknown field"})
+        if refuses_reports and reports:
+            raise ProblemError(400, "invalid_request", "a report is wrong", {"reports[0].metadata": "is too large"})
         counts.append(len(reports))
         return renew(tenant, leases, reports)
 
@@ -225,7 +225,7 @@ def test_next_heartbeat_delivers_the_reports_that_found_no_node(
             me.report(metadata={"load": 0.7})
     until("the reports arrive", lambda: all(found.metadata == {"load": 0.7} for found in fake.services))
     until("all is well", lambda: {me.state for me in kept} == {"held"})
-    assert any(counts) != is_old, "older nodes get each report alone"
+    assert any(counts) != refuses_reports, "after a refusal of the batch, each report goes alone"
 
 
 def test_instance_that_cannot_be_deregistered_is_logged(

@@ -164,34 +164,27 @@ def test_failure_of_the_token_function_is_reported(stub: Start) -> None:
         client.find()
 
 
-def reads(stub: Start, react: Callable[[Received, bool], Reaction]) -> list[str]:
-    """Reads, writes and reads, and reads twice after the restore. Returns the queries of the reads."""
-    restored = False
-    node = stub(lambda request, _before: react(request, restored))
+def test_reads_ask_for_own_writes_until_a_restore_has_dropped_them(stub: Start) -> None:
+    is_restored = False
+
+    def react(request: Received, _before: int) -> Reaction:
+        if request.line.startswith("DELETE"):
+            return 200, {"deregistered": True, "revision": 41, "epoch": 0}
+        if is_restored and "min_revision" in request.line:
+            return 410, problem(410, "revision_compacted")
+        return EMPTY
+
+    node = stub(react)
     with Client(node.endpoint, timeout=60) as client:
         client.find()
         client.deregister("web-1")
         client.find()
-        restored = True
+        is_restored = True
         client.find()
         client.find()
-    queries = [line.partition("?")[2] for line in node.lines if line.startswith("GET")]
-    return [query.partition("&")[2] for query in queries]
-
-
-def test_read_at_an_older_node_waits_for_own_writes_without_an_epoch(stub: Start) -> None:
-    def react(request: Received, is_restored: bool) -> Reaction:
-        if request.line.startswith("DELETE"):
-            return 200, {"deregistered": True, "revision": 41, "epoch": 0}  # from a newer node
-        if "epoch" in request.line:
-            faults = [{"field": "epoch", "message": "unknown parameter"}]
-            return 400, problem(400, "invalid_request", errors=faults)
-        if is_restored and "min_revision" in request.line:
-            return 504, problem(504, "revision_not_reached")
-        return EMPTY
-
-    with_epoch, without = "min_revision=41&epoch=0", "min_revision=41"
-    assert reads(stub, react) == ["", with_epoch, without, with_epoch, without, "", ""]
+    queries = [line.partition("&")[2] for line in node.lines if line.startswith("GET")]
+    own_write = "min_revision=41&epoch=0"
+    assert queries == ["", own_write, own_write, "", ""]
 
 
 def test_keyboard_interrupt_ends_a_call(stub: Start) -> None:

@@ -8,10 +8,9 @@ from typing import Any
 import pytest
 from conftest import Cluster
 from support.agents import running
-from support.stub import Start
 from support.until import until
 
-from rollcall_client import Client, RefusedError, Service
+from rollcall_client import Service
 from rollcall_client.testing import FakeCluster
 
 URL = "http://10.0.0.7:8080/mcp"
@@ -134,11 +133,3 @@ def test_client_with_a_signing_key_says_that_it_cannot_sign_tools(faked: Cluster
     key_file.write_bytes(key.private_bytes(forms.Encoding.PEM, forms.PrivateFormat.PKCS8, forms.NoEncryption()))
     with pytest.raises(ValueError, match="cannot be signed"):
         faked.client(signing_key=key_file).register("translator", URL, tools=[TOOL], wait=False)
-
-
-@pytest.mark.parametrize(("status", "code"), [(404, "no_such_route"), (413, "body_too_large")])
-def test_error_says_that_the_nodes_are_too_old(status: int, code: str, stub: Start) -> None:
-    problem = {"code": code, "detail": "the body is larger than 1048576 bytes", "request_id": "1"}
-    node = stub(lambda _request, _before: (status, problem))
-    with Client(node.endpoint) as client, pytest.raises(RefusedError, match="too old"):
-        client.register("translator", URL, tools=[TOOL])

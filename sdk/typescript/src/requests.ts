@@ -1,6 +1,6 @@
 // Rules 5 and 9: reads that are neither stale nor older than the client's own writes.
 
-import { explainOldNodes, registrationRequest } from "./described.js";
+import { registrationRequest } from "./described.js";
 import type { Endpoint } from "./endpoints.js";
 import { hasCode, UnavailableError } from "./errors.js";
 import { type Answer, type Head, isStale, type NodeRequest, type Nodes, type RequestOptions } from "./nodes.js";
@@ -42,11 +42,7 @@ export class Requests {
   async register(description: AgentDescription, options: RequestOptions): Promise<Answer> {
     const url = hasUnspecifiedHost(description.url) ? await this.#withOwnHost(description.url) : description.url;
     const { path, body } = registrationRequest({ ...description, url });
-    try {
-      return await this.#write({ ...options, method: "POST", path, body, expects: "lease" });
-    } catch (error) {
-      throw explainOldNodes(error, path);
-    }
+    return await this.#write({ ...options, method: "POST", path, body, expects: "lease" });
   }
 
   /** Returns the address from which this machine reaches the cluster, as the host of a URL. */

@@ -125,16 +125,6 @@ test("wrong tools or a wrong card fail in the call, also while no node answers",
   }
 });
 
-test("nodes that cannot take tools are called too old", async (t) => {
-  for (const refusal of [
-    [404, "no_such_route"],
-    [413, "body_too_large", "the body is larger than 1048576 bytes"],
-  ]) {
-    const oldNode = await serve(t, (_request, response) => refuse(response, ...refusal));
-    await assert.rejects(connect(t, oldNode.url).register({ name: "web", url, tools: [TOOL] }), /nodes are too old/);
-  }
-});
-
 test("a refusal in the background is an error, which returns every minute", async (t) => {
   let refusals = 0;
   const server = await serve(t, (_request, response) => {

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from ._core import fork
 from ._core.a2a import A2aMemory
 from ._core.attempts import Attempts, Errors, check_options
-from ._core.balancing import DEFAULT_STRATEGY
 from ._core.closing import AsyncClosing, Closing
 from ._core.core import Core
 from ._core.mcp import McpMemory
@@ -75,7 +74,7 @@ class _Base:
 
     def transport(
         self,
-        strategy: Strategy = DEFAULT_STRATEGY,
+        strategy: Strategy | None = None,
         *,
         attempts: int = 3,
         host: str | None = None,
@@ -96,7 +95,7 @@ class _Base:
 
     def adapter(
         self,
-        strategy: Strategy = DEFAULT_STRATEGY,
+        strategy: Strategy | None = None,
         *,
         attempts: int = 3,
         host: str | None = None,
@@ -129,7 +128,7 @@ class _Base:
         mirror = self._current()
         mirror.avoidance.succeeded(service, mirror.views().offered)
 
-    def _attempts(self, strategy: Strategy, count: int, retry_on: Errors) -> Attempts:
+    def _attempts(self, strategy: Strategy | None, count: int, retry_on: Errors) -> Attempts:
         check_options(strategy, count)
         mirror = self._current()
         return Attempts(mirror, partial(mirror.pick_for_call, strategy), count, retry_on)
@@ -158,7 +157,7 @@ class Directory(_Base, Closing):
         *,
         attempts: int = 3,
         retry_on: Errors = (),
-        strategy: Strategy = DEFAULT_STRATEGY,
+        strategy: Strategy | None = None,
     ) -> R:
         """Calls `fn` with an instance. If the call did not reach it, calls `fn` with another one.
 
@@ -197,7 +196,7 @@ class AsyncDirectory(_Base, AsyncClosing):
         *,
         attempts: int = 3,
         retry_on: Errors = (),
-        strategy: Strategy = DEFAULT_STRATEGY,
+        strategy: Strategy | None = None,
     ) -> R:
         """Does as `Directory.call`, with a coroutine function."""
         while self._current().is_starting:  # noqa: ASYNC110 - another thread's loop ends it

@@ -27,11 +27,11 @@ Pick = Callable[[Sequence[Service]], Service]
 """Returns an instance besides those that were tried, or raises `NobodyFitsError`."""
 
 
-def check_options(strategy: Strategy, attempts: int) -> None:
+def check_options(strategy: Strategy | None, attempts: int) -> None:
     """Checks what calls and transports have in common."""
     if attempts < 1:
         raise ValueError(f"attempts must be at least 1, not {attempts}")
-    if strategy not in get_args(Strategy):
+    if strategy is not None and strategy not in get_args(Strategy):
         raise ValueError(f"strategy must be one of {', '.join(get_args(Strategy))}, not {strategy!r}")
 
 

@@ -3,20 +3,11 @@
 import random
 from collections import Counter
 from collections.abc import Sequence
-from typing import cast
 from weakref import WeakKeyDictionary
 
 from ..service import Service
 from . import fork
 from .recent import Recent
-from .selection import Strategy
-
-
-class _Unnamed(str):
-    """Programs see the released default in signatures. Only this object means that they have named no strategy."""
-
-
-DEFAULT_STRATEGY = cast(Strategy, _Unnamed("least_recently_failed"))
 
 
 class Balancer:

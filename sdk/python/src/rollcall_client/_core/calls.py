@@ -9,7 +9,7 @@ from typing import Any, cast
 from urllib.parse import quote
 
 from ..arguments import Params, check_text
-from ..errors import HistoryGoneError, InvalidRequestError, RefusedError
+from ..errors import HistoryGoneError, InvalidRequestError
 from ..identity import Identity
 from ..service import SearchResult, Service
 from . import answers, described
@@ -144,10 +144,7 @@ async def register(
     """Registers an instance. The document has an id, so a repeated request is a renewal."""
     if not described.is_described(document):
         return await _register(nodes, f"{SERVICES}/register", described.registration(document), timeout, cluster)
-    try:
-        return await _register(nodes, SOURCES, described.body(document), timeout, cluster)
-    except RefusedError as error:
-        raise described.explained(error) from None
+    return await _register(nodes, SOURCES, described.body(document), timeout, cluster)
 
 
 async def _register(
@@ -176,7 +173,7 @@ async def renew(
         try:
             return await _heartbeats(nodes, cluster, body, timeout), True
         except InvalidRequestError as error:
-            # Nodes of older versions accept no reports here, and no node accepts a wrong one.
+            # One wrong report makes a node refuse the whole request, and must not cost the other leases.
             if not any(field.startswith("reports") for field in error.faults):
                 raise
     return await _heartbeats(nodes, cluster, {"leases": list(leases)}, timeout), False

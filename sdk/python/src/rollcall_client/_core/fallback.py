@@ -95,9 +95,7 @@ class Fallback:
             answer = await self.probe(endpoint, deadline)
             # A node that starts names no cluster yet.
             may_return |= answer.cluster in (own, None)
-            # Nodes up to version 0.4 say only whether they are ready.
-            is_current = answer.is_current if answer.shows_registry else answer.response.is_success
-            return answer if is_current and answer.cluster == own else None
+            return answer if answer.is_current and answer.cluster == own else None
 
         if await _first(if_current(endpoint) for endpoint in self._endpoints.in_order() if endpoint is not other):
             self.note_current(own)

@@ -6,7 +6,7 @@ that granted it, and nodes of other clusters refuse the request.
 """
 
 HEADER = "rollcall-cluster"
-"""In an answer, the cluster of the node. In a request, the only one that may answer. Older nodes do not know it."""
+"""In an answer, the cluster of the node. In a request, the only one that may answer."""
 
 
 class GrantingCluster:

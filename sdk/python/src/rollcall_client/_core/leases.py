@@ -243,7 +243,6 @@ class Leases:
                 refused = await calls.deregister_all(self._nodes, batch[0].cluster, list(leases), timeout)
         except (RollcallError, TimeoutError) as error:
             if not is_other_cluster(error):
-                # Nodes of older versions remove only single instances.
                 log.debug("closing the registrations one by one: %s", error)
                 return
             # That cluster would refuse single requests too.

@@ -11,7 +11,7 @@ from ..errors import DeadlineError, NobodyFitsError, RollcallError
 from ..service import Change, Service
 from . import fork
 from .avoidance import Avoidance
-from .balancing import DEFAULT_STRATEGY, Balancer
+from .balancing import Balancer
 from .feed import Feed
 from .follower import Follower
 from .nodes import Nodes
@@ -158,12 +158,12 @@ class Mirror(Follower):
             services = selectable(self._untried((), fits), self._any_status)
         return self._choose(services, strategy)
 
-    def pick_for_call(self, strategy: Strategy, tried: Sequence[Service], fits: Fits | None = None) -> Service:
+    def pick_for_call(self, strategy: Strategy | None, tried: Sequence[Service], fits: Fits | None = None) -> Service:
         """Chooses one of the `candidates`."""
         candidates = self.candidates(tried, fits)
-        if strategy is DEFAULT_STRATEGY and candidates and not self.avoidance.has_failed(*candidates):
+        if strategy is None and candidates and not self.avoidance.has_failed(*candidates):
             return self.balancer.choose(candidates)
-        return self._choose_unavoided(candidates, strategy)
+        return self._choose_unavoided(candidates, strategy or "least_recently_failed")
 
     def candidates(self, tried: Sequence[Service], fits: Fits | None) -> list[Service]:
         """The instances for the next attempt of a call. Here a failure outweighs status and strategy."""

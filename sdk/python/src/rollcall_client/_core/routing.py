@@ -47,7 +47,7 @@ class Router:
         self,
         current: Callable[[], Mirror],
         memory: Memory,
-        strategy: Strategy,
+        strategy: Strategy | None,
         attempts: int,
         host: str | None,
         pin: Pin,
@@ -64,7 +64,7 @@ class Router:
         self.redirects: Recent[float] = Recent()
         """Until when a request to each URL may be one that an instance has redirected there."""
         self._current = current
-        self._strategy: Strategy = strategy
+        self._strategy: Strategy | None = strategy
         self._host = host
         self._pins_first = pin is True
         self._candidate: Service | None = None

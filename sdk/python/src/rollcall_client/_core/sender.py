@@ -110,8 +110,9 @@ class Sender:
                 if endpoint.is_learned or not await self._fallback.may_leave(attempt.only, endpoint, timeout):
                     raise AttemptError(OTHER_CLUSTER, reached=False, not_applied=True)
                 attempt.only = None
-            elif write is not None and (instead := self.own_writes.after_refusal(write, refusal)) != write:
-                attempt.own_write = instead
+            elif write is not None and refusal.code == "revision_compacted":
+                self.own_writes.forget(write)
+                attempt.own_write = None
             else:
                 self._check_final(attempt.request, answer, refusal, own)
                 return answer

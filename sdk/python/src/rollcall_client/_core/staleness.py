@@ -68,7 +68,7 @@ def age(since: float | None) -> float | None:
 
 
 def is_same_cluster(one: str | None, other: str | None) -> bool:
-    """Nodes of older versions name no cluster."""
+    """An unknown cluster may be any: a proxy or a node that starts names none, and a new client knows none."""
     return one == other or None in (one, other)
 
 
