@@ -19,7 +19,7 @@ FROM ${BASE} AS system
 RUN [ -e /etc/ssl/certs/ca-certificates.crt ] \
     || { apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -r /var/lib/apt/lists; }
 # Copies each tool and library with all libraries that it needs. glibc loads those that resolve names only when a program needs them.
-# The tools are for operators, and for the Compose file and the chart of 0.2.
+# The tools are for operators.
 ARG TOOLS="/bin/sh /bin/cat /bin/id /bin/ls /bin/mv /bin/rm /bin/sleep /bin/sort"
 RUN mkdir /image && for file in $TOOLS /usr/lib/*/libstdc++.so.6 /lib/*/libnss_dns.so.2 /lib/*/libnss_files.so.2; do \
       cp -L --parents -t /image "$file" $(ldd "$file" | grep -o '/[^ ]*') || exit 1; \

@@ -44,9 +44,9 @@ jobs:
       # The gate's workflow fills this cache, and the next step then builds nothing.
       - uses: actions/cache/restore@v4
         with:
-          key: release-0.5-ubuntu-24.04
+          key: release-0.6-ubuntu-24.04
           path: ~/.cache/rollcall/target/tmp
-      - run: ./scripts/release/build-release 0.5
+      - run: ./scripts/release/build-release
       - run: ./scripts/clients
       - if: always()
         uses: actions/upload-artifact@v4

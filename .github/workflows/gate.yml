@@ -11,17 +11,15 @@ permissions:
 
 jobs:
   # For rolling upgrades. A release never changes, so its program is built again only if the cache has lost it.
-  earlier-release:
+  previous-release:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    strategy:
-      # If a release of tests/tests/compat/releases.rs is missing here, its tests are skipped, and that fails the gate.
-      matrix: {version: ["0.1", "0.2", "0.3", "0.4", "0.5"]}
     steps:
       - id: cache
         uses: actions/cache@v4
         with:
-          key: release-${{ matrix.version }}-ubuntu-24.04
+          # Change this key with each release. Otherwise the tests miss the program, and that fails the gate.
+          key: release-0.6-ubuntu-24.04
           path: ~/.cache/rollcall/target/tmp
       - if: steps.cache.outputs.cache-hit != 'true'
         uses: actions/checkout@v5
@@ -29,18 +27,18 @@ jobs:
       - if: steps.cache.outputs.cache-hit != 'true'
         run: |
           rustup toolchain install 1.100.1 --profile minimal && rustup default 1.100.1
-          ./scripts/release/build-release ${{ matrix.version }}
+          ./scripts/release/build-release
       - uses: actions/upload-artifact@v4
         with:
-          name: earlier-release-${{ matrix.version }}
+          name: previous-release
           path: ~/.cache/rollcall/target/tmp
 
   test:
-    needs: earlier-release
+    needs: previous-release
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      # Tests of compatibility read earlier releases from the history.
+      # Tests of compatibility read the previous release from the history.
       - uses: actions/checkout@v5
         with: {fetch-depth: 0}
       - uses: actions/setup-python@v6
@@ -50,7 +48,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}
       - uses: actions/download-artifact@v5
-        with: {pattern: earlier-release-*, merge-multiple: true, path: ~/.cache/rollcall/target/tmp}
+        with: {name: previous-release, path: ~/.cache/rollcall/target/tmp}
       - run: chmod +x ~/.cache/rollcall/target/tmp/rollcall-*
       # Network faults and the full disk need root.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run

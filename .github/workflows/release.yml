@@ -88,7 +88,7 @@ jobs:
           cd dist
           rm SHA256SUMS
           sha256sum -- * >SHA256SUMS
-          # A version such as 0.3.0-rc.1 must not become the latest release, which users install.
+          # A version such as 0.7.0-rc.1 must not become the latest release, which users install.
           prerelease=false
           if [[ "${GITHUB_REF_NAME%%+*}" == *-* ]]; then prerelease=true; fi
           gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes \

@@ -6,11 +6,11 @@ tests:
   - name: an upgrade that nobody finished, and one that was finished after a day
     interval: 1h
     input_series:
-      - {series: 'rollcall_program_feature_level{job="open", instance="a"}', values: "5x8 6x90"}
-      - {series: 'rollcall_program_feature_level{job="open", instance="b"}', values: "5x99"}
-      - {series: 'rollcall_feature_level{job="open", instance="a"}', values: "5x99"}
-      - {series: 'rollcall_program_feature_level{job="done", instance="c"}', values: "5x8 6x90"}
-      - {series: 'rollcall_feature_level{job="done", instance="c"}', values: "5x32 6x66"}
+      - {series: 'rollcall_program_feature_level{job="open", instance="a"}', values: "10x8 11x90"}
+      - {series: 'rollcall_program_feature_level{job="open", instance="b"}', values: "10x99"}
+      - {series: 'rollcall_feature_level{job="open", instance="a"}', values: "10x99"}
+      - {series: 'rollcall_program_feature_level{job="done", instance="c"}', values: "10x8 11x90"}
+      - {series: 'rollcall_feature_level{job="done", instance="c"}', values: "10x32 11x66"}
     alert_rule_test:
       - {eval_time: 80h, alertname: RollcallUpgradeUnfinished, exp_alerts: []}
       - eval_time: 90h
@@ -18,6 +18,6 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: open}
             exp_annotations:
-              summary: "open: the upgrade to feature level 6 has not been finished for three days"
+              summary: "open: the upgrade to feature level 11 has not been finished for three days"
               description: Until an operator finishes it, the cluster refuses requests that need the new level.
               runbook: docs/OPERATIONS.md#rollcallupgradeunfinished

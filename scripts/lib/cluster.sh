@@ -100,11 +100,6 @@ start_node() {
   local number=$1 port=$((base + 10 * ($1 - 1))) check_allow=127.0.0.0/8,::1 address
   local founders="127.0.0.1:$((base + 1)),127.0.0.1:$((base + 11)),127.0.0.1:$((base + 21))"
   local founding=(--node-name "node$number" --bootstrap-expect 3 --join "$founders" --replace-lost)
-  # scripts/long/overload also measures earlier releases.
-  if [[ "$("$bin" serve --help)" != *--bootstrap-expect* ]]; then
-    founding=(--bootstrap)
-    ((number == 1)) || founding=(--join "$founders")
-  fi
   for address in $(hostname -I 2>/dev/null || true); do check_allow+=",$address"; done
   in_background "$directory/node-$number.log" "$bin" serve --data-dir "$directory/node-$number" \
     --listen "127.0.0.1:$port" --peer-listen "127.0.0.1:$((port + 1))" \

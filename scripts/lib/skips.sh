@@ -12,7 +12,7 @@ remedy() {
   tool) say "Run ./scripts/test --all on Debian or Ubuntu with access to PyPI. Its step 'tools' says why an installation failed." ;;
   docker) say "Start a Docker engine with Compose that this user may use. cluster/base-image gets the image." ;;
   root) say "Run the gate as root, on a machine with /dev/net/tun." ;;
-  release) say "./scripts/release/build-release VERSION builds an earlier release from the history of this repository." ;;
+  release) say "./scripts/release/build-release builds the previous release from the history of this repository." ;;
   history) say "Run the gate in a clone with the whole history. git fetch --unshallow completes a shallow one." ;;
   package) say "./scripts/package && ./scripts/package --check" ;;
   esac

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from control_plane import run
-from release import CHART, ROOT, refused, unpack_chart
+from release import CHART, ROOT, refused, unpack_previous_chart
 from traffic import (
     ENDPOINT,
     MACHINES,
@@ -164,20 +164,27 @@ def lose_quorum(load: Workloads, machine: str, alive: list[str]) -> None:
     kubectl("uncordon", machine)
 
 
+def _versions() -> set[str]:
+    return {member["version"] for member in ask("cluster", "status")["members"]}
+
+
 def released_chart(load: Workloads) -> None:
-    """A release of 0.5 gets this chart and image with its values, and goes back."""
-    helm("install", "image=localhost/rollcall:0.5,separateMachines=required", unpack_chart("0.5", load.directory))
+    """A release of the previous chart gets this chart and image with its values, and goes back."""
+    previous_chart = unpack_previous_chart(load.directory)
+    helm("install", "image=localhost/rollcall:previous,separateMachines=required", previous_chart)
     rolled_out("rollcall")
     ask("register", "--id=kept", "--name=kept", "--url=http://a", "--ttl=1h")
-    steps: dict[str, Callable[[], str]] = {
-        "0.6": lambda: helm("upgrade", "image=localhost/rollcall:new"),
-        "0.5": lambda: command("helm", "rollback", "rollcall"),
-    }
-    for version, step in steps.items():
-        step()
-        rolled_out("rollcall")
-        assert all(it["version"].startswith(version) for it in ask("cluster", "status")["members"])
-        assert ask("get", "kept")["id"] == "kept"
+    [previous_version] = _versions()
+
+    helm("upgrade", "image=localhost/rollcall:new")
+    rolled_out("rollcall")
+    assert previous_version not in _versions()
+    assert ask("get", "kept")["id"] == "kept"
+
+    command("helm", "rollback", "rollcall")
+    rolled_out("rollcall")
+    assert _versions() == {previous_version}
+    assert ask("get", "kept")["id"] == "kept"
     command("helm", "uninstall", "rollcall", "--wait")
     kubectl("delete", "pvc", "--selector=app=rollcall")
 

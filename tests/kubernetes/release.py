@@ -14,7 +14,7 @@ from pods import PAUSE_S, Pods, call
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = "cluster/kubernetes/rollcall"
-COMMITS = {"0.2": "bacd0dd4", "0.3": "c0a7fbf0", "0.4": "1da849ce", "0.5": "7aa480f7"}
+PREVIOUS_COMMIT = "ec0e6e57"
 DEADLINE_S = 300
 
 T = TypeVar("T")
@@ -33,10 +33,10 @@ def until(
         time.sleep(pause_s)
 
 
-def unpack_chart(version: str, directory: Path) -> Path:
-    """Unpacks the chart of an earlier version below this directory, and returns its folder."""
+def unpack_previous_chart(directory: Path) -> Path:
+    """Unpacks the chart of the previous release below this directory, and returns its folder."""
     archive = directory / "released.tar"
-    run("git", "-C", str(ROOT), "archive", "-o", str(archive), COMMITS[version], CHART)
+    run("git", "-C", str(ROOT), "archive", "-o", str(archive), PREVIOUS_COMMIT, CHART)
     run("tar", "-xf", str(archive), "-C", str(directory))
     return directory / CHART
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from control_plane import Namespace, run
 from pods import Pods
-from release import CHART, ROOT, Release, refused, unpack_chart
+from release import CHART, ROOT, Release, refused, unpack_previous_chart
 
 
 def short(release: Release) -> None:
@@ -121,10 +121,10 @@ def refusals(release: Release) -> None:
     assert release.settled(3) == before
 
 
-def upgrade(release: Release, version: str = "0.2") -> None:
-    """A release of an earlier chart gets today's chart and image, goes back, and gets them one after the other."""
-    released = unpack_chart(version, release.pods.directory)
-    release.helm("install", "shop", str(released), "--set", f"image={release.image}:{version}")
+def upgrade(release: Release) -> None:
+    """A release of the previous chart gets today's chart and image, goes back, and gets them one after the other."""
+    released = unpack_previous_chart(release.pods.directory)
+    release.helm("install", "shop", str(released), "--set", f"image={release.image}:previous")
     before = release.settled(3)
     with release.heartbeats():
         for step in (
@@ -139,31 +139,15 @@ def upgrade(release: Release, version: str = "0.2") -> None:
         assert release.settled(3)["shop-0"] not in before.values()
 
 
-def upgrade_from_0_3(release: Release) -> None:
-    """As `upgrade`, from the chart and image of 0.3."""
-    upgrade(release, "0.3")
-
-
-def upgrade_from_0_4(release: Release) -> None:
-    """As `upgrade`, from the chart and image of 0.4."""
-    upgrade(release, "0.4")
-
-
-def upgrade_from_0_5(release: Release) -> None:
-    """As `upgrade`, from the chart and image of 0.5."""
-    upgrade(release, "0.5")
-
-
 def dependency(release: Release) -> None:
-    """As a dependency, the chart leaves the release's name to its parent, unless version 0.2 took it."""
+    """As a dependency, the chart leaves the release's name to its parent, unless its volumes have that name."""
     parent = release.pods.directory / "parent"
-    child = shutil.copytree(unpack_chart("0.2", release.pods.directory), parent / "charts/rollcall")
+    shutil.copytree(release.chart, parent / "charts/rollcall")
     (parent / "Chart.yaml").write_text("{apiVersion: v2, name: parent, version: 1.0.0}")
     # No machine has this label, because only the names matter.
     (parent / "values.yaml").write_text("rollcall: {image: 'a:1', replicas: 1, podSpec: {nodeSelector: {a: b}}}")
-    release.helm("install", "old", str(parent))
-    shutil.rmtree(child)
-    shutil.copytree(release.chart, child)
+    release.helm("install", "old", str(parent), "--set", "rollcall.fullnameOverride=old")
+    release.kubectl("annotate", "service", "old", "rollcall/chart-")
     for name in ("old", "new", "old", "new"):
         release.helm("upgrade", "--install", name, str(parent), "--set", "rollcall.enabled=true")
     assert release.kubectl("get", "statefulsets", "-o", "jsonpath={.items[*].metadata.name}") == "new-rollcall old"
@@ -274,9 +258,6 @@ ALL: tuple[Callable[[Release], None], ...] = (
     replace,
     refusals,
     upgrade,
-    upgrade_from_0_3,
-    upgrade_from_0_4,
-    upgrade_from_0_5,
     dependency,
     manifest,
     restore,
@@ -290,7 +271,7 @@ def main() -> None:
     scenarios = {scenario.__name__.replace("_", "-"): scenario for scenario in ALL}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--control-plane", required=True, help="its name")
-    parser.add_argument("--image", required=True, help="without a tag; the upgrades need IMAGE:0.2 to IMAGE:0.5")
+    parser.add_argument("--image", required=True, help="without a tag; the scenario `upgrade` needs IMAGE:previous")
     parser.add_argument("--label", default="rollcall.test=chart", help="for containers and networks")
     parser.add_argument("scenario", nargs="*", default=list(scenarios))
     options = parser.parse_args()

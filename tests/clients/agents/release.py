@@ -3,13 +3,13 @@
 import functools
 import lzma
 import os
-import re
 from pathlib import Path
 
+from harness.manual import Manual
 from harness.processes import CACHE, ROOT, FailedError, build_once, run_tool
 
-VERSION = "0.5"
-COMMIT = "7aa480f7"
+VERSION = "0.6"
+COMMIT = "ec0e6e57"
 
 
 @functools.cache
@@ -23,7 +23,7 @@ def program() -> Path:
     archive = ROOT / (releases or "") / COMMIT / "rollcall-linux-x86_64.xz"
     if not releases or not archive.is_file():
         raise FailedError(
-            f"the program of {VERSION} is missing; `scripts/release/build-release {VERSION}` builds it, "
+            f"the program of {VERSION} is missing; `scripts/release/build-release` builds it, "
             f"or set GATE_RELEASES to a folder that has {COMMIT}/{archive.name}"
         )
 
@@ -49,7 +49,6 @@ def checkout() -> Path:
     return build_once("release-sdks", {"commit": COMMIT}, extract)
 
 
-def block(page: str, containing: str) -> str:
-    """Returns the fenced block of one of the release's pages that has these words. They had no names yet."""
-    blocks = re.findall(r"^```\w+\n(.*?)^```$", (checkout() / page).read_text(), re.MULTILINE | re.DOTALL)
-    return str(next(text for text in blocks if containing in text))
+def block(name: str) -> str:
+    """Returns a block of the pages of the release's SDKs."""
+    return Manual(checkout() / "docs").block(name, is_secure=True)

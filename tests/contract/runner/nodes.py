@@ -53,9 +53,10 @@ class Cluster:
         for node in self.nodes:
             if node.is_healthy:
                 await node.ask("GET /readyz")
-                # A node tells clients of a change a moment later. Those of 0.4 never do.
+                # A node tells clients of a change a moment later.
                 told = (await node.ask("GET /api/services")).headers.get("rollcall-members")
-                expect(not told or len(json.loads(told)["addresses"]) == len(self.nodes), f"the list is {told}")
+                addresses = json.loads(told)["addresses"] if told else []
+                expect(len(addresses) == len(self.nodes), f"the list is {told}")
         status = await self.ask("GET /api/cluster/status")
         roles = [member["role"] for member in status["members"]]
         expect(roles == ["voter"] * len(self.nodes) and not status["members_changing"], f"the members are {roles}")

@@ -1,14 +1,9 @@
-{{- /*
-`helm upgrade --reuse-values` uses the defaults of the installed chart. So the templates do not rely on those of values.yaml
-for any value that version 0.2 lacks.
-*/}}
-
 {{- /* The name under which this release runs already. Empty before the installation, and without access to Kubernetes. */}}
 {{- define "rollcall.installedName" }}
 {{- range (lookup "v1" "Service" .Release.Namespace "").items }}
 {{- $labels := .metadata.labels | default dict }}
 {{- $release := dig "annotations" "meta.helm.sh/release-name" "" .metadata }}
-{{- /* A release may have the chart twice, by aliases. Version 0.2 did not write this annotation. */}}
+{{- /* A release may have the chart twice, by aliases. A Service that names no chart is ours, or its volumes would be lost. */}}
 {{- $chart := dig "annotations" "rollcall/chart" $.Chart.Name .metadata }}
 {{- if and (eq $release $.Release.Name) (eq $chart $.Chart.Name) (eq (get $labels "service") "nodes") }}
 {{- get $labels "app" }}
@@ -38,7 +33,10 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
 {{- define "rollcall.replicas" }}{{ .Values.replicaCount | default .Values.replicas | int }}{{ end }}
-{{- define "rollcall.port" }}{{ (.Values.service).port | default 7900 }}{{ end }}
+{{- define "rollcall.port" }}
+{{- /* `helm upgrade --reuse-values` keeps the defaults of the chart that was first installed, which may lack values of this one. */}}
+{{- required "service.port is missing: set it, or give --reset-then-reuse-values in place of --reuse-values" (.Values.service).port }}
+{{- end }}
 {{- define "rollcall.dnsPort" }}{{ (.Values.settings).dns_listen | default "8600" | regexFind "[0-9]+$" }}{{ end }}
 {{- define "rollcall.secret" }}{{ .Values.tls.secret | default (printf "%s-tls" (include "rollcall.fullname" .)) }}{{ end }}
 {{- define "rollcall.peerSecret" }}

@@ -139,7 +139,7 @@ annotations:
 {{- range $name, $claim := $claims }}
 {{ $name }}:
   accessModes: [ReadWriteOnce]
-  resources: {requests: {storage: {{ $claim.size | default "5Gi" | quote }}}}
+  resources: {requests: {storage: {{ quote $claim.size }}}}
   {{- with $claim.class }}
   storageClassName: {{ quote . }}
   {{- end }}

@@ -32,9 +32,7 @@ of no use to a pod whose machine does not answer.
 {{- end }}
 {{- if and $down (le (sub $count (len $down) | add -1) (div $count 2)) }}
 {{- $why := printf "this upgrade restarts the pods, and the cluster cannot do without one more while these are down: %s." (sortAlpha $down | join ", ") }}
-{{- /* Earlier charts did not name the partition, and a server-side apply removes only what Helm has named. */}}
-{{- $flag := dig "metadata" "annotations" "rollcall/template" "" $set | empty | ternary " --server-side=false" "" }}
-{{- $mend := printf "If the upgrade mends such a pod, add `--set updateStrategy=OnDelete%s`, delete the pod, and then go back to RollingUpdate." $flag }}
+{{- $mend := "If the upgrade mends such a pod, add `--set updateStrategy=OnDelete`, delete the pod, and then go back to RollingUpdate." }}
 {{- fail (printf "%s Bring them back first. %s To give up the quorum, add `--set restartAnyway=%d`" $why $mend .Release.Revision) }}
 {{- end }}
 {{- end }}

@@ -49,7 +49,7 @@ metadata:
   labels:
     {{- toYaml $labels | nindent 4 }}
 spec:
-  {{- $replicas := hasKey $sync "replicas" | ternary $sync.replicas 2 | int }}
+  {{- $replicas := int $sync.replicas }}
   replicas: {{ $replicas }}
   # A new pod that fails at its start stops the update.
   minReadySeconds: 5
@@ -85,7 +85,7 @@ spec:
           {{- include "rollcall.container" . | nindent 10 }}
           command: [rollcall, sync, kubernetes]
           args:
-            - {{ printf "--source=%s" ($sync.source | default "cluster") | quote }}
+            - {{ printf "--source=%s" $sync.source | quote }}
             {{- range $namespaces }}
             - --namespace={{ . }}
             {{- end }}
@@ -105,7 +105,7 @@ spec:
             {{- with $sync.tenant }}{{ $_ := set $settings "tenant" . }}{{ end }}
             {{- include "rollcall.variables" $settings | trim | nindent 12 }}
           resources:
-            {{- $sync.resources | default (dict "requests" (dict "cpu" "20m" "memory" "96Mi")) | toYaml | nindent 12 }}
+            {{- toYaml $sync.resources | nindent 12 }}
           {{- if or .Values.tls.enabled $token }}
           volumeMounts:
             {{- if .Values.tls.enabled }}

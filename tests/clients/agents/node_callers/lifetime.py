@@ -15,7 +15,7 @@ from . import replicas
 from .callers import Caller, Recipe, Turn
 from .replicas import Server, Version
 
-RELEASED = Version("list_users", registers_as_released=True)
+RELEASED = Version("list_users", is_released=True)
 CURRENT = Version("list_users")
 RENAMED = Version("search_users")
 
@@ -114,14 +114,10 @@ class Lifetime:
         self._verdict.require(not failures, f"{len(failures)} of {len(turns)} turns failed {when}: {failures[:1]}")
 
 
-def stays_open(
-    recipe: Recipe, server: Server, stage: Stage, verdict: Verdict, *, is_mcp: bool = True, has_sessions: bool = False
-) -> None:
-    """The release had no recipe for an A2A agent. A session has one replica, so its calls have no shares."""
-    lifetime = Lifetime(stage, verdict, recipe, server, RELEASED if is_mcp else CURRENT)
+def stays_open(recipe: Recipe, server: Server, stage: Stage, verdict: Verdict, *, has_sessions: bool = False) -> None:
+    """The first replicas are the last release's. A session has one replica, so its calls have no shares."""
+    lifetime = Lifetime(stage, verdict, recipe, server, RELEASED)
     lifetime.converse("at the start")
-    if is_mcp:
-        lifetime.deploy(CURRENT)
     lifetime.deploy(RENAMED)
     if not has_sessions:
         lifetime.judge_shares()

@@ -55,7 +55,8 @@ class Version:
     """What a deploy changes."""
 
     other_tool: str
-    registers_as_released: bool = False
+    is_released: bool = False
+    """Whether the recipe and the SDK are those of the last release."""
 
 
 Server = Callable[[Stage, int, Version], Launch]
@@ -66,6 +67,16 @@ def released_modules() -> Path:
     return packages.node_modules(packages.PINS, release.checkout())
 
 
+def _recipe(stage: Stage, name: str, port: int, version: Version) -> str:
+    return at_loopback(release.block(name), port) if version.is_released else stage.block(name, port)
+
+
+def _launch(stage: Stage, code: str, port: int, version: Version) -> Launch:
+    if version.is_released:
+        return stage.node(f"released/replica-{port}.mjs", code, modules=released_modules())
+    return stage.node(f"replica-{port}.mjs", code)
+
+
 def _replace_span(code: str, first: str, last: str, new: str) -> str:
     """Replaces all from the words `first` to the next words `last`."""
     start = code.index(first)
@@ -74,25 +85,22 @@ def _replace_span(code: str, first: str, last: str, new: str) -> str:
 
 def mcp_server(stage: Stage, port: int, version: Version, *, generation: int, has_sessions: bool = False) -> Launch:
     """The recipe for this generation of the official SDK. The first answers each call by an event stream."""
-    code = stage.block("node-mcp", port)
+    code = _recipe(stage, "node-mcp", port, version)
     if generation == 1:
-        imports, _, route = stage.block("node-mcp-1", port).partition("\n\n")
+        imports, _, route = _recipe(stage, "node-mcp-1", port, version).partition("\n\n")
         code = re.sub(r"(import .*@modelcontextprotocol.*\n)+", f"{imports}\n", code)
         if has_sessions:
             route = node_route_with_sessions("StreamableHTTPServerTransport", NODE_MCP_1_TRANSPORT)
         code = _replace_span(code, "const handle =", "request.body));", route)
     tools = _TOOLS.replace("OTHER", version.other_tool)
     code = at_loopback(_WORK, port) + _replace_span(code, '  mcp.registerTool("translate"', "return mcp;", tools)
-    if not version.registers_as_released:
-        return stage.node(f"replica-{port}.mjs", code)
-    registration = release.block("sdk/typescript/README.md", "capabilities: tools").partition("me.report(")[0]
-    code = _replace_span(code, "// The server lists", "self.close();", f"{{\n{at_loopback(registration, port)}}}")
-    return stage.node(f"released/replica-{port}.mjs", code, modules=released_modules())
+    return _launch(stage, code, port, version)
 
 
 def a2a_agent(stage: Stage, port: int, version: Version, *, prefers_rest: bool) -> Launch:
     """The recipe with both bindings. The URL for HTTP+JSON is not below the registered one."""
-    code = _replace_span(stage.block("node-a2a", port), "const executor =", "async cancelTask() {},\n};", _EXECUTOR)
+    code = _recipe(stage, "node-a2a", port, version)
+    code = _replace_span(code, "const executor =", "async cancelTask() {},\n};", _EXECUTOR)
     rpc = '{ url, protocolBinding: "JSONRPC", protocolVersion: "1.0" }'
     rest = '{ url: new URL("/rest", url).href, protocolBinding: "HTTP+JSON", protocolVersion: "1.0" }'
     code = replace_once(code, rpc, f"{rest}, {rpc}" if prefers_rest else f"{rpc}, {rest}")
@@ -101,7 +109,7 @@ def a2a_agent(stage: Stage, port: int, version: Version, *, prefers_rest: bool) 
     # Only the preferred binding is served, so the scenario fails if the client takes the other.
     if prefers_rest:
         code = replace_once(code, 'app.use("/a2a", jsonRpcHandler(', 'app.use("/rest", restHandler(')
-    return stage.node(f"replica-{port}.mjs", at_loopback(_WORK, port) + code)
+    return _launch(stage, at_loopback(_WORK, port) + code, port, version)
 
 
 def start(stage: Stage, server: Server, version: Version, count: int) -> list[Replica]:

@@ -34,8 +34,8 @@ def _scenarios() -> dict[str, Scenario]:
         scenarios[name] = partial(stays_open, recipe, STATELESS)
         scenarios[f"{name}-streams"] = partial(stays_open, recipe, STREAMING)
         scenarios[f"{name}-sessions"] = partial(stays_open, recipe, WITH_SESSIONS, has_sessions=True)
-    scenarios["a2a"] = partial(stays_open, A2A_RECIPE, partial(a2a_agent, prefers_rest=False), is_mcp=False)
-    scenarios["a2a-rest"] = partial(stays_open, A2A_RECIPE, partial(a2a_agent, prefers_rest=True), is_mcp=False)
+    scenarios["a2a"] = partial(stays_open, A2A_RECIPE, partial(a2a_agent, prefers_rest=False))
+    scenarios["a2a-rest"] = partial(stays_open, A2A_RECIPE, partial(a2a_agent, prefers_rest=True))
     scenarios["serves-and-calls"] = partial(starts_first, WITH_SESSIONS)
     return scenarios
 

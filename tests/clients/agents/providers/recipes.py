@@ -74,7 +74,7 @@ _PYTHON_SLOW_TASK = f"""
             await asyncio.sleep(seconds)
 """
 
-# 200 schemas of 7 kB are more than the 1 MiB that the nodes of 0.5 take.
+# 200 schemas of 7 kB are about half of the 3 MiB that a node takes.
 _PYTHON_HUGE_TOOLS = """
 import pydantic, typing
 

@@ -6,7 +6,7 @@ from functools import partial
 from agents import packages, release
 from agents.suite import Scenario, Suite
 
-from . import entry_scenarios, stop_scenarios, upgrade_scenarios
+from . import entry_scenarios, stop_scenarios
 from .calls import LEGACY, MODERN
 from .recipes import RECIPES, python_with_mcp_1
 from .remedies import OTHER_REMEDIES, PYTHON_SERVERS
@@ -90,25 +90,6 @@ def _idle_stops() -> dict[str, Scenario]:
     return scenarios
 
 
-def _with_old_nodes() -> dict[str, Scenario]:
-    scenarios: dict[str, Scenario] = {}
-    for name, provider in PROVIDERS.items():
-        scenarios[name] = partial(upgrade_scenarios.works_with_old_nodes, provider)
-    for name, provider in HUGE_PROVIDERS.items():
-        scenarios[name] = partial(upgrade_scenarios.says_nodes_are_too_old, provider)
-    return scenarios
-
-
-def _with_old_programs() -> dict[str, Scenario]:
-    scenarios: dict[str, Scenario] = {}
-    for language in upgrade_scenarios.OLD_RECIPES:
-        deploy = partial(upgrade_scenarios.old_callers_in_deploy, language)
-        scenarios[f"{language}-old-recipe"] = partial(upgrade_scenarios.old_recipe_works, language)
-        scenarios[f"{language}-to-recipe"] = partial(deploy, RECIPES[f"{language}-mcp"].provider)
-        scenarios[f"{language}-to-run"] = partial(deploy, under_run("mcp", server("mcp-2.mjs")))
-    return scenarios
-
-
 SUITES = [
     Suite("agents-found", _entries(), NEEDS, at_once=3),
     Suite("agents-by-address", _comparisons(), NEEDS, at_once=3, node_settings=("check_allow=127.0.0.0/8",)),
@@ -117,6 +98,5 @@ SUITES = [
     # times as long while other scenarios start their programs.
     Suite("agents-idle-stop", _idle_stops(), NEEDS, at_once=1),
     Suite("agents-long-calls", _long_calls(), NEEDS, at_once=len(_long_calls())),
-    Suite("agents-old-nodes", _with_old_nodes(), [release.program, *NEEDS], at_once=3, node_program=release.program),
-    Suite("agents-old-programs", _with_old_programs(), [upgrade_scenarios.released_node_modules, *NEEDS], at_once=3),
+    Suite("agents-old-nodes", _entries(), [release.program, *NEEDS], at_once=3, node_program=release.program),
 ]

@@ -60,7 +60,7 @@ def _stateless(stage: Stage, port: int, is_new: bool) -> Launch:
     """The old version is the last release's recipe, with that release's SDK."""
     if is_new:
         return stage.python(f"server-{port}.py", _with_tools(stage.block("python-mcp", port), port, is_new))
-    recipe = at_loopback(release.block("sdk/python/docs/register.md", "MCPServer("), port)
+    recipe = at_loopback(release.block("python-mcp"), port)
     return stage.python(f"server-{port}.py", _with_tools(recipe, port, is_new), checkout=release.checkout())
 
 
