@@ -22,7 +22,7 @@ add_documents() {
   "$@" completions bash >"$release/completions/rollcall"
   "$@" completions zsh >"$release/completions/_rollcall"
   "$@" completions fish >"$release/completions/rollcall.fish"
-  cp LICENSE "$licenses" "$release"
+  cp CHANGELOG.md LICENSE "$licenses" "$release"
   workspace_version >"$release/VERSION"
 }
 

@@ -37,6 +37,10 @@ QUESTIONS = {
         "registry down",
         "all nodes down",
     ],
+    "CHANGELOG.html#changelog": [
+        "changelog",
+        "release notes",
+    ],
 }
 
 

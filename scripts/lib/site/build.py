@@ -19,7 +19,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 SITE = ROOT / "target/site"
 SIDEBAR = "docs/SUMMARY.md"
-PAGE = re.compile(r"(README|SECURITY|CONTRIBUTING|docs/.+|sdk/[^/]+/(README|docs/.+))\.md")
+PAGE = re.compile(r"(README|CHANGELOG|SECURITY|CONTRIBUTING|docs/.+|sdk/[^/]+/(README|docs/.+))\.md")
 SIDEBAR_LINK = re.compile(r"(?<=\]\()[^)]+(?=\))")
 HTML_LINK = re.compile(r'(?P<start><(?P<tag>a|img|source)\b[^>]*? (?:href|src|srcset)=")(?P<url>[^"]*)')
 

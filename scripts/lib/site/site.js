@@ -25,7 +25,7 @@
   /** @type {[RegExp, number][]} */
   const WEIGHTS = [
     [/^(docs\/(internals\/|ARCHITECTURE|README)|CONTRIBUTING)/, 0.55],
-    [/^docs\/(reference\/|protocols\/|API|BENCHMARKS|operate\/versions)|^sdk\/[^/]+\/docs\//, 0.85],
+    [/^docs\/(reference\/|protocols\/|API|BENCHMARKS)|^CHANGELOG|^sdk\/[^/]+\/docs\//, 0.85],
   ];
   // Other spellings and words for the same thing, in the pages and in what people type.
   /** @type {[RegExp, string][]} */
@@ -39,7 +39,7 @@
     [/\b(disappear|vanish)\w*/g, "gone"],
     [/\b(die[sd]?|crash\w*)\b/g, "fail"],
     [/\b(roll(ing)? back|go(ing)? back|downgrad\w*)\b/g, "rollback"],
-    [/\b(change ?log|release notes)\b/g, "upgrade notes"],
+    [/\b(change log|(release|upgrade) notes)\b/g, "changelog"],
     [/\bk8s\b/g, "kubernetes"],
     [/\bssl\b/g, "tls"],
     [/\bcert(s?)\b/g, "certificate$1"],

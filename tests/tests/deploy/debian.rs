@@ -143,7 +143,8 @@ fn unit_finds_its_files_in_the_package() {
     let (release, package) = (directory.path().join("release"), directory.path().join("rollcall.deb"));
     for (file, content) in [
         ("rollcall", "#!/bin/sh\n"),
-        ("VERSION", "0.3.0-rc.1\n"),
+        ("VERSION", "0.7.0-rc.1\n"),
+        ("CHANGELOG.md", ""),
         ("THIRD-PARTY-LICENSES", ""),
         ("man/rollcall.1", ""),
         ("completions/rollcall", ""),
@@ -163,6 +164,7 @@ fn unit_finds_its_files_in_the_package() {
 
     let installed = directory.path().join("installed");
     output(Command::new("dpkg-deb").arg("-x").arg(&package).arg(&installed));
+    assert!(installed.join("usr/share/doc/rollcall/changelog.gz").is_file(), "the package lacks the changelog");
     let unit = fs::read_to_string(installed.join("usr/lib/systemd/system/rollcall.service")).expect("the unit");
     let command = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/")).expect("the command");
     let paths: Vec<_> = command.split(' ').filter(|word| word.contains('/')).collect();
@@ -175,5 +177,5 @@ fn unit_finds_its_files_in_the_package() {
     let services = unit.lines().find_map(|line| line.strip_prefix("Environment=DIRECTORY=/")).expect("the directory");
     assert!(installed.join(services).is_dir() && unit.contains("ExecStart=/usr/bin/rollcall "), "{unit}");
     // For dpkg, the release is newer than its candidate.
-    assert_eq!(output(Command::new("dpkg-deb").arg("-f").arg(&package).arg("Version")), "0.3.0~rc.1\n");
+    assert_eq!(output(Command::new("dpkg-deb").arg("-f").arg(&package).arg("Version")), "0.7.0~rc.1\n");
 }

@@ -14,7 +14,7 @@ fn write_release(release: &Path) {
     fs::create_dir_all(release.join("man")).expect("a new directory");
     for (file, content) in [
         ("rollcall", PROGRAM),
-        ("VERSION", b"0.3.0-rc.1\n"),
+        ("VERSION", b"0.7.0-rc.1\n"),
         ("LICENSE", b"ours"),
         ("THIRD-PARTY-LICENSES", b"theirs"),
         ("man/rollcall.1", b"a page"),
@@ -42,7 +42,7 @@ fn wheel_installs_the_program_only_on_its_own_platform() {
     write_release(&home.join("release"));
     let build = |platform: &str| {
         succeeds(command(&workspace().join("cluster/wheel/build"), &["release", platform, "."]));
-        format!("./rollcall_registry-0.3.0rc1-py3-none-{platform}.whl")
+        format!("./rollcall_registry-0.7.0rc1-py3-none-{platform}.whl")
     };
 
     let wheel = build(&format!("manylinux_2_28_{}", std::env::consts::ARCH));
