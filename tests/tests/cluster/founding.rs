@@ -251,7 +251,7 @@ async fn p17_cluster_grows_shrinks_and_grows_on_the_same_directories() {
     assert_eq!(voters(&nodes[..1]).await, [1]);
     nodes[1].term();
     assert!(nodes[1].wait_for_exit(DEADLINE).await.success());
-    // The chart of version 0.2 leaves this file.
+    // A volume may have this file, which the start script of an earlier chart wrote.
     fs::write(nodes[1].data_dir().join("removed-in-pod"), "").unwrap();
 
     // An empty first node founds nothing with the directory of a removed one.
