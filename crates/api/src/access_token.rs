@@ -1,11 +1,9 @@
 //! Access tokens, which identify callers and limit what they may do.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-
-pub use crate::released::tokens::{
-    CreateTokenRequest, CreatedToken, TokenInfo, TokenList, TokensResponse, WhoAmIResponse, WithMoreVerbs,
-};
+use utoipa::openapi::schema::{ArrayBuilder, ObjectBuilder, SchemaType};
+use utoipa::openapi::{RefOr, Schema, Type};
+use utoipa::{PartialSchema, ToSchema};
 
 /// What a caller may do. Each role includes the ones before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -23,8 +21,9 @@ pub enum AccessRole {
 }
 
 /// An action that a token can be limited to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum Verb {
     Read,
     Watch,
@@ -35,23 +34,33 @@ pub enum Verb {
     Define,
     Operate,
     Administer,
+    /// Download a backup. A response has it in `more_verbs`, because the SDK of 0.6 cannot read it in `verbs`.
+    Backup,
+    /// A verb of a later release.
+    #[serde(other)]
+    Other,
 }
 
-/// An action.
-// Released clients parse `Verb` in responses, so only requests can have this type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum AnyVerb {
-    Read,
-    Watch,
-    Register,
-    Heartbeat,
-    Deregister,
-    Define,
-    Operate,
-    Administer,
-    Backup,
+/// The words that `verbs` has in a response. A request can also have `backup`.
+const RESPONSE_VERBS: [&str; 8] =
+    ["read", "watch", "register", "heartbeat", "deregister", "define", "operate", "administer"];
+
+impl PartialSchema for Verb {
+    fn schema() -> RefOr<Schema> {
+        let verb = ObjectBuilder::new().schema_type(Type::String).enum_values(Some(RESPONSE_VERBS));
+        verb.description(Some("An action that a token can be limited to.")).into()
+    }
+}
+
+impl ToSchema for Verb {}
+
+fn requested_verbs_schema() -> ArrayBuilder {
+    let words = RESPONSE_VERBS.into_iter().chain(["backup"]);
+    let verb =
+        ObjectBuilder::new().schema_type(Type::String).enum_values(Some(words)).description(Some("An action."));
+    ArrayBuilder::new().schema_type(SchemaType::from_iter([Type::Array, Type::Null])).items(verb).description(Some(
+        "The actions that the token allows. Default: all of its role; for an operator, not `backup`.",
+    ))
 }
 
 /// `GET /api/whoami`: who the caller is, and what it may do.
@@ -149,8 +158,8 @@ pub struct TokenRequest {
     pub services: Option<Vec<String>>,
     /// The actions that the token allows. Default: all of its role; for an operator, not `backup`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(inline)]
-    pub verbs: Option<Vec<AnyVerb>>,
+    #[schema(schema_with = requested_verbs_schema)]
+    pub verbs: Option<Vec<Verb>>,
     /// How long the token is valid, 1,000 ms to ten years of cluster time. Default: until it is revoked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
@@ -247,6 +256,17 @@ pub struct RevokeTokenResponse {
     pub revoked: bool,
 }
 
-pub(crate) fn patterns(services: &[String], exact: &[String]) -> Vec<String> {
+fn patterns(services: &[String], exact: &[String]) -> Vec<String> {
     services.iter().map(|text| if exact.contains(text) { text.clone() } else { format!("{text}*") }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn verb_of_a_later_release_can_be_read() {
+        let verbs: Vec<Verb> = serde_json::from_str(r#"["read", "backup", "audit"]"#).expect("verbs");
+        assert_eq!(verbs, [Verb::Read, Verb::Backup, Verb::Other]);
+    }
 }

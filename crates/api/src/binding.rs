@@ -46,7 +46,7 @@ pub struct BindingRule {
     /// What the claim `aud` must name. Required, except with `certificate`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audience: Option<String>,
-    /// The claim that must name `audience`, for tokens without `aud`. It needs feature level 8.
+    /// The claim that must name `audience`, for tokens without `aud`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audience_claim: Option<String>,
     /// Whether the rule is for client certificates.

@@ -7,7 +7,6 @@ use serde_json::Value;
 use utoipa::ToSchema;
 
 use crate::instance::Instance;
-pub use crate::released::instances::{ChangesResponse, InstanceChange};
 use crate::service::Status;
 use crate::watch::UpdateType;
 

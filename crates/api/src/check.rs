@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::operator::Verdict;
-pub use crate::released::instances::{CheckInfo, CheckResultsResponse, ChecksResponse};
 use crate::service::{UnknownWord, words};
 
 words! {
@@ -214,7 +213,7 @@ pub struct CheckHistory {
 }
 
 /// `PUT /api/checks`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChecksRequest {
     pub scope: CheckScope,

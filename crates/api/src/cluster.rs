@@ -5,7 +5,6 @@ use utoipa::ToSchema;
 
 use crate::cluster_report::PeerError;
 use crate::node_name::NamedNode;
-pub use crate::released::cluster::{ClusterStatusResponse, MemberInfo};
 
 /// `GET /api/cluster/status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -139,11 +138,10 @@ pub struct Member {
     pub peer_address: String,
     /// Whether the node that responds can reach it.
     pub reachable: bool,
-    /// When its process started: RFC 3339, by its own clock. Absent if it does not respond, or runs an older version.
+    /// When its process started: RFC 3339, by its own clock. Absent if it does not respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<String>,
-    /// The problems that `/readyz?verbose` lists at this node. Absent if it does not respond, or runs an older
-    /// version.
+    /// The problems that `/readyz?verbose` lists at this node. Absent if it does not respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warnings: Option<Vec<NodeWarning>>,
     /// `null` while the node that responds does not know it.
@@ -169,7 +167,6 @@ pub struct Member {
 }
 
 impl Member {
-    /// Nodes before version 0.3 send no name, so it then comes from the address.
     pub fn named(&self) -> NamedNode {
         NamedNode::new(self.node_id, self.name.as_deref(), &self.peer_address, &self.api_address)
     }
@@ -193,7 +190,7 @@ pub enum Role {
 }
 
 /// `POST /api/cluster/members`: adds a node that waits to join.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AddMemberRequest {
     /// `host:port` of the node's peer port.
     pub peer_address: String,
@@ -206,7 +203,7 @@ pub struct AddMemberRequest {
 }
 
 /// `POST /api/cluster/members/{id}/replace`: the node that replaces this one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplaceMemberRequest {
     /// `host:port` of the peer port of a learner, or of a node that waits to join.
     pub peer_address: String,
@@ -216,7 +213,7 @@ pub struct ReplaceMemberRequest {
 }
 
 /// `POST /api/cluster/members/{id}/address`: the node's new addresses.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RelocateMemberRequest {
     /// `host:port` of the peer port. The node must already respond there.
     pub peer_address: String,

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::instance::Instance;
-pub use crate::released::instances::DiscoverResponse;
 use crate::search::{MatchSchema, SearchMethod};
 use crate::service::{UnknownWord, words};
 

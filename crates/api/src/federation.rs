@@ -30,7 +30,7 @@ words! {
 }
 
 /// `POST /api/federation/peers`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct AddPeerRequest {
     /// 1 to 64 ASCII letters, digits, `-`, `_`, `.`, `:`.
     pub name: String,

@@ -16,7 +16,7 @@ use crate::operator::{HealthInfo, Orders};
 use crate::ranking::RankInfo;
 use crate::service::{Auth, Capability, Endpoint, Kind, Locality, Protocol, Status, UnknownWord, Visibility, words};
 
-pub(crate) fn is_false(flag: &bool) -> bool {
+fn is_false(flag: &bool) -> bool {
     !flag
 }
 
@@ -150,13 +150,9 @@ impl Instance {
 
     /// What an MCP server claims about one of its tools, such as `destructiveHint` and `idempotentHint`.
     pub fn annotations(&self, tool: &str) -> Option<&Map<String, Value>> {
-        annotations(&self.capabilities, tool)
+        let capability = self.capabilities.iter().find(|capability| capability["capability_name"] == tool)?;
+        capability["performance_metrics"]["annotations"].as_object()
     }
-}
-
-pub(crate) fn annotations<'a>(capabilities: &'a [Value], tool: &str) -> Option<&'a Map<String, Value>> {
-    let capability = capabilities.iter().find(|capability| capability["capability_name"] == tool)?;
-    capability["performance_metrics"]["annotations"].as_object()
 }
 
 words! {

@@ -5,12 +5,16 @@
 //! rules are here, because nodes and clients must apply them alike: [`address`], [`node_name`], [`selection`] and
 //! [`BindingRule::warning`].
 //!
-//! - Field names are a contract. New fields may appear, but no field is renamed or changes its meaning.
+//! - The previous release's clients must read every response, and its nodes send no field that is newer. So a new field
+//!   is optional.
 //! - A unit is the last part of a name: `ttl_ms` is in milliseconds. Times for people are RFC 3339 text in UTC.
 //! - Absent optional fields of a request are not sent, because a server refuses fields that it does not know.
 //! - Doc comments of the types are the descriptions in `docs/openapi.json`.
-//! - An object that grows has one complete type, which is `non_exhaustive`: see [`build!`]. The module `released` keeps
-//!   its earlier forms for the programs that use them.
+//! - Each object has one type, which gains a field when the object does. So a program ends a pattern with `..`, and
+//!   takes the fields that it does not set from `Default`, which every request has: see [`build!`].
+//! - A response can carry a new word of an enum only if the previous release's clients read it. So the enum first
+//!   becomes `non_exhaustive` and gets a variant for unknown words, as [`Verb`] has.
+//! - Generated clients name their types after the schemas, so a schema keeps its name by `#[schema(as = …)]`.
 //!
 //! Read in this order: [`Registration`], [`Instance`], [`service`], [`lease`], [`discovery`], [`group`], [`ranking`],
 //! [`operator`], [`check`], [`protection`], [`alert`], [`quota`], [`watch`], [`change`], [`cluster`], [`signature`],
@@ -44,7 +48,6 @@ pub mod quota;
 pub mod ranking;
 mod refused_registration;
 mod registration;
-mod released;
 pub mod search;
 pub mod segment;
 pub mod selection;
@@ -55,7 +58,7 @@ mod tenant_trouble;
 pub mod watch;
 
 pub use access_token::{
-    AccessMode, AccessRole, AccessToken, AccessTokens, AnyVerb, CallerRights, IssuedToken, RevokeTokenResponse,
+    AccessMode, AccessRole, AccessToken, AccessTokens, CallerRights, IssuedToken, RevokeTokenResponse,
     RotateTokenRequest, TenantAccess, TokenRequest, TokenStatus, Verb,
 };
 pub use address::{Address, Host};
@@ -100,20 +103,11 @@ pub use problem::{Fault, Problem, ReadinessCheck, WriteOutcome};
 pub use protection::{ProtectionRequest, ProtectionResponse, ProtectionRule};
 pub use quota::{QuotaExceeded, QuotaKind, QuotaLimits, QuotaResponse, QuotaUsage, TenantInfo, TenantsResponse};
 pub use ranking::{
-    PickStrategy, PickedInstance, RankInfo, RankWeights, RankingRequest, RankingResponse, Strategy, TrustInfo,
-    TrustRequest, TrustsResponse,
+    PickStrategy, PickedInstance, RankInfo, RankWeights, RankingRequest, RankingResponse, TrustInfo, TrustRequest,
+    TrustsResponse,
 };
 pub use refused_registration::{RefusedRegistration, RefusedRegistrations};
 pub use registration::{Registered, Registration};
-pub use released::cluster::{ClusterReport, ClusterStatusResponse, MemberDetails, MemberInfo};
-pub use released::instances::{
-    ChangesResponse, CheckInfo, CheckResultsResponse, ChecksResponse, DiscoverResponse, InstanceChange, Match,
-    OperatorOrders, OrderInfo, OrderResponse, OrdersResponse, PickResponse, PickedMatch, RegisterRequest,
-    RegisterResponse, SearchResponse, ServiceObject, ServiceUpdate, StandingOrders, WsResponse,
-};
-pub use released::tokens::{
-    CreateTokenRequest, CreatedToken, Identity, TokenInfo, TokenList, TokensResponse, WhoAmIResponse, WithMoreVerbs,
-};
 pub use search::{Relevance, SearchMethod};
 pub use service::{
     Auth, AuthType, Capability, CapabilityDetail, DeregisterRequest, DeregisterResponse, Endpoint, Kind, Locality,
@@ -135,8 +129,8 @@ pub const PEER_PORT: u16 = 7901;
 /// A token counts as in use for this long after a request with it, so that the token of a weekly job counts too.
 pub const TOKEN_IN_USE_MS: u64 = 7 * 86_400_000;
 
-/// Stands for the literal that a `non_exhaustive` struct cannot have: `build!(Registration { name, url, weight: Some(2) })`.
-/// All other fields have their defaults.
+/// Creates a struct from some of its fields: `build!(Registration { name, url, weight: Some(2) })`. All other fields have
+/// their defaults. Unlike a literal, this also works for a `non_exhaustive` struct.
 #[macro_export]
 macro_rules! build {
     ($($type:ident)::+ { $($field:ident $(: $value:expr)?),+ $(,)? }) => {{

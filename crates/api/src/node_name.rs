@@ -1,6 +1,6 @@
 //! The names of nodes, and which node an operator means.
 //!
-//! Nodes and the command line apply the same rule. So names also work with nodes of 0.2, which know only numbers.
+//! Nodes and the command line apply the same rule.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -136,7 +136,7 @@ pub fn number_and_name(nodes: &[NamedNode], node_id: u64) -> Option<String> {
 
 /// Adds the names to a message that says `node 5`, `nodes 1, 2 and 5` or `silent: 2, 5`.
 ///
-/// It works on finished text, because messages also come from nodes of earlier releases. A number before a parenthesis
+/// It works on finished text, because messages also come from other nodes. A number before a parenthesis
 /// stays, so a second call changes nothing. So do `its node 5` and `node 5 of …`, which may count another cluster's nodes.
 pub fn with_names(message: &str, nodes: &[NamedNode]) -> String {
     let words: Vec<&str> = message.split(' ').collect();

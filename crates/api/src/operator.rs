@@ -7,12 +7,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::order_filter::{FilterOrder, OrderFilter};
-pub use crate::released::instances::{OperatorOrders, OrderInfo, OrderResponse, OrdersResponse, StandingOrders};
 use crate::service::{Status, UnknownWord, words};
 
 words! {
-    /// The result of health checks. `error` comes from a check with a `url`. Nodes of release 6e6da21 also report it if
-    /// a check could not run.
+    /// The result of health checks. `error` comes from a check with a `url`.
     Verdict { Healthy = "healthy", Degraded = "degraded", Error = "error" }
 }
 

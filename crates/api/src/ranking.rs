@@ -8,15 +8,9 @@ use utoipa::ToSchema;
 
 use crate::discovery::FederatedSource;
 use crate::instance::Instance;
-pub use crate::released::instances::PickResponse;
 use crate::search::{MatchSchema, SearchMethod};
 use crate::service::{UnknownWord, words};
 
-words! {
-    /// How one of several instances is chosen, without `least_loaded`. Programs match these words without an arm for
-    /// others, so no word can be added. [`PickStrategy`] has all.
-    Strategy { Rank = "rank", Weighted = "weighted", RoundRobin = "round_robin" }
-}
 words! {
     /// How one of several instances is chosen.
     #[derive(Default)]

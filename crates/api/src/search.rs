@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::instance::Instance;
-pub use crate::released::instances::{Match, PickedMatch, SearchResponse};
 
 /// How well an instance fits a task. Only with `task`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -7,8 +7,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-pub use crate::released::instances::{RegisterRequest, RegisterResponse, ServiceObject};
-
 macro_rules! words {
     // `tt` and not `literal`: a captured literal is wrapped, and the schema's derive macro would not recognise it.
     ($(#[$doc:meta])* $name:ident { $($(#[$attribute:meta])* $variant:ident = $word:tt),+ $(,)? }) => {
@@ -87,14 +85,16 @@ words! {
 }
 words! {
     /// The HTTP method of an endpoint.
+    #[derive(Default)]
     Method {
-        Get = "GET", Post = "POST", Put = "PUT", Delete = "DELETE", Patch = "PATCH", Options = "OPTIONS", Head = "HEAD",
+        #[default] Get = "GET", Post = "POST", Put = "PUT", Delete = "DELETE", Patch = "PATCH", Options = "OPTIONS", Head = "HEAD",
     }
 }
 words! {
     /// How clients authenticate to an instance.
+    #[derive(Default)]
     AuthType {
-        None = "none", ApiKey = "api_key", Jwt = "jwt", Oauth = "oauth",
+        #[default] None = "none", ApiKey = "api_key", Jwt = "jwt", Oauth = "oauth",
         Certificate = "certificate", Signature = "signature",
     }
 }
@@ -143,7 +143,7 @@ pub struct CapabilityDetail {
 }
 
 /// One operation that an instance offers.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Endpoint {
     pub path: String,
@@ -166,7 +166,7 @@ pub struct Endpoint {
 }
 
 /// How clients authenticate to an instance. The registry stores this but never checks or uses it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Auth {
     #[serde(rename = "type")]

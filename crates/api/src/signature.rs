@@ -10,10 +10,12 @@ use crate::service::{UnknownWord, words};
 
 words! {
     /// How a tenant treats signatures.
+    #[derive(Default)]
     SignatureMode {
         /// Signatures are stored but not checked.
         Off = "off",
         /// A signature must be valid, and owners with a known key must sign.
+        #[default]
         Accepted = "accepted",
         /// Every registration must be signed.
         Required = "required",
@@ -29,7 +31,7 @@ pub struct SignaturesResponse {
     pub own: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SetSignaturesRequest {
     pub mode: SignatureMode,
 }
@@ -53,7 +55,7 @@ pub struct OwnerKeysResponse {
     pub next_after: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PutOwnerKeyRequest {
     /// Ed25519: 32 bytes in base64 or hexadecimal, with or without `ed25519:` before them.
     pub public_key: String,

@@ -6,7 +6,8 @@
 //! |---|---|
 //! | `snapshot` | [`InstanceSnapshot`] |
 //! | `change` | [`InstanceUpdate`] |
-//! | `synced`, `bookmark`, `resync` | [`Reached`] |
+//! | `synced`, `resync` | [`Reached`] |
+//! | `bookmark` | [`Bookmark`] |
 //!
 //! `change`, `synced` and `bookmark` have a [`ResumePoint`] in `id`. A `snapshot` has none, because a client that
 //! received only part of it must start again. Changes of other clusters' instances have none either, because they do
@@ -21,7 +22,6 @@ use utoipa::ToSchema;
 
 use crate::instance::Instance;
 use crate::problem::Problem;
-pub use crate::released::instances::{ServiceUpdate, Snapshot, WsResponse};
 use crate::service::{UnknownWord, words};
 
 words! {

@@ -141,7 +141,7 @@ impl Documents {
 
 #[cfg(test)]
 mod tests {
-    use rollcall_api::RegisterRequest;
+    use rollcall_api::Registration;
 
     use super::*;
 
@@ -149,7 +149,7 @@ mod tests {
     fn document_is_a_registration_with_metadata_of_the_given_size() {
         let documents = Documents::new("a-".into(), (0..3).map(|n| Shape::usual(format!("s-{n}"), n, 300, 30_000)));
         for number in [0, 1, 7] {
-            let registration: RegisterRequest = serde_json::from_slice(&documents.render(number)).expect("JSON");
+            let registration: Registration = serde_json::from_slice(&documents.render(number)).expect("JSON");
             assert_eq!(registration.id, Some(format!("a-{number}")));
             assert_eq!(registration.name, format!("s-{}", number % 3));
             assert_eq!(registration.tags.map(|tags| tags.len()), Some(5));
@@ -162,24 +162,25 @@ mod tests {
     #[test]
     fn document_versions_differ_only_in_their_url() {
         let documents = Documents::new("a-".into(), [Shape::usual("s".into(), 0, 300, 30_000)]);
-        let read = |bytes: &[u8]| serde_json::from_slice::<RegisterRequest>(bytes).expect("JSON");
-        let (plain, version) = (read(&documents.render(4)), read(&documents.render_version(4, 7)));
+        let read = |bytes: &[u8]| serde_json::from_slice::<Registration>(bytes).expect("JSON");
+        let (plain, mut version) = (read(&documents.render(4)), read(&documents.render_version(4, 7)));
         assert_eq!((&*plain.url, &*version.url), ("http://a-4.agents.test:8080", "http://a-4.agents.test:8080/7"));
-        assert_eq!(RegisterRequest { url: plain.url.clone(), ..version }, plain);
+        version.url.clone_from(&plain.url);
+        assert_eq!(version, plain);
     }
 
     #[test]
     fn spare_shape_starts_at_its_number() {
         let shape = |name: &str| Shape::usual(name.into(), 0, 0, 1_000);
         let documents = Documents::new("a-".into(), [shape("s")]).with_spare(5, &shape("t"));
-        let name = |number| serde_json::from_slice::<RegisterRequest>(&documents.render(number)).expect("JSON").name;
+        let name = |number| serde_json::from_slice::<Registration>(&documents.render(number)).expect("JSON").name;
         assert_eq!([name(4), name(5)], ["s", "t"]);
     }
 
     #[test]
     fn addresses_replace_host_names() {
         let documents = Documents::new("a-".into(), [Shape::usual("s".into(), 0, 0, 1_000)]).with_addresses();
-        let read = |number| serde_json::from_slice::<RegisterRequest>(&documents.render(number)).expect("JSON").url;
+        let read = |number| serde_json::from_slice::<Registration>(&documents.render(number)).expect("JSON").url;
         assert_eq!([read(0), read(255)], ["http://10.0.0.1:8080", "http://10.0.1.0:8080"]);
     }
 }

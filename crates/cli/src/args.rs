@@ -449,7 +449,6 @@ pub(crate) struct FilterFlags {
     selector: Vec<String>,
 }
 
-/// `Filters` has no hosts. `command::client_for_filters` applies them.
 impl From<FilterFlags> for Filters {
     fn from(flags: FilterFlags) -> Self {
         Self {
@@ -467,6 +466,7 @@ impl From<FilterFlags> for Filters {
             regions: flags.region,
             zones: flags.zone,
             selectors: flags.selector,
+            hosts: flags.host,
         }
     }
 }

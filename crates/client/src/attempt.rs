@@ -127,9 +127,9 @@ impl Attempt<'_> {
                 }
                 continue;
             }
-            let instead = self.own_write.and_then(|write| client.own_writes().after_refusal(write, &failure.error));
-            match instead.filter(|instead| *instead != self.own_write) {
-                Some(instead) => self.own_write = instead,
+            // The registry was restored since the client's last write, so the read is sent again without that.
+            match self.own_write.take_if(|_| failure.error.code() == Some("revision_compacted")) {
+                Some(lost) => client.own_writes().forget(lost),
                 None => return Err(self.judge(failure, own.as_ref())),
             }
         }

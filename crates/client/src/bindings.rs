@@ -19,7 +19,7 @@ impl Client {
     /// Adds or replaces an issuer.
     ///
     /// # Errors
-    /// 400 with each faulty field; 409 `too_many_rulings` or `feature_level_too_low`.
+    /// 400 with each faulty field; 409 `too_many_rulings`.
     pub async fn set_issuer(&self, name: &str, issuer: &Issuer) -> Result<BindingChange, Error> {
         let path = ["api", "issuers", addressable(name)?];
         self.send(&Request::new(Method::PUT, &path, Repeat::Safe).json(issuer)?).await
@@ -45,7 +45,7 @@ impl Client {
     /// Adds or replaces a binding rule.
     ///
     /// # Errors
-    /// 400 with each faulty field; 409 `too_many_rulings` or `feature_level_too_low`.
+    /// 400 with each faulty field; 409 `too_many_rulings`.
     pub async fn set_binding_rule(&self, name: &str, rule: &BindingRule) -> Result<BindingChange, Error> {
         let path = ["api", "binding-rules", addressable(name)?];
         self.send(&Request::new(Method::PUT, &path, Repeat::Safe).json(rule)?).await

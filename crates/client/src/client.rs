@@ -15,7 +15,6 @@ use rollcall_api::{
 };
 use rollcall_signature::SigningKey;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use crate::backup::Backup;
 use crate::cluster::{ChangeTerms, ClusterChange};
@@ -55,8 +54,6 @@ pub struct Client {
     cluster: Option<GrantingCluster>,
     /// None if each watch has its own.
     floor: Option<Floor>,
-    /// A filter for all queries. `Filters` is exhaustive, so it cannot have this one.
-    hosts: Arc<[String]>,
 }
 
 #[derive(Debug)]
@@ -86,6 +83,7 @@ struct Shared {
 /// A condition for a registration. If it does not hold, the node responds with 412 `precondition_failed` and the
 /// current revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Condition {
     /// The id must not be registered.
     Absent,
@@ -111,13 +109,7 @@ impl Client {
     }
 
     fn new(shared: Arc<Shared>, timeout: Option<Duration>) -> Self {
-        Self {
-            shared,
-            timeout: timeout.unwrap_or(TIMEOUT_DEFAULT),
-            cluster: None,
-            floor: None,
-            hosts: Arc::default(),
-        }
+        Self { shared, timeout: timeout.unwrap_or(TIMEOUT_DEFAULT), cluster: None, floor: None }
     }
 
     /// Returns the same client with another timeout.
@@ -131,20 +123,6 @@ impl Client {
     #[must_use]
     pub fn with_monotonic_watches(&self) -> Self {
         Self { floor: Some(self.floor()), ..self.clone() }
-    }
-
-    /// Returns the same client with one more filter wherever it takes [`Filters`](crate::Filters): an instance must run
-    /// on one of these hosts. That is the host in its URL, or the machine that `rollcall sync` names for it. An empty list
-    /// does not filter. Nodes up to version 0.4 refuse such queries with 400.
-    #[must_use]
-    pub fn with_host_filter(&self, hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        Self { hosts: hosts.into_iter().map(Into::<String>::into).collect(), ..self.clone() }
-    }
-
-    /// Adds the filter by host to the parameters of a query.
-    pub(crate) fn on_hosts(&self, mut parameters: Vec<(&'static str, String)>) -> Vec<(&'static str, String)> {
-        parameters.extend(self.hosts.iter().map(|host| ("host", host.clone())));
-        parameters
     }
 
     /// Returns the same client for requests about leases that this cluster granted.
@@ -202,12 +180,8 @@ impl Client {
     /// 400 for a malformed filter; 410 `cursor_expired`; 503 or 504 if the requested consistency cannot be reached in
     /// time.
     pub async fn instances(&self, query: &DiscoverQuery) -> Result<InstancePage, Error> {
-        self.instances_as(query).await
-    }
-
-    pub(crate) async fn instances_as<T: DeserializeOwned>(&self, query: &DiscoverQuery) -> Result<T, Error> {
         let request = Request::new(Method::GET, &["api", "services"], Repeat::Safe).accept_compressed();
-        self.send(&request.after_own_writes(query.consistency).query(self.on_hosts(query.parameters()))).await
+        self.send(&request.after_own_writes(query.consistency).query(query.parameters())).await
     }
 
     /// Streams all changes to the instances that match a query. The stream reconnects by itself.
@@ -228,10 +202,6 @@ impl Client {
     /// # Errors
     /// Only if no node responds. A cluster without a leader also has a status.
     pub async fn cluster_view(&self) -> Result<Cluster, Error> {
-        self.cluster_view_as().await
-    }
-
-    pub(crate) async fn cluster_view_as<T: DeserializeOwned>(&self) -> Result<T, Error> {
         self.send(&Request::new(Method::GET, &["api", "cluster", "status"], Repeat::Safe).without_comparison()).await
     }
 
@@ -283,13 +253,6 @@ impl Client {
     /// # Errors
     /// 400 with every fault; 403 for more permissions than the caller has; 409 `too_many_tokens`.
     pub async fn create_access_token(&self, token: &impl Serialize) -> Result<IssuedToken, Error> {
-        self.create_access_token_as(token).await
-    }
-
-    pub(crate) async fn create_access_token_as<T: DeserializeOwned>(
-        &self,
-        token: &impl Serialize,
-    ) -> Result<T, Error> {
         self.send(&Request::new(Method::POST, &TOKENS, Repeat::IfNotApplied).json(token)?).await
     }
 
@@ -298,10 +261,6 @@ impl Client {
     /// # Errors
     /// 503 while no leader is known.
     pub async fn access_tokens(&self) -> Result<AccessTokens, Error> {
-        self.access_tokens_as().await
-    }
-
-    pub(crate) async fn access_tokens_as<T: DeserializeOwned>(&self) -> Result<T, Error> {
         self.send(&Request::new(Method::GET, &TOKENS, Repeat::Safe)).await
     }
 
@@ -310,14 +269,6 @@ impl Client {
     /// # Errors
     /// 404 `token_not_found`; 409 `token_over`.
     pub async fn rotate_access_token(&self, id: &str, rotation: &RotateTokenRequest) -> Result<IssuedToken, Error> {
-        self.rotate_access_token_as(id, rotation).await
-    }
-
-    pub(crate) async fn rotate_access_token_as<T: DeserializeOwned>(
-        &self,
-        id: &str,
-        rotation: &RotateTokenRequest,
-    ) -> Result<T, Error> {
         let [api, tokens] = TOKENS;
         let path = [api, tokens, addressable(id)?, "rotate"];
         self.send(&Request::new(Method::POST, &path, Repeat::IfNotApplied).json(rotation)?).await
@@ -490,6 +441,6 @@ mod tests {
     #[tokio::test]
     async fn client_refuses_ids_that_would_name_another_route() {
         let client = Client::builder().endpoint("http://127.0.0.1:9").build().expect("a client");
-        assert!(matches!(client.get("", Consistency::default()).await, Err(Error::Id { .. })));
+        assert!(matches!(client.instance("", Consistency::default(), Federated::No).await, Err(Error::Id { .. })));
     }
 }

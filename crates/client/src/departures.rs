@@ -69,8 +69,7 @@ impl Client {
         }
     }
 
-    /// Tells each departure whether its instance is gone. The others are then removed one by one, as with nodes of
-    /// older versions.
+    /// Tells each departure whether its instance is gone. The others are then removed one by one.
     async fn depart_together(&self, taken: Vec<Departure>) {
         let leases: Vec<_> = taken.iter().map(|departure| departure.lease).collect();
         let refused = match self.deregister_all(&leases).await {

@@ -1,16 +1,13 @@
 //! Registration of an agent with its tools or its card. The node translates them, so that all clients get the same entry.
 
 use reqwest::Method;
-use rollcall_api::{Kind, Registered};
+use rollcall_api::Registered;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::{Repeat, Request};
-
-/// Nodes before 0.6 take no larger body.
-const FORMER_BODY_BYTES_MAX: usize = 1 << 20;
 
 /// What an agent says about itself. See [`Client::keep_agent_alive`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -66,13 +63,6 @@ impl Description {
     pub fn card(card: &impl Serialize) -> Result<Self, Error> {
         json_text(card).map(Self::A2a)
     }
-
-    fn kind(&self) -> Kind {
-        match self {
-            Self::Mcp(_) => Kind::Tool,
-            Self::A2a(_) => Kind::Agent,
-        }
-    }
 }
 
 fn json_text(value: &impl Serialize) -> Result<String, Error> {
@@ -94,36 +84,14 @@ impl Client {
         let mut document = serde_json::to_value(registration).map_err(|source| Error::Request { source })?;
         self.choose_id(&mut document);
         // The node says why it takes no signature. Leaving it out would hide that the instance is unsigned.
-        let mut document = self.sign_if_possible(document)?;
-        // Nodes before 0.6 would call it a service.
-        if let Value::Object(fields) = &mut document
-            && fields.get("type").is_none_or(Value::is_null)
-        {
-            fields.insert("type".to_owned(), json!(description.kind()));
-        }
+        let document = self.sign_if_possible(document)?;
         let mut body = json!(description);
         body["registration"] = document;
         let request = Request::new(Method::POST, &["api", "sources"], Repeat::Safe).json(&body)?;
-        let body_bytes = request.body.as_ref().map_or(0, |body| body.len());
-        let answer = self.send(&request).await;
-        let registered: Registered = answer.map_err(|error| explain_old_nodes(error, body_bytes))?;
+        let registered: Registered = self.send(&request).await?;
         if let Some(warning) = &registered.warning {
             tracing::warn!("{}", warning.escape_debug());
         }
         Ok(registered)
     }
-}
-
-/// An old node names a route or a limit that the user has never heard of.
-fn explain_old_nodes(mut error: Error, body_bytes: usize) -> Error {
-    let Error::Refused { problem, .. } = &mut error else { return error };
-    let former_limit = FORMER_BODY_BYTES_MAX.to_string();
-    if problem.code == "no_such_route" {
-        problem.detail = "the nodes are too old to take tools or a card: upgrade them to 0.3 or later".to_owned();
-    } else if problem.code == "body_too_large" && problem.detail.contains(&former_limit) {
-        problem.detail = format!(
-            "the nodes are too old for a description of {body_bytes} bytes: before 0.6, they take at most {former_limit}"
-        );
-    }
-    error
 }

@@ -49,16 +49,13 @@ impl Client {
         reply.parse()
     }
 
-    /// Has the members open new connections to each other. A node before version 0.3 has none of them `checked`.
+    /// Has the members open new connections to each other.
     ///
     /// # Errors
     /// If no node responds, or the token may not read.
     pub async fn check_connections(&self) -> Result<ConnectionsResponse, Error> {
         let request = Request::new(Method::GET, &["api", "cluster", "connections"], Repeat::Safe).without_hedging();
-        match self.send(&request).await {
-            Err(Error::Refused { status: 404, .. }) => Ok(ConnectionsResponse::default()),
-            answer => answer,
-        }
+        self.send(&request).await
     }
 
     /// Returns the checks and warnings of one node: that of the given endpoint which responded last, or else which the
@@ -90,7 +87,7 @@ impl Client {
     /// Returns the registrations that one node has refused in the last day. Asks the same node as [`Self::health`].
     ///
     /// # Errors
-    /// 401 and 403 unless the token is that of an operator of all tenants, and 404 from a node before version 0.6.
+    /// 401 and 403 unless the token is that of an operator of all tenants.
     pub async fn refused_registrations(&self) -> Result<RefusedRegistrations, Error> {
         let request = Request::new(Method::GET, &["api", "cluster", "refused-registrations"], Repeat::Safe);
         let (endpoint, body) = self.ask_one(&request).await?;

@@ -44,7 +44,7 @@ pub(crate) struct Probed {
     status: StatusCode,
     is_ready: bool,
     pub(crate) cluster: Option<HeaderValue>,
-    /// None unless the node has caught up, and from nodes up to version 0.4.
+    /// None unless the node has caught up.
     shown: Option<Shown>,
 }
 
@@ -143,7 +143,7 @@ impl Client {
     pub(crate) async fn may_leave(&self, own: &HeaderValue, other: &Endpoint, time_limit: Duration) -> bool {
         let deadline = Instant::now() + time_limit;
         let Ok(offered) = self.probe(other, deadline).await else { return false };
-        let epochs = offered.shown.and_then(|shown| shown.epoch).zip(self.endpoints().epoch());
+        let epochs = offered.shown.map(|shown| shown.epoch).zip(self.endpoints().epoch());
         if epochs.is_some_and(|(offered, own)| offered > own) {
             return true;
         }

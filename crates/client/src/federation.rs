@@ -23,7 +23,7 @@ impl Client {
     /// yet.
     ///
     /// # Errors
-    /// 409 `feature_level_too_low`.
+    /// 503 while no leader is known.
     pub async fn federation_key(&self) -> Result<FederationKeyResponse, Error> {
         let [api, federation] = FEDERATION;
         self.send(&Request::new(Method::POST, &[api, federation, "key"], Repeat::Safe)).await

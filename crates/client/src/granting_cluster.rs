@@ -10,8 +10,7 @@ use reqwest::header::HeaderValue;
 
 use crate::client::Client;
 
-/// The cluster that granted a lease, once it is known. Nodes of older versions do not name theirs. Clones share the
-/// name.
+/// The cluster that granted a lease, once it is known. Clones share the name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GrantingCluster(Arc<OnceLock<HeaderValue>>);
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rollcall_api::lease::LeaseGrant;
-use rollcall_api::{HeartbeatRequest, Instance, QuotaKind, Registered, ServiceObject};
+use rollcall_api::{HeartbeatRequest, Instance, QuotaKind, Registered};
 use rollcall_signature::statement::SIGNATURE;
 use serde::Serialize;
 use serde_json::Value;
@@ -261,8 +261,6 @@ impl Registration {
 pub struct KeepAlive {
     registration: Registration,
     instance: Instance,
-    /// The same, for the released call that lends it.
-    pub(crate) service: ServiceObject,
     lease: LeaseGrant,
     /// When the last accepted heartbeat or registration was sent.
     renewed_at: Instant,
@@ -292,7 +290,6 @@ impl KeepAlive {
         reporter.end_inherited_reports(&service);
         Self {
             registration,
-            service: service.clone().into(),
             instance: service,
             lease,
             renewed_at,
@@ -490,7 +487,6 @@ impl KeepAlive {
 
     /// Goes on with the lease of a repeated registration.
     fn hold(&mut self, registered: Registered) {
-        self.service = registered.service.clone().into();
         self.instance = registered.service;
         self.lease = registered.lease;
         self.renewed_at = self.registration.sent_at;

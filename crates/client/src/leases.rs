@@ -35,7 +35,7 @@ impl Client {
     /// Renews up to 10,000 leases at once, and reports status and metadata of up to 1,000 instances.
     ///
     /// # Errors
-    /// 400 for too many leases or reports, and from nodes of older versions, which accept no reports here.
+    /// 400 for too many leases or reports.
     pub async fn heartbeats_with_reports(&self, request: &HeartbeatsRequest) -> Result<HeartbeatsResponse, Error> {
         let sent = Request::heartbeat(&["api", "heartbeats"]).json(request)?;
         let sent = if request.reports.is_empty() { sent.without_write() } else { sent };
@@ -59,7 +59,7 @@ impl Client {
     /// although the first attempt removed their instances.
     ///
     /// # Errors
-    /// 400 for too many leases; 404 or 405 from nodes of older versions, which remove only single instances.
+    /// 400 for too many leases.
     pub async fn deregister_all(&self, leases: &[u64]) -> Result<DeregistrationsResponse, Error> {
         let body = DeregistrationsRequest { leases: leases.to_vec() };
         self.send(&Request::new(Method::POST, &["api", "deregistrations"], Repeat::Safe).json(&body)?).await

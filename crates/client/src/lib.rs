@@ -95,7 +95,7 @@
 //! The numbers of rules mean those of `docs/reference/client-rules.md`. Read in this order: [`Client`], `endpoints`,
 //! `rounds` (how a request finds a node), `connecting`, `hedging`, `attempt`, `fallback`, `pools`, `staleness`,
 //! `own_writes`, `leases`, [`KeepAlive`], `description`, `granting_cluster`, `shared_heartbeats`, `departures`,
-//! [`InstanceWatch`], [`Directory`], [`Error`]. `released` has the earlier calls whose results lack members.
+//! [`InstanceWatch`], [`Directory`], [`Error`].
 
 mod attempt;
 mod backup;
@@ -127,7 +127,6 @@ mod own_writes;
 mod pick;
 mod pools;
 mod query;
-mod released;
 mod reporter;
 mod request;
 mod response;
@@ -167,12 +166,10 @@ pub use operator::Order;
 pub use overview::{ChangesQuery, GroupSort, GroupsQuery};
 pub use pick::Picker;
 pub use query::{Consistency, DiscoverQuery, Federated, Filters, PickQuery, RankBy, Sort, WatchQuery, WatchStart};
-pub use released::{Picked, Watch, WatchEvent};
 pub use reporter::Reporter;
 pub use rollcall_api as api;
 pub use rollcall_api::{
-    HeartbeatRequest, Instance, Problem, RegisterRequest, Registration, ResumePoint, ServiceObject, ServiceUpdate,
-    UpdateType, build,
+    HeartbeatRequest, Instance, InstanceUpdate, Problem, Registration, ResumePoint, UpdateType, build,
 };
 pub use signature::stamp_registration;
 pub use startup_port::{StartupPort, StartupPortError};

@@ -20,6 +20,7 @@ use crate::request::{Repeat, Request};
 
 /// An order that an operator can give for an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Order {
     /// Takes the instance out of service until the order is lifted. The order outlives the registration.
     Maintenance,
@@ -28,7 +29,8 @@ pub enum Order {
 }
 
 impl Order {
-    fn segment(self) -> &'static str {
+    /// The order's word in the HTTP API.
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Maintenance => "maintenance",
             Self::Drain => "drain",
@@ -61,16 +63,7 @@ impl Client {
     /// # Errors
     /// 404 `not_found` if the instance is not registered; 409 `too_many_rulings`.
     pub async fn give_order(&self, id: &str, order: Order, reason: Option<&str>) -> Result<OrderOutcome, Error> {
-        self.give_order_as(id, order, reason).await
-    }
-
-    pub(crate) async fn give_order_as<T: DeserializeOwned>(
-        &self,
-        id: &str,
-        order: Order,
-        reason: Option<&str>,
-    ) -> Result<T, Error> {
-        let path = ["api", "services", addressable(id)?, order.segment()];
+        let path = ["api", "services", addressable(id)?, order.as_str()];
         let body = OrderRequest { reason: reason.map(str::to_owned) };
         self.send(&Request::new(Method::PUT, &path, Repeat::Safe).json(&body)?).await
     }
@@ -80,44 +73,39 @@ impl Client {
     /// # Errors
     /// 404 `not_found` if there is neither such an instance nor an order for it.
     pub async fn lift_order(&self, id: &str, order: Order) -> Result<OrderOutcome, Error> {
-        self.lift_order_as(id, order).await
-    }
-
-    pub(crate) async fn lift_order_as<T: DeserializeOwned>(&self, id: &str, order: Order) -> Result<T, Error> {
-        let path = ["api", "services", addressable(id)?, order.segment()];
+        let path = ["api", "services", addressable(id)?, order.as_str()];
         self.send(&Request::new(Method::DELETE, &path, Repeat::IfNotApplied)).await
     }
 
     /// Gives an order for all instances of a host or a service. Maintenance also covers those that register later.
     ///
     /// # Errors
-    /// 409 `last_instances` if it would take the last offered instances of a service without `force`; 409
-    /// `feature_level_too_low` until an upgrade from 0.4 is finished; 404 `no_such_route` from older nodes.
+    /// 409 `last_instances` if it would take the last offered instances of a service without `force`.
     pub async fn give_filter_order(
         &self,
         order: Order,
         request: &FilterOrderRequest,
     ) -> Result<FilterOrderOutcome, Error> {
-        self.set(&["api", "orders", order.segment()], Some(request)).await
+        self.set(&["api", "orders", order.as_str()], Some(request)).await
     }
 
     /// Lifts the maintenance that was ordered with the same filter, or the drain of the instances that match.
     ///
     /// # Errors
-    /// 400 for a malformed filter; 404 `no_such_route` from nodes up to version 0.4.
+    /// 400 for a malformed filter.
     pub async fn lift_filter_order(
         &self,
         order: Order,
         request: &FilterOrderRequest,
     ) -> Result<FilterOrderOutcome, Error> {
-        let path = ["api", "orders", order.segment()];
+        let path = ["api", "orders", order.as_str()];
         self.send(&Request::new(Method::DELETE, &path, Repeat::Safe).json(request)?).await
     }
 
     /// Ends the alerts of a service and of its instances. It then no longer counts as down.
     ///
     /// # Errors
-    /// 409 `feature_level_too_low` until an upgrade from 0.4 is finished; 404 `no_such_route` from older nodes.
+    /// 503 while no leader is known.
     pub async fn dismiss(&self, name: &str) -> Result<Dismissed, Error> {
         let path = ["api", "down", addressable(name)?];
         self.send(&Request::new(Method::DELETE, &path, Repeat::IfNotApplied)).await
@@ -128,10 +116,6 @@ impl Client {
     /// # Errors
     /// 503 or 504 if the requested consistency cannot be reached in time.
     pub async fn order_list(&self, consistency: Consistency) -> Result<OrderList, Error> {
-        self.order_list_as(consistency).await
-    }
-
-    pub(crate) async fn order_list_as<T: DeserializeOwned>(&self, consistency: Consistency) -> Result<T, Error> {
         let request = Request::new(Method::GET, &["api", "orders"], Repeat::Safe);
         self.send(&request.query(consistency.parameters())).await
     }
@@ -206,10 +190,6 @@ impl Client {
     /// # Errors
     /// 503 while no leader is known.
     pub async fn checks_setting(&self) -> Result<ChecksSetting, Error> {
-        self.checks_setting_as().await
-    }
-
-    pub(crate) async fn checks_setting_as<T: DeserializeOwned>(&self) -> Result<T, Error> {
         self.send(&Request::new(Method::GET, &CHECKS, Repeat::Safe)).await
     }
 
@@ -218,13 +198,6 @@ impl Client {
     /// # Errors
     /// 400 for an interval outside the limits.
     pub async fn set_checks_setting(&self, checks: Option<ChecksRequest>) -> Result<ChecksSetting, Error> {
-        self.set_checks_setting_as(checks).await
-    }
-
-    pub(crate) async fn set_checks_setting_as<T: DeserializeOwned>(
-        &self,
-        checks: Option<ChecksRequest>,
-    ) -> Result<T, Error> {
         self.set(&CHECKS, checks).await
     }
 
@@ -239,7 +212,7 @@ impl Client {
     /// Sets whether the tenant denies by default.
     ///
     /// # Errors
-    /// If the caller is no operator of the whole tenant, or an upgrade from 0.2 is not finished.
+    /// If the caller is no operator of the whole tenant.
     pub async fn set_access_mode(&self, mode: AccessMode) -> Result<TenantAccess, Error> {
         self.set(&ACCESS, Some(TenantAccess::new(mode))).await
     }

@@ -5,7 +5,6 @@ use rollcall_api::{
     CallerRights, ChangeMinutesResponse, CheckHistory, DownServices, GroupsResponse, History, TenantsResponse,
     TenantsTrouble,
 };
-use serde::de::DeserializeOwned;
 
 use crate::client::{Client, addressable};
 use crate::error::Error;
@@ -14,6 +13,7 @@ use crate::request::{Repeat, Request};
 
 /// The order of services.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum GroupSort {
     /// Services with the largest share of instances in a bad status come first.
     #[default]
@@ -69,6 +69,8 @@ pub struct ChangesQuery {
     pub id: Option<String>,
     /// Only changes after this time, in RFC 3339.
     pub since: Option<String>,
+    /// Only changes up to this time, in RFC 3339.
+    pub until: Option<String>,
     /// The `next_before_revision` of the previous page.
     pub before_revision: Option<u64>,
     /// Page size, 1 to 1,000. Default: 50.
@@ -79,7 +81,7 @@ pub struct ChangesQuery {
 impl ChangesQuery {
     fn parameters(&self) -> Vec<(&'static str, String)> {
         let mut parameters = self.filters.parameters();
-        let texts = [("id", &self.id), ("since", &self.since)];
+        let texts = [("id", &self.id), ("since", &self.since), ("until", &self.until)];
         parameters.extend(texts.into_iter().filter_map(|(name, text)| Some((name, text.clone()?))));
         parameters.extend(self.before_revision.map(|revision| ("before_revision", revision.to_string())));
         parameters.extend(self.limit.map(|limit| ("limit", limit.to_string())));
@@ -96,17 +98,16 @@ impl Client {
     /// time.
     pub async fn groups(&self, query: &GroupsQuery) -> Result<GroupsResponse, Error> {
         let request = Request::new(Method::GET, &["api", "groups"], Repeat::Safe);
-        self.send(&request.query(self.on_hosts(query.parameters()))).await
+        self.send(&request.query(query.parameters())).await
     }
 
     /// Returns the services that have served, and have no instance that works. The last instance must match the filters.
     ///
     /// # Errors
-    /// 400 for a malformed filter; 404 `no_such_route` from nodes up to version 0.4; 503 or 504 if the requested
-    /// consistency cannot be reached in time.
+    /// 400 for a malformed filter; 503 or 504 if the requested consistency cannot be reached in time.
     pub async fn down_services(&self, filters: &Filters, consistency: Consistency) -> Result<DownServices, Error> {
         let request = Request::new(Method::GET, &["api", "down"], Repeat::Safe);
-        self.send(&request.query(self.on_hosts(filters.parameters())).query(consistency.parameters())).await
+        self.send(&request.query(filters.parameters()).query(consistency.parameters())).await
     }
 
     /// Returns the latest changes, newest first. To get each change as it happens, use [`Client::watch_instances`].
@@ -114,23 +115,7 @@ impl Client {
     /// # Errors
     /// 400 for a malformed filter or time; 503 or 504 if the requested consistency cannot be reached in time.
     pub async fn history(&self, query: &ChangesQuery) -> Result<History, Error> {
-        self.history_as(query).await
-    }
-
-    pub(crate) async fn history_as<T: DeserializeOwned>(&self, query: &ChangesQuery) -> Result<T, Error> {
-        self.send(&self.history_request(query)).await
-    }
-
-    /// Returns the last changes up to a time in RFC 3339, newest first.
-    ///
-    /// # Errors
-    /// As [`Self::history`]. Also 400 from nodes up to version 0.4.
-    pub async fn history_until(&self, query: &ChangesQuery, until: &str) -> Result<History, Error> {
-        self.send(&self.history_request(query).query(vec![("until", until.to_owned())])).await
-    }
-
-    fn history_request(&self, query: &ChangesQuery) -> Request {
-        Request::new(Method::GET, &["api", "changes"], Repeat::Safe).query(self.on_hosts(query.parameters()))
+        self.send(&Request::new(Method::GET, &["api", "changes"], Repeat::Safe).query(query.parameters())).await
     }
 
     /// Returns the number of changes in each minute of the last hour. An instance must match before or after a change.
@@ -139,7 +124,7 @@ impl Client {
     /// 400 for a malformed filter; 503 while no leader is known.
     pub async fn change_minutes(&self, filters: &Filters) -> Result<ChangeMinutesResponse, Error> {
         let request = Request::new(Method::GET, &["api", "changes", "minutes"], Repeat::Safe);
-        self.send(&request.query(self.on_hosts(filters.parameters()))).await
+        self.send(&request.query(filters.parameters())).await
     }
 
     /// Returns the results of the last checks of an instance. Without `check`, those of its `health_check`, or else
@@ -148,14 +133,6 @@ impl Client {
     /// # Errors
     /// 404 if the instance is not registered; 503 `checks_unavailable` if the node that checks it does not answer.
     pub async fn check_history(&self, id: &str, check: Option<&str>) -> Result<CheckHistory, Error> {
-        self.check_history_as(id, check).await
-    }
-
-    pub(crate) async fn check_history_as<T: DeserializeOwned>(
-        &self,
-        id: &str,
-        check: Option<&str>,
-    ) -> Result<T, Error> {
         let mut path = vec!["api", "services", addressable(id)?, "checks"];
         path.extend(check.map(addressable).transpose()?);
         self.send(&Request::new(Method::GET, &path, Repeat::Safe)).await
@@ -173,7 +150,7 @@ impl Client {
     /// Returns the tenants that have a service that is down, or an instance that is not well.
     ///
     /// # Errors
-    /// 403 unless the token is for all tenants; 404 `no_such_route` from nodes up to version 0.5.
+    /// 403 unless the token is for all tenants.
     pub async fn tenants_trouble(&self) -> Result<TenantsTrouble, Error> {
         self.send(&Request::new(Method::GET, &["api", "tenants", "trouble"], Repeat::Safe)).await
     }
@@ -183,10 +160,6 @@ impl Client {
     /// # Errors
     /// 401 if its token is not valid.
     pub async fn caller_rights(&self) -> Result<CallerRights, Error> {
-        self.caller_rights_as().await
-    }
-
-    pub(crate) async fn caller_rights_as<T: DeserializeOwned>(&self) -> Result<T, Error> {
         self.send(&Request::new(Method::GET, &["api", "whoami"], Repeat::Safe)).await
     }
 }
@@ -209,11 +182,17 @@ mod tests {
             filters,
             id: Some("a".into()),
             since,
+            until: Some("2026-01-31T09:00:00Z".to_owned()),
             before_revision: Some(9),
             ..ChangesQuery::default()
         };
-        let expected =
-            [("status", "error"), ("id", "a"), ("since", "2026-01-31T08:00:00Z"), ("before_revision", "9")];
+        let expected = [
+            ("status", "error"),
+            ("id", "a"),
+            ("since", "2026-01-31T08:00:00Z"),
+            ("until", "2026-01-31T09:00:00Z"),
+            ("before_revision", "9"),
+        ];
         assert_eq!(changes.parameters(), expected.map(|(name, value)| (name, value.to_owned())));
     }
 }

@@ -2,16 +2,12 @@
 //!
 //! Each response to a write names a revision and its epoch. The client sends both with its next reads, so that a node
 //! which has not applied the write yet waits for it. If the registry was restored since, the node says so at once.
-//! Nodes of older versions name no epoch, and refuse one. They wait for the revision instead, at most
-//! [`REVISION_WAIT`].
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use reqwest::header::HeaderMap;
 use rollcall_api::header::{EPOCH, REVISION};
-
-use crate::error::Error;
 
 /// If no node reaches the revision in this time, the registry was restored from a backup.
 pub(crate) const REVISION_WAIT: Duration = Duration::from_secs(1);
@@ -22,13 +18,12 @@ pub(crate) const REVISION_NOT_REACHED: &str = "revision_not_reached";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OwnWrite {
     revision: u64,
-    epoch: Option<u64>,
+    epoch: u64,
 }
 
 impl OwnWrite {
     pub(crate) fn parameters(self) -> Vec<(&'static str, String)> {
-        let epoch = self.epoch.map(|epoch| ("epoch", epoch.to_string()));
-        [("min_revision", self.revision.to_string())].into_iter().chain(epoch).collect()
+        vec![("min_revision", self.revision.to_string()), ("epoch", self.epoch.to_string())]
     }
 }
 
@@ -44,16 +39,11 @@ impl OwnWrites {
     /// Remembers the write of a response, if it is one, and notices a restore by any response.
     pub(crate) fn note(&self, headers: &HeaderMap, is_write: bool) {
         let number = |name: &str| headers.get(name)?.to_str().ok()?.parse::<u64>().ok();
-        let (revision, epoch) = (number(REVISION).filter(|_| is_write), number(EPOCH));
+        let Some(epoch) = number(EPOCH) else { return };
+        let written = number(REVISION).filter(|_| is_write);
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = last.filter(|last| epoch.is_none() || last.epoch.is_none() || epoch == last.epoch);
-        *last = match (known, revision) {
-            (Some(known), Some(revision)) => {
-                Some(OwnWrite { revision: revision.max(known.revision), epoch: epoch.or(known.epoch) })
-            }
-            (None, Some(revision)) => Some(OwnWrite { revision, epoch }),
-            (known, None) => known,
-        };
+        let known = last.filter(|last| last.epoch == epoch).map(|last| last.revision);
+        *last = known.max(written).map(|revision| OwnWrite { revision, epoch });
     }
 
     /// Forgets a write that the registry no longer has.
@@ -61,23 +51,6 @@ impl OwnWrites {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if *last == Some(write) {
             *last = None;
-        }
-    }
-
-    /// What to send instead to the node that refused a read because of this write. None if it refused the read
-    /// itself.
-    pub(crate) fn after_refusal(&self, write: OwnWrite, error: &Error) -> Option<Option<OwnWrite>> {
-        let Error::Refused { status, problem } = error else { return None };
-        match status {
-            410 if problem.code == "revision_compacted" => {
-                self.forget(write);
-                Some(None)
-            }
-            // A node of an older version.
-            400 if problem.errors.iter().any(|fault| fault.field == "epoch") => {
-                Some(Some(OwnWrite { epoch: None, ..write }))
-            }
-            _ => None,
         }
     }
 }
@@ -88,10 +61,9 @@ mod tests {
 
     use super::*;
 
-    fn headers(revision: u64, epoch: Option<u64>) -> HeaderMap {
-        let numbers = [(REVISION, Some(revision)), (EPOCH, epoch)].into_iter();
-        let pairs = numbers.filter_map(|(name, number)| Some((name, HeaderValue::from(number?))));
-        pairs.map(|(name, value)| (name.parse().expect("a header name"), value)).collect()
+    fn headers(revision: u64, epoch: u64) -> HeaderMap {
+        let numbers = [(REVISION, revision), (EPOCH, epoch)].into_iter();
+        numbers.map(|(name, number)| (name.parse().expect("a header name"), HeaderValue::from(number))).collect()
     }
 
     #[test]
@@ -101,11 +73,10 @@ mod tests {
             writes.note(&headers(revision, epoch), is_write);
             writes.last().map(|last| (last.revision, last.epoch))
         };
-        assert_eq!(after(9, Some(0), false), None, "it was a read");
-        assert_eq!(after(7, Some(0), true), Some((7, Some(0))));
-        assert_eq!(after(5, Some(0), true), Some((7, Some(0))), "an older write was answered late");
-        assert_eq!(after(8, None, true), Some((8, Some(0))), "the node has an older version");
-        assert_eq!(after(3, Some(1), false), None, "the registry was restored");
-        assert_eq!(after(4, Some(1), true), Some((4, Some(1))));
+        assert_eq!(after(9, 0, false), None, "it was a read");
+        assert_eq!(after(7, 0, true), Some((7, 0)));
+        assert_eq!(after(5, 0, true), Some((7, 0)), "an older write was answered late");
+        assert_eq!(after(3, 1, false), None, "the registry was restored");
+        assert_eq!(after(4, 1, true), Some((4, 1)));
     }
 }

@@ -1,32 +1,25 @@
 //! Lets the cluster pick one instance.
 
 use reqwest::Method;
-use rollcall_api::{PickStrategy, PickedInstance};
+use rollcall_api::PickedInstance;
 use serde::de::DeserializeOwned;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::query::PickQuery;
 use crate::request::{Repeat, Request};
-use crate::search::{EXCLUDE, Searched, TASK, explain_old_node};
+use crate::search::{Searched, TASK};
 
-/// A pick with the options that [`PickQuery`] lacks. [`Client::picker`] makes one.
+/// One pick by a [`PickQuery`]. [`Client::picker`] makes one.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Picker<'a> {
     client: &'a Client,
     query: &'a PickQuery,
-    strategy: Option<PickStrategy>,
     excluded: Vec<String>,
 }
 
 impl Picker<'_> {
-    /// Replaces the strategy of the query.
-    pub fn strategy(mut self, strategy: PickStrategy) -> Self {
-        self.strategy = Some(strategy);
-        self
-    }
-
     /// Adds instances that must not be picked, such as those whose calls have failed.
     pub fn exclude(mut self, ids: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.excluded.extend(ids.into_iter().map(Into::into));
@@ -36,8 +29,7 @@ impl Picker<'_> {
     /// Picks one instance that matches the query.
     ///
     /// # Errors
-    /// 404 `nobody_fits`; 400 for a malformed filter, and from a node that is too old to exclude instances; 503 or 504
-    /// if the requested consistency cannot be reached in time.
+    /// 404 `nobody_fits`; 400 for a malformed filter; 503 or 504 if the requested consistency cannot be reached in time.
     pub async fn pick(&self) -> Result<PickedInstance, Error> {
         self.send(None).await
     }
@@ -51,16 +43,13 @@ impl Picker<'_> {
         self.send(Some(task)).await.map(|Searched(picked)| picked)
     }
 
-    pub(crate) async fn send<T: DeserializeOwned>(&self, task: Option<&str>) -> Result<T, Error> {
-        let mut parameters = match self.strategy {
-            Some(strategy) => self.query.parameters_by(Some(strategy.as_str())),
-            None => self.query.parameters(),
-        };
+    async fn send<T: DeserializeOwned>(&self, task: Option<&str>) -> Result<T, Error> {
+        let mut parameters = self.query.parameters();
         parameters.extend(task.map(|task| (TASK, task.to_owned())));
-        parameters.extend(self.excluded.iter().map(|id| (EXCLUDE, id.clone())));
+        parameters.extend(self.excluded.iter().map(|id| ("exclude", id.clone())));
         let request = Request::new(Method::GET, &["api", "services", "pick"], Repeat::Safe);
-        let request = request.after_own_writes(self.query.consistency).query(self.client.on_hosts(parameters));
-        self.client.send(&request).await.map_err(explain_old_node)
+        let request = request.after_own_writes(self.query.consistency).query(parameters);
+        self.client.send(&request).await
     }
 }
 
@@ -68,6 +57,6 @@ impl Client {
     /// Begins a pick: `client.picker(&query).exclude(["ocr-1"]).pick().await`. To pick without a request each time, use
     /// [`Directory`](crate::Directory).
     pub fn picker<'a>(&'a self, query: &'a PickQuery) -> Picker<'a> {
-        Picker { client: self, query, strategy: None, excluded: Vec::new() }
+        Picker { client: self, query, excluded: Vec::new() }
     }
 }

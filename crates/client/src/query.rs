@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rollcall_api::{RankWeights, ResumePoint};
+use rollcall_api::{PickStrategy, RankWeights, ResumePoint};
 
 /// How fresh the result of a read must be. By default, the node responds with its current state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,6 +33,7 @@ impl Consistency {
 
 /// The order of the results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Sort {
     Id,
     /// Best score first.
@@ -45,8 +46,7 @@ pub enum Sort {
 /// `selectors`, and one value of each other list.
 ///
 /// In most lists, a comma within a text separates several values; `versions` and `selectors` are exceptions. Use
-/// [`Filters::escape`] for a value from elsewhere, such as an owner's name. To select by host, use
-/// [`Client::with_host_filter`](crate::Client::with_host_filter).
+/// [`Filters::escape`] for a value from elsewhere, such as an owner's name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filters {
     pub names: Vec<String>,
@@ -66,6 +66,8 @@ pub struct Filters {
     pub zones: Vec<String>,
     /// Label selectors over the metadata, such as `env=prod,tier in (a,b),!canary`.
     pub selectors: Vec<String>,
+    /// The host in the instance's URL, or the machine that `rollcall sync` names for it.
+    pub hosts: Vec<String>,
 }
 
 /// How results are ranked, in addition to the settings of operators.
@@ -115,8 +117,8 @@ impl RankBy {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PickQuery {
     pub filters: Filters,
-    /// Default: the one with the best score. For `least_loaded`, use [`Client::pick_by`](crate::Client::pick_by).
-    pub strategy: Option<rollcall_api::Strategy>,
+    /// Default: the one with the best score.
+    pub strategy: Option<PickStrategy>,
     /// Semver ranges with the share of requests for each. The node first draws a range.
     pub split: Vec<(String, u32)>,
     pub rank: RankBy,
@@ -127,13 +129,8 @@ pub struct PickQuery {
 
 impl PickQuery {
     pub(crate) fn parameters(&self) -> Vec<(&'static str, String)> {
-        self.parameters_by(self.strategy.map(rollcall_api::Strategy::as_str))
-    }
-
-    /// The parameters with another strategy.
-    pub(crate) fn parameters_by(&self, strategy: Option<&'static str>) -> Vec<(&'static str, String)> {
         let mut parameters = self.filters.parameters();
-        parameters.extend(strategy.map(|strategy| ("strategy", strategy.to_owned())));
+        parameters.extend(self.strategy.map(|strategy| ("strategy", strategy.to_string())));
         parameters.extend(self.split.iter().map(|(range, weight)| ("split", format!("{range}:{weight}"))));
         parameters.extend(self.rank.parameters());
         parameters.extend(self.consistency.parameters());
@@ -160,6 +157,7 @@ pub struct DiscoverQuery {
 
 /// Whether to include instances of other clusters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Federated {
     #[default]
     No,
@@ -207,7 +205,7 @@ impl Filters {
     }
 
     pub(crate) fn parameters(&self) -> Vec<(&'static str, String)> {
-        let lists: [(&'static str, &[String]); 14] = [
+        let lists: [(&'static str, &[String]); 15] = [
             ("name", &self.names),
             ("type", &self.types),
             ("tags", &self.tags),
@@ -222,6 +220,7 @@ impl Filters {
             ("region", &self.regions),
             ("zone", &self.zones),
             ("selector", &self.selectors),
+            ("host", &self.hosts),
         ];
         lists.into_iter().flat_map(|(name, values)| values.iter().map(move |v| (name, v.clone()))).collect()
     }
@@ -259,11 +258,12 @@ impl DiscoverQuery {
 
 /// Where a watch starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum WatchStart {
     /// With all current matches.
     #[default]
     Snapshot,
-    /// With the first change after this point, which comes from [`Watch::resume_point`](crate::Watch::resume_point).
+    /// With the first change after this point, which comes from [`resume_point`](crate::InstanceWatch::resume_point).
     After(ResumePoint),
     /// With the first change after this revision, such as one of your own writes. Use a [`ResumePoint`] if the
     /// registry may have been restored from a backup since: a revision alone cannot show that.
@@ -307,6 +307,7 @@ mod tests {
         let filters = Filters {
             tags: vec!["a".into(), "b".into()],
             selectors: vec!["env in (prod,dev)".into()],
+            hosts: vec!["10.0.0.7".into()],
             ..Filters::default()
         };
         let query = DiscoverQuery {
@@ -321,6 +322,7 @@ mod tests {
             ("tags", "a"),
             ("tags", "b"),
             ("selector", "env in (prod,dev)"),
+            ("host", "10.0.0.7"),
             ("limit", "7"),
             ("sort", "rank"),
             ("consistency", "linearizable"),
@@ -334,7 +336,7 @@ mod tests {
     #[test]
     fn pick_query_sends_every_part_of_the_ranking() {
         let query = PickQuery {
-            strategy: Some(rollcall_api::Strategy::RoundRobin),
+            strategy: Some(PickStrategy::RoundRobin),
             split: vec![("^1.4".into(), 95), (">=2, <3".into(), 5)],
             rank: RankBy {
                 weights: Some(RankWeights { health: 0.25, proximity: 1.0, ..RankWeights::default() }),

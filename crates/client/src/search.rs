@@ -11,7 +11,6 @@ use crate::query::DiscoverQuery;
 use crate::request::{Repeat, Request};
 
 pub(crate) const TASK: &str = "task";
-pub(crate) const EXCLUDE: &str = "exclude";
 
 /// The response to a request with a task. A plain list or pick must never pass for one.
 #[derive(Deserialize)]
@@ -42,35 +41,11 @@ impl Client {
     /// come first. Unless the query names statuses, only `active` and `degraded` instances match.
     ///
     /// # Errors
-    /// As [`Self::instances`]. Also 400 for an empty or too long task, for a sort other than by rank, and from
-    /// a node that is too old to search.
+    /// As [`Self::instances`]. Also 400 for an empty or too long task, and for a sort other than by rank.
     pub async fn instances_for(&self, task: &str, query: &DiscoverQuery) -> Result<InstancePage, Error> {
-        self.instances_for_as(task, query).await.map(|Searched(page)| page)
-    }
-
-    pub(crate) async fn instances_for_as<T: DeserializeOwned>(
-        &self,
-        task: &str,
-        query: &DiscoverQuery,
-    ) -> Result<T, Error> {
-        let mut parameters = self.on_hosts(query.parameters());
+        let mut parameters = query.parameters();
         parameters.push((TASK, task.to_owned()));
         let request = Request::new(Method::GET, &["api", "services"], Repeat::Safe).accept_compressed();
-        self.send(&request.after_own_writes(query.consistency).query(parameters)).await.map_err(explain_old_node)
+        self.send(&request.after_own_writes(query.consistency).query(parameters)).await.map(|Searched(page)| page)
     }
-}
-
-/// Nodes refuse `task` up to version 0.2, and `exclude` up to 0.3, as they refuse any parameter that they do not know.
-pub(crate) fn explain_old_node(mut error: Error) -> Error {
-    if let Error::Refused { problem, .. } = &mut error {
-        for fault in problem.errors.iter_mut().filter(|fault| fault.message == "unknown parameter") {
-            let action = match fault.field.as_str() {
-                TASK => "search by task",
-                EXCLUDE => "exclude instances",
-                _ => continue,
-            };
-            fault.message = format!("this node is too old to {action}; upgrade it");
-        }
-    }
-    error
 }

@@ -205,16 +205,12 @@ async fn renew_together(client: Client, leases: Vec<WaitingLease>) {
             Err(Arc::new(error))
         }
     };
-    for WaitingLease { grant, cluster, answer, .. } in leases {
+    for WaitingLease { grant, answer, .. } in leases {
         let renewal = match &outcome {
             Err(error) => Renewal::Failed(Arc::clone(error)),
             Ok([_, superseded]) if superseded.contains(&grant.id) => Renewal::Superseded(superseded_error()),
             Ok([lost, _]) if lost.contains(&grant.id) => Renewal::Lost,
-            Ok(_) => {
-                // The nodes may have named no cluster when they granted the lease, because their version was older.
-                cluster.learn(granting.name());
-                Renewal::Renewed
-            }
+            Ok(_) => Renewal::Renewed,
         };
         // Its program may have stopped waiting.
         let _ = answer.send(Answer { sent_at, renewal });

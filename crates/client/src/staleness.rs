@@ -38,9 +38,9 @@ const WARNING_PAUSE: Duration = Duration::from_secs(10);
 /// The state of the registry that a response shows.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shown {
-    /// Nodes of version 0.1 name neither cluster nor epoch.
+    /// None if it is unknown, which matches any cluster.
     pub(crate) cluster: Option<HeaderValue>,
-    pub(crate) epoch: Option<u64>,
+    pub(crate) epoch: u64,
     pub(crate) revision: u64,
     pub(crate) staleness: Duration,
 }
@@ -52,7 +52,7 @@ impl Shown {
         Some(Self {
             staleness: Duration::from_millis(number(STALENESS_MS)?),
             revision: number(REVISION).unwrap_or_default(),
-            epoch: number(EPOCH),
+            epoch: number(EPOCH).unwrap_or_default(),
             cluster: headers.get(CLUSTER).cloned(),
         })
     }
@@ -75,7 +75,7 @@ impl Shown {
     pub(crate) fn is_behind(&self, reached: &Self) -> bool {
         let is_older = match self.epoch == reached.epoch {
             true => self.revision < reached.revision,
-            false => self.is_stale() && self.epoch.is_some() && self.epoch < reached.epoch,
+            false => self.is_stale() && self.epoch < reached.epoch,
         };
         is_older && self.is_same_cluster(reached)
     }
@@ -88,8 +88,7 @@ pub(crate) fn best<A: ResponseKind>(replies: Vec<Reply<A>>, stale: &Shown) -> Op
 
 fn rank<A: ResponseKind>(reply: &Reply<A>, stale: &Shown) -> Option<(bool, u64, u64, Reverse<Duration>)> {
     let shown = reply.shown().filter(|shown| shown.is_current_for(stale) || shown.is_same_cluster(stale))?;
-    let epoch = shown.epoch.or(stale.epoch).unwrap_or_default();
-    Some((!shown.is_stale(), epoch, shown.revision, Reverse(shown.staleness)))
+    Some((!shown.is_stale(), shown.epoch, shown.revision, Reverse(shown.staleness)))
 }
 
 /// An age that grows with time.

@@ -87,6 +87,7 @@ pub(crate) fn parse_query(arguments: &[Value]) -> Result<(Filters, usize), minij
         regions: escaped(take("region")?),
         zones: escaped(take("zone")?),
         selectors: take("selector")?,
+        ..Filters::default()
     };
     named.assert_all_used()?;
     Ok((query, at_least))

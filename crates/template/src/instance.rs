@@ -1,25 +1,20 @@
 //! One instance as templates see it.
 
 use minijinja::value::{Serde, Value};
-use rollcall_client::api::{Address, Locality, ServiceObject};
+use rollcall_client::api::{Address, Instance, Locality};
 
 /// Makes the value of an instance. None if it has no usable address with a port.
 ///
 /// Members that an instance can lack are `none` and not undefined. Otherwise, one client that registers without a
 /// version would stop the updates of every template that shows versions.
-pub(crate) fn to_value(service: &ServiceObject) -> Option<Value> {
+pub(crate) fn to_value(service: &Instance) -> Option<Value> {
     let Address { host, port, .. } = Address::usable(&service.url)?;
     let (in_url, port) = (host.to_string(), port?);
     let host = in_url.trim_start_matches('[').trim_end_matches(']');
 
     macro_rules! members {
         ($($member:ident),* $(,)?) => {{
-            // `lease`, `heartbeat` and `revision` differ after each heartbeat, and would change the files each time.
-            // The times of a status can differ between nodes. Only reads of a single instance have `rank` and `check`.
-            let ServiceObject {
-                kind, locality, lease: _, heartbeat: _, revision: _, status_since: _, status_since_or_earlier: _,
-                removed_at: _, rank: _, check: _, $($member),*
-            } = service;
+            let Instance { kind, locality, $($member,)* .. } = service;
             let Locality { region, zone, latitude, longitude } = locality.clone().unwrap_or_default();
             let locality: [(&str, Value); 4] = [
                 ("region", region.into()),
@@ -37,6 +32,8 @@ pub(crate) fn to_value(service: &ServiceObject) -> Option<Value> {
             Value::from_pairs(own.into_iter().chain([$((stringify!($member), Value::from(Serde($member)))),*]))
         }};
     }
+    // `lease`, `heartbeat` and `revision` differ after each heartbeat, and would change the files each time. The times of
+    // a status can differ between nodes. Only reads of a single instance have `rank` and `check`.
     Some(members!(
         id,
         tenant,

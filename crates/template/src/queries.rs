@@ -6,13 +6,13 @@ use futures_util::future::{pending, select_all};
 use minijinja::Value;
 use rollcall_client::api::address::has_unusable_address;
 use rollcall_client::api::selection::{STATUSES, selectable};
-use rollcall_client::api::{ServiceObject, Status};
+use rollcall_client::api::{Instance, Status};
 use rollcall_client::{Client, Directory, Error, Filters, Updates};
 
 use crate::instance;
 use crate::render::Found;
 
-type Services = Arc<[Arc<ServiceObject>]>;
+type Services = Arc<[Arc<Instance>]>;
 
 pub(crate) struct Queries {
     client: Client,
@@ -148,9 +148,9 @@ impl Query {
     }
 
     /// Without a status in the query, returns the instances from which `pick` chooses.
-    fn select<'s>(&self, services: &'s Services) -> Vec<&'s ServiceObject> {
+    fn select<'s>(&self, services: &'s Services) -> Vec<&'s Instance> {
         // An active instance at an unusable address must not hide the degraded ones.
-        let counts = |service: &&ServiceObject| !has_unusable_address(&service.url);
+        let counts = |service: &&Instance| !has_unusable_address(&service.url);
         let all = services.iter().map(|service| &**service).filter(counts);
         if !self.filters.statuses.is_empty() {
             return all.collect();

@@ -184,7 +184,7 @@ fn describe(error: &minijinja::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rollcall_client::ServiceObject;
+    use rollcall_client::Instance;
     use serde_json::json;
 
     use super::*;
@@ -213,7 +213,7 @@ mod tests {
             })
         };
         let services = urls.iter().enumerate().map(service);
-        let services = services.map(|service| serde_json::from_value::<ServiceObject>(service).expect("an instance"));
+        let services = services.map(|service| serde_json::from_value::<Instance>(service).expect("an instance"));
         Found::Instances(services.filter_map(|service| instance::to_value(&service)).collect())
     }
 

@@ -131,8 +131,12 @@ impl Driver {
             "call" => return Ok(json!({"outcomes": self.call(order).await})),
             "pick" => {
                 let own = self.directory().pick(Strategy::RoundRobin).expect("an instance");
-                let query = PickQuery { filters: filters(), ..PickQuery::default() };
-                let picked = self.client.picker(&query).strategy(PickStrategy::RoundRobin).pick().await?;
+                let query = PickQuery {
+                    filters: filters(),
+                    strategy: Some(PickStrategy::RoundRobin),
+                    ..PickQuery::default()
+                };
+                let picked = self.client.picker(&query).pick().await?;
                 return Ok(json!({"ids": [own.id, picked.service.id]}));
             }
             unknown => panic!("unknown order {unknown}"),

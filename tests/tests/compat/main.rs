@@ -31,7 +31,6 @@ mod openapi;
 mod python_sdk;
 mod release;
 mod requests;
-mod rust_sdk;
 mod side_by_side;
 mod typescript_sdk;
 mod upgrade;

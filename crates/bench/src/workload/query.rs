@@ -165,7 +165,7 @@ pub(super) fn search_times<'a>(asked: impl IntoIterator<Item = &'a RandomQuery>)
 mod tests {
     use std::collections::BTreeSet;
 
-    use rollcall_api::RegisterRequest;
+    use rollcall_api::Registration;
 
     use super::*;
 
@@ -174,13 +174,13 @@ mod tests {
         for (instances, hits) in [(1, 1), (7, 3), (200, 20), (1_000, 3)] {
             let population = Population::new(instances, hits).expect("fewer hits than instances");
             let documents = population.documents(30_000);
-            let all: Vec<RegisterRequest> = (0..instances)
+            let all: Vec<Registration> = (0..instances)
                 .map(|number| serde_json::from_slice(&documents.render(number.into())).expect("JSON"))
                 .collect();
             let mut words = BTreeSet::new();
             for group in 0..population.groups {
                 let [capability, tag, label] = population.words_of(group);
-                let fits = |instance: &&RegisterRequest| {
+                let fits = |instance: &&Registration| {
                     let has =
                         |words: &Option<Vec<String>>, word| words.as_ref().is_some_and(|all| all.contains(word));
                     let capable = instance

@@ -245,8 +245,7 @@ impl From<Pick> for PickQuery {
     fn from(args: Pick) -> Self {
         Self {
             filters: args.filters.into(),
-            // `Client::pick_by` gets it instead.
-            strategy: None,
+            strategy: args.strategy,
             split: args.split,
             rank: args.rank.into(),
             consistency: Consistency::from(&args.freshness),

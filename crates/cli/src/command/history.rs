@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use rollcall_api::{History, HistoryEntry, Status};
 use rollcall_client::{ChangesQuery, Consistency};
 
-use super::{attempt, client_for_filters, get};
+use super::{attempt, client, get};
 use crate::args::{self, Global};
 use crate::failure::Failure;
 use crate::output::{self, Table};
@@ -17,20 +17,17 @@ pub(super) async fn run(global: &Global, args: args::History) -> Result<(), Fail
     if since.zip(until).is_some_and(|(since, until)| since > until) {
         return Err(Failure::Usage { what: "--since must be earlier than --until".to_owned() });
     }
-    let client = client_for_filters(global, &filters)?;
+    let client = client(global)?;
     let query = ChangesQuery {
         filters: filters.into(),
         id,
         since: since.map(|since| since.to_string()),
+        until: until.map(|until| until.to_string()),
         before_revision,
         limit,
         consistency: Consistency::from(&freshness),
     };
-    let history = match until {
-        Some(until) => client.history_until(&query, &until.to_string()).await,
-        None => client.history(&query).await,
-    };
-    let history = attempt("read the history", history)?;
+    let history = attempt("read the history", client.history(&query).await)?;
     output::show(global.output, &history, describe)?;
     if let Some(known) = history.known_since.as_deref().and_then(|known| known.parse::<Timestamp>().ok())
         && since.map_or(history.next_before_revision.is_none(), |since| since < known)

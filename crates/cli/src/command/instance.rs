@@ -5,7 +5,7 @@ use rollcall_client::DiscoverQuery;
 use serde_json::Value;
 
 use super::operator::rank;
-use super::{attempt, client, client_for_filters, search, sign, tenants};
+use super::{attempt, client, search, sign, tenants};
 use crate::args::{Deregister, Discover, Global, Heartbeat};
 use crate::failure::Failure;
 use crate::output::{self, Format, Table, shell_word};
@@ -41,7 +41,7 @@ pub(super) async fn deregister(global: &Global, args: &Deregister) -> Result<(),
 }
 
 pub(super) async fn discover(global: &Global, mut args: Discover) -> Result<(), Failure> {
-    let client = client_for_filters(global, &args.filters)?;
+    let client = client(global)?;
     let (task, mut query) = (args.task.take(), DiscoverQuery::from(args));
     if let Some(task) = task {
         return search::discover(global, &client, &task, &query).await;

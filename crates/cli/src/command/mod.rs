@@ -60,7 +60,7 @@ use rollcall_server::config::{LogFormat, LogLevel};
 use rollcall_server::settings;
 use rollcall_text_file as text_file;
 
-use crate::args::{Cli, Command, FilterFlags, Global};
+use crate::args::{Cli, Command, Global};
 use crate::client_config;
 use crate::failure::Failure;
 use crate::logging;
@@ -180,10 +180,6 @@ fn read_pem(path: &Path) -> Result<Vec<u8>, Failure> {
 
 fn client(global: &Global) -> Result<Client, Failure> {
     client_for_tenant(global, global.tenant.as_deref())
-}
-
-fn client_for_filters(global: &Global, filters: &FilterFlags) -> Result<Client, Failure> {
-    Ok(client(global)?.with_host_filter(&filters.host))
 }
 
 fn client_for_tenant(global: &Global, tenant: Option<&str>) -> Result<Client, Failure> {

@@ -8,7 +8,7 @@ use rollcall_api::{
 use rollcall_client::PickQuery;
 use rollcall_text_file as text_file;
 
-use super::{attempt, client, client_for_filters, get, read_text, search};
+use super::{attempt, client, get, read_text, search};
 use crate::args::{Access, Alerts, Checks, Global, Pick, Protection, Quota, Ranking, Tenant, Trust};
 use crate::failure::Failure;
 use crate::output::{self, Table};
@@ -257,12 +257,9 @@ fn delivery(AlertTargetInfo { waiting, last_success_at, last_error, .. }: &Alert
 }
 
 pub(super) async fn pick(global: &Global, mut args: Pick) -> Result<(), Failure> {
-    let (task, strategy, excluded) = (args.task.take(), args.strategy, std::mem::take(&mut args.exclude));
-    let (client, query) = (client_for_filters(global, &args.filters)?, PickQuery::from(args));
-    let mut picker = client.picker(&query).exclude(excluded);
-    if let Some(strategy) = strategy {
-        picker = picker.strategy(strategy);
-    }
+    let (task, excluded) = (args.task.take(), std::mem::take(&mut args.exclude));
+    let (client, query) = (client(global)?, PickQuery::from(args));
+    let picker = client.picker(&query).exclude(excluded);
     if let Some(task) = task {
         return search::pick(global, &task, &picker).await;
     }

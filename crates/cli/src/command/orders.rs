@@ -36,7 +36,7 @@ async fn give(global: &Global, kind: Order, args: OrderArgs) -> Result<(), Failu
         return give_for_id(global, kind, id, args.reason.as_deref()).await;
     }
     let filter = OrderFilter::from(args.target);
-    let what = printable(&format!("{} of {filter}", word(kind)));
+    let what = printable(&format!("{} of {filter}", kind.as_str()));
     let request = build!(FilterOrderRequest { filter, reason: args.reason, force: args.force });
     let answer = attempt(format!("order {what}"), client(global)?.give_filter_order(kind, &request).await)?;
     output::show(global.output, &answer, |answer| {
@@ -75,7 +75,7 @@ fn warn_of_other_tenants(
 }
 
 async fn give_for_id(global: &Global, kind: Order, id: &str, reason: Option<&str>) -> Result<(), Failure> {
-    let what = word(kind);
+    let what = kind.as_str();
     let answer = attempt(format!("order {what} of `{id}`"), client(global)?.give_order(id, kind, reason).await)?;
     output::show(global.output, &answer, |answer| {
         let before = if answer.changed { "" } else { ", as before" };
@@ -110,7 +110,7 @@ async fn lift(global: &Global, kind: Order, target: OrderTarget) -> Result<(), F
         return lift_for_id(global, kind, id).await;
     }
     let (client, request) = (client(global)?, build!(FilterOrderRequest { filter: OrderFilter::from(target) }));
-    let what = printable(&format!("{} of {}", word(kind), request.filter));
+    let what = printable(&format!("{} of {}", kind.as_str(), request.filter));
     let answer = attempt(format!("lift {what}"), client.lift_filter_order(kind, &request).await)?;
     output::show(global.output, &answer, |answer| {
         let others = match answer.out_of_service {
@@ -137,7 +137,7 @@ async fn note_filter_orders(client: &Client) {
 }
 
 async fn lift_for_id(global: &Global, kind: Order, id: &str) -> Result<(), Failure> {
-    let what = word(kind);
+    let what = kind.as_str();
     let answer = attempt(format!("lift {what} of `{id}`"), client(global)?.lift_order(id, kind).await)?;
     output::show(global.output, &answer, |answer| {
         format!("{what} of {} {}{}\n", printable(&answer.service_id), lifted(answer.changed), status(answer))
@@ -157,13 +157,6 @@ fn filter_flags(filter: &OrderFilter) -> String {
     let flags =
         flags.into_iter().filter_map(|(flag, value)| Some(format!(" --{flag} {}", shell_word(value.as_deref()?))));
     flags.collect()
-}
-
-fn word(kind: Order) -> &'static str {
-    match kind {
-        Order::Maintenance => "maintenance",
-        Order::Drain => "drain",
-    }
 }
 
 fn lifted(changed: bool) -> &'static str {

@@ -6,7 +6,7 @@ use rollcall_api::{DownService, GroupsResponse, ServiceGroup, StatusCounts};
 use rollcall_client::{ChangesQuery, Client, Consistency, Filters, GroupsQuery, with_sources};
 use serde::Serialize;
 
-use super::{attempt, client, client_for_filters, get, tenants};
+use super::{attempt, client, get, tenants};
 use crate::args::{Global, Services};
 use crate::failure::{Failure, is_unknown_to_node};
 use crate::output::{self, Format, Table};
@@ -30,7 +30,7 @@ pub(super) async fn run(global: &Global, args: Services) -> Result<(), Failure> 
     if global.tenant.as_deref() == Some("*") {
         return tenants::run(global).await;
     }
-    let (client, consistency) = (client_for_filters(global, &args.filters)?, Consistency::from(&args.freshness));
+    let (client, consistency) = (client(global)?, Consistency::from(&args.freshness));
     let query =
         GroupsQuery { filters: args.filters.into(), limit: Some(PAGE_MAX), consistency, ..GroupsQuery::default() };
     let page =

@@ -4,14 +4,14 @@ use rollcall_api::{Instance, ResumePoint};
 use rollcall_client::{Client, InitCause, InstanceEvent, WatchQuery, with_sources};
 use serde_json::{Value, json};
 
-use super::{attempt, client_for_filters};
+use super::{attempt, client};
 use crate::args::{Global, Watch};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::process::Signals;
 
 pub(super) async fn run(global: &Global, args: Watch) -> Result<(), Failure> {
-    let client = client_for_filters(global, &args.filters)?;
+    let client = client(global)?;
     let (query, mut signals) = (WatchQuery::from(args), Signals::new()?);
     tokio::select! {
         result = print_events(&client, &query, global.output) => result,
@@ -91,14 +91,7 @@ fn line(event: &InstanceEvent) -> Option<String> {
 /// Formats an event as JSON, like the events of the HTTP API. `--from-revision` accepts the `resume_point`.
 fn json_line(event: &InstanceEvent, resume_point: Option<ResumePoint>) -> Result<Option<Value>, Failure> {
     let mut line = match event {
-        InstanceEvent::Init { cause } => {
-            let cause = match cause {
-                InitCause::Start => "start",
-                InitCause::Incomplete => "incomplete",
-                InitCause::HistoryGone => "history_gone",
-            };
-            json!({"type": "init", "cause": cause})
-        }
+        InstanceEvent::Init { cause } => json!({"type": "init", "cause": cause.as_str()}),
         InstanceEvent::Present(service) => json!({"type": "snapshot", "service": service}),
         InstanceEvent::Synced(point) => json!({"type": "synced", "revision": point.revision}),
         InstanceEvent::Changed(update) => {

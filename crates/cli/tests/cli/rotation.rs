@@ -109,7 +109,7 @@ async fn sdk_follows_the_file_and_keeps_its_last_token() {
     assert!(matches!(build(), Err(BuildError::TokenFile { .. })));
     site.project(&site.read("admin"));
     let client = build().expect("a client");
-    let tenant = async || client.whoami().await.expect("an answer").tenant;
+    let tenant = async || client.caller_rights().await.expect("an answer").tenant;
     assert_eq!(tenant().await, "*");
     let token = site.ok("admin", "token create --role reader --tenant shop");
     for content in [format!("\u{feff}{token}\r\n"), String::new(), "two words".to_owned(), "a".repeat(70_000)] {
@@ -122,10 +122,10 @@ async fn sdk_follows_the_file_and_keeps_its_last_token() {
 
     let fixed =
         Client::builder().endpoint(&site.address).token_source(Token::fixed(&token)).build().expect("a client");
-    fixed.whoami().await.expect("an answer");
+    fixed.caller_rights().await.expect("an answer");
     site.ok("admin", &format!("token revoke {token}"));
-    assert!(client.whoami().await.expect_err("it is revoked").is_transient());
-    assert!(!fixed.whoami().await.expect_err("it is revoked").is_transient());
+    assert!(client.caller_rights().await.expect_err("it is revoked").is_transient());
+    assert!(!fixed.caller_rights().await.expect_err("it is revoked").is_transient());
 }
 
 #[test]

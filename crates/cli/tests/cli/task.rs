@@ -41,12 +41,8 @@ fn node_that_cannot_search_gives_no_result() {
 
 #[test]
 fn pick_sends_exclusions_and_leaves_the_strategy_to_the_node() {
-    let mut refusal = problem(400, "invalid_request");
-    refusal["errors"] = json!([{"field": "exclude", "message": "unknown parameter"}]);
-    let stub = Stub::start(move |_| (400, refusal.clone()));
-    let (_, _, err) =
-        run(&mut rollcall(&["pick", "--task=pay", "--exclude=a", "--exclude=b", "--endpoint", &stub.endpoint]));
+    let stub = Stub::start(|_| (404, problem(404, "nobody_fits")));
+    run(&mut rollcall(&["pick", "--task=pay", "--exclude=a", "--exclude=b", "--endpoint", &stub.endpoint]));
     let asked: String = stub.requests.try_iter().collect();
     assert!(asked.contains("exclude=a&exclude=b") && !asked.contains("strategy"), "{asked}");
-    assert!(err.contains("too old to exclude"), "{err}");
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use aws_lc_rs::digest::{self, SHA256};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use rollcall_api::ServiceObject;
+use rollcall_api::Instance;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::watch;
@@ -75,12 +75,12 @@ impl CacheFile {
     }
 
     /// The instances, and when they were current.
-    pub(super) async fn load(self: Arc<Self>) -> Option<(Vec<ServiceObject>, SystemTime)> {
+    pub(super) async fn load(self: Arc<Self>) -> Option<(Vec<Instance>, SystemTime)> {
         self.read_or_warn().await.map(|(header, services)| (services, header.current_at))
     }
 
     /// Warns if there is a file that this directory cannot use.
-    async fn read_or_warn(self: Arc<Self>) -> Option<(Header, Vec<ServiceObject>)> {
+    async fn read_or_warn(self: Arc<Self>) -> Option<(Header, Vec<Instance>)> {
         let load = move || match self.read() {
             Ok(content) => Some(content),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -107,7 +107,7 @@ impl CacheFile {
         self.save(State { is_denied: true, ..State::default() }).await;
     }
 
-    fn read(&self) -> io::Result<(Header, Vec<ServiceObject>)> {
+    fn read(&self) -> io::Result<(Header, Vec<Instance>)> {
         refuse_special_file(&self.path)?;
         let (text, damaged) = (fs::read_to_string(&self.path)?, || io::Error::other("it is damaged"));
         let (header, services) = text.split_once('\n').ok_or_else(damaged)?;
@@ -163,7 +163,7 @@ impl CacheFile {
         if self.read().is_ok() { fs::remove_file(&self.path) } else { Ok(()) }
     }
 
-    fn write(&self, services: &[Arc<ServiceObject>], current_at: SystemTime) -> io::Result<()> {
+    fn write(&self, services: &[Arc<Instance>], current_at: SystemTime) -> io::Result<()> {
         let services = serde_json::to_string(&Vec::from_iter(services.iter().map(|it| &**it)))?;
         let header = serde_json::to_string(&Header {
             filters_sha256: self.filters_sha256.clone(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rollcall_api::ServiceObject;
+use rollcall_api::Instance;
 use tower::BoxError;
 use tower::util::MapFutureLayer;
 
@@ -28,21 +28,15 @@ tokio::task_local! {
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct CallOptions {
-    choice: Choice,
+    /// None for the default, which prefers the instances with the fewest unanswered calls.
+    strategy: Option<Strategy>,
     attempts: usize,
     is_idempotent: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
-enum Choice {
-    LeastBusy,
-    Named(Strategy),
-    LeastLoaded,
-}
-
 impl Default for CallOptions {
     fn default() -> Self {
-        Self { choice: Choice::LeastBusy, attempts: 3, is_idempotent: false }
+        Self { strategy: None, attempts: 3, is_idempotent: false }
     }
 }
 
@@ -51,12 +45,12 @@ impl CallOptions {
     pub fn strategy(self, strategy: Strategy) -> Self {
         // Calls avoid failures under every strategy, and doing so twice would leave only a quarter.
         let strategy = if strategy == Strategy::LeastRecentlyFailed { Strategy::RoundRobin } else { strategy };
-        Self { choice: Choice::Named(strategy), ..self }
+        Self { strategy: Some(strategy), ..self }
     }
 
-    /// Chooses as [`Directory::pick_least_loaded`] does.
+    /// Chooses by [`Strategy::LeastLoaded`].
     pub fn least_loaded(self) -> Self {
-        Self { choice: Choice::LeastLoaded, ..self }
+        self.strategy(Strategy::LeastLoaded)
     }
 
     /// How many instances to try, and at least one. Default: 3.
@@ -82,7 +76,7 @@ pub enum CallError<E> {
     NoInstance,
     /// The error of the last attempt.
     #[error("call the instance `{}`", instance.id)]
-    Failed { instance: Arc<ServiceObject>, source: E },
+    Failed { instance: Arc<Instance>, source: E },
 }
 
 /// Reports its instance when it is dropped. A caller with a timeout of its own drops an attempt that hangs.
@@ -90,7 +84,7 @@ struct Attempt<'a> {
     directory: &'a Directory,
     /// The state at its start, so that a successor at the same address inherits no failure.
     view: Arc<View>,
-    instance: Arc<ServiceObject>,
+    instance: Arc<Instance>,
     began: Duration,
     outcome: Outcome,
     open: Option<OpenCall>,
@@ -146,7 +140,7 @@ impl Directory {
     /// If the directory does not become ready, has no instance, or the last attempt fails.
     pub async fn call<T: 'static, E: std::error::Error + 'static, F: Future<Output = Result<T, E>>>(
         &self,
-        send: impl FnMut(Arc<ServiceObject>) -> F,
+        send: impl FnMut(Arc<Instance>) -> F,
     ) -> Result<T, CallError<E>> {
         self.call_with(CallOptions::default(), send).await
     }
@@ -158,7 +152,7 @@ impl Directory {
     pub async fn call_with<T: 'static, E: std::error::Error + 'static, F: Future<Output = Result<T, E>>>(
         &self,
         options: CallOptions,
-        mut send: impl FnMut(Arc<ServiceObject>) -> F,
+        mut send: impl FnMut(Arc<Instance>) -> F,
     ) -> Result<T, CallError<E>> {
         self.ready_in_time().await.map_err(CallError::NotReady)?;
         let (mut tried, mut attempts, mut hurried) = (Vec::new(), options.attempts, None);
@@ -184,7 +178,7 @@ impl Directory {
             };
             let another = || {
                 // A server that was reached may have another agent that works, as a gateway does.
-                let is_left = |it: &ServiceObject| tried.iter().all(|tried| tried.id != it.id);
+                let is_left = |it: &Instance| tried.iter().all(|tried| tried.id != it.id);
                 let at_same_server = || self.retry(options, is_left);
                 self.retry(options, |it| is_untried(it, &tried))
                     .or_else(|| (outcome == Outcome::Failed).then(at_same_server).flatten())
@@ -211,27 +205,26 @@ impl Directory {
 
     fn begin(&self, options: CallOptions) -> Option<Attempt<'_>> {
         let (view, now) = (self.view(), self.started.elapsed());
-        let turns = if matches!(options.choice, Choice::LeastBusy) { &self.call_turn } else { &self.turn };
+        let turns = if options.strategy.is_none() { &self.call_turn } else { &self.turn };
         let turn = turns.fetch_add(1, Ordering::Relaxed);
         let instance = view.pick_unavoided(turn, now, |view, turn| self.choose(options, view, turn))?;
         Some(self.attempt(view, instance))
     }
 
-    fn retry(&self, options: CallOptions, is_left: impl Fn(&ServiceObject) -> bool) -> Option<Attempt<'_>> {
+    fn retry(&self, options: CallOptions, is_left: impl Fn(&Instance) -> bool) -> Option<Attempt<'_>> {
         let (view, now) = (self.view(), self.started.elapsed());
         let instance = self.choose(options, &view.for_retry(is_left, now), rand::random_range(0..usize::MAX))?;
         Some(self.attempt(view, instance))
     }
 
-    fn choose(&self, options: CallOptions, view: &View, turn: usize) -> Option<Arc<ServiceObject>> {
-        match options.choice {
-            Choice::LeastBusy => view.pick_least_busy(turn, &self.rounds),
-            Choice::Named(strategy) => view.pick(strategy, turn, self.started.elapsed()),
-            Choice::LeastLoaded => view.pick_least_loaded(turn),
+    fn choose(&self, options: CallOptions, view: &View, turn: usize) -> Option<Arc<Instance>> {
+        match options.strategy {
+            None => view.pick_least_busy(turn, &self.rounds),
+            Some(strategy) => view.pick(strategy, turn, self.started.elapsed()),
         }
     }
 
-    fn attempt(&self, view: Arc<View>, instance: Arc<ServiceObject>) -> Attempt<'_> {
+    fn attempt(&self, view: Arc<View>, instance: Arc<Instance>) -> Attempt<'_> {
         let open = view.open_call(&instance.id);
         Attempt { directory: self, view, instance, began: self.started.elapsed(), outcome: Outcome::Failed, open }
     }
@@ -244,7 +237,7 @@ async fn connect<C>(connection: impl Future<Output = Result<C, BoxError>>) -> Re
     result.map_err(io::Error::from)?
 }
 
-fn is_untried(instance: &ServiceObject, tried: &[Arc<ServiceObject>]) -> bool {
+fn is_untried(instance: &Instance, tried: &[Arc<Instance>]) -> bool {
     tried.iter().all(|tried| server(&tried.url) != server(&instance.url))
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
-use rollcall_api::ServiceObject;
+use rollcall_api::Instance;
 
 use super::Directory;
 
@@ -13,7 +13,7 @@ use super::Directory;
 #[non_exhaustive]
 pub enum Change {
     /// With one of the instances at this URL.
-    Insert(String, Arc<ServiceObject>),
+    Insert(String, Arc<Instance>),
     Remove(String),
 }
 

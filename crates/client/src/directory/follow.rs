@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
-use rollcall_api::ServiceObject;
+use rollcall_api::Instance;
 use tokio::sync::watch;
 
 use super::cache_file::CacheFile;
@@ -15,9 +15,8 @@ use super::view::{Entry, View};
 use crate::client::Client;
 use crate::error::{Error, with_sources};
 use crate::query::{Filters, WatchQuery};
-use crate::released::{Watch, WatchEvent};
 use crate::staleness::Age;
-use crate::watch::{DataAge, InstanceWatch};
+use crate::watch::{DataAge, InstanceEvent, InstanceWatch};
 
 /// How many events one new view may combine. Events that arrive together cause one update, but readers need not wait
 /// for all of a long series.
@@ -72,7 +71,7 @@ pub(super) async fn update_state(
         (Arc::new(view), Age::new(current_at.elapsed().unwrap_or(Duration::MAX)))
     });
     loop {
-        let mut watch = Watch(InstanceWatch::unopened(client.clone(), &query, builder.age.clone()));
+        let mut watch = InstanceWatch::unopened(client.clone(), &query, builder.age.clone());
         while let Some(event) = watch.next().await {
             builder.handle(event);
             for _ in 1..EVENTS_PER_VIEW_MAX {
@@ -120,21 +119,21 @@ impl StateBuilder {
         Self { any_status: !filters.statuses.is_empty(), followed, age, ..Self::default() }
     }
 
-    fn handle(&mut self, event: Result<WatchEvent, Error>) {
+    fn handle(&mut self, event: Result<InstanceEvent, Error>) {
         match event {
-            Ok(WatchEvent::Init { .. }) => self.snapshot.clear(),
-            Ok(WatchEvent::Present(service)) => {
+            Ok(InstanceEvent::Init { .. }) => self.snapshot.clear(),
+            Ok(InstanceEvent::Present(service)) => {
                 if self.admits(&service) {
                     let (key, entry) = self.entry(*service);
                     self.snapshot.insert(key, entry);
                 }
             }
-            Ok(WatchEvent::Synced(_)) => {
+            Ok(InstanceEvent::Synced(_)) => {
                 self.entries = std::mem::take(&mut self.snapshot);
                 self.view_outdated = true;
                 self.confirm();
             }
-            Ok(WatchEvent::Changed(update)) => {
+            Ok(InstanceEvent::Changed(update)) => {
                 if update.update_type.is_gone() || !self.admits(&update.service) {
                     self.entries.remove(&(update.service.id, update.service.origin));
                 } else {
@@ -144,9 +143,9 @@ impl StateBuilder {
                 self.view_outdated = true;
                 self.confirm();
             }
-            Ok(WatchEvent::Bookmark(_)) => self.confirm(),
-            Ok(WatchEvent::Resumed { endpoint }) => tracing::info!(endpoint, "a directory is connected again"),
-            Ok(WatchEvent::Interrupted { error }) => {
+            Ok(InstanceEvent::Bookmark(_)) => self.confirm(),
+            Ok(InstanceEvent::Resumed { endpoint }) => tracing::info!(endpoint, "a directory is connected again"),
+            Ok(InstanceEvent::Interrupted { error }) => {
                 tracing::warn!(error = with_sources(&error), "a directory has no connection to a node");
                 self.fail(error, false);
             }
@@ -157,7 +156,7 @@ impl StateBuilder {
         }
     }
 
-    fn admits(&mut self, service: &ServiceObject) -> bool {
+    fn admits(&mut self, service: &Instance) -> bool {
         let is_admitted = self.followed.as_ref().is_none_or(|followed| followed.admits(service));
         if !is_admitted {
             self.left_out = Some(service.id.clone());
@@ -200,7 +199,7 @@ impl StateBuilder {
         }
     }
 
-    fn entry(&self, service: ServiceObject) -> (Key, Entry) {
+    fn entry(&self, service: Instance) -> (Key, Entry) {
         let key = (service.id.clone(), service.origin.clone());
         let entry = Entry::new(service, self.entries.get(&key));
         (key, entry)
@@ -239,16 +238,16 @@ mod tests {
             let services = builder.state().view.services();
             services.iter().map(|service| service.id.clone()).collect::<Vec<_>>()
         };
-        let present = |id| WatchEvent::Present(Box::new(service(id, 1, 1)));
-        let synced = || WatchEvent::Synced(ResumePoint { epoch: 0, revision: 7 });
+        let present = |id| InstanceEvent::Present(Box::new(service(id, 1, 1)));
+        let synced = || InstanceEvent::Synced(ResumePoint { epoch: 0, revision: 7 });
         let events = [
-            (WatchEvent::Init { cause: InitCause::Start }, vec![]),
+            (InstanceEvent::Init { cause: InitCause::Start }, vec![]),
             (present("a"), vec![]),
             (present("b"), vec![]),
             (synced(), vec!["a", "b"]),
-            (WatchEvent::Init { cause: InitCause::HistoryGone }, vec!["a", "b"]),
+            (InstanceEvent::Init { cause: InitCause::HistoryGone }, vec!["a", "b"]),
             (present("c"), vec!["a", "b"]),
-            (WatchEvent::Init { cause: InitCause::Incomplete }, vec!["a", "b"]),
+            (InstanceEvent::Init { cause: InitCause::Incomplete }, vec!["a", "b"]),
             (present("b"), vec!["a", "b"]),
             (synced(), vec!["b"]),
         ];

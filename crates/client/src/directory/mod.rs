@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use rollcall_api::{Instance, ServiceObject};
+use rollcall_api::Instance;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -75,7 +75,8 @@ pub struct DirectoryBuilder {
 }
 
 impl DirectoryBuilder {
-    /// See [`Directory::start_federated`].
+    /// Includes instances of other clusters. If several clusters have the same id, the directory shows one instance:
+    /// this cluster's own, or else that of the peer whose name comes first.
     pub fn federated(mut self) -> Self {
         self.query.federated = true;
         self
@@ -83,7 +84,7 @@ impl DirectoryBuilder {
 
     /// See [`Directory::start_replicas`]. The filters apply too, except their names.
     pub fn replicas_of(self, found: &Instance) -> Self {
-        self.follow(Followed::Release(found.clone().into()))
+        self.follow(Followed::Release(found.clone()))
     }
 
     fn follow(mut self, followed: Followed) -> Self {
@@ -111,9 +112,11 @@ impl DirectoryBuilder {
 
     /// `wanted` is what selects the instances besides the filters.
     fn file(&self, wanted: &Value) -> Option<Arc<CacheFile>> {
-        let (path, filters) =
-            (self.cache_file.clone()?, json!([self.client.on_hosts(self.query.parameters()), wanted]));
-        Some(Arc::new(CacheFile::new(path, self.client.clone(), &filters)))
+        let path = self.cache_file.clone()?;
+        let mut parameters = self.query.parameters();
+        // A cache file has a digest of the parameters in a fixed order, in which the hosts come last.
+        parameters.sort_by_key(|(name, _)| *name == "host");
+        Some(Arc::new(CacheFile::new(path, self.client.clone(), &json!([parameters, wanted]))))
     }
 
     fn start_with(self, file: Option<Arc<CacheFile>>) -> Directory {
@@ -177,15 +180,6 @@ impl Directory {
         Self::builder(client, filters).start()
     }
 
-    /// Starts the directory, and includes instances of other clusters. If several clusters have the same id, it shows
-    /// one instance: this cluster's own, or else that of the peer whose name comes first.
-    ///
-    /// # Panics
-    /// Outside a tokio runtime.
-    pub fn start_federated(client: &Client, filters: Filters) -> Self {
-        Self::builder(client, filters).federated().start()
-    }
-
     /// Starts the directory of an instance that a search has found, and of its replicas. These have the same name, owner,
     /// cluster, transport, version and description, and all of its skills.
     ///
@@ -243,11 +237,11 @@ impl Directory {
     }
 
     /// All matching instances, sorted by id.
-    pub fn services(&self) -> Arc<[Arc<ServiceObject>]> {
+    pub fn services(&self) -> Arc<[Arc<Instance>]> {
         self.view().services()
     }
 
-    pub fn get(&self, id: &str) -> Option<Arc<ServiceObject>> {
+    pub fn get(&self, id: &str) -> Option<Arc<Instance>> {
         self.view().get(id)
     }
 
@@ -256,23 +250,15 @@ impl Directory {
     /// It picks `active` instances, or `degraded` ones if there are none, unless the filters name statuses. It never
     /// picks an instance while an operator's order applies to it. Weight 0 and unusable addresses, such as `0.0.0.0`,
     /// are not picked beside others.
-    pub fn pick(&self, strategy: Strategy) -> Option<Arc<ServiceObject>> {
+    pub fn pick(&self, strategy: Strategy) -> Option<Arc<Instance>> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         self.view().pick(strategy, turn, self.started.elapsed())
     }
 
     /// As [`pick`](Self::pick), but none of the instances with these ids.
-    pub fn pick_except(&self, strategy: Strategy, ids: &[&str]) -> Option<Arc<ServiceObject>> {
+    pub fn pick_except(&self, strategy: Strategy, ids: &[&str]) -> Option<Arc<Instance>> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         self.view().without(|it| ids.contains(&&*it.id)).pick(strategy, turn, self.started.elapsed())
-    }
-
-    /// Picks the instance with the lowest `load`, a number from 0 to 1 that agents report in their metadata. Otherwise as
-    /// [`pick`](Self::pick).
-    ///
-    /// Instances that report none count as half busy, and equals are picked in turn.
-    pub fn pick_least_loaded(&self) -> Option<Arc<ServiceObject>> {
-        self.view().pick_least_loaded(self.turn.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Reports a failed call to an instance, for [`call`](Self::call) and [`Strategy::LeastRecentlyFailed`]. The failure

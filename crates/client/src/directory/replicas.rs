@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rollcall_api::ServiceObject;
+use rollcall_api::Instance;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -13,26 +13,26 @@ const TRANSPORTS: [&str; 2] = ["mcp.transport", "a2a.binding"];
 #[derive(Clone, Debug)]
 pub(super) enum Followed {
     /// A program that chose the result itself has approved only this version with these texts.
-    Release(ServiceObject),
+    Release(Instance),
     Provider(BestMatch),
 }
 
 /// What a search for a task has found. Cache files contain it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct BestMatch {
-    pub(super) instance: ServiceObject,
+    pub(super) instance: Instance,
     /// The one that fits the task best.
     pub(super) skill: Option<String>,
 }
 
 impl Followed {
-    pub(super) fn found(&self) -> &ServiceObject {
+    pub(super) fn found(&self) -> &Instance {
         match self {
             Self::Release(instance) | Self::Provider(BestMatch { instance, .. }) => instance,
         }
     }
 
-    pub(super) fn admits(&self, other: &ServiceObject) -> bool {
+    pub(super) fn admits(&self, other: &Instance) -> bool {
         match self {
             Self::Release(found) => identity(other) == identity(found) && is_replica(other, found),
             Self::Provider(best) => {
@@ -43,7 +43,7 @@ impl Followed {
     }
 }
 
-fn does_same_task(other: &ServiceObject, BestMatch { instance, skill }: &BestMatch) -> bool {
+fn does_same_task(other: &Instance, BestMatch { instance, skill }: &BestMatch) -> bool {
     let (skills, found) = (skill_names(other), skill_names(instance));
     if let Some(matched) = skill {
         return skills.contains(matched.as_str());
@@ -57,7 +57,7 @@ fn does_same_task(other: &ServiceObject, BestMatch { instance, skill }: &BestMat
     2 * skills.intersection(&found).count() >= found.len() || description.is_some() && has_same_description
 }
 
-fn speak_alike(one: &ServiceObject, other: &ServiceObject) -> bool {
+fn speak_alike(one: &Instance, other: &Instance) -> bool {
     let [first, second] = [one, other].map(|it| TRANSPORTS.map(|key| it.metadata.get(key)));
     let is_silent = |transports: &[Option<&Value>; 2]| transports.iter().all(Option::is_none);
     let is_usual = |transports: &[Option<&Value>; 2]| match transports {
@@ -71,36 +71,36 @@ fn speak_alike(one: &ServiceObject, other: &ServiceObject) -> bool {
 }
 
 /// Whose instance it is.
-fn provider(it: &ServiceObject) -> Value {
+fn provider(it: &Instance) -> Value {
     json!([it.name, it.owner, it.public_key, it.origin, it.protocol])
 }
 
 /// The provider, and how to speak to it. Cache files depend on this form.
-fn identity(it: &ServiceObject) -> Value {
+fn identity(it: &Instance) -> Value {
     json!([it.name, it.owner, it.public_key, it.origin, it.protocol, TRANSPORTS.map(|key| it.metadata.get(key))])
 }
 
-fn purpose(service: &ServiceObject) -> (Option<&str>, Option<&Value>) {
+fn purpose(service: &Instance) -> (Option<&str>, Option<&Value>) {
     (service.version.as_deref(), service.metadata.get("description"))
 }
 
 /// Their names and descriptions.
-fn skills(service: &ServiceObject) -> BTreeSet<(Option<&str>, Option<&str>)> {
+fn skills(service: &Instance) -> BTreeSet<(Option<&str>, Option<&str>)> {
     let all = service.capabilities.iter();
     all.map(|it| (it.as_str().or(it["capability_name"].as_str()), it["description"].as_str())).collect()
 }
 
-fn skill_names(service: &ServiceObject) -> BTreeSet<&str> {
+fn skill_names(service: &Instance) -> BTreeSet<&str> {
     skills(service).into_iter().filter_map(|(name, _)| name).collect()
 }
 
-fn is_replica(other: &ServiceObject, found: &ServiceObject) -> bool {
+fn is_replica(other: &Instance, found: &Instance) -> bool {
     // The instance itself may change its texts, but another agent may also have taken its id.
     let is_itself = other.id == found.id && skill_names(other).is_superset(&skill_names(found));
     is_itself || purpose(other) == purpose(found) && skills(other).is_superset(&skills(found))
 }
 
 /// Equal for instances that are replicas of each other.
-pub(super) fn describe(found: &ServiceObject) -> Value {
+pub(super) fn describe(found: &Instance) -> Value {
     json!([identity(found), purpose(found), skills(found)])
 }

@@ -91,7 +91,7 @@ impl DirectoryBuilder {
         let detail = match self.client.instances_for(task, &query).await?.services.into_iter().next() {
             Some(found) if !found.weak => {
                 let skill = found.matched_skills.iter().flatten().next().cloned();
-                return Ok(BestMatch { instance: found.into(), skill });
+                return Ok(BestMatch { instance: found, skill });
             }
             Some(weak) => format!("no instance fits the task: the best match, {}, is weak", weak.name),
             None => "no instance fits the task".to_owned(),

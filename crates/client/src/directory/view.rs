@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rollcall_api::address::has_unusable_address;
-use rollcall_api::{ServiceObject, Status, selection};
+use rollcall_api::{Instance, Status, selection};
 
 use super::avoidance::{self, Failure, LastFailure, prefer};
 
-/// How one of several instances is picked. Programs match these without an arm for others, so a new variant would keep
-/// them from compiling. Other ways to pick are functions of [`Directory`](crate::Directory).
+/// How one of several instances is picked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Strategy {
     /// In turn.
     RoundRobin,
@@ -20,11 +20,14 @@ pub enum Strategy {
     Weighted,
     /// In turn, without the instances that [calls avoid](crate::Directory::call).
     LeastRecentlyFailed,
+    /// The one with the lowest `load`, a number from 0 to 1 that agents report in their metadata. Instances that report
+    /// none count as half busy, and equals are picked in turn.
+    LeastLoaded,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
-    pub(super) service: Arc<ServiceObject>,
+    pub(super) service: Arc<Instance>,
     pub(super) failure: Arc<LastFailure>,
     calls: Arc<Calls>,
     /// The lowest is the best, in the order of [`selection::selectable`].
@@ -40,7 +43,7 @@ pub(super) struct Tier {
 
 impl Entry {
     /// Takes over the failure of `before` if it was the same registration.
-    pub(super) fn new(service: ServiceObject, before: Option<&Self>) -> Self {
+    pub(super) fn new(service: Instance, before: Option<&Self>) -> Self {
         let same = before.filter(|before| before.service.lease.id == service.lease.id);
         let failure = same.map(|before| Arc::clone(&before.failure)).unwrap_or_default();
         let is_doubtful = service.suspect || service.stale == Some(true);
@@ -78,7 +81,7 @@ impl Drop for OpenCall {
 #[derive(Debug, Default)]
 pub(super) struct View {
     entries: Vec<Entry>,
-    services: Arc<[Arc<ServiceObject>]>,
+    services: Arc<[Arc<Instance>]>,
     /// The instances that may get calls.
     offered: Vec<Entry>,
     /// Indexes of the offered instances that get them while nothing fails.
@@ -116,29 +119,29 @@ impl View {
     }
 
     /// The same state without some instances. So worse ones may become candidates.
-    pub(super) fn without(&self, is_excluded: impl Fn(&ServiceObject) -> bool) -> Self {
+    pub(super) fn without(&self, is_excluded: impl Fn(&Instance) -> bool) -> Self {
         Self::new(self.entries.iter().filter(|entry| !is_excluded(&entry.service)).cloned(), self.any_status)
     }
 
     /// The state from which a further attempt of a call chooses.
-    pub(super) fn for_retry(&self, is_untried: impl Fn(&ServiceObject) -> bool, now: Duration) -> Self {
+    pub(super) fn for_retry(&self, is_untried: impl Fn(&Instance) -> bool, now: Duration) -> Self {
         let left: Vec<_> = self.offered.iter().filter(|entry| is_untried(&entry.service)).cloned().collect();
         Self::new(avoidance::candidates(&left, now, true), self.any_status)
     }
 
-    pub(super) fn offered(&self) -> impl Iterator<Item = &ServiceObject> {
+    pub(super) fn offered(&self) -> impl Iterator<Item = &Instance> {
         self.offered.iter().map(|entry| &*entry.service)
     }
 
-    pub(super) fn candidates(&self) -> impl Iterator<Item = Arc<ServiceObject>> {
+    pub(super) fn candidates(&self) -> impl Iterator<Item = Arc<Instance>> {
         (0..self.candidates.len()).map(|index| self.candidate(index))
     }
 
-    pub(super) fn services(&self) -> Arc<[Arc<ServiceObject>]> {
+    pub(super) fn services(&self) -> Arc<[Arc<Instance>]> {
         Arc::clone(&self.services)
     }
 
-    pub(super) fn get(&self, id: &str) -> Option<Arc<ServiceObject>> {
+    pub(super) fn get(&self, id: &str) -> Option<Arc<Instance>> {
         self.entry(id).map(|entry| Arc::clone(&entry.service))
     }
 
@@ -155,10 +158,11 @@ impl View {
         }
     }
 
-    pub(super) fn pick(&self, strategy: Strategy, turn: usize, now: Duration) -> Option<Arc<ServiceObject>> {
+    pub(super) fn pick(&self, strategy: Strategy, turn: usize, now: Duration) -> Option<Arc<Instance>> {
         match (strategy, *self.weights.last()?) {
             (Strategy::Weighted, sum @ 1..) => Some(self.candidate(self.at_weight(rand::random_range(0..sum)))),
             (Strategy::Weighted | Strategy::RoundRobin, _) => Some(self.candidate(turn % self.candidates.len())),
+            (Strategy::LeastLoaded, _) => Some(self.candidate(self.least_loaded[turn % self.least_loaded.len()])),
             (Strategy::LeastRecentlyFailed, _) => {
                 self.pick_unavoided(turn, now, |view, turn| view.pick(Strategy::RoundRobin, turn, now))
             }
@@ -166,7 +170,7 @@ impl View {
     }
 
     /// The default of rule 14. `rounds` says at which instance each round begins.
-    pub(super) fn pick_least_busy(&self, turn: usize, rounds: &RandomState) -> Option<Arc<ServiceObject>> {
+    pub(super) fn pick_least_busy(&self, turn: usize, rounds: &RandomState) -> Option<Arc<Instance>> {
         let count = self.candidates.len();
         let start = rounds.hash_one(turn.checked_div(count)?) as usize % count;
         let next = (start + turn % count) % count;
@@ -194,13 +198,7 @@ impl View {
         Some(OpenCall(calls))
     }
 
-    /// Picks one of the instances with the lowest load.
-    pub(super) fn pick_least_loaded(&self, turn: usize) -> Option<Arc<ServiceObject>> {
-        let count = self.least_loaded.len();
-        (count > 0).then(|| self.candidate(self.least_loaded[turn % count]))
-    }
-
-    fn candidate(&self, index: usize) -> Arc<ServiceObject> {
+    fn candidate(&self, index: usize) -> Arc<Instance> {
         Arc::clone(&self.offered[self.candidates[index]].service)
     }
 
@@ -214,8 +212,8 @@ impl View {
         &self,
         turn: usize,
         now: Duration,
-        pick: impl Fn(&Self, usize) -> Option<Arc<ServiceObject>>,
-    ) -> Option<Arc<ServiceObject>> {
+        pick: impl Fn(&Self, usize) -> Option<Arc<Instance>>,
+    ) -> Option<Arc<Instance>> {
         let picked = pick(self, turn)?;
         if self.entry(&picked.id)?.failure.get(now).is_none() {
             return Some(picked);
@@ -235,7 +233,7 @@ impl View {
     }
 }
 
-fn takes_traffic(service: &ServiceObject, any_status: bool) -> bool {
+fn takes_traffic(service: &Instance, any_status: bool) -> bool {
     service.operator.is_none() && (any_status || selection::STATUSES.contains(&service.status))
 }
 
@@ -251,9 +249,10 @@ pub(super) mod tests {
 
     const FAILURE: Failure = Failure { at: NOW, is_unreachable: false };
 
-    const STRATEGIES: [Strategy; 3] = [Strategy::RoundRobin, Strategy::Weighted, Strategy::LeastRecentlyFailed];
+    const STRATEGIES: [Strategy; 4] =
+        [Strategy::RoundRobin, Strategy::Weighted, Strategy::LeastRecentlyFailed, Strategy::LeastLoaded];
 
-    pub(in crate::directory) fn service(id: &str, lease: u64, weight: u32) -> ServiceObject {
+    pub(in crate::directory) fn service(id: &str, lease: u64, weight: u32) -> Instance {
         serde_json::from_value(json!({
             "id": id, "tenant": "default", "name": "web", "type": "service", "tags": [], "url": "http://a",
             "protocol": "http", "endpoints": [], "visibility": "private", "capabilities": [], "consumed_events": [],
@@ -279,7 +278,7 @@ pub(super) mod tests {
     }
 
     fn least_loaded(view: &View, count: usize) -> String {
-        (0..count).map(|turn| view.pick_least_loaded(turn).expect("an instance").id.clone()).collect()
+        picks(view, Strategy::LeastLoaded, count, NOW).concat()
     }
 
     fn shares(picks: Vec<String>) -> BTreeMap<String, usize> {
@@ -294,14 +293,17 @@ pub(super) mod tests {
         for strategy in STRATEGIES {
             assert!(View::default().pick(strategy, 7, NOW).is_none());
         }
-        assert!(View::default().pick_least_loaded(7).is_none());
     }
 
     #[test]
     fn p16_pick_skips_unhealthy_instances_unless_the_filters_name_statuses() {
         use rollcall_api::Status::{Active, Degraded, Error, Maintenance, Offline};
-        let entries = [("a", Active), ("d", Degraded), ("e", Error), ("m", Maintenance), ("o", Offline)]
-            .map(|(id, status)| Entry::new(ServiceObject { status, ..service(id, 1, 1) }, None));
+        let entries =
+            [("a", Active), ("d", Degraded), ("e", Error), ("m", Maintenance), ("o", Offline)].map(|(id, status)| {
+                let mut service = service(id, 1, 1);
+                service.status = status;
+                Entry::new(service, None)
+            });
         let view = View::new(entries.clone(), false);
         assert_eq!(picks(&view, Strategy::RoundRobin, 3, NOW).concat(), "aaa");
         assert_eq!(picks(&view.without(|it| it.id == "a"), Strategy::RoundRobin, 3, NOW).concat(), "ddd");
@@ -314,7 +316,7 @@ pub(super) mod tests {
     fn pick_skips_instances_with_an_operators_order() {
         let ordered = |id: &str| {
             let mut service = service(id, 1, 1);
-            service.operator = Some(rollcall_api::OperatorOrders::default());
+            service.operator = Some(rollcall_api::Orders::default());
             Entry::new(service, None)
         };
         let plain = |id: &str| Entry::new(service(id, 1, 1), None);
@@ -331,7 +333,11 @@ pub(super) mod tests {
 
     #[test]
     fn pick_returns_suspects_only_if_there_are_no_others() {
-        let suspect = |id: &str| Entry::new(ServiceObject { suspect: true, ..service(id, 1, 1) }, None);
+        let suspect = |id: &str| {
+            let mut service = service(id, 1, 1);
+            service.suspect = true;
+            Entry::new(service, None)
+        };
         let view: View = [suspect("a"), Entry::new(service("b", 1, 1), None)].into_iter().collect();
         assert_eq!(picks(&view, Strategy::RoundRobin, 2, NOW), ["b", "b"]);
         let view: View = [suspect("a"), suspect("c")].into_iter().collect();

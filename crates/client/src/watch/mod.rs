@@ -49,6 +49,7 @@ pub enum InstanceEvent {
 
 /// Why a watch delivers all matching instances again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum InitCause {
     /// The watch has just started.
     Start,
@@ -57,6 +58,17 @@ pub enum InitCause {
     /// The history no longer has the changes after the last revision. Or the registry was restored from a backup, or
     /// the endpoint leads to another cluster. Some changes are lost. Instances that do not follow now are gone.
     HistoryGone,
+}
+
+impl InitCause {
+    /// The cause as one word, such as `history_gone`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Start => "start",
+            Self::Incomplete => "incomplete",
+            Self::HistoryGone => "history_gone",
+        }
+    }
 }
 
 /// A stream of all changes that match some filters.

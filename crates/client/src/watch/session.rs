@@ -78,8 +78,6 @@ struct Connection {
     decoder: Decoder,
     /// None while the node is current.
     staleness: Option<Age>,
-    /// Whether a bookmark has said that the node is stale. Those of nodes up to version 0.3 never do.
-    has_stale_bookmarks: bool,
     /// The waits without a message since the last one.
     silent_steps: u32,
 }
@@ -88,7 +86,7 @@ impl Session {
     pub(super) fn new(client: Client, query: &WatchQuery, age: DataAge) -> Self {
         let endpoint = client.endpoints().in_order().swap_remove(0);
         Self {
-            parameters: client.on_hosts(query.parameters()),
+            parameters: query.parameters(),
             federated: query.federated.then(FederatedInstances::default),
             start: query.start,
             init_cause: InitCause::Start,
@@ -228,35 +226,30 @@ impl Session {
         }
         let staleness = Shown::of(response.headers()).filter(Shown::is_stale).map(|shown| Age::new(shown.staleness));
         let decoder = Decoder::default();
-        self.connection =
-            Some(Connection { endpoint, response, decoder, staleness, has_stale_bookmarks: false, silent_steps: 0 });
+        self.connection = Some(Connection { endpoint, response, decoder, staleness, silent_steps: 0 });
         // A snapshot was compared with those of other nodes, and counts only once it is complete.
         if self.start != WatchStart::Snapshot {
-            self.judge_node(false);
+            self.judge_node();
         }
     }
 
     /// Handles what a bookmark says about its node.
     fn note_staleness(&mut self, staleness: Option<Duration>) {
         let Some(connection) = &mut self.connection else { return };
-        if staleness.is_some() || connection.has_stale_bookmarks {
-            (connection.staleness, connection.has_stale_bookmarks) = (staleness.map(Age::new), staleness.is_some());
-            self.judge_node(false);
-        } else if connection.staleness.is_some() {
-            // The node is current again, or of an older version. Only a new stream tells which.
-            self.judge_node(true);
+        if staleness.is_some() || connection.staleness.is_some() {
+            connection.staleness = staleness.map(Age::new);
+            self.judge_node();
         }
     }
 
-    /// Stays at a current node. At a stale one, looks for a better one, and with `asks_own` also asks that one again.
-    fn judge_node(&mut self, asks_own: bool) {
+    /// Stays at a current node. At a stale one, looks for a better one.
+    fn judge_node(&mut self) {
         self.age.set(self.staleness());
         if self.staleness().is_none() {
             self.search = None;
             self.client.settle_at(&self.endpoint, Duration::ZERO);
         } else if self.search.is_none() {
-            let mut endpoints = self.client.endpoints().except(&self.endpoint);
-            endpoints.extend(asks_own.then(|| self.endpoint.clone()));
+            let endpoints = self.client.endpoints().except(&self.endpoint);
             let opened = || Shown::of(self.connection.as_ref()?.response.headers());
             let stale = self.resume_point().map(|point| self.shown(point)).or_else(opened).unwrap_or_default();
             let (resume, snapshot) = (self.request(self.start), self.request(WatchStart::Snapshot));
@@ -291,7 +284,7 @@ impl Session {
     /// The state of the connected node at a point.
     fn shown(&self, ResumePoint { epoch, revision }: ResumePoint) -> Shown {
         let staleness = self.staleness().map_or(Duration::ZERO, Age::get);
-        Shown { cluster: self.cluster.clone(), epoch: Some(epoch), revision, staleness }
+        Shown { cluster: self.cluster.clone(), epoch, revision, staleness }
     }
 
     /// Handles a lost connection. Returns the final error, or the start of an interruption, or none if that was
@@ -346,7 +339,7 @@ impl Session {
                 let point = self.point(frame)?;
                 let gone = self.federated.as_mut().map(FederatedInstances::synced).unwrap_or_default();
                 if in_snapshot {
-                    // The response may have named no epoch, or the old stream has gone on since the request.
+                    // A proxy may have dropped the headers, or the old stream has gone on since the request.
                     if self.delivered.as_ref().is_some_and(|delivered| self.shown(point).is_behind(delivered)) {
                         return Err(self.fault(WatchFault::Behind));
                     }

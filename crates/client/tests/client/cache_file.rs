@@ -119,3 +119,32 @@ async fn cache_file_that_cannot_be_written_stops_no_directory() {
     directory.ready().await.unwrap();
     assert_eq!(ids(&directory), ["a"]);
 }
+
+/// The SDK of 0.6 wrote these files, with the instance `a` and the drained instance `b`. Never write them again.
+#[tokio::test]
+async fn cache_files_of_0_6_are_loaded() {
+    let folder = tempfile::tempdir().unwrap();
+    // A directory replaces or removes its file, so it gets a copy.
+    let copy = |name: &str| {
+        let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cache_files/0.6").join(name);
+        let path = folder.path().join(name);
+        fs::copy(recorded, &path).unwrap();
+        path
+    };
+    let client = Client::builder().endpoint(closed_endpoint()).tenant("shop").build().unwrap();
+    let any = || Directory::builder(&client, Filters::default());
+
+    let filters = Filters { names: vec!["web".into()], hosts: vec!["127.0.0.1".into()], ..Filters::default() };
+    let by_filters = Directory::builder(&client, filters).federated().cache_file(copy("filters.jsonl")).start();
+    let by_task = any().cache_file(copy("task.jsonl")).start_for("translate").await.expect("the saved match");
+    until("no node has answered", || by_task.error().is_some()).await;
+    let found = by_task.get("a").expect("the best match");
+    let replicas = any().replicas_of(&found).cache_file(copy("replicas.jsonl")).start();
+
+    for directory in [by_filters, by_task, replicas] {
+        until("no node has answered", || directory.error().is_some()).await;
+        assert_eq!(ids(&directory), ["a", "b"]);
+        let drain = directory.get("b").and_then(|instance| instance.operator.clone()?.drain);
+        assert_eq!(drain.and_then(|order| order.reason).as_deref(), Some("deploy"));
+    }
+}

@@ -213,7 +213,7 @@ async fn idempotent_call_is_repeated_at_another_agent_of_the_same_server() {
     let at = |path: &str| json!({"url": format!("{}/{path}", gateway.endpoint)});
     let (node, _feed) = listing(&[at("a"), at("b")]).await;
     let (options, mut called) = (CallOptions::default().idempotent(), Vec::new());
-    let send = |it: std::sync::Arc<rollcall_client::api::ServiceObject>| {
+    let send = |it: std::sync::Arc<rollcall_client::api::Instance>| {
         called.push(it.id.clone());
         http.get(&it.url).send()
     };

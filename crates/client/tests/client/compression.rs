@@ -29,7 +29,7 @@ async fn discover(responses: Vec<(u16, Vec<u8>)>) -> Result<Vec<String>, Error> 
         .endpoints(stubs.iter().map(|stub| &stub.endpoint))
         .build()
         .expect("a client");
-    let found = client.discover(&DiscoverQuery::default()).await;
+    let found = client.instances(&DiscoverQuery::default()).await;
     assert_eq!(stubs[0].seen()[0].header("accept-encoding"), Some("zstd"));
     Ok(found?.services.into_iter().map(|service| service.id).collect())
 }

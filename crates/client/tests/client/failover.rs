@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use rollcall_client::{Client, Condition, Consistency, DiscoverQuery, Error};
+use rollcall_client::{Client, Condition, Consistency, DiscoverQuery, Error, Federated};
 use serde_json::{Value, json};
 
 use crate::stub::{Reaction, Stub, closed_endpoint, problem, registered};
@@ -26,7 +26,7 @@ fn empty_registry() -> Value {
 async fn timeout_error_states_the_whole_timeout_if_every_node_hangs() {
     let hung = [Stub::start(|_, _| Reaction::Hang).await, Stub::start(|_, _| Reaction::Hang).await];
     let client = client(&[&hung[0].endpoint, &hung[1].endpoint]).with_timeout(Duration::from_millis(300));
-    let error = client.discover(&DiscoverQuery::default()).await.expect_err("no node responded");
+    let error = client.instances(&DiscoverQuery::default()).await.expect_err("no node responded");
     assert!(matches!(error, Error::Timeout { timeout_ms: 300, .. }), "{error:?}");
 }
 
@@ -35,14 +35,14 @@ async fn refusal_takes_precedence_over_missing_responses_at_the_timeout() {
     let (busy, hung) =
         (Stub::answering(503, problem(503, "no_leader", None)).await, Stub::start(|_, _| Reaction::Hang).await);
     let client = client(&[&busy.endpoint, &hung.endpoint]).with_timeout(Duration::from_secs(4));
-    let error = client.discover(&DiscoverQuery::default()).await.expect_err("no node responded");
+    let error = client.instances(&DiscoverQuery::default()).await.expect_err("no node responded");
     assert_eq!(error.code(), Some("no_leader"));
 }
 
 #[tokio::test]
 async fn client_fails_at_once_if_no_endpoint_has_a_listener() {
     let client = client(&[&closed_endpoint(), &closed_endpoint()]).with_timeout(Duration::from_secs(3_600));
-    let error = client.discover(&DiscoverQuery::default()).await.expect_err("no endpoint has a listener");
+    let error = client.instances(&DiscoverQuery::default()).await.expect_err("no endpoint has a listener");
     assert!(matches!(error, Error::Unreachable { may_have_been_applied: false, .. }), "{error:?}");
 }
 
@@ -52,7 +52,7 @@ async fn refusal_is_final_and_keeps_its_details() {
     body["errors"] = json!([{"field": "ttl_ms", "message": "must be 1000 to 86400000"}]);
     let (stub, other) = (Stub::answering(400, body).await, Stub::answering(200, empty_registry()).await);
     let client = client(&[&stub.endpoint, &other.endpoint]);
-    let error = client.register(&json!({"name": "web", "ttl_ms": 0})).await.expect_err("refused");
+    let error = client.register_instance(&json!({"name": "web", "ttl_ms": 0})).await.expect_err("refused");
     assert_eq!(error.to_string(), "ttl_ms: must be 1000 to 86400000 (400 invalid_request)");
     assert_eq!((error.code(), error.status()), (Some("invalid_request"), Some(400)));
     assert!(!error.may_have_been_applied());
@@ -76,13 +76,14 @@ async fn registration_is_repeated_with_the_same_id_unless_it_has_a_condition() {
     let disconnecting = Stub::start(|_, _| Reaction::Disconnect).await;
     let other = Stub::answering(201, registered("web-1", 3, 30_000)).await;
     let client = client(&[&disconnecting.endpoint, &other.endpoint]);
-    let error =
-        client.register_if(&json!({"id": "web-1", "name": "web", "url": "http://a"}), Condition::Absent).await;
+    let error = client
+        .register_instance_if(&json!({"id": "web-1", "name": "web", "url": "http://a"}), Condition::Absent)
+        .await;
     assert!(error.expect_err("the second would be refused").may_have_been_applied());
     assert!(other.seen().is_empty());
 
     let client = self::client(&[&disconnecting.endpoint, &other.endpoint]);
-    client.register(&json!({"name": "web", "url": "http://a"})).await.expect("the client repeats it");
+    client.register_instance(&json!({"name": "web", "url": "http://a"})).await.expect("the client repeats it");
     let ids = [&disconnecting, &other].map(|stub| stub.seen().pop().expect("a registration").body["id"].clone());
     assert!(ids[0].is_string() && ids[0] == ids[1], "{ids:?}");
 }
@@ -92,8 +93,8 @@ async fn condition_is_sent_as_a_precondition_header() {
     let stub = Stub::answering(201, registered("web-1", 3, 30_000)).await;
     let client = client(&[&stub.endpoint]);
     let registration = json!({"id": "web-1", "name": "web", "url": "http://a"});
-    client.register_if(&registration, Condition::Absent).await.expect("an answer");
-    client.register_if(&registration, Condition::Revision(7)).await.expect("an answer");
+    client.register_instance_if(&registration, Condition::Absent).await.expect("an answer");
+    client.register_instance_if(&registration, Condition::Revision(7)).await.expect("an answer");
     let seen = stub.seen();
     assert_eq!(seen[0].header("if-none-match"), Some("*"));
     assert_eq!(seen[1].header("if-match"), Some("\"7\""));
@@ -109,7 +110,7 @@ async fn request_carries_token_tenant_and_timeout() {
         .timeout(Duration::from_secs(50))
         .build()
         .expect("a client");
-    client.get("web-1", Consistency::default()).await.expect_err("not found");
+    client.instance("web-1", Consistency::default(), Federated::No).await.expect_err("not found");
     let seen = stub.seen();
     assert_eq!(seen[0].header("authorization"), Some("Bearer Zürich"));
     assert_eq!(seen[0].header("x-tenant-id"), Some("acme"));
@@ -120,11 +121,11 @@ async fn request_carries_token_tenant_and_timeout() {
 #[tokio::test]
 async fn response_that_is_not_from_a_node_is_reported_by_its_status() {
     let stub = Stub::answering(418, json!("a teapot")).await;
-    let error = client(&[&stub.endpoint]).cluster_status().await.expect_err("no node");
+    let error = client(&[&stub.endpoint]).cluster_view().await.expect_err("no node");
     assert_eq!((error.status(), error.code()), (Some(418), Some("not_a_rollcall_answer")));
 
     let stub = Stub::answering(200, json!("a teapot")).await;
-    let error = client(&[&stub.endpoint]).cluster_status().await.expect_err("no node");
+    let error = client(&[&stub.endpoint]).cluster_view().await.expect_err("no node");
     assert!(matches!(error, Error::Answer { status: 200, .. }), "{error:?}");
 }
 

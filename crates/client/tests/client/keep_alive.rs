@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use rollcall_client::api::Status;
-use rollcall_client::{Client, KeepAliveError, RegisterRequest, Registration};
+use rollcall_client::{Client, KeepAliveError, Registration, build};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
@@ -59,7 +59,7 @@ pub(crate) fn renewed() -> Reaction {
 async fn keep_alive_renews_its_lease_and_deregisters_at_shutdown() {
     let stub = node(|_| renewed()).await;
     let presence = client(&stub).keep_alive(&web()).await.expect("registered");
-    assert_eq!((presence.service().id.as_str(), presence.lease().id), ("web-1", 1));
+    assert_eq!((presence.instance().id.as_str(), presence.lease().id), ("web-1", 1));
     let (stop, stopped) = oneshot::channel::<()>();
     let running = tokio::spawn(presence.run(async {
         let _ = stopped.await;
@@ -199,8 +199,8 @@ async fn instances_of_one_client_are_deregistered_together() {
     ];
     for (refusal, expected) in [
         (None, &together[..]),
-        // A node of an older version.
-        (Some((404, "no_such_route")), &one_by_one[..]),
+        // An operator may allow only small requests.
+        (Some((413, "body_too_large")), &one_by_one[..]),
         // These leases belong to other instances there, which must stay.
         (Some((421, "other_cluster")), &together[..]),
     ] {
@@ -314,8 +314,8 @@ async fn overdue_heartbeat_carries_the_report() {
 #[tokio::test]
 async fn registration_after_a_lost_lease_has_the_checks() {
     let stub = node(|_| Reaction::Answer(404, problem(404, "lease_not_found", None))).await;
-    let request = RegisterRequest { name: "web".into(), url: "http://a".into(), ..RegisterRequest::default() };
-    let registration = Registration::from(request).with_check("/health").with_check("tcp://a:1");
+    let request = build!(Registration { name: "web".into(), url: "http://a".into() });
+    let registration = request.with_check("/health").with_check("tcp://a:1");
     let presence = client(&stub).keep_alive(&registration).await.expect("registered");
     presence.run(async { drop(stub.until(|seen| count(seen, REGISTER) >= 2).await) }).await.expect("deregistered");
     for request in stub.seen().iter().filter(|request| request.line == REGISTER) {

@@ -9,7 +9,6 @@ mod keep_alive;
 mod lease_state;
 mod one_cluster;
 mod own_writes;
-mod release_6e6da21;
 mod shared_heartbeats;
 mod slow_connections;
 mod stale;

@@ -21,9 +21,9 @@ async fn client_for_one_cluster_keeps_to_the_first_that_accepts_a_write() {
     .await;
     let any = client(&stub);
     let one = any.for_one_cluster();
-    one.register(&web()).await.expect_err("the first request is refused");
+    one.register_instance(&web()).await.expect_err("the first request is refused");
     assert_eq!(one.cluster(), None);
-    one.register(&web()).await.expect("registered");
+    one.register_instance(&web()).await.expect("registered");
     assert_eq!((one.cluster(), any.cluster()), (Some("1"), None));
     let refused = one.heartbeats(&[1]).await.expect_err("another cluster answers");
     assert!(refused.is_other_cluster() && !refused.is_transient(), "{refused:?}");

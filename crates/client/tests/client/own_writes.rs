@@ -1,4 +1,4 @@
-//! A client finds its own writes at a node that is too old to know epochs.
+//! A client finds its own writes until the registry has lost them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,7 +31,7 @@ async fn reads(react: impl Fn(&ReceivedRequest, bool) -> Reaction + Send + Sync 
     let stub = Stub::start(move |request, _| react(request, is_restored.load(Ordering::SeqCst))).await;
     let client =
         Client::builder().endpoint(&stub.endpoint).timeout(Duration::from_secs(60)).build().expect("a client");
-    let read = async || client.discover(&DiscoverQuery::default()).await.expect("an answer");
+    let read = async || client.instances(&DiscoverQuery::default()).await.expect("an answer");
     read().await;
     client.deregister("web-1", None).await.expect("an answer");
     read().await;
@@ -42,25 +42,18 @@ async fn reads(react: impl Fn(&ReceivedRequest, bool) -> Reaction + Send + Sync 
 }
 
 #[tokio::test]
-async fn read_at_an_older_node_waits_for_own_writes_without_an_epoch() {
-    let lines = reads(|request, is_restored| {
-        if request.line.starts_with("DELETE") {
-            // A newer node answered the write.
-            return deregistered(json!({"rollcall-revision": 41, "rollcall-epoch": 0}));
-        }
-        if request.line.contains("epoch") {
-            let mut refusal = problem(400, "invalid_request", None);
-            refusal["errors"] = json!([{"field": "epoch", "message": "unknown parameter"}]);
-            return Reaction::Answer(400, refusal);
-        }
-        match is_restored && request.line.contains("min_revision") {
-            true => Reaction::Answer(504, problem(504, "revision_not_reached", None)),
-            false => empty_registry(json!({"rollcall-revision": 50})),
-        }
-    });
-    let [with_epoch, without] =
-        ["?min_revision=41&epoch=0", "?min_revision=41"].map(|query| format!("{READ}{query}"));
-    let (with_epoch, without) = (with_epoch.as_str(), without.as_str());
-    let expected = [READ, with_epoch, without, with_epoch, without, READ, READ];
-    assert_eq!(lines.await, expected);
+async fn read_waits_for_own_writes_until_the_registry_has_lost_them() {
+    for (status, code) in [(410, "revision_compacted"), (504, "revision_not_reached")] {
+        let lines = reads(move |request, is_restored| {
+            if request.line.starts_with("DELETE") {
+                return deregistered(json!({"rollcall-revision": 41, "rollcall-epoch": 0}));
+            }
+            match is_restored && request.line.contains("min_revision") {
+                true => Reaction::Answer(status, problem(status, code, None)),
+                false => empty_registry(json!({"rollcall-revision": 50, "rollcall-epoch": 0})),
+            }
+        });
+        let after_write = format!("{READ}?min_revision=41&epoch=0");
+        assert_eq!(lines.await, [READ, &after_write, &after_write, READ, READ], "{code}");
+    }
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use rollcall_client::{Client, Consistency, Directory, Error, Filters, WatchFault, WatchQuery};
+use rollcall_client::{Client, Consistency, Directory, Error, Federated, Filters, WatchFault, WatchQuery};
 use serde_json::json;
 
 use crate::directory::{ids, until};
@@ -29,7 +29,7 @@ async fn answering(id: &'static str, state: [u64; 4]) -> Stub {
 }
 
 async fn get(client: &Client) -> String {
-    match client.get("a", Consistency::default()).await {
+    match client.instance("a", Consistency::default(), Federated::No).await {
         Err(error) if error.status() == Some(404) => String::new(),
         found => found.expect("an answer").id,
     }
@@ -139,7 +139,7 @@ async fn p19_node_may_hold_a_request_for_long_only_after_all_were_asked() {
     let refusal = problem(503, "no_leader", Some("not_applied"));
     let (cut_off, other) = (Stub::answering(503, refusal.clone()).await, answering("", [1, 0, 9, 0]).await);
     let both = || client(&[&cut_off.endpoint, &other.endpoint]);
-    drop(both().get("a", Consistency { min_revision: Some(9), ..Consistency::default() }).await);
+    drop(both().instance("a", Consistency { min_revision: Some(9), ..Consistency::default() }, Federated::No).await);
     drop(both().deregister("a", None).await);
     let late = node([Reaction::Answer(503, refusal), answer("", [1, 0, 9, 0])]).await;
     get(&client(&[&cut_off.endpoint, &late.endpoint])).await;
@@ -155,7 +155,7 @@ async fn p9_p19_watch_keeps_its_stream_until_a_current_node_resumes_it() {
     let (stale, frozen) = (node([Reaction::Events(feed.clone())]).await, node([]).await);
     let current = node([resumed(&changes, 0)]).await;
     let client = client(&[&stale.endpoint, &frozen.endpoint, &current.endpoint]);
-    let mut watch = client.watch(&WatchQuery::default()).await.expect("a watch");
+    let mut watch = client.watch_instances(&WatchQuery::default()).await.expect("a watch");
     feed.send(stale_bookmark() + &changes[0]);
     assert_eq!(next_events(&mut watch, 7).await[3..], ["bookmark 0-7", "b registered", "resumed", "a expired"]);
     assert_eq!(current.seen()[0].header("last-event-id"), Some("0-7"));
@@ -218,7 +218,7 @@ async fn p19_stream_that_a_stale_node_ends_is_no_interruption() {
     let first = Feed::ending(&[reached("synced", "0-7")]).showing("0-7", STALE);
     let stub = node([Reaction::Events(first), resumed(&[stale_bookmark(), reached("bookmark", "0-8")], STALE)]).await;
     let client = client(&[&stub.endpoint]);
-    let mut watch = client.watch(&WatchQuery::default()).await.expect("a watch");
+    let mut watch = client.watch_instances(&WatchQuery::default()).await.expect("a watch");
     assert_eq!(next_events(&mut watch, 3).await, ["init Start", "synced 0-7", "bookmark 0-7"]);
     assert!(client.staleness().is_some());
     assert_eq!(next_events(&mut watch, 1).await, ["bookmark 0-8"]);
@@ -226,13 +226,13 @@ async fn p19_stream_that_a_stale_node_ends_is_no_interruption() {
 }
 
 #[tokio::test]
-async fn p19_directory_asks_an_older_node_whether_it_is_still_stale() {
+async fn p19_directory_learns_from_a_bookmark_that_its_node_is_current_again() {
     let feed = state("a", "0-7", STALE);
-    let stub = node([Reaction::Events(feed.clone()), resumed(&[], 0)]).await;
+    let stub = node([Reaction::Events(feed.clone())]).await;
     let directory = Directory::start(&client(&[&stub.endpoint]), Filters::default());
     directory.ready().await.expect("a state");
     assert!(directory.staleness() >= Some(Duration::from_millis(STALE)));
     feed.send(reached("bookmark", "0-7"));
     until("it is current", || directory.staleness().is_none()).await;
-    assert_eq!(stub.seen().len(), 2);
+    assert_eq!(stub.seen().len(), 1);
 }

@@ -21,7 +21,7 @@ async fn calls_wait_for_their_turn_but_heartbeats_and_watches_do_not() {
     }
     stub.until(|seen| seen.len() >= 128).await;
     assert_eq!(client.heartbeats(&[1]).await.expect_err("the stub refuses it").code(), Some("arrived"));
-    let _watch = client.watch(&Filters::default().into()).await.expect("a watch");
+    let _watch = client.watch_instances(&Filters::default().into()).await.expect("a watch");
     let late = client.with_timeout(Duration::from_millis(20)).digest(None).await;
     assert!(matches!(late, Err(Error::Timeout { may_have_been_applied: false, .. })), "{late:?}");
     assert_eq!(stub.seen().len(), 128 + 2);

@@ -1,6 +1,8 @@
 use std::time::{Duration, Instant};
 
-use rollcall_client::{Client, Error, Filters, ServiceObject, Watch, WatchEvent, WatchFault, WatchQuery, WatchStart};
+use rollcall_client::{
+    Client, Error, Filters, Instance, InstanceEvent, InstanceWatch, WatchFault, WatchQuery, WatchStart,
+};
 use serde_json::json;
 
 use crate::stub::{Feed, Reaction, Stub, change, closed_endpoint, problem, reached, snapshot};
@@ -34,23 +36,23 @@ pub(crate) fn ending(events: &[String]) -> Reaction {
     Reaction::Events(Feed::ending(events))
 }
 
-async fn next(watch: &mut Watch) -> Option<Result<WatchEvent, Error>> {
+async fn next(watch: &mut InstanceWatch) -> Option<Result<InstanceEvent, Error>> {
     tokio::time::timeout(DEADLINE, watch.next()).await.expect("an event in time")
 }
 
 /// Waits for the next events and returns a short text for each.
-pub(crate) async fn next_events(watch: &mut Watch, count: usize) -> Vec<String> {
+pub(crate) async fn next_events(watch: &mut InstanceWatch, count: usize) -> Vec<String> {
     let mut texts = Vec::new();
     for _ in 0..count {
         let event = next(watch).await.unwrap_or_else(|| panic!("the watch ended after {texts:?}"));
         texts.push(match event.unwrap_or_else(|error| panic!("{error:?} after {texts:?}")) {
-            WatchEvent::Init { cause } => format!("init {cause:?}"),
-            WatchEvent::Present(service) => format!("present {}", origin_and_id(&service)),
-            WatchEvent::Synced(point) => format!("synced {point}"),
-            WatchEvent::Changed(update) => format!("{} {}", origin_and_id(&update.service), update.update_type),
-            WatchEvent::Bookmark(point) => format!("bookmark {point}"),
-            WatchEvent::Interrupted { error } => format!("interrupted: {}", fault(&error)),
-            WatchEvent::Resumed { .. } => "resumed".to_owned(),
+            InstanceEvent::Init { cause } => format!("init {cause:?}"),
+            InstanceEvent::Present(service) => format!("present {}", origin_and_id(&service)),
+            InstanceEvent::Synced(point) => format!("synced {point}"),
+            InstanceEvent::Changed(update) => format!("{} {}", origin_and_id(&update.service), update.update_type),
+            InstanceEvent::Bookmark(point) => format!("bookmark {point}"),
+            InstanceEvent::Interrupted { error } => format!("interrupted: {}", fault(&error)),
+            InstanceEvent::Resumed { .. } => "resumed".to_owned(),
             other => panic!("unexpected {other:?}"),
         });
     }
@@ -58,7 +60,7 @@ pub(crate) async fn next_events(watch: &mut Watch, count: usize) -> Vec<String> 
 }
 
 /// The id of an instance, and its cluster if that is another one.
-fn origin_and_id(service: &ServiceObject) -> String {
+fn origin_and_id(service: &Instance) -> String {
     let origin = service.origin.as_ref().map(|origin| format!(" of {origin}"));
     service.id.clone() + &origin.unwrap_or_default()
 }
@@ -70,7 +72,7 @@ fn fault(error: &Error) -> String {
     }
 }
 
-fn point(watch: &Watch) -> Option<String> {
+fn point(watch: &InstanceWatch) -> Option<String> {
     watch.resume_point().map(|point| point.to_string())
 }
 
@@ -83,7 +85,8 @@ async fn watch_delivers_current_instances_and_then_changes() {
     let feed = Feed::new(&[]);
     let stub = node([Reaction::Events(feed.clone())]).await;
     let filters = Filters { tags: vec!["gpu".into()], ..Filters::default() };
-    let mut watch = client(&[&stub.endpoint]).watch(&filters.into()).await.expect("a node accepts the watch");
+    let mut watch =
+        client(&[&stub.endpoint]).watch_instances(&filters.into()).await.expect("a node accepts the watch");
     assert_eq!(stub.lines(), [format!("{WATCH}?tags=gpu")]);
     assert_eq!(stub.seen()[0].header("accept"), Some("text/event-stream"));
 
@@ -121,7 +124,7 @@ async fn p9_watch_continues_at_another_node_without_gap_or_repetition() {
     .await;
     let filters = Filters { names: vec!["web".into()], ..Filters::default() };
     let client = client(&[&first.endpoint, &other.endpoint]);
-    let mut watch = client.watch(&filters.into()).await.expect("a node accepts the watch");
+    let mut watch = client.watch_instances(&filters.into()).await.expect("a node accepts the watch");
     let expected = [
         "init Start",
         "present a",
@@ -145,7 +148,7 @@ async fn watch_tries_all_nodes_until_one_accepts_it() {
     let second = Stub::answering(503, problem(503, "revision_not_reached", None)).await;
     let third = Stub::start(|_, _| Reaction::Disconnect).await;
     let client = client(&[&first.endpoint, &second.endpoint, &third.endpoint, &closed_endpoint()]);
-    let mut watch = client.watch(&WatchQuery::default()).await.expect("a node accepts the watch");
+    let mut watch = client.watch_instances(&WatchQuery::default()).await.expect("a node accepts the watch");
     let expected = ["init Start", "synced 0-7", "interrupted: the stream ended", "resumed", "a registered"];
     assert_eq!(next_events(&mut watch, 5).await, expected, "an interruption is reported once");
     assert_eq!([&first, &second, &third].map(|stub| stub.seen().len()), [2, 1, 1]);
@@ -154,7 +157,8 @@ async fn watch_tries_all_nodes_until_one_accepts_it() {
 #[tokio::test]
 async fn watch_starts_again_after_an_incomplete_snapshot() {
     let stub = node([ending(&[snapshot("a", 7)]), events(&[snapshot("b", 8), reached("synced", "0-8")])]).await;
-    let mut watch = client(&[&stub.endpoint]).watch(&WatchQuery::default()).await.expect("a node accepts the watch");
+    let mut watch =
+        client(&[&stub.endpoint]).watch_instances(&WatchQuery::default()).await.expect("a node accepts the watch");
     let expected = [
         "init Start",
         "present a",
@@ -177,7 +181,8 @@ async fn p9_watch_reports_a_lost_history_and_starts_again() {
         events(&[snapshot("b", 90), reached("synced", "0-90")]),
     ])
     .await;
-    let mut watch = client(&[&stub.endpoint]).watch(&WatchQuery::default()).await.expect("a node accepts the watch");
+    let mut watch =
+        client(&[&stub.endpoint]).watch_instances(&WatchQuery::default()).await.expect("a node accepts the watch");
     let expected = [
         "init Start",
         "present a",
@@ -194,7 +199,7 @@ async fn p9_watch_reports_a_lost_history_and_starts_again() {
 
     let stub = node([gone(), events(&[reached("synced", "0-9")])]).await;
     let query = WatchQuery { start: WatchStart::AfterRevision(3), ..WatchQuery::default() };
-    let mut watch = client(&[&stub.endpoint]).watch(&query).await.expect("a node accepts the watch");
+    let mut watch = client(&[&stub.endpoint]).watch_instances(&query).await.expect("a node accepts the watch");
     assert_eq!(next_events(&mut watch, 2).await, ["init HistoryGone", "synced 0-9"]);
     assert_eq!(stub.lines(), [format!("{WATCH}?from_revision=3"), WATCH.to_owned()]);
 }
@@ -207,7 +212,8 @@ async fn p9_watch_does_not_continue_across_epochs() {
         events(&[snapshot("b", 8), reached("synced", "1-8")]),
     ])
     .await;
-    let mut watch = client(&[&stub.endpoint]).watch(&WatchQuery::default()).await.expect("a node accepts the watch");
+    let mut watch =
+        client(&[&stub.endpoint]).watch_instances(&WatchQuery::default()).await.expect("a node accepts the watch");
     let expected = [
         "init Start",
         "synced 0-7",
@@ -232,7 +238,7 @@ async fn watch_starts_after_a_resume_point_or_a_revision() {
     for (start, line, after) in starts {
         let stub = node([ending(&[change("updated", "a", "2-7"), change("updated", "a", "2-8")])]).await;
         let query = WatchQuery { start, ..WatchQuery::default() };
-        let mut watch = client(&[&stub.endpoint]).watch(&query).await.expect("a node accepts the watch");
+        let mut watch = client(&[&stub.endpoint]).watch_instances(&query).await.expect("a node accepts the watch");
         assert_eq!(point(&watch).as_deref(), after);
         assert_eq!(next_events(&mut watch, 2).await, ["a updated", "interrupted: the stream ended"]);
         assert_eq!((stub.lines(), resumed_after(&stub, 0).as_deref()), (vec![line], after));
@@ -248,7 +254,8 @@ async fn watch_that_was_too_slow_continues_where_it_was() {
         events(&[change("updated", "b", "0-9")]),
     ])
     .await;
-    let mut watch = client(&[&stub.endpoint]).watch(&WatchQuery::default()).await.expect("a node accepts the watch");
+    let mut watch =
+        client(&[&stub.endpoint]).watch_instances(&WatchQuery::default()).await.expect("a node accepts the watch");
     let expected = [
         "init Start",
         "synced 0-7",
@@ -268,7 +275,7 @@ async fn watch_leaves_a_silent_connection() {
     let other = node([events(&[reached("bookmark", "0-7")])]).await;
     let builder = Client::builder().fixed_endpoints(true).endpoint(&silent.endpoint).endpoint(&other.endpoint);
     let client = builder.watch_silence_max(Duration::from_secs(3)).build().expect("a client");
-    let mut watch = client.watch(&WatchQuery::default()).await.expect("a node accepts the watch");
+    let mut watch = client.watch_instances(&WatchQuery::default()).await.expect("a node accepts the watch");
     let expected =
         ["init Start", "synced 0-7", "interrupted: the node sent nothing for 3000 ms", "resumed", "bookmark 0-7"];
     assert_eq!(next_events(&mut watch, expected.len()).await, expected);
@@ -284,7 +291,8 @@ async fn watch_respects_the_retry_time_of_a_node() {
     let reactions =
         [ending(&[reached("synced", "0-7")]), Reaction::Answer(429, full), events(&[reached("bookmark", "0-7")])];
     let stub = node(reactions).await;
-    let mut watch = client(&[&stub.endpoint]).watch(&WatchQuery::default()).await.expect("a node accepts the watch");
+    let mut watch =
+        client(&[&stub.endpoint]).watch_instances(&WatchQuery::default()).await.expect("a node accepts the watch");
     assert_eq!(next_events(&mut watch, 3).await, ["init Start", "synced 0-7", "interrupted: the stream ended"]);
     assert_eq!(next_events(&mut watch, 2).await, ["resumed", "bookmark 0-7"]);
     assert!(started.elapsed() >= Duration::from_millis(300));
@@ -294,7 +302,8 @@ async fn watch_respects_the_retry_time_of_a_node() {
 async fn watch_waits_for_a_cluster_that_has_not_started() {
     let busy = Reaction::Answer(429, problem(429, "too_many_requests", None));
     let stub = node([busy, Reaction::Disconnect, events(&[reached("synced", "0-7")])]).await;
-    let mut watch = client(&[&stub.endpoint]).watch(&WatchQuery::default()).await.expect("the watch keeps trying");
+    let mut watch =
+        client(&[&stub.endpoint]).watch_instances(&WatchQuery::default()).await.expect("the watch keeps trying");
     let expected = ["interrupted: too_many_requests", "resumed", "init Start", "synced 0-7"];
     assert_eq!(next_events(&mut watch, expected.len()).await, expected);
 }
@@ -303,12 +312,13 @@ async fn watch_waits_for_a_cluster_that_has_not_started() {
 async fn watch_ends_with_the_first_refusal() {
     for (status, code) in [(400, "invalid_request"), (403, "unknown_tenant")] {
         let stub = Stub::answering(status, problem(status, code, None)).await;
-        let error = client(&[&stub.endpoint]).watch(&WatchQuery::default()).await.expect_err("refused");
+        let error = client(&[&stub.endpoint]).watch_instances(&WatchQuery::default()).await.expect_err("refused");
         assert_eq!((error.status(), error.code(), stub.seen().len()), (Some(status), Some(code), 1));
     }
     let refusal = Reaction::Answer(403, problem(403, "unknown_tenant", None));
     let stub = node([ending(&[reached("synced", "0-7")]), refusal]).await;
-    let mut watch = client(&[&stub.endpoint]).watch(&WatchQuery::default()).await.expect("a node accepts the watch");
+    let mut watch =
+        client(&[&stub.endpoint]).watch_instances(&WatchQuery::default()).await.expect("a node accepts the watch");
     assert_eq!(next_events(&mut watch, 3).await, ["init Start", "synced 0-7", "interrupted: the stream ended"]);
     let error = next(&mut watch).await.expect("an item").expect_err("refused");
     assert_eq!(error.code(), Some("unknown_tenant"));
@@ -324,8 +334,10 @@ async fn watch_ends_if_it_cannot_parse_an_event() {
     let garbled = "event: change\nid: 0-8\ndata: {\n\n".to_owned();
     for wrong in [large, pointless, garbled, snapshot("a", 8), reached("synced", "0-8")] {
         let stub = node([events(&[reached("synced", "0-7"), wrong.clone()])]).await;
-        let mut watch =
-            client(&[&stub.endpoint]).watch(&WatchQuery::default()).await.expect("a node accepts the watch");
+        let mut watch = client(&[&stub.endpoint])
+            .watch_instances(&WatchQuery::default())
+            .await
+            .expect("a node accepts the watch");
         assert_eq!(next_events(&mut watch, 2).await, ["init Start", "synced 0-7"]);
         let error = next(&mut watch).await.expect("an item").expect_err("a parse error");
         let is_expected = match &error {

@@ -57,8 +57,10 @@ async fn federated_changes_do_not_move_the_resume_point() {
         events(&[]),
     ])
     .await;
-    let mut watch =
-        client(&[&stub.endpoint]).watch(&query(WatchStart::Snapshot)).await.expect("a node accepts the watch");
+    let mut watch = client(&[&stub.endpoint])
+        .watch_instances(&query(WatchStart::Snapshot))
+        .await
+        .expect("a node accepts the watch");
     let expected = [
         "init Start",
         "present a",
@@ -103,8 +105,10 @@ async fn watch_delivers_only_the_differences_after_a_reconnect() {
         ]),
     ])
     .await;
-    let mut watch =
-        client(&[&stub.endpoint]).watch(&query(WatchStart::Snapshot)).await.expect("a node accepts the watch");
+    let mut watch = client(&[&stub.endpoint])
+        .watch_instances(&query(WatchStart::Snapshot))
+        .await
+        .expect("a node accepts the watch");
     let expected =
         ["init Start", "present a of east", "present b of east", "present c of east", "present c of north"];
     assert_eq!(next_events(&mut watch, expected.len()).await, expected);
@@ -132,7 +136,7 @@ async fn watch_that_starts_at_a_point_delivers_the_existing_federated_instances(
     let stub =
         node([events(&[snapshot_of("a", "east", 1), change("updated", "own", "0-8"), reached("synced", "0-8")])])
             .await;
-    let mut watch = client(&[&stub.endpoint]).watch(&query(point)).await.expect("a node accepts the watch");
+    let mut watch = client(&[&stub.endpoint]).watch_instances(&query(point)).await.expect("a node accepts the watch");
     assert_eq!(next_events(&mut watch, 3).await, ["a of east registered", "own updated", "bookmark 0-8"]);
 }
 
@@ -149,8 +153,10 @@ async fn watch_starts_again_for_other_clusters_too() {
         ]),
     ])
     .await;
-    let mut watch =
-        client(&[&stub.endpoint]).watch(&query(WatchStart::Snapshot)).await.expect("a node accepts the watch");
+    let mut watch = client(&[&stub.endpoint])
+        .watch_instances(&query(WatchStart::Snapshot))
+        .await
+        .expect("a node accepts the watch");
     let expected = [
         "init Start",
         "present a of east",
@@ -176,7 +182,7 @@ async fn directory_shows_one_instance_per_id_and_prefers_its_own_cluster() {
     ]);
     let streamed = feed.clone();
     let stub = Stub::start(move |_, _| Reaction::Events(streamed.clone())).await;
-    let directory = Directory::start_federated(&client(&[&stub.endpoint]), Filters::default());
+    let directory = Directory::builder(&client(&[&stub.endpoint]), Filters::default()).federated().start();
     directory.ready().await.expect("a complete state");
     assert_eq!(stub.lines(), [WATCH]);
     let origin = |id: &str| directory.get(id).map(|service| service.origin.clone().unwrap_or_default());

@@ -107,7 +107,7 @@ async fn check_result_is_shown_and_reported_to_watches() {
 
     // The node knows the earlier results too.
     let client = Client::builder().endpoint(&node.base).build().expect("a client");
-    let known = client.check_results("a").await.expect("the results");
+    let known = client.check_history("a", None).await.expect("the results");
     assert!(known.results.iter().any(|result| result.result == Verdict::Degraded), "{known:?}");
     let check = known.check.expect("a node checks the instance");
     assert_eq!((check.prober, check.latest.as_ref()), (1, known.results.first()));

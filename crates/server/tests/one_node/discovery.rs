@@ -140,7 +140,7 @@ async fn escaped_value_works_in_every_query() {
         assert!(summaries[2].contains("synced"), "{summaries:?}");
 
         let filters = Filters { owners: vec![spelled], selectors: selectors.into(), ..Filters::default() };
-        let found = client.discover(&DiscoverQuery::from(filters)).await.expect("an answer").services;
+        let found = client.instances(&DiscoverQuery::from(filters)).await.expect("an answer").services;
         assert_eq!(found.iter().map(|service| &service.id).collect::<Vec<_>>(), [&id], "{odd}");
     }
     let several = answer(node.request(Method::GET, "/api/services").query(&[("owner", r"Acme\, Inc., a\b")])).await;

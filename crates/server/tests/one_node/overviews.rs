@@ -149,7 +149,7 @@ async fn changes_have_what_was_before() {
     register(&node, "b", "db", json!({})).await;
     assert_eq!(node.delete("/api/services/a").await.status, 200);
     let client = Client::builder().endpoint(&node.base).build().expect("a client");
-    let all = client.changes(&ChangesQuery::default()).await.expect("the changes");
+    let all = client.history(&ChangesQuery::default()).await.expect("the changes");
     let summaries: Vec<_> = all
         .changes
         .iter()

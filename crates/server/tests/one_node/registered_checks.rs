@@ -1,6 +1,6 @@
 //! Named checks that come with a registration, and how checks treat bodies and redirects.
 
-use rollcall_client::{Client, RegisterRequest, Registration};
+use rollcall_client::{Client, Directory, Filters, Registration, build};
 use rollcall_server::{Checks, Settings};
 use rollcall_signature::SigningKey;
 use serde_json::{Value, json};
@@ -61,11 +61,14 @@ async fn registration_replaces_checks_only_if_it_has_the_member() {
 async fn p16_closed_port_is_an_error() {
     let (node, (closed, _reserved)) = (node().await, reserve_address());
     let url = format!("http://{closed}");
-    let request = RegisterRequest { id: Some("a".into()), name: "web".into(), url, ..RegisterRequest::default() };
+    let request = build!(Registration { id: Some("a".into()), name: "web".into(), url });
     let client = Client::builder().endpoint(&node.base).build().unwrap();
-    let registered = client.register(&Registration::from(request).with_check("/health")).await.unwrap();
+    let registered = client.register_instance(&request.with_check("/health")).await.unwrap();
     assert_eq!(registered.service.status.as_str(), "error");
     assert_eq!(until_state(&node, "health", "critical", "connection refused").await, "error");
+    let directory = Directory::start(&client, Filters::default());
+    directory.ready().await.unwrap();
+    assert_eq!(directory.get("a").unwrap().checks[0].state.as_str(), "critical");
 }
 
 #[tokio::test]

@@ -95,10 +95,10 @@ async fn release_that_fits_less_relieves_one_with_drawbacks() {
 async fn exclusion_leads_to_no_other_agent_whatever_became_of_the_instance() {
     let node = populated(Node::founder()).await;
     let client = Client::builder().endpoints([node.base.clone()]).build().unwrap();
-    let query = PickQuery::default();
     node.delete("/api/services/a").await;
     for strategy in PickStrategy::ALL {
-        let picker = client.picker(&query).strategy(*strategy).exclude(["a", "b"]);
+        let query = PickQuery { strategy: Some(*strategy), ..PickQuery::default() };
+        let picker = client.picker(&query).exclude(["a", "b"]);
         let picked = picker.pick_for(TASK).await.unwrap();
         assert_eq!((&*picked.service.id, picked.candidates), ("c", 1));
         assert_eq!(picker.exclude(["c"]).pick_for(TASK).await.unwrap_err().code(), Some("nobody_fits"));

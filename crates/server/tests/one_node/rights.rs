@@ -15,7 +15,7 @@ fn client(node: &Node, token: &str) -> Client {
 #[tokio::test]
 async fn every_token_learns_its_rights() {
     let (node, admin) = start_with_auth().await;
-    let rights = client(&node, &admin).whoami().await.expect("the rights");
+    let rights = client(&node, &admin).caller_rights().await.expect("the rights");
     assert!(rights.auth && rights.verbs.contains(&Verb::Administer), "{rights:?}");
     assert_eq!((rights.role, &*rights.tenant, rights.expires_in_ms), (AccessRole::Admin, "*", None));
 
@@ -102,14 +102,14 @@ async fn p10_a_token_for_backups_is_for_all_tenants_and_can_do_nothing_else() {
         let rights = ask(&node, &token, Method::GET, "/api/whoami").await;
         assert_eq!(rights.body["more_verbs"] == json!(["backup"]), status == 200, "{rights:?}");
         if verbs == ["backup"] {
-            assert_eq!(client(&node, &token).whoami().await.expect("the released type").verbs, []);
+            assert_eq!(client(&node, &token).caller_rights().await.expect("the rights").verbs, []);
             for path in ["/api/tokens", "/api/services"] {
                 assert_eq!(ask(&node, &token, Method::GET, path).await.status, 403, "{path}");
             }
         }
     }
-    assert_eq!(client(&node, &admin).tokens().await.expect("the released type").tokens.len(), 7);
-    let listed = client(&node, &admin).token_list().await.expect("the tokens");
+    let listed = client(&node, &admin).access_tokens().await.expect("the tokens");
+    assert_eq!(listed.tokens.len(), 7);
     assert_eq!(listed.tokens.iter().filter(|token| token.more_verbs == ["backup"]).count(), 2);
 
     for (role, tenant, services) in [("admin", "red", &[][..]), ("reader", "*", &[]), ("operator", "*", &["web"])] {

@@ -32,7 +32,6 @@ struct Api {
 impl Api {
     fn keeps<T: DeserializeOwned + Serialize + ToSchema>(&self, body: &Value) {
         let name = T::name();
-        // A released type has the same name, and would replace the schema if an endpoint named it.
         assert_eq!(json!(T::schema()), self.document["components"]["schemas"][&*name], "the schema {name}");
         let parsed: T = serde_json::from_str(&body.to_string()).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(json!(parsed), *body, "{name} changes the response");

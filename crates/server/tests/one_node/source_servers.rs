@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use parking_lot::Mutex;
-use rollcall_api::ServiceObject;
+use rollcall_api::Instance;
 use rollcall_server::Settings;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -250,7 +250,7 @@ async fn annotations_stay_without_the_schemas() {
     let tool = json!({"name": "a", "inputSchema": {"enum": vec![1; 100_001]}, "annotations": hints});
     let server = Server::start(Behavior { pages: json!({"-": {"tools": [tool]}}), ..Behavior::default() }).await;
     let service = server.register(&start_node().await, "o", Value::Null).await.body["service"].take();
-    let service: ServiceObject = serde_json::from_value(service).expect("a service");
+    let service: Instance = serde_json::from_value(service).expect("a service");
     assert_eq!(service.metadata["mcp.schemas_left_out"], 1);
     assert_eq!(service.annotations("a"), hints.as_object());
 }

@@ -101,17 +101,18 @@ async fn cursor_expires_if_other_results_come_first() {
 async fn sdk_searches_and_picks_among_the_best() {
     let node = populated().await;
     let client = Client::builder().endpoints([node.base.clone()]).build().unwrap();
-    let found = client.search("refund_invoice", &DiscoverQuery::default()).await.unwrap();
-    assert_eq!((&*found.services[0].service.id, found.services[0].relevance.score), ("office-1", 100));
-    let (query, mut turns) = (PickQuery::default(), BTreeSet::new());
+    let found = client.instances_for("refund_invoice", &DiscoverQuery::default()).await.unwrap();
+    assert_eq!((&*found.services[0].id, found.services[0].score), ("office-1", Some(100)));
+    let query = PickQuery { strategy: Some(PickStrategy::RoundRobin), ..PickQuery::default() };
+    let mut turns = BTreeSet::new();
     for _ in 0..4 {
-        let picked = client.pick_for("refund an invoice", PickStrategy::RoundRobin, &query).await.unwrap();
-        assert_eq!((picked.candidates, &*picked.search.by), (2, "words"));
-        assert_eq!(picked.found.relevance.matched_skills, ["refund_invoice"]);
-        turns.insert(picked.found.service.id);
+        let picked = client.picker(&query).pick_for("refund an invoice").await.unwrap();
+        assert_eq!((picked.candidates, &*picked.search.unwrap().by), (2, "words"));
+        assert_eq!(picked.service.matched_skills.unwrap(), ["refund_invoice"]);
+        turns.insert(picked.service.id);
     }
     assert_eq!(Vec::from_iter(turns), ["office-1", "office-2"]);
-    let nobody = client.pick_for("cook dinner", PickStrategy::Rank, &query).await.unwrap_err();
+    let nobody = client.picker(&PickQuery::default()).pick_for("cook dinner").await.unwrap_err();
     assert_eq!(nobody.code(), Some("nobody_fits"));
 }
 

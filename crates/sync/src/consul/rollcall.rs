@@ -4,9 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rollcall_client::api::{
-    self, Capability, Kind, Locality, Registration, ServiceObject, Status as ReportedStatus, build,
-};
+use rollcall_client::api::{self, Capability, Kind, Locality, Registration, Status as ReportedStatus, build};
 use rollcall_client::{Client, Consistency, Directory, DiscoverQuery, Filters, Updates};
 use serde_json::{Map, Value};
 use tokio::time::sleep;
@@ -49,8 +47,8 @@ impl<'o> Originals<'o> {
     }
 
     fn read(&mut self) {
-        let is_selected = |service: &ServiceObject| self.services.is_empty() || self.services.contains(&service.name);
-        let entry = |service: &ServiceObject| {
+        let is_selected = |service: &api::Instance| self.services.is_empty() || self.services.contains(&service.name);
+        let entry = |service: &api::Instance| {
             service.address().filter(|address| address.is_usable())?;
             let Entry { mut instance, copied_from } = entry(service, service.status)?;
             // Consul's clients must still find a service that has moved from `consul.d` to `sync files`.
@@ -115,7 +113,7 @@ impl Form for ConsulForm {
 
     fn read(&self, service: &api::Instance) -> Result<Option<Instance>, Error> {
         let status = service.reported_status.unwrap_or(service.status);
-        let Some(Entry { mut instance, .. }) = entry(&service.clone().into(), status) else { return Ok(None) };
+        let Some(Entry { mut instance, .. }) = entry(service, status) else { return Ok(None) };
         // A trimmed copy counts as complete. Otherwise it would be registered again and again.
         if let Some(trimmed) = self.trimmed.borrow().get(&service.id).filter(|it| it.kept_tags == instance.tags) {
             instance.tags.clone_from(&trimmed.all_tags);
@@ -148,7 +146,7 @@ async fn ready(directory: &Directory) -> Result<(), Error> {
 }
 
 /// None if the instance has no address.
-fn entry(service: &ServiceObject, status: ReportedStatus) -> Option<Entry> {
+fn entry(service: &api::Instance, status: ReportedStatus) -> Option<Entry> {
     let address = service.address()?;
     let text = |value: &Value| match value {
         Value::String(text) => Some(text.clone()),
@@ -242,7 +240,7 @@ mod tests {
     use crate::plan::Item;
 
     /// The instance as a node returns it after this registration.
-    fn service(registration: &Value) -> ServiceObject {
+    fn service(registration: &Value) -> api::Instance {
         let mut service = json!({
             "id": "a", "tenant": "default", "name": "web", "type": "service", "tags": [], "url": "http://a",
             "protocol": "http", "endpoints": [], "visibility": "private", "capabilities": [], "consumed_events": [],

@@ -184,7 +184,7 @@ pub(crate) fn more_verbs_out(verbs: &[Verb]) -> Vec<String> {
     verbs.iter().filter(|verb| verb_out(**verb).is_none()).map(ToString::to_string).collect()
 }
 
-/// None for a verb that released clients cannot parse.
+/// None for a verb that the SDK of 0.6 cannot parse.
 pub(crate) fn verb_out(verb: Verb) -> Option<api::Verb> {
     Some(match verb {
         Verb::Read => api::Verb::Read,
