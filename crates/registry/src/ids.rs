@@ -302,8 +302,8 @@ number! {
     FeatureLevel
 }
 
-/// The level of this program. Data that older programs cannot read has a [level](crate::Command::feature_level) too.
-/// It is one above the level of the last release: all that is new in this version shares it.
+/// The level of this program. Each command has a [level](crate::Command::feature_level) too. The program's
+/// is one above the level of the last release: all that is new in this version shares it.
 ///
 /// A new cluster has this level at once, and an upgraded one after the operator has finished the upgrade. Until then
 /// nodes refuse commands of this level, and every older feature must work without them.
@@ -312,6 +312,9 @@ pub const FEATURE_LEVEL: FeatureLevel = FeatureLevel(11);
 /// The level of the previous release. This program opens the data of every level, but takes writes only from this one
 /// on, and runs beside no program with a lower one.
 pub const FEATURE_LEVEL_MIN: FeatureLevel = FEATURE_LEVEL.previous();
+
+/// The version that has [`FEATURE_LEVEL_MIN`], for messages.
+pub const PREVIOUS_RELEASE: &str = "0.6";
 
 impl FeatureLevel {
     /// The level of the release before the one with this level.

@@ -98,8 +98,8 @@ pub use health::{CheckScope, Health, Observed, Order, OrderKind, Orders, TenantC
 pub use history::{Change, ChangeKind, HistoryLimits};
 pub use ids::{
     BindingName, ClusterTime, DefinitionName, Edition, Epoch, FEATURE_LEVEL, FEATURE_LEVEL_MIN, FeatureLevel,
-    InstanceId, LeaseId, NameError, OwnerName, PeerName, PrincipalId, Revision, ServiceName, TargetName, TenantId,
-    Term, WallTime,
+    InstanceId, LeaseId, NameError, OwnerName, PREVIOUS_RELEASE, PeerName, PrincipalId, Revision, ServiceName,
+    TargetName, TenantId, Term, WallTime,
 };
 pub use index::folding::{FoldedText, fold};
 pub use index::host::HostKind;

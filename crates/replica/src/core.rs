@@ -24,6 +24,7 @@ use crate::leader::link::Link;
 use crate::leader::outage::Availability;
 use crate::membership::autopilot;
 use crate::membership::leaving::Leaving;
+use crate::membership::migration::{self, Migration};
 use crate::observe::backup_reports::OwnReport;
 use crate::observe::contacts::LastCheck;
 use crate::observe::meters::Meters;
@@ -67,6 +68,7 @@ pub(crate) struct Core {
     /// Set when this node learns that its log is not the cluster's.
     pub quarantine: SetOnce<Failure>,
     pub comparisons: Comparisons,
+    pub migration: Migration,
     /// Locked during a change of the membership, so that only one runs at a time.
     pub membership: tokio::sync::Mutex<()>,
     pub leadership_clock: Mutex<LeadershipClock<LeaderId>>,
@@ -278,7 +280,11 @@ impl Core {
     }
 
     fn notices_outage(&self, acked_at: Instant) -> bool {
+        let refuses_heartbeats = migration::is_pending(self);
         let mut availability = self.availability.lock();
+        if refuses_heartbeats {
+            availability.forget();
+        }
         availability.forget_unless(|known| self.freshness.lock().is_awake_since(known));
         let is_after_outage = availability.note_quorum(acked_at);
         if is_after_outage {

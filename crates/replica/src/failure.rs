@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use rollcall_registry::FeatureLevel;
+use rollcall_registry::{FeatureLevel, PREVIOUS_RELEASE};
 use rollcall_storage::{ClusterId, DataDirError, NodeId, OpenError, Quarantined, StateOpenError, StoreFailure};
 
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +37,8 @@ pub enum StartError {
          cannot read: run the version that ran here before, or a newer one"
     )]
     TooOld { own: FeatureLevel, level: FeatureLevel },
+    #[error(transparent)]
+    OlderNode(#[from] OlderNode),
     #[error("start the raft member")]
     Raft {
         #[source]
@@ -61,6 +63,19 @@ impl StartError {
     }
 }
 
+/// A node of the cluster runs a program from before the previous release.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error(
+    "the node at {address} runs a version older than {PREVIOUS_RELEASE} (feature level {level}, below {needed}), and this \
+     version cannot run beside it: either stop all nodes and then start them with this version, or first upgrade one \
+     node after the other to {PREVIOUS_RELEASE}; this node has changed no data"
+)]
+pub struct OlderNode {
+    pub address: String,
+    pub level: FeatureLevel,
+    pub needed: FeatureLevel,
+}
+
 /// Why a running member broke. The process must end, because nothing that it could still do would be safe.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Failure {
@@ -83,6 +98,8 @@ pub enum Failure {
     },
     #[error("this node was removed from its cluster, but its directory cannot be marked: {0}")]
     Unmarked(String),
+    #[error(transparent)]
+    OlderNode(OlderNode),
     #[error(transparent)]
     Quarantined(Quarantined),
     #[error("do not start this node again, because its directory cannot be marked ({error})")]

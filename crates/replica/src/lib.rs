@@ -49,7 +49,7 @@ pub mod logic {
     pub use crate::write::queue::{Answer, PendingRequest, Request, RequestState};
 }
 
-pub use failure::{Failure, StartError};
+pub use failure::{Failure, OlderNode, StartError};
 pub use leader::hanging_disk::HangingDisk;
 pub use membership::autopilot::{Autopilot, AutopilotFinding, AutopilotReport, KeptBecause};
 pub use membership::join_secret::JoinSecret;

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use rollcall_registry::Options;
-pub use rollcall_registry::{Epoch, FEATURE_LEVEL, FEATURE_LEVEL_MIN};
+pub use rollcall_registry::{Epoch, FEATURE_LEVEL, FEATURE_LEVEL_MIN, PREVIOUS_RELEASE};
 pub use rollcall_storage::{
     BackupError, BackupSummary, ClusterId, DataDirError, DroppedMember, Member, NodeId, Quarantine, RecoveryError,
     RecoveryPlan, RestoreError, StateSummary, receive_backup,

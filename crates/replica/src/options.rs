@@ -52,6 +52,11 @@ pub struct Options {
 }
 
 impl Options {
+    /// The lowest level of the cluster at which this program takes writes: that of the previous release.
+    pub(crate) fn feature_level_min(&self) -> FeatureLevel {
+        self.feature_level.previous()
+    }
+
     pub(crate) fn patience(&self) -> Patience {
         Patience::new(self.election_timeout_ms_min)
     }

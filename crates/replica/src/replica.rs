@@ -34,6 +34,7 @@ use crate::leader::link::{self, Link};
 use crate::leader::outage::{self, Availability};
 use crate::leader::{backoff, expiry, takeover, transfer};
 use crate::membership::leaving::Leaving;
+use crate::membership::migration::{self, Migration};
 use crate::membership::operation::{OperateError, Operation, OperationOptions, OperationReport};
 use crate::membership::{self, ClusterStatus};
 use crate::membership::{admission, announce, operate, start, succession};
@@ -152,7 +153,7 @@ impl Replica {
         if let Some(level) = cluster_level.filter(|level| *level > options.feature_level) {
             return Err(StartError::TooOld { own: options.feature_level, level });
         }
-        if let Some(level) = cluster_level.filter(|level| *level < options.feature_level) {
+        if let Some(level) = cluster_level.filter(|level| *level == options.feature_level_min()) {
             let own = options.feature_level;
             tracing::info!(%own, %level, "the cluster keeps its feature level until an operator finishes the upgrade");
         }
@@ -169,7 +170,11 @@ impl Replica {
         let members = membership::at_start(&raft).await.map_err(|error| StartError::Raft { source: error.into() })?;
         if has_resumed {
             let (patience, path, peers) = (options.patience(), &options.data_dir, options.start.peers());
-            let is_meant = admission::check_cluster(&*transport, patience, path, identity, &members, peers).await;
+            let is_meant = async {
+                admission::check_cluster(&*transport, patience, path, identity, &members, peers).await?;
+                Ok::<_, StartError>(migration::check_members(&*transport, &options, node_id, &members).await?)
+            };
+            let is_meant = is_meant.await;
             if is_meant.is_err() {
                 // The member does not start, so a failed shutdown does not matter.
                 let _ = raft.shutdown().await;
@@ -208,6 +213,7 @@ impl Replica {
             removed: CancellationToken::new(),
             quarantine: SetOnce::new(),
             comparisons: Comparisons::default(),
+            migration: Migration::default(),
             membership: tokio::sync::Mutex::new(()),
             leadership_clock: Mutex::default(),
             freshness: Mutex::default(),
@@ -244,6 +250,7 @@ impl Replica {
             watched(Box::pin(checkpoints::drive(core.clone(), cluster_level))),
             watched(Box::pin(backoff::drive(core.clone()))),
             watched(Box::pin(membership::drive(core.clone()))),
+            watched(Box::pin(migration::drive(core.clone()))),
             watched(Box::pin(announce::drive(core.clone()))),
             watched(Box::pin(crate::membership::names::drive(core.clone()))),
             watched(Box::pin(membership::presence::drive(core.clone()))),
@@ -434,13 +441,13 @@ impl Replica {
         self.conditions_for_work().iter().all(|check| check.ok)
     }
 
-    fn conditions_for_work(&self) -> [Check; 3] {
+    fn conditions_for_work(&self) -> Vec<Check> {
         // A leader without a quorum still considers itself the leader.
         let staleness = self.core.staleness();
         let has_quorum = staleness.is_none_or(|staleness| staleness <= self.core.silence_max());
         let leader = self.core.current_leader().filter(|_| has_quorum);
         let failure = self.failure.get();
-        [
+        let mut checks = vec![
             Check {
                 name: "leader",
                 ok: leader.is_some(),
@@ -458,7 +465,9 @@ impl Replica {
                 ok: failure.is_none(),
                 detail: failure.map_or("writes succeed".to_owned(), |failure| failure.to_string()),
             },
-        ]
+        ];
+        checks.extend(migration::failed_check(&self.core));
+        checks
     }
 
     /// Whether the member's tasks run. Does not depend on the quorum.
@@ -517,6 +526,7 @@ impl Replica {
             // If several parts fail, the first of these names the cause.
             biased;
             failure = self.core.quarantine.wait() => failure.clone(),
+            older_node = self.core.migration.older_node.wait() => Failure::OlderNode(older_node.clone()),
             failure = self.failure.failed() => Failure::Store(failure),
             fatal = raft => self.failure.get().map_or(Failure::Raft(fatal), Failure::Store),
             () = self.broken.cancelled() => Failure::Task,

@@ -105,9 +105,9 @@ async fn compare_with_members(core: &Core) {
 
 pub(crate) async fn compare(core: &Core, peer: NodeId, address: &str) {
     let applied = core.registry.applied_index();
-    let asked = core.network.call_if_known(peer, address, PeerRoute::Compare, applied, info_timeout(core));
+    let asked = core.network.call_unrecorded(peer, address, PeerRoute::Compare, applied, info_timeout(core));
     // `peer_warnings` reports unreachable members.
-    let Ok(Some(CompareResponse { index, digest, leader, last_log_index, acknowledged })) = asked.await else {
+    let Ok(CompareResponse { index, digest, leader, last_log_index, acknowledged }) = asked.await else {
         return;
     };
     if let Some(LeaderTerms { vote, terms }) = leader {

@@ -12,7 +12,7 @@ use rollcall_registry::state::OUTAGE_GRACE_MS_MAX;
 use tokio::time::Instant;
 
 use crate::core::{Core, LeaderTime};
-use crate::membership::upgrade::cluster_feature_level;
+use crate::membership::migration;
 use crate::write::queue::{Haste, Request};
 
 /// An ordinary failover is shorter, and the requests of clients wait for its end.
@@ -79,10 +79,12 @@ pub(crate) async fn drive(core: Arc<Core>) {
 }
 
 async fn record(core: &Core, time: LeaderTime) {
+    // The outage lasts until the nodes take heartbeats.
+    if migration::is_pending(core) {
+        return core.wait_before_retry(Some(core.node_id)).await;
+    }
     let has_effect = core.registry.next_due_by(time.now.plus_ms(OUTAGE_GRACE_MS_MAX)).is_some();
-    if has_effect && cluster_feature_level(core) < Command::EndOutage.feature_level() {
-        tracing::warn!("an outage has ended, but leases get no grace until `rollcall cluster upgrade --finish`");
-    } else if has_effect {
+    if has_effect {
         let request = Request { commands: vec![Command::EndOutage], once: Vec::new(), local_only: true };
         if let Err(error) = core.queue.submit_with(request, Haste::AtOnce, Instant::now() + RECORD_TIMEOUT).await {
             tracing::debug!(%error, "cannot record an outage");

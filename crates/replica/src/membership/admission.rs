@@ -21,7 +21,7 @@ use crate::membership::upgrade::cluster_feature_level;
 use crate::membership::{membership_lock, node_ids};
 use crate::observe::contacts::cause_of_call;
 use crate::peer::message::{AssignIdRequest, IdentifyResponse, JoinRequest, JoinResponse};
-use crate::peer::network::{self, AnyTransport, with_sources};
+use crate::peer::network::{self, AnyTransport, CallError, with_sources};
 use crate::peer::patience::Patience;
 use crate::peer::{Cause, PeerRoute, SentFlag};
 use crate::write::queue::Request;
@@ -195,12 +195,19 @@ async fn add_learner(core: &Core, member: Member, deadline: Instant) -> Result<N
     Ok(node_id)
 }
 
+/// Asks which node is at a peer address, and what its program supports.
+pub(crate) async fn ask_identity(
+    transport: &dyn AnyTransport,
+    patience: Patience,
+    peer_address: &str,
+) -> Result<IdentifyResponse, CallError> {
+    let timeout = patience.wait(IDENTIFY_TIMEOUT, IDENTIFY_ROUND_TRIPS);
+    network::call(transport, peer_address, PeerRoute::Identify, &(), timeout, SentFlag::default()).await
+}
+
 /// Asks which node is at a peer address. Refuses all nodes but one that waits to be added.
 pub(crate) async fn identify(core: &Core, peer_address: &str) -> Result<IdentifyResponse, OperateError> {
-    let (transport, timeout) =
-        (core.network.transport(), core.patience().wait(IDENTIFY_TIMEOUT, IDENTIFY_ROUND_TRIPS));
-    let asked = network::call(transport, peer_address, PeerRoute::Identify, &(), timeout, SentFlag::default());
-    let response: IdentifyResponse = asked.await.map_err(|error| {
+    let response = ask_identity(core.network.transport(), core.patience(), peer_address).await.map_err(|error| {
         tracing::info!(%error, peer = peer_address, "the node to add does not answer");
         let why = with_sources(&error);
         let reason = match cause_of_call(&error) {
@@ -281,11 +288,9 @@ pub(crate) async fn check_cluster(
     if peers.iter().any(|peer| others.contains(&peer)) {
         return Ok(());
     }
-    let timeout = patience.wait(IDENTIFY_TIMEOUT, IDENTIFY_ROUND_TRIPS);
     let ask = |peer: String| async move {
-        let asked = network::call(transport, &peer, PeerRoute::Identify, &(), timeout, SentFlag::default());
         // A node that does not answer may belong to this cluster.
-        let response: IdentifyResponse = asked.await.ok()?;
+        let response = ask_identity(transport, patience, &peer).await.ok()?;
         response.identity.map(|(cluster, _)| (peer, cluster))
     };
     let clusters: Vec<_> = join_all(peers.iter().cloned().map(ask)).await.into_iter().flatten().collect();

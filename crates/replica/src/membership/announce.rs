@@ -9,18 +9,17 @@
 //! the leader tries the new address before the entry is committed. That is safe, because every request names the
 //! cluster and the target node.
 //!
-//! A member also reports its feature level in two cases: its program cannot read what the membership allows, or the
-//! membership allows more than the cluster uses. Leaders below version 0.2 record the level of a new member's program.
-//! Without a correction, the cluster's level would rise by itself when the last older member leaves.
+//! A member that was down while the cluster's feature level rose may run a program below that level. It announces
+//! itself too, so that the leader's refusal appears in its log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::{ChangeMembers, Membership};
-use rollcall_registry::{FeatureLevel, NODE_ADDRESS_BYTES_MAX};
-use rollcall_storage::{Member, NodeId, lowest_feature_level};
+use openraft::ChangeMembers;
+use rollcall_registry::NODE_ADDRESS_BYTES_MAX;
+use rollcall_storage::{Member, NodeId};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::core::Core;
@@ -55,7 +54,7 @@ pub(crate) async fn drive(core: Arc<Core>) {
         let metrics = core.metrics();
         let membership = metrics.membership_config.membership();
         let Some(known) = membership.get_node(&core.node_id) else { continue };
-        let own = own_announcement(&core, membership, known);
+        let own = own_announcement(&core.options);
         if own.matches(known) {
             // An old membership proves nothing. From here on, only the operator changes these values.
             if core.staleness().is_some() {
@@ -66,7 +65,7 @@ pub(crate) async fn drive(core: Arc<Core>) {
         }
         if last_refusal.is_none() {
             tracing::info!(was = %known, peer_address = own.peer_address, api_address = own.api_address,
-                feature_level = %own.feature_level, "announcing new addresses or a new feature level to the cluster");
+                feature_level = %own.feature_level, "announcing this node to the cluster");
         }
         let answer = tokio::select! {
             () = core.stop.cancelled() => return,
@@ -83,31 +82,18 @@ pub(crate) async fn drive(core: Arc<Core>) {
     }
 }
 
-fn own_announcement(core: &Core, membership: &Membership<NodeId, Member>, known: &Member) -> Announcement {
-    let Options { api_address, peer_address, feature_level, .. } = &core.options;
-    let has_moved = (api_address, peer_address) != (&known.api_address, &known.peer_address);
+fn own_announcement(Options { api_address, peer_address, feature_level, .. }: &Options) -> Announcement {
     Announcement {
         api_address: api_address.clone(),
         peer_address: peer_address.clone(),
-        feature_level: level_to_announce(*feature_level, membership, has_moved),
+        feature_level: *feature_level,
     }
-}
-
-/// Usually the cluster's level. A member that has moved may know an old membership, and the leader would refuse a lower
-/// level than the current one. So it first announces the level of its program.
-fn level_to_announce(
-    program: FeatureLevel,
-    membership: &Membership<NodeId, Member>,
-    has_moved: bool,
-) -> FeatureLevel {
-    let cluster = lowest_feature_level(membership).filter(|_| !has_moved);
-    cluster.map_or(program, |cluster| program.min(cluster))
 }
 
 impl Announcement {
     fn matches(&self, known: &Member) -> bool {
-        let Member { api_address, peer_address, feature_level, .. } = known;
-        (api_address, peer_address, feature_level) == (&self.api_address, &self.peer_address, &self.feature_level)
+        (&known.api_address, &known.peer_address) == (&self.api_address, &self.peer_address)
+            && known.feature_level <= self.feature_level
     }
 }
 
@@ -195,7 +181,6 @@ pub(crate) async fn record(core: &Core, from: NodeId, announcement: &Announcemen
     let member = Member {
         api_address: announcement.api_address.clone(),
         peer_address: announcement.peer_address.clone(),
-        feature_level: level,
         ..known.clone()
     };
     if member == *known {
@@ -286,26 +271,5 @@ async fn check_address(core: &Core, node_id: NodeId, known: &Member, member: &Me
             Err(refused(Objection::ForeignNode, reason))
         }
         _ => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn member_announces_a_level_that_lets_the_operator_go_back() {
-        let announced = |program: u64, levels: [u64; 3], has_moved| {
-            let member = |level| Member { feature_level: FeatureLevel(level), ..Member::default() };
-            let nodes = (1..).zip(levels.map(member)).collect::<BTreeMap<NodeId, Member>>();
-            let membership = Membership::new(vec![BTreeSet::from([1, 2, 3])], nodes).expect("all voters are members");
-            level_to_announce(FeatureLevel(program), &membership, has_moved).0
-        };
-        // A leader of the first release recorded the program's level of node 1.
-        assert_eq!(announced(6, [6, 5, 5], false), 5);
-        assert_eq!(announced(6, [5, 5, 5], false), 5);
-        assert_eq!(announced(6, [5, 5, 5], true), 6);
-        // An older program reports its own level, which the leader may refuse.
-        assert_eq!(announced(5, [6, 6, 6], false), 5);
     }
 }

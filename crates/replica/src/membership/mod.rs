@@ -2,7 +2,7 @@
 //!
 //! Read in this order: `start`, `founding`, `pending`, `presence`, `membership_lock`, `admission`, `node_ids`,
 //! `join_secret`, `announce`, `names`, `autopilot`, `operation`, `operate`, `change_text`, `quorum`, `succession`,
-//! `vetting`, `upgrade`.
+//! `vetting`, `upgrade`, `migration`.
 
 pub(crate) mod admission;
 pub(crate) mod announce;
@@ -12,6 +12,7 @@ pub(crate) mod founding;
 pub(crate) mod join_secret;
 pub(crate) mod leaving;
 pub(crate) mod membership_lock;
+pub(crate) mod migration;
 pub(crate) mod names;
 pub(crate) mod node_ids;
 pub(crate) mod operate;
@@ -370,7 +371,11 @@ pub(crate) fn info(core: &Core) -> InfoResponse {
         applied_index: core.registry.applied_index(),
         last_log_id: core.log_end.last(),
         version: core.options.version.to_owned(),
-        feature_level: core.options.feature_level,
+        // A leader finishes an upgrade only if all members report the same level, and some may run the previous release.
+        feature_level: match migration::is_pending(core) {
+            true => core.options.feature_level_min(),
+            false => core.options.feature_level,
+        },
         process: core.stamps.process(),
         autopilot: autopilot::report(core),
         wall: wall_time(),

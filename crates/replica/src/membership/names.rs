@@ -5,18 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ChangeMembers;
-use rollcall_registry::{FeatureLevel, NODE_ADDRESS_BYTES_MAX};
+use rollcall_registry::NODE_ADDRESS_BYTES_MAX;
 use rollcall_storage::{Member, NodeId};
 use tokio::time::Instant;
 
 use crate::core::Core;
-use crate::membership::operate;
 use crate::membership::operation::{Objection, OperateError, Operation, OperationOptions, refused};
-use crate::membership::upgrade::cluster_feature_level;
+use crate::membership::{migration, operate};
 use crate::replica::Replica;
-
-/// An earlier program would take the name for a part of the member's address.
-const RECORDED_SINCE: FeatureLevel = FeatureLevel(7);
 
 /// Short, so that a new node has its name when it gets its vote.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -46,7 +42,7 @@ async fn report(core: &Core) {
         // An old membership proves nothing.
         match membership.membership().get_node(&node_id).filter(|_| core.staleness().is_some()) {
             Some(known) if known.name == *name => return,
-            Some(_) if cluster_feature_level(core) >= RECORDED_SINCE => {
+            Some(_) if !migration::is_pending(core) => {
                 let (rename, deadline) =
                     (Operation::Rename { node_id, name: name.clone() }, operate::change_deadline(core));
                 if let Err(error) = operate::request(core, rename, OperationOptions::default(), deadline).await {
@@ -68,9 +64,6 @@ pub(crate) async fn record(
     deadline: Instant,
 ) -> Result<(), OperateError> {
     let known = operate::nodes(&core.metrics()).remove(&node_id).ok_or(OperateError::NoSuchNode { node_id })?;
-    if cluster_feature_level(core) < RECORDED_SINCE {
-        return Err(refused(Objection::FeatureLevel, "the cluster records names once its upgrade is finished"));
-    }
     if name.is_some_and(|name| name.len() > NODE_ADDRESS_BYTES_MAX || name.contains(char::is_control)) {
         return Err(refused(Objection::ForeignNode, "the name is too long, or has a control character"));
     }

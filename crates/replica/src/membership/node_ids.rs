@@ -3,28 +3,23 @@
 //! People type these ids. No id may be used twice, because the directory of a removed node may return. So the leader
 //! records an id in the log before the node learns it. An id that no node has learnt may be reused.
 //!
-//! Programs below feature level 6 record nothing, and use the index of a log entry as the id. The first id after such
-//! a program could lead is therefore beyond the end of the log.
+//! Old data may have no such record. Its ids are the indexes of log entries, so the first recorded id is beyond the end
+//! of the log.
 
-use rollcall_registry::{FeatureLevel, OnceBatch, State};
+use rollcall_registry::{OnceBatch, State};
 use rollcall_storage::NodeId;
 use tokio::time::Instant;
 
 use crate::core::Core;
 use crate::membership::operate::{index, nodes};
 use crate::membership::operation::OperateError;
-use crate::membership::upgrade::cluster_feature_level;
 use crate::replica::FOUNDER;
 use crate::write::queue::Request;
-
-/// From this level on, every leader records the ids that it assigns.
-const RECORDED_SINCE: FeatureLevel = FeatureLevel(6);
 
 /// The next id. The caller must hold the membership lock.
 pub(crate) fn next(core: &Core) -> NodeId {
     let metrics = core.metrics();
-    let recorded = core.registry.read(State::last_node_number).filter(|_| are_recorded(core));
-    let last = match recorded {
+    let last = match core.registry.read(State::last_node_number) {
         Some(last) => last,
         // The membership is still the one with which the cluster was founded.
         None if index(&metrics) == 0 => FOUNDER,
@@ -36,9 +31,6 @@ pub(crate) fn next(core: &Core) -> NodeId {
 
 /// Records an id before its node learns it.
 pub(crate) async fn record(core: &Core, number: NodeId, deadline: Instant) -> Result<(), OperateError> {
-    if !are_recorded(core) {
-        return Ok(());
-    }
     let request = Request { once: vec![OnceBatch::node_number(number)], local_only: true, ..Request::default() };
     core.queue.submit(request, deadline).await.map(drop).map_err(|error| {
         tracing::warn!(%error, node = number, "cannot record the id of a new node");
@@ -53,8 +45,4 @@ pub(crate) async fn record_founders(core: &Core, deadline: Instant) -> Result<()
         Some(last) if index(&metrics) == 0 => record(core, last, deadline).await,
         _ => Ok(()),
     }
-}
-
-fn are_recorded(core: &Core) -> bool {
-    cluster_feature_level(core) >= RECORDED_SINCE
 }

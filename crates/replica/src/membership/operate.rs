@@ -50,13 +50,9 @@ pub(crate) async fn request(
     deadline: Instant,
 ) -> Result<OperationReport, OperateError> {
     let finishes_upgrade = operation == Operation::FinishUpgrade;
-    if finishes_upgrade {
-        // A leader with an older program does not know this operation.
-        upgrade::next_level(core).await?;
-    }
     let report = submit(core, operation, options, deadline).await?;
     if finishes_upgrade && !options.dry_run {
-        upgrade::wait_for_own_level(core, deadline).await;
+        upgrade::wait_for_membership(core, report.membership_index, deadline).await;
     }
     Ok(report)
 }

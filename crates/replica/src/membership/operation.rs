@@ -46,7 +46,7 @@ pub enum Operation {
     },
     /// Raises the cluster's feature level to that of its programs. After that, no node can go back to an earlier one.
     FinishUpgrade,
-    /// Records the name of a member. The member asks for it itself, from feature level 7 on.
+    /// Records the name of a member. The member asks for it itself.
     Rename {
         node_id: NodeId,
         name: Option<String>,

@@ -16,13 +16,13 @@ use tokio::time::Instant;
 use crate::core::Core;
 use crate::failure::StartError;
 use crate::membership::founding::{self, Answer, Candidate, Standing, Step};
-use crate::membership::info_timeout;
 use crate::membership::pending::{IdentitySaved, PendingNode};
 use crate::membership::presence::{LISTEN_ROUND_TRIPS, LISTEN_TIME};
+use crate::membership::{info_timeout, migration};
 use crate::options::{Options, Search, StartMode};
 use crate::peer::message::{IdentifyResponse, JoinRequest, JoinResponse};
-use crate::peer::network::{self, AnyTransport, CallError, with_sources};
-use crate::peer::{PeerRoute, SentFlag, TransportError};
+use crate::peer::network::{self, AnyTransport, with_sources};
+use crate::peer::{PeerRoute, SentFlag};
 use crate::replica::FOUNDER;
 
 /// Timeout for one attempt to join. It covers connecting, and the log entries that the members write.
@@ -45,6 +45,8 @@ pub(crate) async fn new_identity(
     transport: &dyn AnyTransport,
     dir: &DataDir,
 ) -> Result<Identity, StartError> {
+    // An older leader would admit this node, which could then only end.
+    migration::check_programs(transport, options, options.start.peers()).await?;
     let node = NewNode { options, transport, dir };
     let (identity, saved) = match &options.start {
         StartMode::Bootstrap => {
@@ -179,12 +181,7 @@ impl NewNode<'_> {
             let mut address = peer.clone();
             // Asks the given address, then the leader that it names. One more attempt covers a change of leader.
             for _ in 0..3 {
-                let ask = |route| network::call(transport, &address, route, &request, timeout, SentFlag::default());
-                let mut answer = ask(route).await;
-                if route != PeerRoute::Join && may_be_older(&answer) {
-                    answer = ask(PeerRoute::Join).await;
-                }
-                match answer {
+                match network::call(transport, &address, route, &request, timeout, SentFlag::default()).await {
                     Ok(JoinResponse::Accepted { cluster, node_id }) => {
                         tracing::info!(%cluster, node = node_id, peer = address, "joined the cluster");
                         return Ok(identity(cluster, node_id));
@@ -291,7 +288,7 @@ impl NewNode<'_> {
         identity(cluster, node)
     }
 
-    /// Shows this node's standing, and then asks the peers for theirs. Also returns those that may be members.
+    /// Shows this node's standing, and then asks the peers for theirs. Also returns those that are members.
     async fn survey<'a>(
         &self,
         pending: &PendingNode,
@@ -308,18 +305,13 @@ impl NewNode<'_> {
         });
         let (mut answers, mut members) = (Vec::new(), Vec::new());
         for (peer, answer) in peers.iter().zip(join_all(asked).await) {
-            if matches!(answer, Ok(Standing::Member(_))) || may_be_older(&answer) {
+            if matches!(answer, Ok(Standing::Member(_))) {
                 members.push(peer.clone());
             }
             answers.push((peer.as_str(), answer.map_err(|error| with_sources(&error))));
         }
         (answers, members)
     }
-}
-
-/// Members of version 0.2 and below refuse the routes that they do not know.
-fn may_be_older<T>(answer: &Result<T, CallError>) -> bool {
-    matches!(answer, Err(CallError::Transport(TransportError::Refused { .. })))
 }
 
 /// Writes the founders' agreement into an empty log, and then removes it from the directory.

@@ -1,5 +1,6 @@
-//! The cluster's feature level: which log entries its nodes may write. It rises only when an operator finishes an
-//! upgrade. Until then, every node can go back to the earlier program.
+//! The cluster's feature level: which log entries its nodes may write. It rises to the level of this program only
+//! when an operator finishes the upgrade. Until then, every node can go back to the previous release. A cluster below
+//! the level of that release rises to it by itself ([`super::migration`]).
 //!
 //! Each member has a level in the membership, and the lowest one is the cluster's. A leader gives new members the
 //! cluster's level, and [`finish`] raises that of all members in one log entry. Every release reads the membership.
@@ -18,7 +19,8 @@ use crate::membership::{self, ClusterStatus, MemberStatus};
 
 /// The cluster's feature level. It never goes down, because a program with a lower level cannot join.
 pub(crate) fn cluster_feature_level(core: &Core) -> FeatureLevel {
-    let metrics = core.metrics();
+    let metrics = core.raft.metrics();
+    let metrics = metrics.borrow_watched();
     // An uncommitted membership may be rolled back.
     let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
     let levels = memberships.map(|membership| lowest_feature_level(membership.membership()));
@@ -67,8 +69,14 @@ impl ClusterStatus {
 
 /// Returns the level to which the cluster can rise, or none if it has that level already. Refuses if a member is not
 /// ready for it.
-pub(crate) async fn next_level(core: &Core) -> Result<Option<FeatureLevel>, OperateError> {
+async fn next_level(core: &Core) -> Result<Option<FeatureLevel>, OperateError> {
     let status = membership::status(core).await;
+    // The cluster takes no writes below this level, so it cannot wait for silent members.
+    let level_min = core.options.feature_level_min();
+    let is_older = |member: &MemberStatus| member.reachable && member.feature_level < level_min;
+    if status.feature_level < level_min && !status.members.iter().any(is_older) {
+        return Ok(Some(level_min));
+    }
     let Some(UnfinishedUpgrade { feature_level, waits_for }) = status.unfinished_upgrade() else { return Ok(None) };
     if waits_for.is_empty() {
         return Ok(Some(feature_level));
@@ -100,19 +108,18 @@ pub(crate) async fn finish(core: &Core, dry_run: bool, deadline: Instant) -> Res
     let members = operate::nodes(&core.metrics()).into_iter();
     let members = members.map(|(id, member)| (id, Member { feature_level, ..member }));
     operate::commit(core, ChangeMembers::SetNodes(members.collect()), true, deadline).await?;
-    tracing::info!(%feature_level, "an operator finished the upgrade; no node can go back to an earlier program");
+    tracing::info!(%feature_level, "the cluster has finished an upgrade; no node can go back to a program below this level");
     Ok(())
 }
 
-/// Waits until this node knows that the cluster has the level of its program. So the operator's next request can use
-/// it.
-pub(crate) async fn wait_for_own_level(core: &Core, deadline: Instant) {
+/// Waits until this node knows that the membership of this index is committed. So the operator's next request can use
+/// the new level.
+pub(crate) async fn wait_for_membership(core: &Core, index: u64, deadline: Instant) {
     let mut metrics = core.raft.metrics();
-    let risen = async {
-        while cluster_feature_level(core) < core.options.feature_level && metrics.changed().await.is_ok() {}
-    };
+    let committed = || core.metrics().committed_membership_config.log_id().as_ref().map_or(0, |log_id| log_id.index);
+    let known = async { while committed() < index && metrics.changed().await.is_ok() {} };
     // After the deadline, the node learns it from the next append.
-    let _ = tokio::time::timeout_at(deadline, risen).await;
+    let _ = tokio::time::timeout_at(deadline, known).await;
 }
 
 #[cfg(test)]
@@ -157,10 +164,10 @@ mod tests {
 
     #[test]
     fn upgrade_waits_for_old_and_silent_members() {
-        assert_eq!(upgrade(5, &[Some(5), Some(5), None]), None);
-        assert_eq!(upgrade(6, &[Some(6), Some(6), Some(6)]), None);
-        assert_eq!(upgrade(5, &[Some(6), Some(5), None]), Some((6, vec![2, 3])));
-        assert_eq!(upgrade(5, &[Some(6), Some(7), Some(6)]), Some((7, vec![1, 3])));
-        assert_eq!(upgrade(5, &[Some(6), Some(6), Some(6)]), Some((6, Vec::new())));
+        assert_eq!(upgrade(10, &[Some(10), Some(10), None]), None);
+        assert_eq!(upgrade(11, &[Some(11), Some(11), Some(11)]), None);
+        assert_eq!(upgrade(10, &[Some(11), Some(10), None]), Some((11, vec![2, 3])));
+        assert_eq!(upgrade(10, &[Some(11), Some(12), Some(11)]), Some((12, vec![1, 3])));
+        assert_eq!(upgrade(10, &[Some(11), Some(11), Some(11)]), Some((11, Vec::new())));
     }
 }

@@ -64,7 +64,7 @@ fn cause_of(error: &io::Error) -> Cause {
 /// The result of new connections between all members that answer.
 #[derive(Clone, Debug, Default)]
 pub struct Connections {
-    /// The members that tried. Older versions cannot.
+    /// The members that tried.
     pub checked: Vec<NodeId>,
     pub failures: Vec<ContactError>,
 }
@@ -143,7 +143,7 @@ async fn with_occupant(core: &Core, error: ContactError) -> ContactError {
     }
 }
 
-/// A member's answer. None if its version is too old.
+/// A member's answer. None if the node is no member.
 type Answer = Result<Option<Vec<ContactError>>, CallError>;
 
 /// Asks a member, which may be this one.
@@ -152,7 +152,7 @@ async fn ask(core: &Core, node: NodeId, request: ContactsRequest, timeout: Durat
         return Ok(Some(answer(core, request).await));
     }
     let Some(address) = core.peer_address(node) else { return Ok(None) };
-    core.network.call_if_known(node, &address, PeerRoute::Contacts, request, timeout).await
+    core.network.call_unrecorded(node, &address, PeerRoute::Contacts, request, timeout).await.map(Some)
 }
 
 /// Has a member open a new connection to each of `targets`.

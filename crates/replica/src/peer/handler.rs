@@ -21,7 +21,7 @@ use crate::integrity::{comparison, quarantine};
 use crate::leader::{callers, hanging_disk};
 use crate::membership;
 use crate::membership::founding::Standing;
-use crate::membership::{admission, announce, operate};
+use crate::membership::{admission, announce, migration, operate};
 use crate::observe::contacts::{self, ContactsRequest};
 use crate::observe::trace;
 use crate::peer::message::{
@@ -208,7 +208,7 @@ fn named_entries(request: &AppendEntriesRequest<TypeConfig>) -> impl Iterator<It
 }
 
 async fn propose(core: &Core, request: Request) -> ProposeResponse {
-    if core.leader_time().is_none() {
+    if core.leader_time().is_none() || migration::is_pending(core) {
         return ProposeResponse::NotLeader { leader: core.current_leader() };
     }
     let answer = core.queue.submit(request, Instant::now() + FORWARDED_TIMEOUT).await;

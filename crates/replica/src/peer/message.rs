@@ -1,6 +1,6 @@
 //! Messages between nodes, apart from Raft's own.
 //!
-//! Nodes of older releases read them, so the order of fields and variants is fixed. Names are not sent.
+//! Nodes of the previous release read them, so the order of fields and variants is fixed. Names are not sent.
 
 use rollcall_registry::{ClusterTime, Command, FeatureLevel, OnceBatch, Outcome, Revision, WallTime};
 use rollcall_storage::{ClusterId, LogId, NodeId, TermBounds, Vote, stored};

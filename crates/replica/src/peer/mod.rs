@@ -49,7 +49,7 @@ pub enum PeerRoute {
     Removed = 13,
     /// A node that hears from no leader asks whether it is still a member.
     MembershipQuery = 14,
-    /// A member reports its new address or feature level.
+    /// A member reports its new address.
     Announce = 15,
     /// The leader tells a member that its log has lost acknowledged entries.
     LogLost = 16,

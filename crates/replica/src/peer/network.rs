@@ -289,20 +289,16 @@ impl Network {
         answer
     }
 
-    /// Like `call`, for a route that earlier releases refuse. That gives none, and is no error of the peer.
-    pub(crate) async fn call_if_known<Q: Serialize, A: DeserializeOwned>(
+    /// Like `call`, for a side question. Its failure does not replace the peer's last error, which operators see.
+    pub(crate) async fn call_unrecorded<Q: Serialize, A: DeserializeOwned>(
         &self,
         target: NodeId,
         address: &str,
         route: PeerRoute,
         body: Q,
         timeout: Duration,
-    ) -> Result<Option<A>, CallError> {
-        match call(&*self.transport, address, route, &self.envelope(target, body), timeout, SentFlag::default()).await
-        {
-            Err(CallError::Transport(TransportError::Refused { .. })) => Ok(None),
-            answer => answer.map(Some),
-        }
+    ) -> Result<A, CallError> {
+        call(&*self.transport, address, route, &self.envelope(target, body), timeout, SentFlag::default()).await
     }
 
     fn note_failure(&self, target: NodeId, address: &str, error: &CallError) {
@@ -525,8 +521,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         let network = &self.network;
         let address = self.address();
         let terms = LeaderTerms { vote, terms: self.state.term_bounds() };
-        let shown = network.call_if_known(self.target, &address, PeerRoute::Terms, terms, network.append_timeout);
-        let _: Option<()> = shown.await.map_err(|error| unreachable(&error))?;
+        let shown = network.call_unrecorded(self.target, &address, PeerRoute::Terms, terms, network.append_timeout);
+        let () = shown.await.map_err(|error| unreachable(&error))?;
         let envelope = network.envelope(self.target, SnapshotRequest { vote, meta: snapshot.meta });
         let head = codec::encode(Kind::PeerRequest, &envelope);
         // The stream has no other boundary, so the length of the envelope comes first.

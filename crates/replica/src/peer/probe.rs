@@ -46,11 +46,11 @@ pub(crate) fn answer(core: &Core) -> ProbeResponse {
     }
 }
 
-/// None if the probe says nothing about large messages: the peer is of an earlier release, or takes no new connection.
+/// None if the probe says nothing about large messages: the peer refuses the call, or takes no new connection.
 pub(crate) async fn ask(core: &Core, peer: NodeId, timeout: Duration) -> Result<Option<ProbeResponse>, LargeLost> {
     let Some(address) = core.peer_address(peer) else { return Ok(None) };
-    match core.network.call_if_known(peer, &address, PeerRoute::Probe, Bytes::from_static(PADDING), timeout).await {
+    match core.network.call_unrecorded(peer, &address, PeerRoute::Probe, Bytes::from_static(PADDING), timeout).await {
         Err(CallError::Transport(TransportError::Lost { .. })) => Err(LargeLost { address }),
-        answer => Ok(answer.unwrap_or_default()),
+        answer => Ok(answer.ok()),
     }
 }

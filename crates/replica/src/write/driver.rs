@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use crate::core::{Core, LeaderTime, wall_time};
-use crate::membership::upgrade::cluster_feature_level;
+use crate::membership::migration;
 use crate::observe::trace;
 use crate::peer::message::{ProposeRequest, ProposeResponse};
 use crate::peer::{PeerRoute, SentFlag};
@@ -138,9 +138,8 @@ async fn propose(core: &Core, time: LeaderTime, commands: Commands, started: Bat
     let size = count_commands(&commands);
     core.network.set_busy(size >= GROUP_COMMIT_MIN);
     let (mut commands, once) = commands;
-    // It goes first in the same entry, so no write at its feature level meets the former rules.
-    let adopts = !core.registry.read(State::has_check_rules)
-        && cluster_feature_level(core) >= Command::AdoptCheckRules.feature_level();
+    // It goes first in the same entry, so no new write meets the former rules.
+    let adopts = !core.registry.read(State::has_check_rules) && !migration::is_pending(core);
     if adopts {
         commands.insert(0, Command::AdoptCheckRules);
     }

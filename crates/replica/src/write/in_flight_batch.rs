@@ -41,9 +41,12 @@ impl ProposeResponse {
             Ok(Answer { outcomes, revision, log_id, .. }) => Self::Applied { outcomes, revision, log_id },
             Err(SubmitError::Overloaded { retry_after_ms }) => Self::Overloaded { retry_after_ms },
             // The node that received a command has already checked its feature level.
-            Err(SubmitError::NoLeader | SubmitError::Stopping | SubmitError::FeatureLevel { .. }) => {
-                Self::NotLeader { leader }
-            }
+            Err(
+                SubmitError::NoLeader
+                | SubmitError::Stopping
+                | SubmitError::Migrating
+                | SubmitError::FeatureLevel { .. },
+            ) => Self::NotLeader { leader },
             Err(SubmitError::Unknown) => Self::Unknown,
         }
     }

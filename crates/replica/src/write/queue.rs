@@ -63,6 +63,8 @@ pub enum SubmitError {
     Overloaded { retry_after_ms: u64 },
     #[error("this node is stopping; nothing was changed")]
     Stopping,
+    #[error("this node waits until the cluster has finished an earlier upgrade; nothing was changed")]
+    Migrating,
     #[error(
         "this needs feature level {needed}, and the cluster is at {cluster}: run a version that supports it at every \
          node, then finish the upgrade by `rollcall cluster upgrade --finish`; nothing was changed"

@@ -46,14 +46,14 @@ impl Replica {
 
     fn check_feature_level(&self, command: &Command) -> Result<(), SubmitError> {
         let needed = command.feature_level();
-        // Most commands have level 1, and skip the check.
-        if needed > FeatureLevel(1) {
-            let cluster = cluster_feature_level(&self.core);
-            if needed > cluster {
-                return Err(SubmitError::FeatureLevel { needed, cluster });
-            }
+        let cluster = cluster_feature_level(&self.core);
+        if cluster < self.core.options.feature_level_min() {
+            Err(SubmitError::Migrating)
+        } else if needed > cluster {
+            Err(SubmitError::FeatureLevel { needed, cluster })
+        } else {
+            Ok(())
         }
-        Ok(())
     }
 
     /// The commands must fit into one log entry.

@@ -4,6 +4,7 @@ mod autopilot;
 mod expiry;
 mod join;
 mod late_metrics;
+mod migration;
 mod moves;
 mod operate;
 mod raft;
@@ -44,7 +45,7 @@ struct Network {
     votes_to_lose: Arc<AtomicUsize>,
     /// Loses the request that makes a successor stand for election.
     loses_transfers: Arc<AtomicBool>,
-    /// Members compare nothing, like those of 0.3.
+    /// The comparisons between members get lost.
     loses_comparisons: Arc<AtomicBool>,
     /// The number of appends that each of these members will still receive.
     appends_left: Arc<Mutex<BTreeMap<String, usize>>>,

@@ -5,13 +5,12 @@ use rollcall_replica::{Objection, OperateError, Operation, OperationOptions, Sta
 use super::operate::{objection, operate};
 use super::*;
 
-/// A command that older programs cannot read.
+/// A command that the older programs of this test cannot read.
 fn newer() -> Command {
-    let tenant = TenantId::parse("default").expect("a valid tenant");
-    Command::ChangeSetting { tenant, change: SettingChange::Quota(Some(Quota::default())), by: None }
+    register("x", "http://x")
 }
 
-async fn try_start(network: &Network, dir: &TempDir, name: &str, start: StartMode) -> StartError {
+pub(super) async fn try_start(network: &Network, dir: &TempDir, name: &str, start: StartMode) -> StartError {
     let endpoint = Endpoint { network: network.clone(), from: name.to_owned() };
     Replica::start(network.options(dir, name, start, false), endpoint)
         .await
@@ -22,7 +21,8 @@ async fn try_start(network: &Network, dir: &TempDir, name: &str, start: StartMod
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn p13_no_member_writes_what_another_cannot_read() {
     let (dir, network) = (TempDir::new().unwrap(), Network::default());
-    let (old, new) = (FeatureLevel(1), FEATURE_LEVEL);
+    let new = newer().feature_level();
+    let old = new.previous();
     network.feature_levels.lock().extend(["a", "b", "c"].map(|name| (name.to_owned(), old)));
     let [a, b, c] = network.start_three(&dir).await;
     let restart = async |member: Replica, name: &str, level| {
@@ -39,13 +39,11 @@ async fn p13_no_member_writes_what_another_cannot_read() {
         })
         .await;
         let refused = member.submit(newer(), soon()).await.unwrap_err();
-        assert_eq!(refused, SubmitError::FeatureLevel { needed: newer().feature_level(), cluster: old });
+        assert_eq!(refused, SubmitError::FeatureLevel { needed: new, cluster: old });
         assert!(!refused.may_have_been_applied(), "{refused}");
         assert!(refused.to_string().contains("`rollcall cluster upgrade --finish`"), "{refused}");
-        // Commands that all members can read still work.
-        member.submit(register("x", "http://x"), soon()).await.unwrap();
     }
-    let old_member = format!("node {} runs version test, which supports feature level 1", c.node_id());
+    let old_member = format!("node {} runs version test, which supports feature level {old}", c.node_id());
     // On a busy machine, a member may not answer in time. That is another refusal.
     until("a refusal that names the old member", || async {
         match operate(&b, Operation::FinishUpgrade).await {
@@ -83,24 +81,13 @@ async fn p13_no_member_writes_what_another_cannot_read() {
     assert_eq!(operate(&a, Operation::FinishUpgrade).await.unwrap().membership_index, before);
     same_digests(&[&a, &b, &c]).await;
 
-    // The ids that the older programs assigned are not recorded, but none is beyond the end of the log.
-    let end_of_log = a.registry().applied_index();
-    let mut newcomers = Vec::new();
-    for name in ["f", "g"] {
-        let join = StartMode::Join { peers: vec!["a".to_owned()], token: None };
-        newcomers.push(network.start_as(&dir, name, join, true).await);
-    }
-    let [f, g] = &newcomers[..] else { unreachable!("two were started") };
-    assert!(f.node_id() > end_of_log, "node {} after entry {end_of_log}", f.node_id());
-    assert_eq!(g.node_id(), f.node_id() + 1);
-
     // From now on the cluster refuses older programs, whether they join, are added or restart.
     network.feature_levels.lock().extend(["c", "d", "e"].map(|name| (name.to_owned(), old)));
     let before = a.status().await.membership_index;
     let join = StartMode::Join { peers: vec!["b".to_owned()], token: None };
     let refused = try_start(&network, &dir, "d", join).await;
     assert!(
-        matches!(&refused, StartError::JoinRefused { reason, .. } if reason.contains("feature level 1")),
+        matches!(&refused, StartError::JoinRefused { reason, .. } if reason.contains(&format!("level {old}"))),
         "{refused}"
     );
     let pending = PendingNode::default();
@@ -121,8 +108,8 @@ async fn p13_no_member_writes_what_another_cannot_read() {
     drop(c);
     network.end("c").await;
     let refused = try_start(&network, &dir, "c", StartMode::Wait(PendingNode::default())).await;
-    assert!(matches!(refused, StartError::TooOld { own: FeatureLevel(1), .. }), "{refused}");
-    for member in [&a, &b, f, g] {
+    assert!(matches!(refused, StartError::TooOld { own, .. } if own == old), "{refused}");
+    for member in [&a, &b] {
         member.shutdown().await;
     }
 }

@@ -178,6 +178,7 @@ impl From<SubmitError> for Failure {
                 (StatusCode::SERVICE_UNAVAILABLE, "overloaded", Some(*retry_after_ms))
             }
             SubmitError::Stopping => (StatusCode::SERVICE_UNAVAILABLE, "shutting_down", Some(RETRY_AFTER_MS)),
+            SubmitError::Migrating => (StatusCode::SERVICE_UNAVAILABLE, "not_ready", Some(RETRY_AFTER_MS)),
             // Other nodes refuse it too, until an operator finishes the upgrade.
             SubmitError::FeatureLevel { .. } => (StatusCode::CONFLICT, "feature_level_too_low", None),
             // A blind retry could apply the write twice, so the response suggests no delay.

@@ -1,42 +1,38 @@
-//! A cluster of 0.4 keeps all that feature level 8 brought while its upgrade is not finished. That includes stored data
-//! that no recorded answer shows: used graces, held failures, secrets, and the mark of a disk that lost data.
-//! The data of later releases contains these too.
+//! Stored data that no recorded answer shows: used graces, held failures, the secrets of checks within registrations, and
+//! the mark of a disk that lost data.
 
 use std::time::{Duration, Instant};
 
-use reqwest::Method;
 use rollcall_tests::{Api, Cluster, Node, rollcall, wait_until};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::command_line::run;
-use crate::level_7::Mock;
 use crate::release::{Release, ReleaseData};
 use crate::releases::SINCE_0_4;
+use crate::secrets::Mock;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The claims share a node, because only one test can answer at the stored addresses.
 #[tokio::test]
-async fn graces_held_failures_secrets_and_writes_need_no_finished_upgrade() {
+async fn graces_held_failures_and_secrets_are_kept() {
     for &release in SINCE_0_4 {
-        assert_level_8_is_kept(release).await;
+        assert_kept(release).await;
     }
 }
 
-async fn assert_level_8_is_kept(release: Release) {
+async fn assert_kept(release: Release) {
     let (data, listener) = ReleaseData::unpack_without_agents(release).await;
     let (mock, _serving) = Mock::serve(listener, &data.expected);
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (node, started) = (data.node("solo", directory.path()), Instant::now());
     let cluster = Cluster::resume(directory, vec![node]).await;
     let (api, solo) = (&cluster.nodes[0].api, &data.expected["clusters"]["solo"]);
-    assert_writes_are_accepted(api, &mock).await;
     p5_lease_gets_no_fourth_grace(api, &solo["spent"], started).await;
     for half in ["a", "b"] {
         assert_failures_stay_held(api, half).await;
         assert_secrets_are_sent(&mock, &solo["notes"]["secrets"], half).await;
     }
-    assert_eq!(api.status().await.expect("a status")["feature_level"], release.level);
 }
 
 async fn p5_lease_gets_no_fourth_grace(api: &Api, spent: &Value, started: Instant) {
@@ -67,19 +63,6 @@ async fn assert_secrets_are_sent(mock: &Mock, secrets: &Value, half: &str) {
     for name in ["check-carried", "source-mcp", "source-a2a"] {
         let text = |field: &str| secrets[format!("{half}-{name}")][field].as_str().expect("a text");
         mock.wait_for_request(text("checked"), text("header"), text("secret")).await;
-    }
-}
-
-async fn assert_writes_are_accepted(api: &Api, mock: &Mock) {
-    let (api, url) = (api.clone().with_tenant("new"), &mock.url);
-    let checked = json!({"name": "checked", "url": url, "checks": [{"id": "health", "path": "/well"}]});
-    api.post("/api/services/register", &checked).await.ok();
-    let with_password = format!("{url}/agent/new.json").replace("//", "//ann:secret@");
-    api.post("/a2a/agents", &json!({"card_url": with_password})).await.ok();
-    let issuer = json!({"url": "https://issuer.invalid", "jwks_url": format!("{url}/keys/new")});
-    let rule = json!({"issuer": "new", "audience": "a", "audience_claim": "azp", "tenant": "new", "role": "agent"});
-    for (path, body) in [("/api/issuers/new", issuer), ("/api/binding-rules/new", rule)] {
-        api.send(api.request(Method::PUT, path).json(&body)).await.expect("an answer").ok();
     }
 }
 

@@ -1,5 +1,5 @@
-//! A cluster of 0.5 keeps all that feature level 9 brought, before and after its upgrade is finished. That includes
-//! stored data that no recorded answer shows: services that are down, and orders that have not reached every instance.
+//! Stored data that no recorded answer shows: services that are down, orders for instances that register later, and
+//! orders that have not reached every instance.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,42 +10,31 @@ use serde_json::{Value, json};
 
 use crate::answers::Rules;
 use crate::command_line::run;
-use crate::release::ReleaseData;
-use crate::releases::V0_5;
+use crate::release::{Release, ReleaseData};
+use crate::releases::{SINCE_0_5, V0_5};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// The claims share their clusters, because only one test can answer at the stored addresses.
 #[tokio::test]
-async fn down_services_and_orders_are_kept_through_the_upgrade() {
-    let data = ReleaseData::unpack(V0_5).await;
+async fn down_services_and_orders_are_kept() {
+    for &release in SINCE_0_5 {
+        assert_kept(release).await;
+    }
+}
+
+/// The claims share their clusters, because only one test can answer at the stored addresses.
+async fn assert_kept(release: Release) {
+    let data = ReleaseData::unpack(release).await;
     let solo = start_an_hour_after_the_recording(&data, &["solo"]).await;
     assert_services_are_down(&solo.nodes[0].api, &data.expected, "solo").await;
     drop(solo);
 
     let cluster = start_an_hour_after_the_recording(&data, &["trio-1", "trio-2", "trio-3"]).await;
     cluster.catch_up().await;
-    let assert_all_is_kept = async |id: &str| {
-        for node in &cluster.nodes {
-            assert_services_are_down(&node.api, &data.expected, "trio").await;
-        }
-        assert_orders_cover_new_instances(&cluster.nodes[0].api, &data.expected, id).await;
-    };
-    let node = &cluster.nodes[0];
-    assert_all_is_kept("before").await;
-    assert_writes_are_accepted(&node.api).await;
-    assert_eq!(node.api.status().await.expect("a status")["feature_level"], V0_5.level);
-
-    // On a busy machine, a node may not answer in time. Then the command fails.
-    wait_until("the upgrade is finished", DEADLINE, || async {
-        let mut command = tokio::process::Command::from(rollcall());
-        command.args(["cluster", "upgrade", "--finish", "--endpoint", &node.client_address()]);
-        command.env("ROLLCALL_TOKEN", text(&data.expected["clusters"]["trio"]["token"]));
-        command.output().await.expect("the program starts").status.success().then_some(())
-    })
-    .await;
-    assert!(node.api.status().await.expect("a status")["feature_level"].as_u64() > Some(V0_5.level));
-    assert_all_is_kept("after").await;
+    for node in &cluster.nodes {
+        assert_services_are_down(&node.api, &data.expected, "trio").await;
+    }
+    assert_orders_cover_new_instances(&cluster.nodes[0].api, &data).await;
     cluster.assert_equal_digests().await;
 }
 
@@ -82,40 +71,30 @@ async fn assert_services_are_down(api: &Api, expected: &Value, cluster: &str) {
     }
 }
 
-async fn assert_orders_cover_new_instances(api: &Api, expected: &Value, id: &str) {
+async fn assert_orders_cover_new_instances(api: &Api, data: &ReleaseData) {
+    let expected = &data.expected;
     let [nobody, mock] = ["nobody", "mock"].map(|place| format!("http://{}", text(&expected["place"][place])));
+    // An order of 0.4 covers no other instance at the machine's address.
+    let at_old_machine = if data.release.level == V0_5.level { "active" } else { "maintenance" };
     for (tenant, name, url, version, status) in [
         // One order covers a host, and another some versions of a service.
         ("a-future", "any", &nobody, "1.0.0", "maintenance"),
         ("a-future", "later", &mock, "2.3.0", "maintenance"),
         ("a-future", "later", &mock, "3.0.0", "active"),
-        // The maintenance of a machine covers its address, unless 0.4 ordered it.
+        // The maintenance of a machine covers its address.
         ("a-resting", "any", &nobody, "1.0.0", "maintenance"),
-        ("o-machines", "any", &mock, "1.0.0", "active"),
+        // The release before this one ordered that maintenance.
+        ("o-machines", "any", &mock, "1.0.0", at_old_machine),
     ] {
         let api = api.clone().with_tenant(tenant);
-        let id = format!("{id}-{version}");
+        let id = format!("new-{version}");
         let registration = json!({"id": id, "name": name, "url": url, "version": version, "ttl_ms": 600_000});
         api.post("/api/services/register", &registration).await.ok();
         assert_eq!(status_of(&api, &id).await, status, "{id} of {tenant}");
     }
     let api = api.clone().with_tenant("o-machines");
     assert_eq!(status_of(&api, "o-resting").await, "maintenance");
-    assert_eq!(status_of(&api, "o-uncovered").await, "active");
-}
-
-async fn assert_writes_are_accepted(api: &Api) {
-    let api = api.clone().with_tenant("new");
-    let web = json!({"id": "web-1", "name": "web", "url": "urn:web", "ttl_ms": 600_000});
-    api.post("/api/services/register", &web).await.ok();
-    let order = json!({"name": "web", "force": true});
-    api.send(api.request(Method::PUT, "/api/orders/maintenance").json(&order)).await.expect("an answer").ok();
-    assert_eq!(status_of(&api, "web-1").await, "maintenance");
-
-    let db = json!({"id": "db-1", "name": "db", "url": "urn:db", "ttl_ms": 600_000});
-    api.post("/api/services/register", &db).await.ok();
-    api.post("/api/services/db-1/heartbeat", &json!({"status": "error"})).await.ok();
-    assert_eq!(api.delete("/api/down/db").await.ok()["dismissed"], true);
+    assert_eq!(status_of(&api, "o-uncovered").await, at_old_machine);
 }
 
 async fn status_of(api: &Api, id: &str) -> Value {
@@ -129,13 +108,15 @@ fn text(value: &Value) -> &str {
 /// One backup was taken while an order was given, and the other while it was lifted. It had changed only some instances.
 #[tokio::test]
 async fn interrupted_sweeps_reach_all_instances_after_a_restore() {
-    let sweeps = V0_5.json("expected.json")["sweeps"].take();
-    tokio::join!(finish_sweep("giving.backup", &sweeps), finish_sweep("lifting.backup", &sweeps));
+    for &release in SINCE_0_5 {
+        tokio::join!(finish_sweep(release, "giving.backup"), finish_sweep(release, "lifting.backup"));
+    }
 }
 
-async fn finish_sweep(backup: &str, sweeps: &Value) {
+async fn finish_sweep(release: Release, backup: &str) {
+    let sweeps = release.json("expected.json")["sweeps"].take();
     let directory = tempfile::tempdir().expect("a temporary directory");
-    V0_5.unpack("sweeps.tar.gz", directory.path());
+    release.unpack("sweeps.tar.gz", directory.path());
     let node = Node::new(directory.path(), "node", Vec::new());
     let file = directory.path().join(backup);
     run(rollcall().args(["cluster", "restore"]).arg(file).arg("--data-dir").arg(node.data_dir()));
@@ -147,5 +128,4 @@ async fn finish_sweep(backup: &str, sweeps: &Value) {
         (api.get(&path).await.ok()["total_count"] == sweeps[backup]["instances"]).then_some(())
     })
     .await;
-    assert_eq!(api.status().await.expect("a status")["feature_level"], V0_5.level);
 }

@@ -1,33 +1,37 @@
-//! A cluster of 0.3 keeps all that feature level 7 brought while its upgrade is not finished. That includes stored data
-//! that no recorded answer shows: names of nodes, secrets, and the addresses that entries follow.
+//! Stored data that no recorded answer shows: names of nodes, secrets, and the addresses that entries follow.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use reqwest::Method;
-use rollcall_tests::{Api, Cluster, Missing, Node, rollcall, skip, wait_until};
+use rollcall_tests::{Api, Cluster, Node, wait_until};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::release::ReleaseData;
-use crate::releases::V0_3;
-use crate::upgrade::restart;
+use crate::release::{Release, ReleaseData};
+use crate::releases::{LAST_RELEASE, V0_3};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// The claims share a cluster, because only one can run at the stored addresses.
+/// The first and the last release that have this data.
 #[tokio::test]
-async fn names_secrets_following_and_writes_need_no_finished_upgrade() {
-    let (data, listener) = ReleaseData::unpack_without_agents(V0_3).await;
+async fn names_secrets_and_followed_addresses_are_kept() {
+    for release in [V0_3, LAST_RELEASE] {
+        assert_kept(release).await;
+    }
+}
+
+/// The claims share a cluster, because only one can run at the stored addresses.
+async fn assert_kept(release: Release) {
+    let (data, listener) = ReleaseData::unpack_without_agents(release).await;
     let (mock, _serving) = Mock::serve(listener, &data.expected);
     let trio = &data.expected["clusters"]["trio"];
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut nodes = ["trio-1", "trio-2", "trio-3"].map(|name| data.node_at_stored_address(name, directory.path()));
     assert_two_know_the_third_name(&mut nodes, &trio["names"]).await;
 
-    let mut cluster = Cluster::resume(directory, nodes.into()).await;
+    let cluster = Cluster::resume(directory, nodes.into()).await;
     let api = &cluster.nodes[0].api;
     // A node that starts without a name drops its own.
     wait_for_names(api, &json!([trio["names"][0], trio["names"][1], cluster.nodes[2].peer_address()])).await;
@@ -35,16 +39,6 @@ async fn names_secrets_following_and_writes_need_no_finished_upgrade() {
         assert_secrets_are_sent(api, &mock, &trio["notes"]["secrets"], half).await;
         assert_entries_follow(api, half).await;
     }
-    assert_writes_are_accepted(&cluster.nodes[0], trio["token"].as_str().expect("a token"), &mock).await;
-    assert_eq!(api.status().await.expect("a status")["feature_level"], V0_3.level);
-
-    let old = match V0_3.program() {
-        Ok(old) => old,
-        Err(why) => return skip("the downgrade after writes of level 7", Missing::Release(why)),
-    };
-    cluster.catch_up().await;
-    restart(&mut cluster.nodes[0], Some(&old)).await;
-    cluster.ready().await;
     cluster.assert_equal_digests().await;
 }
 
@@ -92,42 +86,9 @@ async fn assert_entries_follow(api: &Api, half: &str) {
     }
 }
 
-async fn assert_writes_are_accepted(node: &Node, token: &str, mock: &Mock) {
-    let (api, url) = (node.api.clone().with_tenant("new"), &mock.url);
-    for (path, body, status) in [
-        ("agent/service/register", json!({"Name": "web", "Port": 80}), 200),
-        ("agent/service/register", json!({"Name": "odd", "Connect": {"SidecarService": {}}}), 400),
-        ("agent/check/register", json!({"Name": "further", "ServiceID": "web", "TTL": "10m"}), 200),
-        ("agent/maintenance?enable=true", Value::Null, 200),
-        ("catalog/register", json!({"Node": "db", "Address": "127.0.0.9", "Service": {"Service": "db"}}), 200),
-    ] {
-        let answer = api.send(api.request(Method::PUT, &format!("/v1/{path}")).json(&body)).await.expect("an answer");
-        assert_eq!(answer.status, status, "{path}: {}", answer.body);
-    }
-    for line in [
-        &format!("register --tenant new --id tools --mcp {url}/tools/new"),
-        "maintenance on tools --tenant new",
-        "tenant access set strict --tenant new",
-        "token create --tenant new --role agent --exact-service web --capability lower",
-        "token create --tenant * --role operator --verb backup",
-        &format!("issuer set new --url https://issuer.invalid --jwks-url {url}/keys/new"),
-        "binding-rule set new --issuer new --audience rollcall --bind-tenant new --role agent",
-    ] {
-        // The mock must answer meanwhile.
-        let mut command = tokio::process::Command::from(rollcall());
-        command.args(line.split(' ')).args(["--endpoint", &node.client_address()]).env("ROLLCALL_TOKEN", token);
-        let output = command.output().await.expect("the program starts");
-        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-    }
-    // 0.3 reads the audience only from `aud`.
-    let rule = json!({"issuer": "new", "audience": "a", "audience_claim": "azp", "tenant": "new", "role": "agent"});
-    let answer = api.send(api.request(Method::PUT, "/api/binding-rules/later").json(&rule)).await.expect("an answer");
-    assert_eq!(answer.refused(409), "feature_level_too_low");
-}
-
 /// The checked servers, issuers, A2A agents and MCP servers at `place.mock`.
 pub(crate) struct Mock {
-    pub(crate) url: String,
+    url: String,
     keys: String,
     /// The request line and the headers of each request.
     heads: Mutex<Vec<String>>,
