@@ -22,8 +22,7 @@ const SLOW_MS: f64 = 5_000.0;
 pub enum Obstacle {
     /// A name server says that the name has no address.
     Unresolved,
-    /// No name server answered, and this node remembers no address. Nodes of 0.4 cannot read this variant, so
-    /// [`Reply`](crate::cluster::Reply) translates it.
+    /// No name server answered, and this node remembers no address.
     NoNameServer,
     Refused(#[serde(skip, default = "refused_elsewhere")] BlockedAddress),
     /// The check has headers of a client, and `check_allow` does not name the address.

@@ -60,7 +60,7 @@ impl Streak {
             self.obstacles.or(self.results).filter(|repetition| Some(repetition.verdict) != current)?;
         let is_enough = match verdict {
             Verdict::Healthy => times >= needed.passes,
-            // The first release wrote an error if a check could not run. One obstacle proves that verdict wrong.
+            // Old data has an error where a check could not run. One obstacle proves that verdict wrong.
             _ if verdict.is_obstacle() && current == Some(Verdict::Error) && !needed.finds_errors => true,
             _ if verdict.is_obstacle() => times >= needed.obstacles,
             // The verdict of a server that answers 429 and 500 in turn must not change with each check.

@@ -68,8 +68,6 @@ pub struct Caller {
     pub(crate) tenant: TenantId,
     /// Determines which instances the caller sees.
     pub(crate) viewer: Viewer,
-    /// Whether its scopes mean what they do in version 0.2, because an upgrade is not finished.
-    pub(crate) has_first_scopes: bool,
     pub(crate) deadline: Instant,
     pub(crate) context: RequestContext,
 }
@@ -149,8 +147,6 @@ impl Caller {
         let scope = if let Some(services) = self.confinement() {
             let viewer = if let Viewer::One { name, .. } = principal.viewer() { Some(name) } else { None };
             WriteScope::Visible { services: services.clone(), viewer }
-        } else if !principal.scopes.services.is_empty() {
-            WriteScope::Services(principal.scopes.services.prefixes.clone())
         } else if self.is_operator() {
             WriteScope::Tenant
         } else {
@@ -166,7 +162,7 @@ impl Caller {
 
     /// The services to which all of the caller's writes are limited, if they are.
     pub(crate) fn confinement(&self) -> Option<&Names> {
-        Some(&self.principal()?.scopes.services).filter(|services| !services.is_empty() && !self.has_first_scopes)
+        Some(&self.principal()?.scopes.services).filter(|services| !services.is_empty())
     }
 }
 
@@ -181,13 +177,6 @@ impl Caller {
             request: RequestTrace::new("test".to_owned()),
         };
         let (identity, tenant) = (Identity::anonymous(), TenantId::parse(tenant).expect("a tenant"));
-        Self {
-            identity,
-            tenant,
-            viewer,
-            has_first_scopes: false,
-            deadline: Instant::now() + context.timeout,
-            context,
-        }
+        Self { identity, tenant, viewer, deadline: Instant::now() + context.timeout, context }
     }
 }

@@ -4,8 +4,7 @@ use std::cmp::Reverse;
 
 use rollcall_api::copy_keys::REASON;
 use rollcall_registry::{
-    Cause, CheckState, Down, FeatureLevel, Filter, Instance, ServiceName, SettingChange, Status, Verdict, Viewer,
-    WallTime,
+    Cause, CheckState, Down, Filter, Instance, ServiceName, SettingChange, Status, Verdict, Viewer, WallTime,
 };
 
 use crate::Address;
@@ -16,8 +15,6 @@ use crate::view::View;
 
 /// How much of a client's text or of a check's output an alert quotes.
 const QUOTE_BYTES_MAX: usize = 300;
-
-const SERVICE_DISMISSALS_LEVEL: FeatureLevel = FeatureLevel(10);
 
 /// What a dismissal has ended.
 #[derive(Clone, Copy, Debug)]
@@ -108,17 +105,12 @@ impl Node {
         let down = self.read(by, |view| view.down_services(named)).pop();
         let dismissal =
             Dismissal { was_down: down.is_some(), instances: self.count_alerts(by, service.as_str()).await };
-        let change = match (self.require_level(by, SERVICE_DISMISSALS_LEVEL), down) {
-            // The leader may know alerts that this node's history no longer shows. But a caller must not end what it
-            // cannot see.
-            (Ok(()), down) if down.is_some() || dismissal.instances > 0 || by.viewer == Viewer::All => {
-                SettingChange::DismissService(service)
-            }
-            (Err(_), Some(down)) => SettingChange::Dismiss { service, failure: down.revision },
-            (Err(error), None) if dismissal.instances > 0 => return Err(error),
-            _ => return Ok(dismissal),
-        };
-        self.submit_setting(by, change).await.map(|_| dismissal)
+        // The leader may know alerts that this node's history no longer shows. But a caller must not end what it cannot
+        // see.
+        if dismissal.was_down || dismissal.instances > 0 || by.viewer == Viewer::All {
+            self.submit_setting(by, SettingChange::DismissService(service)).await?;
+        }
+        Ok(dismissal)
     }
 }
 

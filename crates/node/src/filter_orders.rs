@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rollcall_registry::{
-    ClientOrder, Command, FeatureLevel, Filter, FilterOrder, HealthChange, Instance, OrderFilter, OrderKind, Outcome,
-    Refusal, Revision, SettingChange, Status, Subject, TenantId, Viewer, marks, plain_host,
+    ClientOrder, Command, Filter, FilterOrder, HealthChange, Instance, OrderFilter, OrderKind, Outcome, Refusal,
+    Revision, SettingChange, Status, Subject, TenantId, Viewer, marks, plain_host,
 };
 use rollcall_replica::SubmitError;
 use tokio::time::Instant;
@@ -17,8 +17,6 @@ use crate::error::Error;
 use crate::hosts;
 use crate::node::Node;
 use crate::readers::pause;
-
-const FILTER_ORDERS_LEVEL: FeatureLevel = FeatureLevel(9);
 
 /// How many instances one log entry drains. Heartbeats wait for it.
 const DRAINED_TOGETHER: usize = 256;
@@ -58,9 +56,6 @@ impl Node {
         force: bool,
     ) -> Result<bool, Error> {
         by.check_service(filter.name.as_ref())?;
-        if kind == OrderKind::Maintenance {
-            self.require_level(by, FILTER_ORDERS_LEVEL)?;
-        }
         loop {
             self.wait_for_latest(by).await?;
             let orders_seen =
@@ -111,7 +106,7 @@ impl Node {
     /// Gives or ends a client's maintenance for the machine with this address. It covers all instances at that address,
     /// so it is refused if the caller sees one of that machine which would stay in service.
     pub async fn order_machine(&self, by: &Caller, address: Box<str>, order: ClientOrder) -> Result<Revision, Error> {
-        let covers = order.maintenance.is_some() && self.require_level(by, FILTER_ORDERS_LEVEL).is_ok();
+        let covers = order.maintenance.is_some();
         if covers {
             self.wait_for_latest(by).await?;
             self.check_covers_machine(by, &address).await?;

@@ -3,10 +3,9 @@
 use rollcall_registry::checks::{SOURCE_CHECK, cut_output};
 use rollcall_registry::query::LIMIT_MAX;
 use rollcall_registry::{
-    Check, CheckState, ClientOrder, Command, FeatureLevel, Filter, HealthChange, InstanceId, NewCheck, OrderKind,
-    Outcome, Refusal, Revision, SettingChange, SignatureMode, Subject,
+    Check, CheckState, ClientOrder, Command, Filter, HealthChange, InstanceId, NewCheck, OrderKind, Outcome, Refusal,
+    Revision, SettingChange, SignatureMode, Subject,
 };
-use rollcall_replica::SubmitError;
 
 use crate::access::forbidden;
 use crate::caller::Caller;
@@ -14,39 +13,14 @@ use crate::error::Error;
 use crate::node::Node;
 use crate::write::into_refusal;
 
-/// From this level on, all nodes know named checks, machines and the authors of orders.
-const NAMED_CHECKS_LEVEL: FeatureLevel = FeatureLevel(7);
-
-/// From this level on, all nodes can run a check that is relative to the URL of its instance.
-const RELATIVE_CHECKS_LEVEL: FeatureLevel = FeatureLevel(8);
-
 impl Node {
-    /// Fails until an upgrade from 0.3 is finished.
-    pub fn require_relative_checks(&self, by: &Caller) -> Result<(), Error> {
-        self.require_level(by, RELATIVE_CHECKS_LEVEL)
-    }
-
-    pub(crate) fn require_level(&self, by: &Caller, needed: FeatureLevel) -> Result<(), Error> {
-        let cluster = self.running(by).replica.feature_level();
-        if cluster < needed { Err(Error::WriteFailed(SubmitError::FeatureLevel { needed, cluster })) } else { Ok(()) }
-    }
-
-    /// False until an upgrade from 0.2 is finished.
-    pub fn has_named_checks(&self, by: &Caller) -> bool {
-        self.running(by).replica.feature_level() >= NAMED_CHECKS_LEVEL
-    }
-
-    fn is_at_check_rules(&self, by: &Caller) -> bool {
-        self.running(by).replica.feature_level() >= Command::AdoptCheckRules.feature_level()
-    }
-
     /// The check of a source has rules of its own, so no other check may have its id. No client writes the members of a
     /// specification.
-    pub(crate) fn check_reserved_id(&self, by: &Caller, command: &Command) -> Result<(), Error> {
+    pub(crate) fn check_reserved_id(command: &Command) -> Result<(), Error> {
         let is_other = |NewCheck { definition, .. }: &NewCheck| {
             &*definition.id == SOURCE_CHECK && !definition.spec().is_some_and(|spec| spec.contains(r#""source":"#))
         };
-        match command.defined_checks().iter().any(is_other) && self.is_at_check_rules(by) {
+        match command.defined_checks().iter().any(is_other) {
             true => Err(forbidden(format!("the id `{SOURCE_CHECK}` is reserved: give the check another one"))),
             false => Ok(()),
         }
@@ -84,7 +58,7 @@ impl Node {
             return Err(Error::Refused(Refusal::NotRegistered));
         }
         let (tenant, mode) = (by.tenant.clone(), self.config().signatures);
-        let command = match change.redefines() && mode != SignatureMode::default() && self.is_at_check_rules(by) {
+        let command = match change.redefines() && mode != SignatureMode::default() {
             true => Command::HealthInMode { tenant, subject, change, by: None, mode },
             false => Command::Health { tenant, subject, change, by: None },
         };
@@ -110,23 +84,13 @@ impl Node {
     /// Gives or ends a client's order for an instance. Only a caller with an operator's token also ends the
     /// maintenance that an operator ordered.
     pub async fn set_own_order(&self, by: &Caller, id: &InstanceId, order: ClientOrder) -> Result<Revision, Error> {
-        let maintenance = order.maintenance.clone();
-        let lifts = maintenance.is_none() && by.is_operator();
-        match self.change_health(by, Subject::Instance(id.clone()), HealthChange::Order(order)).await {
-            // Older nodes know only orders without an author.
-            Err(Error::WriteFailed(SubmitError::FeatureLevel { .. })) => {
-                let (tenant, id) = (by.tenant.clone(), id.clone());
-                match self.submit(by, Command::SetMaintenance { tenant, id, maintenance, by: None }).await?.outcome {
-                    Outcome::TenantSetting(outcome) => Ok(outcome.revision),
-                    other => Err(into_refusal("an order for maintenance", other)),
-                }
-            }
-            Ok(_) if lifts && self.read(by, |view| view.orders_for(id).by_operator) => {
-                let lift = SettingChange::LiftOrder { id: id.clone(), kind: OrderKind::Maintenance };
-                Ok(self.set(by, lift).await?.revision)
-            }
-            changed => changed,
+        let lifts = order.maintenance.is_none() && by.is_operator();
+        let revision = self.change_health(by, Subject::Instance(id.clone()), HealthChange::Order(order)).await?;
+        if lifts && self.read(by, |view| view.orders_for(id).by_operator) {
+            let lift = SettingChange::LiftOrder { id: id.clone(), kind: OrderKind::Maintenance };
+            return Ok(self.set(by, lift).await?.revision);
         }
+        Ok(revision)
     }
 
     /// [`Self::set_own_order`] for maintenance alone. None ends it. Otherwise it has this reason, or none.

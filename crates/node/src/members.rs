@@ -90,7 +90,7 @@ impl Node {
         }
     }
 
-    /// How each member does. Leaves out those that do not answer, and older versions.
+    /// How each member does. Leaves out those that do not answer.
     pub async fn member_health(&self) -> Result<BTreeMap<NodeId, MemberHealth>, Error> {
         let answers = self.try_running()?.replica.ask_all(&Question::Health.encode()).await;
         Ok(answers.into_iter().filter_map(|(id, answer)| Some((id, decode(answer)?))).collect())

@@ -4,17 +4,14 @@
 //! judges whose instance or definition it changes, because that can change until the command is applied.
 
 use rollcall_registry::{
-    AccessMode, AccessRole, AccessTokenCommand, Command, FeatureLevel, HealthChange, InstanceId, Names,
-    RegistrationView, Scopes, SignatureMode, State, Subject, TenantId, fold,
+    AccessMode, AccessRole, AccessTokenCommand, Command, HealthChange, InstanceId, Names, RegistrationView, Scopes,
+    SignatureMode, State, Subject, TenantId, fold,
 };
 
 use crate::access::{Principal, forbidden};
 use crate::caller::Caller;
 use crate::error::Error;
 use crate::node::Node;
-
-/// Below this level, a scope limits only the name of the service, as it does at the cluster's older nodes.
-pub(crate) const FULL_SCOPES_LEVEL: FeatureLevel = FeatureLevel(7);
 
 /// Reads the further names under which protocols list an instance as if it were of that service. They have no case.
 pub type AliasReader = for<'a> fn(&RegistrationView<'a>) -> Vec<&'a str>;
@@ -155,7 +152,7 @@ impl Node {
 
     /// Checks the caller's scopes, and adds the caller to the command.
     pub(crate) fn authorize(&self, by: &Caller, mut command: Command) -> Result<Command, Error> {
-        self.check_reserved_id(by, &command)?;
+        Self::check_reserved_id(&command)?;
         let Some((principal, actor)) = by.principal().zip(by.actor()) else { return Ok(command) };
         self.running(by).replica.registry().read(|state| self.check_command(state, by, principal, &command))?;
         if let Command::Define { within, .. } = &mut command {
@@ -174,9 +171,6 @@ impl Node {
         let (tenant, role, scopes) = (&by.tenant, principal.role, &principal.scopes);
         let rule = NameRule { state, tenant, role, scopes, aliases: self.config().aliases };
         match command {
-            Command::Register { registration, .. } if by.has_first_scopes => {
-                principal.check_service(registration.view().name)
-            }
             Command::Register { registration, .. } => rule.check(&registration.view()),
             Command::Define { change, .. } => rule.check_has_scope("the definition", change.name().as_str()),
             // Running instances keep their leases when a tenant becomes strict.
@@ -191,7 +185,7 @@ impl Node {
             | Command::HealthInMode { subject: Subject::Machine(name), .. } => {
                 rule.check_has_scope("the machine", name)
             }
-            Command::AccessToken(AccessTokenCommand::Revoke { id, within }) if !by.has_first_scopes => {
+            Command::AccessToken(AccessTokenCommand::Revoke { id, within }) => {
                 let token = state.access_token(*id).filter(|token| within.covers(&token.reach));
                 token.map_or(Ok(()), |token| check_covers(scopes, &token.scopes))
             }
@@ -225,7 +219,7 @@ impl Node {
         let replica = &self.running(by).replica;
         let has_key = |state: &State| state.owner_key(&by.tenant, owner).is_some();
         let pins = !replica.registry().read(has_key) && self.signature_mode(by) != SignatureMode::Off;
-        if !pins || replica.feature_level() < FULL_SCOPES_LEVEL {
+        if !pins {
             return Ok(());
         }
         self.wait_for_latest(by).await?;

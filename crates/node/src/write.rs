@@ -6,10 +6,10 @@ use std::slice;
 use futures_util::future::{BoxFuture, FutureExt};
 use rollcall_registry::{
     AccessRole, AccessToken, AccessTokenCommand, AccessTokenId, Actor, ClusterSeed, Command, Condition, Defined,
-    DefinitionChange, FeatureLevel, FederationCommand, FederationOutcome, HeartbeatOutcome, Instance, InstanceId,
-    JoinToken, JoinTokenCommand, JoinTokenId, LeaseId, LeaseSet, Metadata, NewAccessToken, Outcome, OwnerKey,
-    PackedRegistration, Reach, Refusal, Registered, RegisteredChecks, RegisteredStatus, Revision, Scopes,
-    SettingChange, SettingOutcome, SignatureCommand, SignatureMode, Signing, State, Status, Viewer, WallTime,
+    DefinitionChange, FEATURE_LEVEL_MIN, FeatureLevel, FederationCommand, FederationOutcome, HeartbeatOutcome,
+    Instance, InstanceId, JoinToken, JoinTokenCommand, JoinTokenId, LeaseId, LeaseSet, Metadata, NewAccessToken,
+    Outcome, OwnerKey, PackedRegistration, Reach, Refusal, Registered, RegisteredChecks, RegisteredStatus, Revision,
+    Scopes, SettingChange, SettingOutcome, SignatureCommand, SignatureMode, Signing, State, Status, Viewer, WallTime,
     WriteScope,
 };
 use rollcall_replica::{
@@ -171,7 +171,7 @@ impl Node {
         self.submit_registration(by, new.into(), None).await
     }
 
-    /// Registers an instance together with its named checks. It needs [`Self::has_named_checks`].
+    /// Registers an instance together with its named checks.
     pub async fn register_with_checks(
         &self,
         by: &Caller,
@@ -182,7 +182,7 @@ impl Node {
     }
 
     /// Replaces the registration of `known`, unless the instance has changed since. Its checks and its reported status
-    /// stay, and so does its registrant, who could otherwise no longer renew it. It needs [`Self::has_named_checks`].
+    /// stay, and so does its registrant, who could otherwise no longer renew it.
     pub async fn amend(&self, by: &Caller, known: &Instance, registration: PackedRegistration) -> Result<(), Error> {
         assert_eq!(known.id(), registration.id(), "the rights are those for `known`");
         let (rare, mode) = (&known.rare, self.config().signatures);
@@ -337,20 +337,13 @@ impl Node {
                 |view| principal.check_service(view.instance.registration().name),
             )?;
         }
-        self.submit_setting(by, if self.has_named_checks(by) { change.by_operator() } else { change }).await
+        self.submit_setting(by, change.by_operator()).await
     }
 
     /// Like [`Self::set`], after the caller's scopes were checked.
     pub(crate) async fn submit_setting(&self, by: &Caller, change: SettingChange) -> Result<SettingOutcome, Error> {
-        let command = |change| Command::ChangeSetting { tenant: by.tenant.clone(), change, by: None };
-        let applied = match self.submit(by, command(change.clone())).await {
-            // Older nodes can read neither who changes a setting, nor why an order ends.
-            Err(Error::WriteFailed(SubmitError::FeatureLevel { .. })) => {
-                self.submit_unattributed(by, command(change.without_lift_reason())).await?
-            }
-            applied => applied?,
-        };
-        match applied.outcome {
+        let command = Command::ChangeSetting { tenant: by.tenant.clone(), change, by: None };
+        match self.submit(by, command).await?.outcome {
             Outcome::TenantSetting(outcome) => Ok(outcome),
             other => Err(into_refusal("a setting", other)),
         }
@@ -548,8 +541,9 @@ impl Node {
     ) -> Result<(FeatureLevel, FeatureLevel), Error> {
         let observed = self.running(by).replica.observe();
         self.operate(by, Operation::FinishUpgrade, terms).await?;
-        // The leader refuses unless all programs support the same level.
-        Ok((observed.feature_level, observed.program_feature_level))
+        // The leader refuses unless all programs support the same level. An earlier upgrade comes first.
+        let before = observed.feature_level;
+        Ok((before, if before < FEATURE_LEVEL_MIN { FEATURE_LEVEL_MIN } else { observed.program_feature_level }))
     }
 }
 

@@ -119,7 +119,7 @@ impl fmt::Display for Reach {
 pub enum WriteScope {
     /// Instances that it registered, and instances without a known principal.
     Own,
-    /// Instances of services whose names have one of these prefixes. From feature level 7 on, nodes write
+    /// Instances of services whose names have one of these prefixes. Only old log entries have it: nodes write
     /// [`Self::Visible`] instead.
     Services(Box<[Box<str>]>),
     Tenant,

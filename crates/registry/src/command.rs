@@ -158,8 +158,8 @@ pub enum Command {
         id: InstanceId,
         lease: LeaseId,
     },
-    /// Starts or ends maintenance without an author, for a client that may change the instance. From feature level 7
-    /// on, nodes write [`HealthChange::Order`] instead.
+    /// Starts or ends maintenance without an author, for a client that may change the instance. Only old log entries
+    /// have it: nodes write [`HealthChange::Order`] instead.
     SetMaintenance {
         tenant: TenantId,
         id: InstanceId,
@@ -180,7 +180,7 @@ pub enum Command {
         subject: Subject,
         finding: Box<Unanswered>,
     },
-    /// Switches to the rules for checks of feature level 8. Its outcome is that of a setting.
+    /// Switches from the rules for old log entries to today's rules for checks. Its outcome is that of a setting.
     AdoptCheckRules,
     /// [`Self::Health`] from a node whose signature mode is not the default.
     HealthInMode {
@@ -520,10 +520,6 @@ pub enum Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::WriteScope;
-    use crate::coordinates::Coordinates;
-    use crate::ids::{PrincipalId, ServiceName};
-    use crate::registration::{JsonText, Registration};
 
     #[test]
     fn lease_set_is_sorted_and_distinct() {
@@ -531,46 +527,5 @@ mod tests {
         assert_eq!(set.as_slice(), [LeaseId(3), LeaseId(7)]);
         assert!(set.contains(LeaseId(7)));
         assert!(!set.contains(LeaseId(4)));
-    }
-
-    #[test]
-    fn command_needs_feature_level_of_its_newest_field() {
-        let tenant = TenantId::parse("t").unwrap();
-        let (id, name) = (InstanceId::parse("a").unwrap(), ServiceName::parse("n").unwrap());
-        let actor = Actor { principal: PrincipalId::parse("token:1").unwrap(), scope: WriteScope::Own };
-        let signing = Signing { mode: SignatureMode::default(), key: None };
-        let levels = |command: Command| {
-            let (signed, by) = (command.clone().signed(signing), command.clone().by(actor.clone()));
-            let all = by.clone().signed(signing);
-            [command, by, signed, all].map(|command| command.feature_level().0)
-        };
-        let register = |coordinates, health_check| {
-            let mut registration = Registration::new(id.clone(), name.clone(), "http://a", 1_000);
-            (registration.extras.coordinates, registration.extras.health_check) = (coordinates, health_check);
-            levels(Command::register(tenant.clone(), registration.pack(), Condition::None))
-        };
-        assert_eq!(register(None, None), [1, 3, 4, 4]);
-        assert_eq!(register(Some(Coordinates::from_micro_degrees([1, 2]).unwrap()), None), [4, 4, 4, 4]);
-        let check = |text: &str| register(None, Some(JsonText(text.into())));
-        assert_eq!(check("{}"), [5, 5, 5, 5]);
-        assert_eq!(check(r#"{"path":"/\"url\":","service":"url"}"#), [5, 5, 5, 5]);
-        assert_eq!(check(r#"{"url":"http://a:8080/health"}"#), [6, 6, 6, 6]);
-        let registration = Registration::new(id.clone(), name.clone(), "http://a", 1_000).pack();
-        let with_status = Command::register(tenant.clone(), registration, Condition::None)
-            .with_status(RegisteredStatus::Now(Status::Active));
-        assert_eq!(levels(with_status), [6, 6, 6, 6]);
-        let maintenance =
-            Command::SetMaintenance { tenant: tenant.clone(), id: id.clone(), maintenance: Some(None), by: None };
-        assert_eq!(levels(maintenance), [6, 6, 6, 6]);
-        assert_eq!(levels(Command::deregister(tenant.clone(), id.clone(), None, Condition::None)), [1, 3, 4, 4]);
-        let observe = |verdict| {
-            let (tenant, id) = (tenant.clone(), id.clone());
-            Command::Observe { tenant, id, lease: LeaseId(1), verdict }.feature_level().0
-        };
-        assert_eq!((observe(Verdict::Degraded), observe(Verdict::NoAddress)), (4, 6));
-        assert_eq!(
-            levels(Command::ChangeSetting { tenant, change: SettingChange::EndProtection, by: None }),
-            [5, 6, 5, 6]
-        );
     }
 }

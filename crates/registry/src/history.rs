@@ -122,14 +122,11 @@ impl Record {
     }
 
     /// In memory, the replaced instance may share parts with its successor. But the same limit applies to checkpoints
-    /// and snapshots, so it counts in full if they store it whole.
-    fn estimated_bytes(&self, has_short_loads: bool) -> usize {
+    /// and snapshots, so it counts as they store it: whole, or for a change of the load without the registration.
+    fn estimated_bytes(&self) -> usize {
         let replaced = match &self.before {
             None => BYTES_BESIDE_TEXTS,
-            Some(before) if self.is_load_only() => {
-                let left_out = if has_short_loads { before.registration.bytes() } else { 0 };
-                REPORT_BYTES + before.bytes() - left_out
-            }
+            Some(before) if self.is_load_only() => REPORT_BYTES + before.bytes() - before.registration.bytes(),
             Some(before) => before.bytes(),
         };
         size_of::<Self>() + replaced
@@ -142,8 +139,6 @@ pub(crate) struct History {
     records: VecDeque<Record>,
     /// The revisions of all records but those of the load alone.
     except_loads: VecDeque<Revision>,
-    /// Whether checkpoints store a change of the load without the registration.
-    has_short_loads: bool,
     bytes: usize,
     /// The revision before the first record. Changes up to it are dropped or were never known.
     floor: Revision,
@@ -176,7 +171,6 @@ impl History {
             limits,
             records: VecDeque::new(),
             except_loads: VecDeque::new(),
-            has_short_loads: true,
             bytes: 0,
             floor,
             floor_wall,
@@ -185,20 +179,10 @@ impl History {
         }
     }
 
-    pub(crate) fn has_short_loads(&self) -> bool {
-        self.has_short_loads
-    }
-
-    pub(crate) fn set_short_loads(&mut self, has_short_loads: bool) {
-        if std::mem::replace(&mut self.has_short_loads, has_short_loads) != has_short_loads {
-            self.bytes = self.records.iter().map(|record| record.estimated_bytes(has_short_loads)).sum();
-        }
-    }
-
     pub(crate) fn push(&mut self, revision: Revision, record: Record) {
         let next = self.floor.0 + self.records.len() as u64 + 1;
         assert_eq!(revision.0, next, "a change was recorded twice or not at all");
-        self.bytes += record.estimated_bytes(self.has_short_loads);
+        self.bytes += record.estimated_bytes();
         if !record.is_load_only() {
             self.except_loads.push_back(revision);
         }
@@ -217,7 +201,7 @@ impl History {
             if !record.is_load_only() {
                 self.except_loads.pop_front();
             }
-            self.bytes -= record.estimated_bytes(self.has_short_loads);
+            self.bytes -= record.estimated_bytes();
             self.floor_wall = self.floor_wall.max(record.wall);
         }
         drop(self.records.drain(..dropped));

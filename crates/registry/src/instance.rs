@@ -10,7 +10,6 @@ use crate::ids::{InstanceId, LeaseId, PrincipalId, Revision, TenantId, WallTime}
 use crate::metadata::{Metadata, MetadataValue, Pair};
 use crate::order_filter::FilterOrder;
 use crate::registration::{PackedRegistration, RegistrationView, Status};
-use crate::stored::has_own_url;
 
 /// How many earlier leases of an id are remembered, so that a heartbeat with one of them is refused as superseded.
 /// With an even older lease, a heartbeat by id still gets this answer. A heartbeat by lease alone gets `not found`.
@@ -50,9 +49,7 @@ enum Stored {
     Nothing,
     Usual(Option<Metadata>, Vec<LeaseId>, Option<PrincipalId>),
     Whole(Option<Metadata>, Vec<LeaseId>, Option<PrincipalId>, [Option<Order>; 2], Option<Observed>),
-    /// Only commands of feature level 7 lead to it.
     WithChecks(Option<Metadata>, Vec<LeaseId>, Option<PrincipalId>, Box<Health>, Option<Observed>),
-    /// From feature level 9 on.
     WithFilterOrder(
         Option<Metadata>,
         Vec<LeaseId>,
@@ -240,7 +237,7 @@ pub enum Presence {
     Lapsed,
     /// The lease has expired, but protection keeps the instance as if it had not.
     Suspect,
-    /// The lease is valid, but protection holds back the failure of a silent check. From feature level 8 on.
+    /// The lease is valid, but protection holds back the failure of a silent check.
     Held,
 }
 
@@ -308,7 +305,7 @@ impl Instance {
         Some(verdict == Verdict::Healthy || verdict == Verdict::Degraded && has_own_url(check))
     }
 
-    /// Whether the check that would renew the lease does not run. From feature level 8 on, the lease then removes nothing.
+    /// Whether the check that would renew the lease does not run. The lease then removes nothing.
     pub fn awaits_verdict(&self) -> bool {
         self.rare.observed().map_or(self.is_lapsed(), |observed| observed.verdict.is_obstacle())
             && self.renewing_check().is_some()
@@ -428,4 +425,10 @@ impl Instance {
             registered_at: WallTime(0),
         }
     }
+}
+
+/// Whether a health check has a URL of its own. In compact JSON this text can only be a key, because quotes inside
+/// values are escaped.
+fn has_own_url(health_check: &str) -> bool {
+    health_check.contains(r#""url":"#)
 }

@@ -149,7 +149,7 @@ impl Scopes {
             && self.verbs.len() <= Verb::ALL.len()
     }
 
-    /// Whether it has names that nodes below feature level 7 cannot read.
+    /// Whether it has names that the first stored form of scopes lacks.
     pub(crate) fn has_later_names(&self) -> bool {
         !self.services.exact.is_empty() || !self.capabilities.is_empty()
     }

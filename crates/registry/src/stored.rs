@@ -11,8 +11,8 @@ use std::borrow::Cow::{self, Borrowed};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::access::{AccessTokenCommand, Actor, Grant, NewAccessToken, Verb, WriteScope};
-use crate::binding::{Binding, BindingCommand};
+use crate::access::{AccessTokenCommand, Actor};
+use crate::binding::BindingCommand;
 use crate::checks::{HealthChange, RegisteredChecks, Subject, Unanswered};
 use crate::command::{Command, Condition, LeaseSet, RegisteredStatus};
 use crate::definition::DefinitionChange;
@@ -106,72 +106,33 @@ impl<'a> StoredCommand<'a> {
 }
 
 impl Command {
-    /// The feature level that a node needs to read the command.
+    /// The feature level that a cluster needs for the command. No node writes below level 10, so the commands of
+    /// earlier levels have that one too.
     pub fn feature_level(&self) -> FeatureLevel {
-        let of_actor = |by: &Option<Actor>| -> u64 { if by.is_some() { 3 } else { 1 } };
-        let of_signing = |signing: &Option<Signing>| -> u64 { if signing.is_some() { 4 } else { 1 } };
-        FeatureLevel(match self {
-            Self::EndOutage | Self::StoreKeys(_) | Self::Unanswered { .. } => 8,
-            Self::AdoptCheckRules | Self::HealthInMode { .. } => 8,
-            Self::Binding(BindingCommand::Put(Binding::Rule(_, rule))) if rule.audience_claim().is_some() => 8,
-            _ if self.defined_checks().iter().any(|new| new.definition.is_relative()) => 8,
-            _ if self.actor().is_some_and(|actor| matches!(actor.scope, WriteScope::Visible { .. })) => 7,
-            Self::Define { within: Some(_), .. } => 7,
-            Self::Register { checks: Some(_), .. } | Self::Health { .. } | Self::Binding(_) => 7,
-            Self::Register { status: Some(_), .. } | Self::SetMaintenance { .. } => 6,
-            Self::Register { registration, by, signing, status: None, .. } => {
-                of_registration(registration).max(of_actor(by)).max(of_signing(signing))
-            }
-            Self::Renew { by, .. } | Self::Heartbeat { by, .. } => of_actor(by),
-            Self::Deregister { by, signing, .. } => of_actor(by).max(of_signing(signing)),
-            Self::Expire { .. } => 1,
-            Self::JoinToken(_) | Self::Define { .. } => 2,
-            Self::AccessToken(
-                AccessTokenCommand::Create { token: NewAccessToken { scopes, .. }, .. }
-                | AccessTokenCommand::Rotate { within: Grant { scopes, .. }, .. },
-            ) if scopes.has_later_names() || scopes.verbs.contains(&Verb::Backup) => 7,
-            Self::AccessToken(_) => 3,
-            Self::ChangeSetting { change, by, .. } => match change {
-                SettingChange::DismissService(_) => 10,
-                SettingChange::GiveFilterOrder { .. }
-                | SettingChange::LiftFilterOrder(_)
-                | SettingChange::CoverMachine(_)
-                | SettingChange::Dismiss { .. } => 9,
-                SettingChange::OperatorMaintenance { .. } | SettingChange::Access(_) => 7,
-                _ if by.is_some() => 6,
-                SettingChange::GiveOrder { .. }
-                | SettingChange::LiftOrder { .. }
-                | SettingChange::Trust { .. }
-                | SettingChange::Ranking(_) => 4,
-                SettingChange::Checks(_)
-                | SettingChange::Quota(_)
-                | SettingChange::Protection(_)
-                | SettingChange::EndProtection
-                | SettingChange::Target { .. }
-                | SettingChange::AlertProgress { .. } => 5,
-                SettingChange::LiftOrderBecause { .. } => 6,
-            },
-            Self::Observe { verdict, .. } if verdict.is_obstacle() => 6,
-            Self::Observe { .. } | Self::Signatures(_) => 4,
-            Self::Federation(_) | Self::ForgetObserved { .. } => 5,
-        })
+        match self {
+            Self::Register { .. }
+            | Self::Renew { .. }
+            | Self::Heartbeat { .. }
+            | Self::Deregister { .. }
+            | Self::Expire { .. }
+            | Self::JoinToken(_)
+            | Self::Define { .. }
+            | Self::AccessToken(_)
+            | Self::ChangeSetting { .. }
+            | Self::Observe { .. }
+            | Self::Signatures(_)
+            | Self::Federation(_)
+            | Self::ForgetObserved { .. }
+            | Self::SetMaintenance { .. }
+            | Self::Health { .. }
+            | Self::Binding(_)
+            | Self::EndOutage
+            | Self::StoreKeys(_)
+            | Self::Unanswered { .. }
+            | Self::AdoptCheckRules
+            | Self::HealthInMode { .. } => FeatureLevel(10),
+        }
     }
-}
-
-fn of_registration(registration: &PackedRegistration) -> u64 {
-    let extras = registration.view().extras;
-    match (extras.health_check, extras.coordinates) {
-        (Some(health_check), _) if has_own_url(health_check) => 6,
-        (Some(_), _) => 5,
-        (None, Some(_)) => 4,
-        (None, None) => 1,
-    }
-}
-
-/// Whether a health check has a URL of its own. Nodes below level 6 cannot read such a check, and would ignore it. In
-/// compact JSON this text can only be a key, because quotes inside values are escaped.
-pub(crate) fn has_own_url(health_check: &str) -> bool {
-    health_check.contains(r#""url":"#)
 }
 
 impl<'a> From<&'a Command> for StoredCommand<'a> {
@@ -360,48 +321,6 @@ mod tests {
     fn read(bytes: &[u8]) -> Result<Command, String> {
         let read = bincode::serde::decode_from_slice(bytes, bincode::config::standard());
         read.map(|(command, _)| command).map_err(|error| error.to_string())
-    }
-
-    #[test]
-    fn p13_named_checks_authors_and_scopes_need_level_7() {
-        let actor = Actor { principal: crate::PrincipalId::parse("jwt:p").unwrap(), scope: crate::WriteScope::Own };
-        for command in [samples::health(), samples::scopes()].concat() {
-            let actor = command.actor().unwrap_or(&actor).clone();
-            assert_eq!([command.feature_level(), command.by(actor).feature_level()], [FeatureLevel(7); 2]);
-        }
-    }
-
-    #[test]
-    fn p13_issuers_and_binding_rules_need_level_7() {
-        assert!(samples::bindings().iter().all(|command| command.feature_level() == FeatureLevel(7)));
-    }
-
-    #[test]
-    fn p13_commands_for_outages_and_check_rules_need_level_8() {
-        assert!(
-            [samples::outages(), samples::check_rules()]
-                .concat()
-                .iter()
-                .all(|command| command.feature_level() == FeatureLevel(8))
-        );
-    }
-
-    #[test]
-    fn p13_filter_orders_and_dismissals_need_level_9() {
-        for command in samples::service_orders() {
-            assert_eq!(command.feature_level(), FeatureLevel(9));
-            assert_eq!(
-                command
-                    .by(Actor { principal: crate::PrincipalId::parse("p").unwrap(), scope: WriteScope::Tenant })
-                    .feature_level(),
-                FeatureLevel(9)
-            );
-        }
-    }
-
-    #[test]
-    fn p13_dismissal_of_a_whole_service_needs_level_10() {
-        assert_eq!(samples::service_dismissal().feature_level(), FeatureLevel(10));
     }
 
     #[test]

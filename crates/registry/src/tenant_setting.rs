@@ -282,7 +282,7 @@ pub enum SettingChange {
     LiftFilterOrder(Box<OrderFilter>),
     /// Extends the present maintenance of a machine to all instances at its address.
     CoverMachine(Box<str>),
-    /// The service no longer counts as down by the failure at this revision.
+    /// The service no longer counts as down by the failure at this revision. Only old log entries have it.
     Dismiss {
         service: ServiceName,
         failure: Revision,
@@ -297,16 +297,7 @@ impl SettingChange {
         if let Self::LiftOrderBecause { reason, .. } = self { Some(reason) } else { None }
     }
 
-    /// The same change for a cluster whose feature level allows no reason for the end of an order.
-    #[must_use]
-    pub fn without_lift_reason(self) -> Self {
-        match self {
-            Self::LiftOrderBecause { id, kind, .. } => Self::LiftOrder { id, kind },
-            change => change,
-        }
-    }
-
-    /// The same change for a cluster whose feature level allows orders with an author.
+    /// The same change as an operator gives it: no client can end the maintenance that it orders.
     #[must_use]
     pub fn by_operator(self) -> Self {
         match self {

@@ -4,10 +4,9 @@
 //! frame with a CRC32C (little-endian) at its end. This checksum also covers the record's key, so it detects a record
 //! under a wrong key. A program refuses a kind or version that it does not know.
 //!
-//! Commit 6e6da21 froze version 1. Every later program must read what that release wrote. A cluster may have nodes of
-//! both, so the release must also read what later programs write. For this reason, the golden bytes in the tests
-//! never change. A payload with new content needs the next version of its kind. Nodes write that version only once
-//! all nodes support it, and still read the old one.
+//! Commit 6e6da21 froze version 1. Every program must read what any release wrote, so the golden bytes in the tests
+//! never change. Until an upgrade is finished, the previous release must also read what this program writes. So a
+//! payload with new content needs the next version of its kind, which nodes write only at the new feature level.
 
 use std::marker::PhantomData;
 
@@ -95,7 +94,7 @@ kinds! {
     FlushMark = 49, 256;
     /// Maps cluster time to the wall clock.
     WallClock = 55, 256;
-    /// Like `History`, with changes of the load in their short form. It is written from feature level 7 on.
+    /// Like `History`, with changes of the load in their short form.
     HistoryWithLoads = 56, 8 << 20;
     /// What founders have agreed on. It may come from a peer, so it has room for any response.
     Founding = 90, (5 << 20) + 256;

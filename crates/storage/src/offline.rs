@@ -3,8 +3,8 @@
 //!
 //! Both produce an empty log that starts after the state, a membership of one voter, a later epoch and a new cluster
 //! id. Because of the new id, the new cluster and nodes of the old one refuse each other's messages. Because of the
-//! new epoch, a resume point of the old cluster is not valid in the new one. The feature level stays, so that an
-//! operator can still go back to the earlier program.
+//! new epoch, a resume point of the old cluster is not valid in the new one. The feature level stays, as it does when
+//! a node starts on the old directory.
 //!
 //! Both record their start in the file `UNFINISHED`, and no node starts on the directory before they have finished.
 //! An interrupted restore starts from the beginning. An interrupted recovery continues, because each of its steps can

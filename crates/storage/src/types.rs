@@ -106,7 +106,7 @@ pub struct Reply {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredMember", into = "StoredMember")]
 pub struct Member {
-    /// The name that the node has reported, from feature level 7 on. Without one, its peer address gives it a name.
+    /// The name that the node has reported. Without one, its peer address gives it a name.
     pub name: Option<String>,
     /// `host:port` of the client port.
     pub api_address: String,
@@ -116,8 +116,7 @@ pub struct Member {
     pub learner: bool,
     /// Once this node has caught up, it takes the place of the node with this id.
     pub replaces: Option<NodeId>,
-    /// The feature level that the cluster may use with this node. The node's program may support a higher one. Leaders
-    /// below version 0.2 record the level of the program.
+    /// The feature level that the cluster may use with this node. The node's program may support a higher one.
     pub feature_level: FeatureLevel,
 }
 

@@ -248,7 +248,7 @@ impl Lock {
         }
     }
 
-    /// None if no other process has the lock, or if that has not named its place. Those of 0.2 never do.
+    /// None if no other process has the lock, or if that has not named its place.
     pub(crate) async fn holder(&self) -> Result<Option<Holder>, Error> {
         let latest = Consistency { linearizable: true, ..Consistency::default() };
         match self.client().for_one_cluster().instance(&self.id, latest, Federated::No).await {

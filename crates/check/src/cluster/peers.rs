@@ -5,12 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rollcall_registry::Verdict;
 use serde::{Deserialize, Serialize};
 
 use super::target::{CheckId, Standing, TargetId};
 use super::{Ms, NodeId};
-use crate::finding::{Fault, Found, Obstacle};
+use crate::finding::{Found, Obstacle};
 
 pub(super) const REPEAT_MS: Ms = 1_000;
 
@@ -24,8 +23,6 @@ const ASKS_MAX: usize = 512;
 pub struct Member {
     pub id: NodeId,
     pub is_voter: bool,
-    /// Its version makes no attempts for others. None if it does not tell.
-    pub is_old: Option<bool>,
 }
 
 /// A target, and when its round began.
@@ -58,31 +55,19 @@ pub struct Reply {
     pub(super) is_enabled: bool,
     /// Of the attempts that have ended since the last request.
     results: Vec<(RoundId, Found)>,
-    /// These results are [`Obstacle::NoNameServer`], but stand there as an obstacle that 0.4 knows. None from 0.4.
-    without_name_server: Option<BTreeSet<RoundId>>,
+    /// Nodes of 0.6 send [`Obstacle::NoNameServer`] as another obstacle, and name those results here. They also need the
+    /// field in a reply, to believe that a name is missing.
+    without_name_server: BTreeSet<RoundId>,
 }
 
 impl Reply {
-    pub(super) fn new(is_enabled: bool, mut results: Vec<(RoundId, Found)>) -> Self {
-        let mut rounds = BTreeSet::new();
-        for (round, found) in results.iter_mut().filter(|(_, found)| *found == Err(Obstacle::NoNameServer)) {
-            rounds.insert(*round);
-            *found = Err(Obstacle::Exhausted);
-        }
-        Self { is_enabled, results, without_name_server: Some(rounds) }
+    pub(super) fn new(is_enabled: bool, results: Vec<(RoundId, Found)>) -> Self {
+        Self { is_enabled, results, without_name_server: BTreeSet::new() }
     }
 
-    /// A node of 0.4 reports silent name servers as a missing name. A node that `checks_itself` need not believe that.
-    pub(super) fn into_results(mut self, checks_itself: bool) -> Vec<(RoundId, Found)> {
-        for (round, found) in &mut self.results {
-            let lacks_name_server = match (&self.without_name_server, *found) {
-                (Some(rounds), _) => rounds.contains(round),
-                (None, Err(obstacle)) => checks_itself && obstacle == Obstacle::Unresolved,
-                (None, Ok(finding)) => checks_itself && finding.fault() == Some(Fault::Blocked(Verdict::NoAddress)),
-            };
-            if lacks_name_server {
-                *found = Err(Obstacle::NoNameServer);
-            }
+    pub(super) fn into_results(mut self) -> Vec<(RoundId, Found)> {
+        for (_, found) in self.results.iter_mut().filter(|(round, _)| self.without_name_server.contains(round)) {
+            *found = Err(Obstacle::NoNameServer);
         }
         self.results
     }
@@ -91,7 +76,6 @@ impl Reply {
 #[derive(Debug, Default)]
 pub(super) struct Peer {
     is_voter: bool,
-    is_old: bool,
     pub(super) is_off: bool,
     /// The first request since its last reply.
     unanswered_since: Option<Ms>,
@@ -107,13 +91,13 @@ pub(super) struct Peer {
 
 impl Peer {
     pub(super) fn is_silent(&self, now: Ms) -> bool {
-        !self.is_old && self.unanswered_since.is_some_and(|since| since + SILENCE_MS <= now)
+        self.unanswered_since.is_some_and(|since| since + SILENCE_MS <= now)
     }
 
     /// If a request is due, returns its asks, and whether it is the regular one.
     pub(super) fn begin_request(&mut self, now: Ms) -> Option<(Vec<RoundId>, bool)> {
         let is_regular = self.greeted_at + REPEAT_MS <= now;
-        if self.is_old || self.is_request_open || (self.asks.is_empty() && !is_regular) {
+        if self.is_request_open || (self.asks.is_empty() && !is_regular) {
             return None;
         }
         self.is_request_open = true;
@@ -154,14 +138,13 @@ impl Peers {
         self.voters = members.iter().filter(|member| member.is_voter).count();
         self.by_id.retain(|id, _| members.iter().any(|member| member.id == *id));
         for member in members.iter().filter(|member| member.id != own) {
-            let peer = self.by_id.entry(member.id).or_default();
-            (peer.is_voter, peer.is_old) = (member.is_voter, member.is_old.unwrap_or(peer.is_old));
+            self.by_id.entry(member.id).or_default().is_voter = member.is_voter;
         }
     }
 
     /// A member counts as able to check until this node knows better.
     pub(super) fn able(&self, now: Ms) -> impl Iterator<Item = NodeId> {
-        self.by_id.iter().filter(move |(_, it)| !it.is_old && !it.is_off && !it.is_silent(now)).map(|(id, _)| *id)
+        self.by_id.iter().filter(move |(_, it)| !it.is_off && !it.is_silent(now)).map(|(id, _)| *id)
     }
 
     /// A cluster with a leader has a quorum. If this node does not hear it, the silent members are not down.
@@ -177,12 +160,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silent_name_servers_are_no_failure_in_replies_to_and_from_older_nodes() {
-        let read = |reply| from_value::<Reply>(reply).unwrap().into_results(true);
+    fn silent_name_servers_differ_from_a_missing_name_in_replies_to_and_from_the_previous_release() {
         let results = vec![((1, 0), Err(Obstacle::NoNameServer)), ((2, 0), Err(Obstacle::Unresolved))];
-        let sent = json!(Reply::new(true, results.clone()));
-        assert_eq!(sent["results"], json!([[[1, 0], {"Err": "Exhausted"}], [[2, 0], {"Err": "Unresolved"}]]));
-        assert_eq!(read(sent), results);
-        assert_eq!(read(json!({"is_enabled": true, "results": [[[1, 0], {"Err": "Unresolved"}]]})), results[..1]);
+        let received = json!({
+            "is_enabled": true,
+            "results": [[[1, 0], {"Err": "Exhausted"}], [[2, 0], {"Err": "Unresolved"}]],
+            "without_name_server": [[1, 0]],
+        });
+        assert_eq!(from_value::<Reply>(received).unwrap().into_results(), results);
+        assert_eq!(json!(Reply::new(true, results))["without_name_server"], json!([]));
     }
 }

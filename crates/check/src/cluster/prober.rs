@@ -373,8 +373,7 @@ impl Prober {
         let is_awake = self.is_awake(now);
         let Some(peer) = self.peers.by_id.get_mut(&to) else { return };
         peer.end_request(reply.as_ref());
-        let mut results =
-            reply.filter(|_| is_awake).map(|reply| reply.into_results(self.is_enabled)).unwrap_or_default();
+        let mut results = reply.filter(|_| is_awake).map(Reply::into_results).unwrap_or_default();
         results.retain(|(round, _)| peer.asks.remove(round).is_some());
         for ((id, _), found) in results {
             if self.targets.get(id).and_then(|it| it.round.as_mut()).is_some_and(|it| it.close(to, found, now)) {

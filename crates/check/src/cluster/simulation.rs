@@ -8,9 +8,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rollcall_registry::registration::JsonText;
 use rollcall_registry::{
-    Check, CheckDefinition, CheckSource, CheckState, ClusterTime, Command, Condition, FeatureLevel, Instance,
-    InstanceId, NewCheck, Options, Proposal, RegisteredChecks, Registration, ServiceName, State, Status, TenantId,
-    Term, Verdict, WallTime,
+    Check, CheckDefinition, CheckSource, CheckState, ClusterTime, Command, Condition, Instance, InstanceId, NewCheck,
+    Options, Proposal, RegisteredChecks, Registration, ServiceName, State, Status, TenantId, Term, Verdict, WallTime,
 };
 
 use super::{
@@ -95,8 +94,7 @@ fn tenant(id: &str) -> TenantId {
 impl Cluster {
     /// With each node's setting `checks`.
     fn new(seed: u64, enabled: &[bool]) -> Self {
-        let members: Vec<_> =
-            (0..enabled.len() as u64).map(|id| Member { id, is_voter: true, is_old: None }).collect();
+        let members: Vec<_> = (0..enabled.len() as u64).map(|id| Member { id, is_voter: true }).collect();
         let node = |(id, is_enabled): (u64, &bool)| {
             let mut prober = Prober::new(id, *is_enabled, 1_024);
             prober.set_members(&members);
@@ -221,7 +219,7 @@ impl Cluster {
         }
         for conclusion in node.prober.conclusions(now) {
             if !self.is_away_for(index, 0) {
-                self.apply(commands(&self.state, FeatureLevel(8), &conclusion).into_iter().flatten().collect());
+                self.apply(commands(&self.state, &conclusion).into_iter().flatten().collect());
             }
             self.nodes[index].prober.end_write(now, &conclusion);
         }

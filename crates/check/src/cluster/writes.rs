@@ -3,16 +3,13 @@
 use rollcall_api::CheckType;
 use rollcall_registry::checks::cut_output;
 use rollcall_registry::{
-    Basis, Check, CheckState, ClusterTime, Command, FeatureLevel, HealthChange, LeaseId, LeaseSet, State, Subject,
-    TenantId, Unanswered, UnansweredCheck, Verdict,
+    Basis, Check, CheckState, ClusterTime, Command, HealthChange, LeaseId, LeaseSet, State, Subject, TenantId,
+    Unanswered, UnansweredCheck, Verdict,
 };
 
 use super::target::{CheckId, Conclusion, Origin};
 use crate::finding::{Evidence, Fault, Finding};
 use crate::plan::Plan;
-
-/// From this level on, the log can tell silence from an answer.
-const BASIS_LEVEL: FeatureLevel = FeatureLevel(8);
 
 /// How much longer than its timeout a round takes to confirm silence.
 const CONFIRMATION_MS: u32 = 2_000;
@@ -20,13 +17,13 @@ const CONFIRMATION_MS: u32 = 2_000;
 /// Leaves time for a few attempts to stop a removal. Until then, a result may still come.
 const REMOVAL_LEAD_MS: u64 = 5_000;
 
-/// A renewal of the lease, and a new verdict. `level` is that of the cluster.
-pub fn commands(state: &State, level: FeatureLevel, conclusion: &Conclusion) -> [Option<Command>; 2] {
+/// A renewal of the lease, and a new verdict.
+pub fn commands(state: &State, conclusion: &Conclusion) -> [Option<Command>; 2] {
     let Conclusion { check, plan, found, .. } = conclusion;
     let has_failed = found.is_ok_and(|finding| finding.result == plan.rigor.failure());
     let basis = match Evidence::of(found) {
-        Evidence::Silence if has_failed && level >= BASIS_LEVEL => Basis::Silence,
-        Evidence::Obstacle if has_failed && level >= BASIS_LEVEL => Basis::Obstacle,
+        Evidence::Silence if has_failed => Basis::Silence,
+        Evidence::Obstacle if has_failed => Basis::Obstacle,
         _ => Basis::Answer,
     };
     let writer = Writer { state, conclusion, basis };
@@ -34,7 +31,7 @@ pub fn commands(state: &State, level: FeatureLevel, conclusion: &Conclusion) -> 
         Origin::Registration(lease) => {
             let renew =
                 || Command::Renew { tenant: check.key.0.clone(), leases: LeaseSet::new(vec![*lease]), by: None };
-            [found.is_ok_and(|it| plan.renews_after(it.result)).then(renew), writer.of_registration(*lease, level)]
+            [found.is_ok_and(|it| plan.renews_after(it.result)).then(renew), writer.of_registration(*lease)]
         }
         Origin::Named { id, version } => [None, writer.of_named(id, *version)],
     }
@@ -52,7 +49,7 @@ pub fn observe((tenant, subject): &(TenantId, Subject), check: &Check, state: Ch
 pub fn suspend_removal(state: &State, now: ClusterTime, CheckId { key, origin }: &CheckId) -> Option<Command> {
     let (Origin::Named { id, version }, (tenant, subject)) = (origin, &**key) else { return None };
     let is_near = state.removal_time(tenant, subject, id)? <= now.plus_ms(REMOVAL_LEAD_MS);
-    (is_near && state.has_check_rules()).then(|| {
+    is_near.then(|| {
         let output = "the check has failed, and the nodes could not repeat it in time".into();
         let check = UnansweredCheck::Named { id: id.clone(), version: *version, output };
         let finding = Box::new(Unanswered { check, basis: Basis::Obstacle, wait_ms: 0 });
@@ -85,20 +82,14 @@ impl Writer<'_> {
         Command::Unanswered { tenant: tenant.clone(), subject: subject.clone(), finding }
     }
 
-    fn of_registration(&self, lease: LeaseId, level: FeatureLevel) -> Option<Command> {
+    fn of_registration(&self, lease: LeaseId) -> Option<Command> {
         let instance = self.state.holder(lease).filter(|instance| instance.lease == lease)?;
         let shown = instance.rare.observed().map(|observed| observed.verdict);
         let (verdict, (tenant, id)) = (self.verdict(shown)?, instance.key());
         if self.basis != Basis::Answer {
             return Some(self.unanswered(UnansweredCheck::Registration { lease, verdict }));
         }
-        let observe = Command::Observe { tenant: tenant.clone(), id: id.clone(), lease, verdict };
-        // Older nodes cannot read obstacles. But the previous verdict no longer applies, so it is removed.
-        if observe.feature_level() <= level {
-            Some(observe)
-        } else {
-            shown.map(|_| Command::ForgetObserved { tenant, id, lease })
-        }
+        Some(Command::Observe { tenant, id, lease, verdict })
     }
 
     fn of_named(&self, id: &str, version: u64) -> Option<Command> {
@@ -108,7 +99,7 @@ impl Writer<'_> {
         let (shown, state) = (to_verdict(check.state), to_state(finding.result));
         // Causes that alternate must not take a revision in each interval. Without any, no removal begins.
         let has_news = state != CheckState::Passing && (*repeats_fault || check.output.is_empty());
-        // Earlier releases did not name the target. An upgrade must not change each failing instance for that.
+        // A stored output may lack the target. That alone must not change each failing instance.
         let text = output(plan, &finding);
         let keeps_output = check.state == state && (!has_news || *check.output == text);
         let output = if keeps_output { check.output.clone() } else { cut_output(&(text + &target(plan, &finding))) };

@@ -2,7 +2,7 @@
 
 use http::HeaderMap;
 use rollcall_net::tls::ClientCertificate;
-use rollcall_registry::{Scopes, TenantId, Viewer};
+use rollcall_registry::{TenantId, Viewer};
 use tokio::time::Instant;
 
 use super::{Identity, Load, Need, RequiredReach, forbidden};
@@ -10,7 +10,6 @@ use crate::caller::{Caller, RequestContext, TENANT_DEFAULT};
 use crate::error::Error;
 use crate::node::{Node, Running};
 use crate::quotas::RequestKind;
-use crate::scopes::FULL_SCOPES_LEVEL;
 
 impl Node {
     /// Returns the caller's identity if the token has the needed rights. The caller is anonymous if the endpoint
@@ -55,7 +54,7 @@ impl Node {
 
     /// Counts a request to its tenant's quota, and returns its caller.
     pub fn accept(&self, identity: Identity, context: RequestContext) -> Result<Caller, Error> {
-        let Running { quotas, replica, .. } = self.try_running()?;
+        let Running { quotas, .. } = self.try_running()?;
         let tenant = identity.tenant(context.tenant.clone())?;
         let tenant = tenant.map_or_else(|| TenantId::parse(TENANT_DEFAULT), Ok).expect("the default is a tenant");
         let is_known = self.config().tenants.is_empty() || self.config().tenants.contains(&tenant);
@@ -76,9 +75,7 @@ impl Node {
         }
         let viewer = identity.viewer(self.requires_auth());
         let deadline = Instant::now() + context.timeout;
-        let has_scopes = identity.principal().is_some_and(|principal| principal.scopes != Scopes::default());
-        let has_first_scopes = has_scopes && replica.feature_level() < FULL_SCOPES_LEVEL;
-        Ok(Caller { identity, tenant, viewer, has_first_scopes, deadline, context })
+        Ok(Caller { identity, tenant, viewer, deadline, context })
     }
 
     /// Like [`Self::identify`] and [`Self::accept`] together, for ports without headers.

@@ -218,7 +218,7 @@ impl RemoteKeySet {
         }
     }
 
-    /// Whether the registry has judged the fetch. It cannot without a leader, nor until an upgrade is finished.
+    /// Whether the registry has judged the fetch. It cannot without a leader.
     async fn store(&self, fetch: &Fetch, replica: &Replica) -> bool {
         // Only a node with a leader knows cluster time.
         if replica.is_leaderless() {

@@ -48,13 +48,15 @@ impl Labels {
         Self { instance: Box::default(), service: Box::default(), name, severity }
     }
 
-    fn without_cluster(&self, tenant: &TenantId) -> Value {
+    fn render(&self, tenant: &TenantId, source: &AlertSource) -> Value {
         let mut all = json!({"alertname": self.name, "severity": self.severity, "tenant": tenant.as_str()});
         for (label, value) in [("service", &self.service), ("instance", &self.instance)] {
             if !value.is_empty() {
                 all[label] = json!(value);
             }
         }
+        // Two clusters may have the same name.
+        (all["cluster"], all["cluster_id"]) = (json!(source.cluster), json!(source.cluster_id));
         all
     }
 
@@ -99,17 +101,6 @@ pub(super) struct AlertmanagerState {
 impl AlertmanagerState {
     pub(super) fn new(source: AlertSource) -> Self {
         Self { source, alerts: BTreeMap::new(), round_began_at: None, position: None }
-    }
-
-    /// Ends all alerts under the labels that a leader of 0.5 or earlier has given them, which name no cluster. Returns
-    /// them in batches.
-    pub(super) fn end_under_old_labels(&self, tenant: &TenantId, now: WallTime) -> Vec<Vec<Value>> {
-        let end = |(labels, alert): (&Labels, &ActiveAlert)| {
-            let (at, annotations) = (rfc3339(now), json!({"summary": alert.summary}));
-            json!({"labels": labels.without_cluster(tenant), "annotations": annotations, "startsAt": at, "endsAt": at})
-        };
-        let all: Vec<_> = self.alerts.iter().map(end).collect();
-        all.chunks(REPEAT_BATCH).map(<[Value]>::to_vec).collect()
     }
 
     /// Applies a notice, and returns the alerts that begin or end by it.
@@ -212,9 +203,7 @@ impl AlertmanagerState {
     fn render(&self, tenant: &TenantId, alerts: &[Labels], now: WallTime) -> Vec<Value> {
         let each = alerts.iter().filter_map(|labels| Some((labels, self.alerts.get(labels)?)));
         let render = |(labels, alert): (&Labels, &ActiveAlert)| {
-            let mut all = labels.without_cluster(tenant);
-            // Two clusters may have the same name.
-            (all["cluster"], all["cluster_id"]) = (json!(self.source.cluster), json!(self.source.cluster_id));
+            let all = labels.render(tenant, &self.source);
             let ends = alert.ends.filter(|_| alert.is_over(now));
             let starts = rfc3339(ends.unwrap_or(alert.since));
             let mut value = json!({"labels": all, "annotations": {"summary": alert.summary}, "startsAt": starts});
@@ -311,16 +300,6 @@ mod tests {
             brief(&apply(Notice::ProtectionEnded { begun: 1, at: WallTime(9) })),
             ["RollcallProtection - ends"]
         );
-    }
-
-    #[test]
-    fn alerts_of_an_older_leader_end_under_their_own_labels() {
-        let mut state = AlertmanagerState::new(AlertSource::for_test());
-        state.apply(&tenant(), &notice(1_000, "ocr", Fine, Error));
-        let ends = state.end_under_old_labels(&tenant(), WallTime(2_000)).concat();
-        let labels = json!({"alertname": "RollcallError", "severity": "critical", "tenant": "shop", "service": "ocr", "instance": "ocr-1"});
-        assert_eq!((&ends[0]["labels"], brief(&ends)), (&labels, vec!["RollcallError ocr ends".to_owned()]));
-        assert_eq!(brief(&state.repeat(&tenant(), 2_000)), ["RollcallError ocr begins"]);
     }
 
     #[test]

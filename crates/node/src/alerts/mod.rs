@@ -28,8 +28,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rollcall_registry::{
-    AlertProgress, AlertTarget, Command, Down, EndedBy, FeatureLevel, ProtectionStatus, Revision, ServiceDismissal,
-    SettingChange, State, TargetName, TenantId, WallTime,
+    AlertProgress, AlertTarget, Command, Down, EndedBy, ProtectionStatus, Revision, ServiceDismissal, SettingChange,
+    State, TargetName, TenantId, WallTime,
 };
 use rollcall_replica::Replica;
 use tokio::sync::watch;
@@ -80,9 +80,6 @@ const LOG_INTERVAL_MS: u64 = 60_000;
 
 /// The previous leader may not have logged its last changes, so the new one logs them again.
 const LOG_OVERLAP_MS: u64 = 3_000;
-
-/// Below this level, the last leader may have been one whose alerts name no cluster.
-const CLUSTER_LABELS_LEVEL: FeatureLevel = FeatureLevel(10);
 
 type Key = (TenantId, TargetName);
 
@@ -239,12 +236,6 @@ impl Dispatcher {
             let added = self.update_targets(replica);
             self.replay_history(replica, &added, is_first).await;
             self.add_existing_problems(replica).await;
-            if is_first && replica.feature_level() < CLUSTER_LABELS_LEVEL {
-                let now = WallTime(self.clock.now(replica));
-                for ((tenant, _), queue) in &mut self.queues {
-                    queue.relabel(&downs_of(replica, tenant, now), now);
-                }
-            }
             self.push_due(replica);
         }
         while self.process_changes(replica) {

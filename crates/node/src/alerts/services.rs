@@ -68,13 +68,6 @@ impl ServiceAlerts {
         Self { interval_ms, resumes_at: Some(resumes_at), repeats_all, told: BTreeMap::new() }
     }
 
-    /// The alerts that an earlier leader may have sent, before the first comparison.
-    pub(super) fn inherited(&self, downs: &[Down], now: WallTime) -> Vec<ServiceAlert> {
-        let is_open = |down: &&Down| self.resumes_at.is_some_and(|sent| self.may_be_open(down, sent, now));
-        let alert = |down: &Down| ServiceAlert { down: down.clone(), is_over: false, at: down.since };
-        downs.iter().filter(is_open).map(alert).collect()
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.told.is_empty()
     }

@@ -177,19 +177,6 @@ impl TargetQueue {
         }
     }
 
-    /// Ends the alerts that an older leader has sent to an Alertmanager. They go on under the present labels. Must be
-    /// called before the first [`Self::push_due`].
-    pub(super) fn relabel(&mut self, downs: &[Down], now: WallTime) {
-        let Some(alertmanager) = &self.alertmanager else { return };
-        let mut of_services = AlertmanagerState::new(self.source.clone());
-        for alert in self.services.inherited(downs, now) {
-            of_services.apply(&self.tenant, &Notice::Service(alert));
-        }
-        for batch in [alertmanager, &of_services].map(|it| it.end_under_old_labels(&self.tenant, now)).concat() {
-            self.sender.push(encode_list(&batch), None, self.protection);
-        }
-    }
-
     /// Queues the alerts that are due, and the repetitions for an Alertmanager.
     ///
     /// The next leader assumes that every alert was sent that was due at the saved position. So while an alert is

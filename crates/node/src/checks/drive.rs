@@ -8,7 +8,7 @@ use rollcall_check::attempt;
 use rollcall_check::cluster::{self, Attempt, CheckId, Conclusion, Member, Ms, Origin, Prober, Reply, Request};
 use rollcall_check::finding::{Found, Obstacle};
 use rollcall_check::plan::Plan;
-use rollcall_registry::{FeatureLevel, Verdict};
+use rollcall_registry::Verdict;
 use rollcall_replica::{MemberStatus, NodeId};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::Instant;
@@ -21,9 +21,6 @@ use crate::time::wall;
 
 /// Attempts that start later than this count as late.
 const LATE_MS: Ms = 1_000;
-
-/// Programs of lower levels make no attempts for other nodes.
-const ERRANDS_LEVEL: FeatureLevel = FeatureLevel(8);
 
 impl Checker {
     /// None if this node is not current.
@@ -59,11 +56,7 @@ impl Shared {
     /// Keeps the list of live nodes up to date.
     pub(super) async fn follow_members(self: Arc<Self>) {
         let (mut tracker, mut ticks) = (ProberTracker::default(), ticks(REFRESH_INTERVAL));
-        let member = |it: &MemberStatus| Member {
-            id: it.node_id,
-            is_voter: it.voter,
-            is_old: it.reachable.then_some(it.feature_level < ERRANDS_LEVEL),
-        };
+        let member = |it: &MemberStatus| Member { id: it.node_id, is_voter: it.voter };
         loop {
             ticks.tick().await;
             let status = self.replica.status().await;
@@ -168,8 +161,7 @@ impl Shared {
 
     /// If a write fails, the next round repeats it.
     async fn write(self: Arc<Self>, conclusion: Conclusion) {
-        let level = self.replica.feature_level();
-        let [renewal, verdict] = self.replica.registry().read(|state| cluster::commands(state, level, &conclusion));
+        let [renewal, verdict] = self.replica.registry().read(|state| cluster::commands(state, &conclusion));
         if let Some(renewal) = renewal {
             let _ = self.submit(renewal).await;
         }

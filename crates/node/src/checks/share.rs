@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rollcall_api::node_name::name_of;
 use rollcall_check::cluster::hash;
-use rollcall_registry::{FeatureLevel, TenantId};
+use rollcall_registry::TenantId;
 use rollcall_replica::{ClusterStatus, MemberStatus, NodeId};
 
 /// A node loses its share after missing this many answers in a row. So one late answer moves nothing.
@@ -14,9 +14,6 @@ const MISSES_MAX: u32 = 3;
 
 /// A node that lags further behind learns too late which instances to check.
 const LAG_ENTRIES_MAX: u64 = 10_000;
-
-/// Nodes of lower levels do not check.
-const FEATURE_LEVEL_MIN: FeatureLevel = FeatureLevel(5);
 
 /// A node that checks instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +53,7 @@ impl ProberTracker {
         }
         let name = name_of(member.name.as_deref(), &member.peer_address).into();
         let prober = Prober { node_id: member.node_id, name, api_address: member.api_address.as_str().into() };
-        (*missed < MISSES_MAX && member.feature_level >= FEATURE_LEVEL_MIN).then_some(prober)
+        (*missed < MISSES_MAX).then_some(prober)
     }
 }
 
@@ -77,7 +74,7 @@ fn mix(number: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use rollcall_registry::{ClusterTime, Epoch, Revision};
+    use rollcall_registry::{ClusterTime, Epoch, FEATURE_LEVEL, Revision};
 
     use super::*;
 
@@ -114,8 +111,8 @@ mod tests {
         assert_eq!(prober(&[], &TenantId::parse("a").unwrap(), "x"), None);
     }
 
-    fn status(members: &[(NodeId, bool, Option<u64>, u64)]) -> ClusterStatus {
-        let member = |&(node_id, reachable, lag_entries, level): &(NodeId, bool, Option<u64>, u64)| MemberStatus {
+    fn status(members: &[(NodeId, bool, Option<u64>)]) -> ClusterStatus {
+        let member = |&(node_id, reachable, lag_entries): &(NodeId, bool, Option<u64>)| MemberStatus {
             name: None,
             node_id,
             voter: true,
@@ -126,7 +123,7 @@ mod tests {
             applied_index: None,
             lag_entries,
             version: None,
-            feature_level: FeatureLevel(level),
+            feature_level: FEATURE_LEVEL,
         };
         ClusterStatus {
             cluster_id: String::new(),
@@ -139,22 +136,18 @@ mod tests {
             committed_index: 0,
             membership_index: 0,
             members_changing: false,
-            feature_level: FeatureLevel(level_of(members)),
+            feature_level: FEATURE_LEVEL,
             cluster_time: ClusterTime(0),
             autopilot: None,
             members: members.iter().map(member).collect(),
         }
     }
 
-    fn level_of(members: &[(NodeId, bool, Option<u64>, u64)]) -> u64 {
-        members.iter().map(|member| member.3).min().unwrap_or(0)
-    }
-
     #[test]
     fn node_loses_its_share_after_three_missed_answers() {
         let mut tracker = ProberTracker::default();
         let mut observe = |answers: bool| {
-            let members = [(1, true, Some(0), 5), (2, answers, answers.then_some(0), 5)];
+            let members = [(1, true, Some(0)), (2, answers, answers.then_some(0))];
             tracker.update(&status(&members)).iter().map(|prober| prober.node_id).collect::<Vec<_>>()
         };
         assert_eq!(observe(false), [1], "node 2 has never answered");
@@ -164,9 +157,9 @@ mod tests {
     }
 
     #[test]
-    fn old_and_lagging_nodes_check_nothing() {
+    fn lagging_nodes_check_nothing() {
         let mut tracker = ProberTracker::default();
-        let members = [(3, true, Some(0), 5), (1, true, Some(0), 4), (2, true, Some(1 << 20), 5)];
+        let members = [(3, true, Some(0)), (2, true, Some(1 << 20))];
         let probers = tracker.update(&status(&members));
         assert_eq!(probers.iter().map(|prober| prober.node_id).collect::<Vec<_>>(), [3]);
     }

@@ -22,9 +22,8 @@ use rollcall_limiter::Priority;
 use rollcall_registry::checks::SOURCE_CHECK;
 use rollcall_registry::{
     AccessRole, AccessTokenId, Actor, CheckDefinition, CheckScope, CheckSecret, CheckSource, CheckState, Command,
-    Condition, FeatureLevel, Instance, InstanceId, Key, NewCheck, PackedRegistration, Refusal, Registered,
-    RegisteredChecks, RegisteredStatus, Scopes, SignatureMode, Signing, State, Status, Subject, TenantId, Verdict,
-    WriteScope,
+    Condition, Instance, InstanceId, Key, NewCheck, PackedRegistration, Refusal, Registered, RegisteredChecks,
+    RegisteredStatus, Scopes, SignatureMode, Signing, State, Status, Subject, TenantId, Verdict, WriteScope,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -39,9 +38,6 @@ use crate::readers::Pool;
 use crate::scopes::{AliasReader, NameRule};
 
 const INTERVAL_MS_MAX: u32 = 10_000;
-
-/// Programs of lower levels send no headers, and drop them when they write a change.
-const HEADERS_LEVEL: FeatureLevel = FeatureLevel(8);
 
 /// With all its waits for this node. A read keeps its place in the line for room for half of this.
 const READ_TIME_MAX: Duration = Duration::from_secs(60);
@@ -150,13 +146,7 @@ impl Node {
         assert!(checker.follower.set(follower).is_ok(), "a node has one reader of sources");
     }
 
-    /// Fails until an upgrade from 0.3 is finished.
-    pub fn require_source_headers(&self, by: &Caller) -> Result<(), Error> {
-        self.require_level(by, HEADERS_LEVEL)
-    }
-
-    /// Registers an instance that follows its source. It does not follow if the cluster has no named checks yet, or if
-    /// the tenant allows no checks.
+    /// Registers an instance that follows its source. It does not follow if the tenant allows no checks.
     pub async fn register_with_source(
         &self,
         by: &Caller,
@@ -166,7 +156,7 @@ impl Node {
     ) -> Result<Registered, Error> {
         let may_check = self.read(by, |view| view.checks()).is_none_or(|checks| checks.scope != CheckScope::Nobody);
         let probe = Probe::new(&source.url, &mut ProbeHeaders::default()).ok();
-        let Some(probe) = probe.filter(|_| may_check && self.has_named_checks(by)) else {
+        let Some(probe) = probe.filter(|_| may_check) else {
             return self.register(by, registration).await;
         };
         let probe = Probe {

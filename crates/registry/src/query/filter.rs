@@ -41,7 +41,7 @@ pub struct Filter {
     pub zones: Vec<Box<str>>,
     pub selector: Selector,
     /// The instance must have all of them.
-    // Cursors have a hash of the filter as JSON, and nodes of earlier versions know no such field.
+    // Cursors have a hash of the filter as JSON, so a field that is not set must leave that text as it is.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub folded: Vec<FoldedText>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -320,7 +320,7 @@ impl State {
 
     /// Acts on the first deadline of a row.
     pub(super) fn expire_check(&mut self, key: CheckKey) {
-        /// Below feature level 8, how long a deadline waits each time that protection keeps its instance.
+        /// By the rules for old log entries, how long a deadline waits each time that protection keeps its instance.
         const PROTECTED_MS: u64 = 10_000;
         let row = &self.tables.checks.rows[&key];
         let removes = row.due() == row.removes_at;

@@ -207,7 +207,7 @@ impl State {
         }
     }
 
-    /// Whether a machine is in maintenance by the rules of feature level 9.
+    /// Whether a machine is in a maintenance that covers all instances at its address.
     pub fn covers_address(&self, tenant: &TenantId, machine: &str) -> bool {
         self.order_at(&(tenant.clone(), Scope::Machine(machine.into()))).is_some()
     }

@@ -1,7 +1,7 @@
 //! Checks and maintenance of whole machines.
 //!
 //! Each instance on a machine has a copy of them. So its status depends on the instance alone, and watchers, indexes
-//! and peer clusters need not know machines. From feature level 8 on, a copy keeps the output with which its state began.
+//! and peer clusters need not know machines. A copy keeps the output with which its state began.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -10,14 +10,11 @@ use serde::{Deserialize, Serialize};
 use super::State;
 use super::checkpoint::StateLoadError;
 use crate::history::{Change, ChangeKind, History, Loads, Record};
-use crate::ids::{FeatureLevel, Revision, WallTime};
+use crate::ids::{Revision, WallTime};
 use crate::index::property::Seeds;
 use crate::instance::Instance;
 use crate::metadata::Metadata;
 use crate::query::mark::Mark;
-
-/// From this level on, a node can read [`StoredChange::Load`].
-const SHORT_LOADS_LEVEL: FeatureLevel = FeatureLevel(7);
 
 /// The position of a variant is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +45,7 @@ impl StoredChange {
     }
 }
 
-/// A change in the form that all releases read.
+/// A change with the whole instance that it replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WholeChange {
     pub kind: ChangeKind,
@@ -67,17 +64,12 @@ pub struct HistoryDelta {
 }
 
 impl State {
-    /// From now on, deltas have only what programs of this level can read. It changes no outcome.
-    pub fn store_for_level(&mut self, level: FeatureLevel) {
-        self.history.set_short_loads(level >= SHORT_LOADS_LEVEL);
-    }
-
     pub(super) fn history_delta(&self, saved_revision: Revision) -> HistoryDelta {
         let forgotten = self.history.floor();
         let kept = saved_revision.max(forgotten);
         let changes = self.history.after(kept, Loads::Included).into_iter().flatten();
         let changes = changes.map(|change @ Change { kind, wall, before, .. }| match before {
-            Some(before) if change.is_load_only() && self.history.has_short_loads() => {
+            Some(before) if change.is_load_only() => {
                 let reported = before.rare.reported_metadata().cloned();
                 StoredChange::Load { wall, revision: before.revision, reported }
             }

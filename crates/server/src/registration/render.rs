@@ -26,7 +26,7 @@ enum LocalityValue<'a> {
 
 /// Appends the registration without its closing brace, so that the caller can add members.
 ///
-/// Most Rust programs, and the SDKs of 0.1 and 0.2, cannot read a list in which any object begins with
+/// Most Rust programs cannot read a list in which any object begins with
 /// [`RESERVED_NAME`]. So that name gets `_` for its `$`.
 pub(crate) fn write_registration(json: &mut JsonWriter<'_>, instance: &Instance) {
     // Inside a string, the quotes would be escaped.

@@ -93,15 +93,15 @@ pub(crate) struct Recipe {
     pub(crate) tags: Vec<String>,
     #[serde(default, deserialize_with = "rollcall_api::json::literal")]
     pub(crate) metadata: Option<Map<String, Value>>,
-    /// Whether tools keep their annotations, and local cards get the source's address. A node of 0.3 would undo both. Nor
-    /// does an upgrade change an entry, whose registrant may no longer have the rights or the quota for that.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_level_8: bool,
+    /// Whether tools keep their annotations, and local cards get the source's address. Only old stored entries lack
+    /// that. A node does not change them, because their registrant may no longer have the rights or the quota for it.
+    #[serde(default, rename = "has_level_8", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_complete: bool,
 }
 
 impl Recipe {
     pub(crate) fn new(content: Content) -> Self {
-        Self { content, name: None, version: None, tags: Vec::new(), metadata: None, has_level_8: false }
+        Self { content, name: None, version: None, tags: Vec::new(), metadata: None, is_complete: true }
     }
 
     fn of(source: &Source) -> Option<(Self, Url)> {
@@ -117,7 +117,7 @@ impl Recipe {
     }
 
     fn card_text(&self, found: FoundCard) -> Vec<u8> {
-        self.has_level_8.then(|| local_card::relocated(&found)).flatten().unwrap_or(found.text)
+        self.is_complete.then(|| local_card::relocated(&found)).flatten().unwrap_or(found.text)
     }
 
     /// Adds the client's own values to those of the agent.
@@ -157,8 +157,7 @@ impl ByAddress {
         limits: RegistrationLimits,
     ) -> Result<(PackedRegistration, Registered), Failure> {
         self.check()?;
-        self.admit_headers(node, by)?;
-        self.recipe.has_level_8 = node.require_source_headers(by).is_ok();
+        self.admit_headers(node)?;
         self.terms.reap_after_ms.get_or_insert(REAP_AFTER_MS);
         let (registration, url, tools) = if self.recipe.content == Content::Card {
             let (registration, url) = self.fetch_card(node, by, limits).await?;
@@ -198,13 +197,12 @@ impl ByAddress {
     }
 
     /// Every reader gets the URL, so its password becomes a header.
-    fn admit_headers(&mut self, node: &Node, by: &Caller) -> Result<(), Failure> {
+    fn admit_headers(&mut self, node: &Node) -> Result<(), Failure> {
         let fault = |message: String| Failure::fault(self.member, message);
         take_credentials(&mut self.url, &mut self.headers).map_err(|error| fault(error.to_string()))?;
         if self.headers.is_empty() {
             return Ok(());
         }
-        node.require_source_headers(by)?;
         let probe = Probe::new(self.url.as_str(), &mut self.headers).map_err(|error| fault(error.to_string()))?;
         node.probe_obstacle(&probe, &self.headers)
             .map_or(Ok(()), |obstacle| Err(fault(format!("cannot be read: {obstacle}"))))
@@ -277,7 +275,7 @@ pub(crate) async fn publish(
     limits: RegistrationLimits,
 ) -> Result<Option<String>, Failure> {
     let url = Url::parse(&registration.url).map_err(|error| Failure::fault("remotes[0].url", error.to_string()))?;
-    let recipe = Recipe { has_level_8: node.require_source_headers(by).is_ok(), ..Recipe::new(Content::Tools) };
+    let recipe = Recipe::new(Content::Tools);
     let (source, headers) = (|was_read| recipe.source(url.as_str(), was_read), ProbeHeaders::default());
     let whole = async {
         let (server, reading) =
@@ -297,7 +295,8 @@ pub(crate) async fn publish(
         Err(error) => error.to_string(),
     };
     let known = node.read(by, |view| view.get(&registration.id)).map(|view| view.instance);
-    let sources = [source(true), Recipe::new(Content::Tools).source(url.as_str(), true)];
+    let old_recipe = Recipe { is_complete: false, ..recipe.clone() };
+    let sources = [source(true), old_recipe.source(url.as_str(), true)];
     let known = known.filter(|known| Source::of(known).is_some_and(|source| sources.contains(&source)));
     if let Some(known) = known.as_ref().map(|known| known.registration()) {
         let counts = Metadata::new(known.metadata.filter(|(name, _)| key::MCP_LEFT_OUT.contains(name)));
@@ -330,7 +329,7 @@ async fn with_tools(
     recipe: &Recipe,
     limits: RegistrationLimits,
 ) -> Result<Registration, RequestError> {
-    let annotates = recipe.has_level_8;
+    let annotates = recipe.is_complete;
     let parsing = reading.parse(tools.iter().map(String::len).sum(), move || {
         tools::set_tools(&mut registration, &tools, annotates, limits);
         registration

@@ -41,7 +41,7 @@ pub(super) fn capability(mut tool: Value) -> Option<CapabilityDetail> {
     annotations.retain(|name, value| {
         if name == "title" { value.is_string() } else { HINTS.contains(&name.as_str()) && value.is_boolean() }
     });
-    // Peer clusters of 0.3 and the released `CapabilityDetail` refuse unknown members. This one takes any object.
+    // Clients and peer clusters may refuse unknown members of a capability. This one takes any object.
     let performance_metrics =
         (!annotations.is_empty()).then(|| Map::from_iter([("annotations".to_owned(), annotations.into())]));
     Some(CapabilityDetail {

@@ -114,7 +114,6 @@ pub struct Backup {
     head: BackupHead,
     state: StateSummary,
     data: SnapshotData,
-    with_wall_clock: bool,
 }
 
 impl Backups {
@@ -129,7 +128,7 @@ impl Backups {
         run_blocking(&checkpoints, |checkpoints| {
             checkpoints.take();
             let (header, data) = checkpoints.write_and_view()?.expect("a checkpoint was just taken");
-            Ok(Backup { head, state: StateSummary::new(&header), data, with_wall_clock: true })
+            Ok(Backup { head, state: StateSummary::new(&header), data })
         })
         .await
     }
@@ -140,18 +139,11 @@ impl Backup {
         &self.state
     }
 
-    /// Leaves out the frame that 0.1 cannot decode. The state and its digest stay the same. After a restore, a time
-    /// from before a loss of the quorum is then shown too late, as in 0.1.
-    #[must_use]
-    pub fn without_wall_clock(self) -> Self {
-        Self { with_wall_clock: false, ..self }
-    }
-
     /// Streams the backup, and reads a few chunks ahead. Must be called on a tokio runtime.
     pub fn into_stream(self) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
         let mut writer = FrameWriter::default();
         let head = writer.write_payload(&codec::encode(Kind::BackupHead, &self.head));
-        self.data.into_stream_after(writer, [&MAGIC[..], &head].concat(), self.with_wall_clock)
+        self.data.into_stream_after(writer, [&MAGIC[..], &head].concat())
     }
 }
 

@@ -5,9 +5,6 @@
 //! complete.
 //!
 //! The header comes first, then the wall clock, the rows of each table, and the end frame.
-//!
-//! The command lines of 0.1 and 0.2 decode every frame of a backup to copy it. But of a row they check only the
-//! checksum. So new content goes into rows, and not into the header or a new kind of frame.
 
 use std::io::{self, Read};
 

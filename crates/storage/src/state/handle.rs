@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
-use rollcall_registry::{ClusterTime, Digest, FeatureLevel, State, Term};
+use rollcall_registry::{ClusterTime, Digest, State, Term};
 use tokio::sync::watch;
 
 use super::rows::StateHeader;
 use super::terms::TermBounds;
 use crate::meter::Histogram;
-use crate::types::{LogEntry, LogId, Reply, StoredMembership, lowest_feature_level};
+use crate::types::{LogEntry, LogId, Reply, StoredMembership};
 
 /// How many digests are kept: a minute and a half at 100 entries per second.
 const DIGESTS_MAX: usize = 8192;
@@ -81,13 +81,7 @@ impl ReplicatedState {
             replicated.terms.note(applied);
             replicated.digests.push(applied.index, replicated.state.digest());
         }
-        replicated.store_for_members();
         replicated
-    }
-
-    /// Each member must be able to read a checkpoint, because it may get it as a snapshot.
-    fn store_for_members(&mut self) {
-        self.state.store_for_level(lowest_feature_level(self.membership.membership()).unwrap_or(FeatureLevel(0)));
     }
 
     /// Returns the part of the state that is not in rows.
@@ -105,7 +99,6 @@ impl ReplicatedState {
             }
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(log_id), membership);
-                self.store_for_members();
                 Vec::new()
             }
         };

@@ -17,7 +17,7 @@ use rocksdb::{ColumnFamily, DB, DEFAULT_COLUMN_FAMILY_NAME, IteratorMode, WriteB
 use rollcall_registry::state::{
     Delta, Header, HistoryDelta, ListedRow, ROW_FORMATS, Row, StoredChange, TableVisitor, TablesDelta, visit_table,
 };
-use rollcall_registry::{FeatureLevel, Instance, LeaseId, Revision, State, TenantId, WallClock};
+use rollcall_registry::{Instance, LeaseId, Revision, State, TenantId, WallClock};
 use serde::{Deserialize, Serialize};
 
 use super::terms::TermBounds;
@@ -56,19 +56,11 @@ pub(crate) struct StateHeader {
     pub(crate) header: Header,
 }
 
-/// From this level on, a node can read a snapshot with a [`WallClock`].
-const WALL_CLOCK_LEVEL: FeatureLevel = FeatureLevel(6);
-
 impl StateHeader {
     /// Whether revisions or cluster time would go back if this replaced the state (P6).
     pub(super) fn is_behind(&self, state: &State) -> bool {
         let Header { epoch, revision, now, .. } = self.header;
         (epoch, revision) < (state.epoch(), state.revision()) || now < state.now()
-    }
-
-    /// Whether all members can read a snapshot with a [`WallClock`].
-    pub(super) fn may_have_wall_clock(&self) -> bool {
-        self.membership.membership().nodes().all(|(_, member)| member.feature_level >= WALL_CLOCK_LEVEL)
     }
 
     pub(super) fn meta(&self) -> SnapshotMeta {

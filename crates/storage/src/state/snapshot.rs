@@ -189,7 +189,7 @@ impl SnapshotData {
     /// Streams the snapshot to a [`SnapshotReceiver`](crate::SnapshotReceiver), in chunks of at most 1 MiB. Reads a
     /// few chunks ahead, on a blocking thread. Must be called on a tokio runtime.
     pub fn into_stream(self) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
-        self.into_stream_after(FrameWriter::default(), Vec::new(), true)
+        self.into_stream_after(FrameWriter::default(), Vec::new())
     }
 
     /// As [`Self::into_stream`], but starts with the bytes `before`, which `writer` wrote.
@@ -197,10 +197,9 @@ impl SnapshotData {
         self,
         writer: FrameWriter,
         before: Vec<u8>,
-        with_wall_clock: bool,
     ) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD_MAX);
-        let reader = tokio::task::spawn_blocking(move || self.send(writer, before, with_wall_clock, &sender));
+        let reader = tokio::task::spawn_blocking(move || self.send(writer, before, &sender));
         stream::unfold(Some((chunks, reader)), |sending| async {
             let (mut chunks, reader) = sending?;
             match chunks.recv().await {
@@ -214,7 +213,6 @@ impl SnapshotData {
         self,
         mut writer: FrameWriter,
         before: Vec<u8>,
-        with_wall_clock: bool,
         sender: &mpsc::Sender<Bytes>,
     ) -> Result<(), SnapshotError> {
         let send = |bytes: Vec<u8>| {
@@ -226,15 +224,7 @@ impl SnapshotData {
             Ok(())
         };
         send(before)?;
-        let mut is_readable = true;
-        self.read(|frame| {
-            match &frame {
-                Frame::Head(head) => is_readable = with_wall_clock && head.may_have_wall_clock(),
-                Frame::WallClock(_) if !is_readable => return Ok(()),
-                Frame::WallClock(_) | Frame::Rows { .. } | Frame::End { .. } => {}
-            }
-            send(writer.write(frame))
-        })
+        self.read(|frame| send(writer.write(frame)))
     }
 
     /// Calls `take` with every frame, in order. Blocks.

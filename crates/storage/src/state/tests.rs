@@ -1,9 +1,7 @@
 //! The bytes of private types. They may only change with the version of their kind.
 
 use rollcall_registry::state::{Header, StoredChange, WholeChange};
-use rollcall_registry::{
-    ChangeKind, ClusterTime, Digest, Edition, Epoch, Outcome, Refusal, Revision, WallClock, WallTime,
-};
+use rollcall_registry::{ChangeKind, ClusterTime, Digest, Edition, Epoch, Revision, WallClock, WallTime};
 
 use super::backup::BackupHead;
 use super::frames::{Frame, LAST_NUMBERED_TABLE, Row, Rows};
@@ -58,20 +56,6 @@ fn later_tables_are_sent_under_a_position_that_all_releases_know() {
             assert_eq!(sent.find_table_after(last), frame);
         }
     }
-}
-
-/// The header has the last outcomes for each node. With a new one in it, the command lines of 0.1 and 0.2 would call
-/// a backup damaged, but only just after such a command. So the tests with these programs would not notice it.
-#[test]
-fn header_of_a_backup_has_only_what_all_releases_decode() {
-    fn has_variant<T: serde::de::DeserializeOwned>(position: u8) -> bool {
-        let decoded = codec::decode::<T>(Kind::SnapshotFrame, &[7, 1, position]);
-        !decoded.is_err_and(|error| format!("{error:?}").contains("expected variant index"))
-    }
-    let advice = "send it in a row, or refuse such a backup to 0.1 and 0.2 with a sentence that says why";
-    assert!(has_variant::<Frame>(3) && !has_variant::<Frame>(4), "a new frame: {advice}");
-    assert!(has_variant::<Outcome>(14) && !has_variant::<Outcome>(15), "a new outcome: {advice}");
-    assert!(has_variant::<Refusal>(16) && !has_variant::<Refusal>(17), "a new refusal: {advice}");
 }
 
 #[test]

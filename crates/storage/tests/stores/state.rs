@@ -8,17 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use openraft::Membership;
 use openraft::RaftSnapshotBuilder;
-use openraft::entry::RaftEntry;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use rollcall_registry::{
-    Command, Condition, FeatureLevel, HistoryLimits, InstanceId, Metadata, MetadataValue, Options, Proposal,
-    Registration, ServiceName, TenantId,
+    Command, Condition, HistoryLimits, InstanceId, Metadata, MetadataValue, Options, Proposal, Registration,
+    ServiceName, TenantId,
 };
-use rollcall_storage::{
-    LogEntry, Member, OpenError, ReceiveError, SimulatedDisk, Snapshot, SnapshotReceiver, Stores,
-};
+use rollcall_storage::{OpenError, ReceiveError, SimulatedDisk, Snapshot, SnapshotReceiver, Stores};
 
 use crate::common::{
     IDENTITY, append, apply, apply_proposals, checkpoint, copy_dir, digest, digest_after, entries, large_report,
@@ -124,7 +120,7 @@ async fn p9_the_history_outlives_a_restart_and_goes_with_a_snapshot() {
 }
 
 #[tokio::test]
-async fn p9_reported_loads_are_stored_without_the_registration_once_all_members_can_read_that() {
+async fn p9_reported_loads_are_stored_without_the_registration() {
     let proposal = |n: u64| {
         let (tenant, id) = (TenantId::parse("t").unwrap(), InstanceId::parse("i").unwrap());
         let command = if n == 0 {
@@ -136,24 +132,17 @@ async fn p9_reported_loads_are_stored_without_the_registration_once_all_members_
         };
         Proposal { commands: vec![command], ..large_report(0) }
     };
-    for (level, expected_bytes) in [(6, 200_000..220_000), (7, 2_000..5_000)] {
-        let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let mut stores = open(dir.path());
-        let (api_address, peer_address, feature_level) = ("a".to_owned(), "p".to_owned(), FeatureLevel(level));
-        let member = Member { name: None, api_address, peer_address, learner: false, replaces: None, feature_level };
-        let membership = Membership::new(vec![[1].into()], std::collections::BTreeMap::from([(1, member)])).unwrap();
-        let first = LogEntry::new_membership(log_id(0), membership);
-        stores.state_machine.apply(stream::iter([Ok((first, None))])).await.unwrap();
-        apply_proposals(&mut stores, (0..100).map(proposal)).await;
-        let (sent, expected) = (bytes(checkpoint(&mut stores).await).await, changes(&stores));
-        assert!(expected_bytes.contains(&sent.len()), "{} bytes at level {level}", sent.len());
-        assert_eq!(expected.len(), 100);
-        drop(stores);
-        assert_eq!(changes(&open(dir.path())), expected);
-        let mut follower = open(other.path());
-        install(&mut follower, &sent).await;
-        assert_eq!(changes(&follower), expected);
-    }
+    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut stores = open(dir.path());
+    apply_proposals(&mut stores, (0..100).map(proposal)).await;
+    let (sent, expected) = (bytes(checkpoint(&mut stores).await).await, changes(&stores));
+    assert!((2_000..5_000).contains(&sent.len()), "{} bytes", sent.len());
+    assert_eq!(expected.len(), 100);
+    drop(stores);
+    assert_eq!(changes(&open(dir.path())), expected);
+    let mut follower = open(other.path());
+    install(&mut follower, &sent).await;
+    assert_eq!(changes(&follower), expected);
 }
 
 /// Heartbeats can report much more metadata than the registration has. Every change then contains all of it.

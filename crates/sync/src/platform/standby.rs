@@ -45,7 +45,7 @@ impl Rival {
     }
 }
 
-/// What one side does not name counts as equal. Commands of 0.3 name nothing.
+/// What one side does not name counts as equal.
 fn difference(own: &Report, other: &Report) -> Option<String> {
     let pairs = [("flags", &own.selection, &other.selection), ("address", &own.address, &other.address)];
     pairs.into_iter().find_map(|(what, own, other)| {

@@ -49,8 +49,8 @@ struct SearchPosition {
     offset: usize,
     /// Identifies what else the order depends on.
     ranked_by: u64,
-    /// The [`fingerprint`] of the earlier pages. Nodes of version 0.2 write none, and have another order.
-    shown: Option<u64>,
+    /// The [`fingerprint`] of the earlier pages.
+    shown: u64,
 }
 
 impl Query {
@@ -146,7 +146,7 @@ pub(super) async fn search(
     })?;
     let (found, revision) = (&result.found, result.revision);
     let earlier = found.get(..offset).ok_or_else(expired)?;
-    if token.is_some_and(|token| token.place.shown != Some(fingerprint(earlier))) {
+    if token.is_some_and(|token| token.place.shown != fingerprint(earlier)) {
         return Err(expired());
     }
 
@@ -161,7 +161,7 @@ pub(super) async fn search(
         body["referrals"] = json!([]);
     }
     if end < found.len() {
-        let place = SearchPosition { offset: end, ranked_by, shown: Some(fingerprint(&found[..end])) };
+        let place = SearchPosition { offset: end, ranked_by, shown: fingerprint(&found[..end]) };
         let token = PageToken::new(epoch, revision, &(by.tenant().as_str(), &query), place);
         body["pageToken"] = token.encode().into();
     }

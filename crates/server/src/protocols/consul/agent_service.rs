@@ -9,12 +9,12 @@ use rollcall_registry::{ClientOrder, Condition, HealthChange, Order, Refusal, Re
 
 use super::agent::{self, ATTEMPTS_MAX};
 use super::caller::ConsulCaller;
-use super::checks::{for_registry, refuse};
+use super::checks::for_registry;
 use super::filter::fields_of;
 use super::lists::{Form, Selection, everything};
 use super::params::{Parameters, parse_bool};
-use super::registration::{NewService, Rules};
-use super::{AgentView, Consul, body, remarks, unnamed_checks};
+use super::registration::NewService;
+use super::{AgentView, Consul, body, remarks};
 use crate::http::{Failure, Path, set_revision_header, text_response, with_read_headers};
 
 /// The response to a write: Consul's clients read no more than the status.
@@ -46,14 +46,9 @@ pub(super) async fn register(
     let replaces_checks = Parameters::parse(request.uri()).flag("replace-existing-checks");
     let body = body::read(&by, request, consul.rules.limits.bytes_max, Ok).await?;
     node.wait_for_latest(&by).await?;
-    let has_named_checks = node.has_named_checks(&by);
-    let rules = Rules { is_strict: has_named_checks, ..consul.rules };
-    let mut service = NewService::parse(body, by.address, by.tenant(), &rules).map_err(Failure::from_faults)?;
-    if has_named_checks {
-        service.checks.iter_mut().try_for_each(|check| check.aim(node, by.address, &service.host))?;
-    } else if let Some(check) = unnamed_checks::translate(&service, &rules).and_then(|unnamed| unnamed.health_check) {
-        refuse(node.check_obstacle(&check, &service.url))?;
-    }
+    let rules = &consul.rules;
+    let mut service = NewService::parse(body, by.address, by.tenant(), rules).map_err(Failure::from_faults)?;
+    service.checks.iter_mut().try_for_each(|check| check.aim(node, by.address, &service.host))?;
     let mut checks = for_registry(&service.checks, rules.reap_after_ms);
     let moved = consul.take_over(&by, &service.host, &mut checks);
     let (id, mut revision) = consul.register(&by, &service, checks, replaces_checks).await?;

@@ -61,7 +61,7 @@ fn obstacle(known: &ServiceView<'_>, service: &NewService, checks: &[NewCheck]) 
 }
 
 impl Consul {
-    /// Version 0.3 made a second instance instead. One of another token stays, and must not fail the request.
+    /// Old data may have a second instance for the service. One of another token stays, and must not fail the request.
     pub(super) async fn remove_twin(&self, by: &ConsulCaller, twin: Option<Arc<Instance>>) {
         if let Some(twin) = twin {
             let _ = self.node.deregister(by, twin.key().1, Some(twin.lease), Condition::None, None).await;

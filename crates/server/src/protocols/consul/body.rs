@@ -48,16 +48,15 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// Opens the object at `path`. Unknown members are dropped, because newer clients send some. If `is_strict`, one that
+    /// Opens the object at `path`. Unknown members are dropped, because newer clients send some. But one that
     /// is an edit or a swap away from an absent member is a fault: without `Adress`, a service gets a wrong address.
     pub(super) fn open<'f>(
         &self,
         path: String,
         value: Value,
-        is_strict: bool,
         faults: &'f mut Faults,
     ) -> Option<Fields<'f>> {
-        let misspelled = value.as_object().filter(|_| is_strict).map(|members| self.misspelled(members));
+        let misspelled = value.as_object().map(|members| self.misspelled(members));
         let mut fields = Fields::open(path, with_known_names(value, self.read), faults)?;
         for (name, meant) in misspelled.unwrap_or_default() {
             fields.fault(&name, format!("is unknown: did you mean {meant}?"));

@@ -126,7 +126,8 @@ impl GivenCheck {
             let is_elsewhere = is_loopback(host) && !caller.is_loopback();
             probe.on_machine(&if is_elsewhere { caller.to_string() } else { host_text(host) });
         }
-        refuse(node.probe_obstacle(probe, headers))
+        let obstacle = node.probe_obstacle(probe, headers);
+        obstacle.map_or(Ok(()), |obstacle| Err(Failure::new(StatusCode::BAD_REQUEST, "check_refused", obstacle)))
     }
 
     /// With `reap_after_ms`, the check removes a service that has ended, although the client did not ask for that.
@@ -148,10 +149,6 @@ impl GivenCheck {
     }
 }
 
-pub(super) fn refuse(obstacle: Option<String>) -> Result<(), Failure> {
-    obstacle.map_or(Ok(()), |obstacle| Err(Failure::new(StatusCode::BAD_REQUEST, "check_refused", obstacle)))
-}
-
 /// Cuts the texts that only people read, because Consul has no limit for them.
 pub(super) fn definition(id: &str, name: &str, notes: &str, source: CheckSource) -> CheckDefinition {
     let cut = |text: &str, bytes_max| text[..text.floor_char_boundary(bytes_max)].into();
@@ -166,7 +163,7 @@ pub(super) fn for_registry(checks: &[GivenCheck], reap_after_ms: u32) -> Vec<New
 }
 
 /// How long a check by the nodes must fail until its service counts as ended.
-pub(super) fn checked_lease_ms(probe: &Probe) -> u32 {
+fn checked_lease_ms(probe: &Probe) -> u32 {
     probe.interval_ms.saturating_mul(3).max(CHECKED_LEASE_MS_MIN)
 }
 
@@ -195,7 +192,7 @@ pub(super) fn take(fields: &mut Fields<'_>, [id, name]: [&str; 2], rules: &Rules
     let is_only = given.len() == 1;
     let mut checks: Vec<GivenCheck> = Vec::with_capacity(given.len());
     for ((path, check), n) in given.into_iter().zip(1..) {
-        let Some(mut fields) = MEMBERS.open(path, check, rules.is_strict, fields.faults) else { continue };
+        let Some(mut fields) = MEMBERS.open(path, check, fields.faults) else { continue };
         let unnamed = if is_only { format!("{SERVICE_CHECK}{id}") } else { format!("{SERVICE_CHECK}{id}:{n}") };
         let id = take_id(&mut fields, "CheckID").unwrap_or(unnamed);
         let name = text(&mut fields, "Name").unwrap_or_else(|| check_name(name));
@@ -209,7 +206,7 @@ pub(super) fn take(fields: &mut Fields<'_>, [id, name]: [&str; 2], rules: &Rules
 /// Parses the body of `check/register`: a check, and the ID of its service.
 pub(super) fn parse(body: Value, rules: &Rules) -> Result<(GivenCheck, Option<String>), Faults> {
     let mut faults = Faults::default();
-    let parsed = MEMBERS.open(String::new(), body, true, &mut faults).and_then(|mut fields| {
+    let parsed = MEMBERS.open(String::new(), body, &mut faults).and_then(|mut fields| {
         let name = fields.required("Name", |name| ids::check_name(name, CHECK_ID_BYTES_MAX)).unwrap_or_default();
         let id =
             take_id(&mut fields, "ID").or_else(|| take_id(&mut fields, "CheckID")).unwrap_or_else(|| name.clone());

@@ -46,7 +46,7 @@ async fn read<T>(
     let body = body::read(by, request, consul.rules.limits.bytes_max, Ok).await?;
     consul.node.wait_for_latest(by).await?;
     let mut faults = Faults::default();
-    let taken = members.open(String::new(), body, true, &mut faults).and_then(|mut fields| {
+    let taken = members.open(String::new(), body, &mut faults).and_then(|mut fields| {
         let node = fields.required("Node", name_rule)?;
         Some((take(&mut fields, &node), text(&mut fields, "Datacenter"), node))
     });
@@ -137,7 +137,7 @@ fn take_service(consul: &Consul, by: &ConsulCaller, fields: &mut Fields<'_>, nod
 fn take_checks(fields: &mut Fields<'_>) -> Vec<(Option<String>, NewCheck)> {
     let given = checks::take_all(fields);
     let parse = |(path, check)| {
-        let fields = &mut CHECK.open(path, check, true, fields.faults)?;
+        let fields = &mut CHECK.open(path, check, fields.faults)?;
         let name = checks::take_id(fields, "Name");
         let Some(id) = checks::take_id(fields, "CheckID").or_else(|| name.clone()) else {
             fields.fault("CheckID", "is required, or Name");

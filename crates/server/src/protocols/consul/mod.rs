@@ -164,7 +164,6 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
             limits: context.common.registrations,
             ttl_ms: config.consul_ttl_ms,
             reap_after_ms: config.consul_reap_after_ms,
-            is_strict: true,
         },
         has_shared_ids: config.consul_shared_ids,
         agent_view: config.consul_agent_view,

@@ -68,8 +68,6 @@ pub(super) struct Rules {
     /// For services without a check.
     pub(super) ttl_ms: u32,
     pub(super) reap_after_ms: u32,
-    /// Whether sidecars and misspelled members are refused. They are not until an upgrade from 0.2 is finished.
-    pub(super) is_strict: bool,
 }
 
 /// A service that a client registers. Which id it gets in the registry depends on the instances there.
@@ -99,7 +97,7 @@ impl NewService {
     /// `caller` is the address of the client. Its Consul agent would be there.
     pub(super) fn parse(body: Value, caller: IpAddr, tenant: &TenantId, rules: &Rules) -> Result<Self, Faults> {
         let mut faults = Faults::default();
-        let fields = MEMBERS.open(String::new(), body, rules.is_strict, &mut faults);
+        let fields = MEMBERS.open(String::new(), body, &mut faults);
         let service = fields.and_then(|fields| service(fields, "Name", Host::Ip(caller), tenant, rules));
         let mut service = service.filter(|_| faults.is_empty()).ok_or(faults)?;
         service.document.caller = Some(caller).filter(|caller| service.host != Host::Ip(*caller));
@@ -114,7 +112,7 @@ impl NewService {
         rules: &Rules,
         faults: &mut Faults,
     ) -> Option<Self> {
-        let fields = EXTERNAL_MEMBERS.open("Service".to_owned(), body, rules.is_strict, faults)?;
+        let fields = EXTERNAL_MEMBERS.open("Service".to_owned(), body, faults)?;
         let mut service = service(fields, "Service", host, tenant, rules)?;
         service.document.node = Some(node);
         Some(service)
@@ -214,9 +212,7 @@ fn service(
     if namespace.is_some_and(|namespace| namespace != tenant.as_str()) {
         fields.fault("Namespace", format!("must be that of the request, which is {tenant}"));
     }
-    if rules.is_strict {
-        refuse_sidecar(&mut fields);
-    }
+    refuse_sidecar(&mut fields);
     // Each line of Traefik's configuration is a tag. So the limit counts only if an operator has lowered it.
     let tags_max = if limits.tags_max < TAGS_MAX { limits.tags_max } else { TAGS_SETTING_MAX };
     let tag_rule = |tag: &str| if tag.is_empty() { Ok(()) } else { check_name(tag, limits.bytes_max) };
@@ -225,7 +221,7 @@ fn service(
     if capabilities(&metadata).count() > limits.capabilities_max {
         fields.fault("Meta.capabilities", format!("has more than {} names", limits.capabilities_max));
     }
-    let (weight, warning_weight) = weights(&mut fields, rules);
+    let (weight, warning_weight) = weights(&mut fields);
     let enable_tag_override = fields.boolean("EnableTagOverride").unwrap_or(false);
 
     let address = text(&mut fields, "Address");
@@ -252,7 +248,7 @@ fn service(
         has_address: address.is_some(),
         warning_weight,
         enable_tag_override,
-        tagged_addresses: tagged_addresses(&mut fields, rules),
+        tagged_addresses: tagged_addresses(&mut fields),
         ports,
         ..Document::default()
     };
@@ -264,14 +260,14 @@ fn service(
 fn refuse_sidecar(fields: &mut Fields<'_>) {
     let Some(connect) = fields.take("Connect").filter(Value::is_object) else { return };
     let members = Members { read: &["SidecarService"], ignored: &["Native"] };
-    if let Some(mut connect) = members.open(fields.path("Connect"), connect, true, fields.faults)
+    if let Some(mut connect) = members.open(fields.path("Connect"), connect, fields.faults)
         && connect.take("SidecarService").is_some()
     {
         connect.fault("SidecarService", "is not supported: Rollcall has no service mesh, and runs no sidecar");
     }
 }
 
-/// Beside a `Port`, a list of another form is no fault, because version 0.5 accepted any there.
+/// Beside a `Port`, a list of another form is no fault, because the service has a port without it.
 fn named_ports(fields: &mut Fields<'_>, has_port: bool) -> Vec<NamedPort> {
     let Some(given) = fields.take("Ports").filter(has_value) else { return Vec::new() };
     let parse = |entry: &Value| {
@@ -286,13 +282,13 @@ fn named_ports(fields: &mut Fields<'_>, has_port: bool) -> Vec<NamedPort> {
     ports.unwrap_or_default()
 }
 
-/// Leaves out entries of another form, because version 0.2 accepted any.
-fn tagged_addresses(fields: &mut Fields<'_>, rules: &Rules) -> BTreeMap<String, TaggedAddress> {
+/// Leaves out entries of another form, because the service can be reached without them.
+fn tagged_addresses(fields: &mut Fields<'_>) -> BTreeMap<String, TaggedAddress> {
     let Some(Value::Object(given)) = fields.take("TaggedAddresses") else { return BTreeMap::new() };
     let members = Members { read: &["Address", "Port"], ignored: &[] };
     let parse = |(tag, entry): (String, Value)| {
         let path = fields.path(&format!("TaggedAddresses.{}", tag.escape_debug()));
-        let mut entry = members.open(path, entry, rules.is_strict, fields.faults)?;
+        let mut entry = members.open(path, entry, fields.faults)?;
         let port = entry.take("Port").map_or(Some(0), |port| u16::try_from(port.as_u64()?).ok())?;
         Some((tag, TaggedAddress { address: entry.take("Address")?.as_str()?.to_owned(), port }))
     };
@@ -317,12 +313,12 @@ fn meta(fields: &mut Fields<'_>) -> Metadata {
 }
 
 /// The weight of a passing instance, and that of a warning one as far as they are given.
-fn weights(fields: &mut Fields<'_>, rules: &Rules) -> (Option<u32>, Option<u32>) {
+fn weights(fields: &mut Fields<'_>) -> (Option<u32>, Option<u32>) {
     // Go's clients send two zeros to `catalog/register` for no weights.
     let is_given = |weights: &Value| *weights != json!({"Passing": 0, "Warning": 0});
     let Some(weights) = fields.take("Weights").filter(is_given) else { return (None, None) };
     let (path, members) = (fields.path("Weights"), Members { read: &["Passing", "Warning"], ignored: &[] });
-    let Some(mut weights) = members.open(path, weights, rules.is_strict, fields.faults) else { return (None, None) };
+    let Some(mut weights) = members.open(path, weights, fields.faults) else { return (None, None) };
     let warning = weights.number("Warning", 0, WEIGHT_MAX).filter(|warning| *warning != 1);
     (weights.number("Passing", 1, WEIGHT_MAX), warning)
 }

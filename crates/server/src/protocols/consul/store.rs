@@ -52,7 +52,7 @@ impl Consul {
             };
             at_host.iter().find(|known| ServiceView::new(known).is_some_and(fits)).cloned()
         };
-        // Version 0.2 may have left several instances of the caller, so the one at the same host comes first.
+        // Old data may have several instances of the caller, so the one at the same host comes first.
         at_host(&|known| known.machine() == Some(by.address))
             .or_else(|| {
                 let mut own = agent::with_id(view, id, by.address);
@@ -71,7 +71,6 @@ impl Consul {
         replaces_checks: bool,
     ) -> Result<(InstanceId, Revision), Failure> {
         let node = &self.node;
-        let unnamed = if node.has_named_checks(by) { None } else { unnamed_checks::translate(service, &self.rules) };
         let (machine, lifetime, place) = match &service.document.node {
             Some(node) => (node.machine(), Lifetime::Checks, node.name.clone()),
             None => (by.machine(), Lifetime::LeaseOrChecks, by.address.to_string()),
@@ -109,24 +108,17 @@ impl Consul {
                     return Err(Failure::new(StatusCode::BAD_REQUEST, "id_taken", detail));
                 }
             };
-            let mut registration = service.registration(id.clone(), &self.rules);
-            let registered = if let Some(unnamed) = &unnamed {
-                let status = unnamed.add_to(&mut registration, known.as_deref());
-                node.register(by, NewRegistration { registration: registration.pack(), condition, key: None, status })
-                    .await
-            } else {
-                let mut checks = checks.clone();
-                if let Some(known) = &known {
-                    unnamed_checks::keep_states(known, &mut checks);
-                }
-                let status = Some(RegisteredStatus::Now(Status::Active));
-                let new = NewRegistration { registration: registration.pack(), condition, key: None, status };
-                // Nobody would change the checks of `catalog/register` again.
-                let replace = replaces_checks || adopts;
-                let checks = RegisteredChecks { checks, replace, machine: Some(machine.clone()), lifetime };
-                node.register_with_checks(by, new, checks).await
-            };
-            match registered {
+            let registration = service.registration(id.clone(), &self.rules);
+            let mut checks = checks.clone();
+            if let Some(known) = &known {
+                unnamed_checks::keep_states(known, &mut checks);
+            }
+            let status = Some(RegisteredStatus::Now(Status::Active));
+            let new = NewRegistration { registration: registration.pack(), condition, key: None, status };
+            // Nobody would change the checks of `catalog/register` again.
+            let replace = replaces_checks || adopts;
+            let checks = RegisteredChecks { checks, replace, machine: Some(machine.clone()), lifetime };
+            match node.register_with_checks(by, new, checks).await {
                 Err(Error::Refused(Refusal::ConditionFailed { .. })) => {
                     // An instance that the caller cannot see has the id.
                     if condition == Condition::Absent && node.read(by, |view| view.get(&id)).is_none() {
@@ -204,7 +196,7 @@ impl Consul {
 
     /// Changes a check or the maintenance of the caller's machine.
     pub(super) async fn change_machine(&self, by: &ConsulCaller, change: HealthChange) -> Result<Revision, Failure> {
-        // Services from before feature level 7 name no machine.
+        // Services with unnamed checks name no machine.
         for instance in self.node.read(by, |view| agent::of_machine(view, by.address, MACHINE_SERVICES_MAX)) {
             if instance.rare.machine().is_none()
                 && agent::kinship(&instance, by.address) <= Kinship::RegisteredFromThere

@@ -1,108 +1,17 @@
-//! Services as the registry stores them below feature level 7, where it has no named checks: the lease stands for a TTL
-//! check, `health_check` for one check by the nodes, and the document has their IDs.
-//!
-//! Nodes write this form until an upgrade is finished. A service keeps it until it registers again, or changes a check.
+//! Services that old data holds without named checks: the lease stands for a TTL check, `health_check` for one check by
+//! the nodes, and the document has their IDs. A service keeps this form until it registers again, or changes a check.
 
 use rollcall_api::{CheckType, HealthCheck};
-use rollcall_node::checks::{Probe, ProbeHeaders, ProbeMethod, check_plain_url, check_target};
+use rollcall_node::checks::{Probe, ProbeHeaders};
 use rollcall_node::{Address, NewRegistration};
 use rollcall_registry::{
-    CheckState, Condition, Instance, Lifetime, NewCheck, Observed, RegisteredChecks, RegisteredStatus, Registration,
-    Status,
+    CheckState, Condition, Instance, Lifetime, NewCheck, Observed, RegisteredChecks, RegisteredStatus, Status,
 };
 
-use super::checks::{GivenCheck, Source, checked_lease_ms, for_registry, is_loopback};
+use super::checks::{GivenCheck, Source, for_registry};
 use super::document::{CheckDocument, CheckKind, CheckStatus, Document};
-use super::registration::{NewService, Rules};
 use super::status::{self, Check, Finding, GOOD, UNCHECKED};
 use super::view::ServiceView;
-use crate::registration::json_text;
-
-pub(super) struct UnnamedChecks {
-    document: Document,
-    pub(super) health_check: Option<HealthCheck>,
-    /// The lease, if checks by the nodes renew it.
-    checked_lease_ms: Option<u32>,
-}
-
-/// None if the service needs named checks.
-pub(super) fn translate(service: &NewService, rules: &Rules) -> Option<UnnamedChecks> {
-    let has_ttl = service.checks.iter().any(|check| check.ttl_ms().is_some());
-    let mut unnamed =
-        UnnamedChecks { document: service.document.clone(), health_check: None, checked_lease_ms: None };
-    for GivenCheck { id, name, notes, status, source, .. } in &service.checks {
-        let kind = match source {
-            Source::Reports { .. } => CheckKind::Ttl,
-            Source::Nodes(probe, headers) => {
-                let check = health_check(probe, &service.url).filter(|_| headers.is_empty())?;
-                unnamed.health_check = Some(HealthCheck { renews: (!has_ttl).then_some(true), ..check });
-                unnamed.checked_lease_ms = (!has_ttl).then(|| checked_lease_ms(probe).max(rules.limits.ttl_ms_min));
-                CheckKind::of(probe)
-            }
-        };
-        let known = &mut unnamed.document.checks;
-        if known.iter().any(|known| known.kind.is_made_by_nodes() == kind.is_made_by_nodes()) {
-            return None;
-        }
-        let first_status = status.unwrap_or(CheckStatus::Critical);
-        known.push(CheckDocument { id: id.clone(), name: name.clone(), kind, first_status, notes: notes.clone() });
-    }
-    service.document.node.is_none().then_some(unnamed)
-}
-
-/// Such a check sends a plain GET request, or connects to the service's own `url`.
-fn health_check(probe: &Probe, url: &str) -> Option<HealthCheck> {
-    let (target, own) = (Address::parse(&probe.url)?, Address::parse(url)?);
-    let is_own = target.port == own.port && (target.host == own.host || is_loopback(&target.host));
-    let mut check = HealthCheck {
-        interval_ms: Some(probe.interval_ms),
-        timeout_ms: Some(probe.timeout_ms),
-        passes_needed: Some(probe.passes_needed),
-        failures_needed: Some(probe.failures_needed),
-        ..HealthCheck::default()
-    };
-    let is_possible = match CheckKind::of(probe) {
-        CheckKind::Tcp => {
-            check.check_type = Some(CheckType::Tcp);
-            is_own && probe.url.starts_with("tcp:")
-        }
-        CheckKind::Grpc => {
-            check.check_type = Some(CheckType::Grpc);
-            check.service = Some(probe.service.clone()).filter(|service| !service.is_empty());
-            is_own && target.is_secured == own.is_secured && check_target(url, CheckType::Grpc).is_ok()
-        }
-        _ => {
-            check.url = Some(probe.url.clone());
-            probe.method == ProbeMethod::Get && check_plain_url(&probe.url).is_ok()
-        }
-    };
-    let has_tls_options = target.is_secured && (probe.tls_skip_verify || probe.tls_server_name.is_some());
-    (is_possible && !has_tls_options).then_some(check)
-}
-
-impl UnnamedChecks {
-    /// Returns the status of the registration. It keeps the state of the TTL check of `known`, also a missed TTL.
-    pub(super) fn add_to(
-        &self,
-        registration: &mut Registration,
-        known: Option<&Instance>,
-    ) -> Option<RegisteredStatus> {
-        registration.extras.document = Some(self.document.stored());
-        registration.extras.health_check = self.health_check.as_ref().map(json_text);
-        registration.ttl_ms = self.checked_lease_ms.unwrap_or(registration.ttl_ms);
-        let first_status = |document: &Document| {
-            document.checks.iter().find(|check| check.kind == CheckKind::Ttl).map(|check| check.first_status)
-        };
-        let first = first_status(&self.document)?.to_status();
-        let document = known.and_then(|known| Document::from_registration(&known.registration()));
-        let reports = document.as_ref().and_then(first_status).is_some();
-        Some(match known {
-            Some(known) if reports && known.is_lapsed() => RegisteredStatus::Now(Status::Error),
-            Some(_) if !reports => RegisteredStatus::Now(first),
-            Some(_) | None => RegisteredStatus::IfNew(first),
-        })
-    }
-}
 
 /// Gives named checks the states of the unnamed ones that they replace.
 pub(super) fn keep_states(known: &Instance, checks: &mut [NewCheck]) {
@@ -140,7 +49,7 @@ pub(super) fn with_names(instance: &Instance) -> Option<(NewRegistration, Regist
     Some((new, RegisteredChecks { checks, replace: false, machine, lifetime: Lifetime::LeaseOrChecks }))
 }
 
-/// The reverse of [`health_check`].
+/// The named check that does what `health_check` did: a plain GET request, or a connection to the service's own `url`.
 fn probe(check: HealthCheck, url: &str) -> Option<Source> {
     let Address { host, port, is_secured } = Address::parse(url)?;
     let url = match (check.url, check.check_type) {

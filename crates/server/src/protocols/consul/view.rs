@@ -115,7 +115,7 @@ impl<'a> ServiceView<'a> {
         self.machine().map_or(self.host == Host::Ip(agent), |machine| machine == agent)
     }
 
-    /// Traefik tells the replicas of an ID apart by this. Empty for instances that name no machine, as in version 0.2.
+    /// Traefik tells the replicas of an ID apart by this. Empty for instances that name no machine.
     pub(super) fn node_id(&self) -> String {
         let id = |_| uuid::Uuid::from_u128(xxh3_128(self.node().to_ascii_lowercase().as_bytes())).to_string();
         self.instance.rare.machine().map(id).unwrap_or_default()

@@ -116,9 +116,9 @@ async fn write(
     known: Option<&Instance>,
 ) -> Result<Revision, Error> {
     let set = known.and_then(EurekaStatus::client_override);
-    // During an upgrade, an order would outlive the instance. And a registration must end no order.
+    // A registration must end no order.
     let has_orders = node.read(by, |view| !view.orders_for(&id).is_empty());
-    let given = new.overridden.filter(|_| set.is_none() && !has_orders && node.has_named_checks(by));
+    let given = new.overridden.filter(|_| set.is_none() && !has_orders);
     let registered = node.register(by, new.with_registry_id(id.clone(), condition, set.or(given))).await?;
     match given {
         Some(status) => node.set_own_order(by, &id, order_for(status)).await,
@@ -233,8 +233,7 @@ pub(super) async fn set_metadata(
     uri: Uri,
 ) -> Result<Response, Failure> {
     let pairs = query(&uri)?;
-    // Until an upgrade is finished, the node accepts what 0.2 accepted.
-    if pairs.iter().any(|(key, _)| key == ALLOWED_REQUESTERS) && node.has_named_checks(&by) {
+    if pairs.iter().any(|(key, _)| key == ALLOWED_REQUESTERS) {
         return Err(Failure::fault(
             ALLOWED_REQUESTERS,
             "cannot be set here: register the instance again to change it",

@@ -119,7 +119,7 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
         (status = 200, description = "The result for each message", body = KlpResponse),
         (status = 401, description = "`invalid_signature`", body = Problem),
         (status = 403, description = "`unknown_peer`; `own_message`: the message came back to its sender; `wrong_target`: it is for another cluster; `hop_count_exceeded`: it was passed on; `not_trusted`; `not_received`; `peer_paused`; `timestamp_out_of_window`", body = Problem),
-        (status = 409, description = "`message_replayed`: older than the sender's last message; `feature_level_too_low`", body = Problem),
+        (status = 409, description = "`message_replayed`: older than the sender's last message", body = Problem),
         (status = 413, description = "`body_too_large`: more than 4 MiB", body = Problem),
         (status = 415, description = "`unsupported_media_type`: not JSON", body = Problem),
     ),

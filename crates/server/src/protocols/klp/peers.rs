@@ -71,7 +71,6 @@ pub(super) async fn status(State(klp): State<Klp>, by: RequestCaller, uri: Uri) 
     responses(
         WriteRefusals,
         (status = 200, description = "The public key", body = FederationKeyResponse),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
         (status = 504, description = "`outcome_unknown`: the key may have been created", body = Problem),
     ),
 )]
@@ -91,7 +90,7 @@ pub(super) async fn key(State(node): State<Node>, by: RequestCaller, uri: Uri) -
     responses(
         WriteRefusals,
         (status = 201, description = "Added", body = PeerInfo),
-        (status = 409, description = "`peer_exists`: a peer has this name or key; `peer_leaving`: its data is still being deleted; `too_many_peers`; `feature_level_too_low`", body = Problem),
+        (status = 409, description = "`peer_exists`: a peer has this name or key; `peer_leaving`: its data is still being deleted; `too_many_peers`", body = Problem),
         (status = 413, description = "`body_too_large`", body = Problem),
         (status = 415, description = "`unsupported_media_type`: not JSON", body = Problem),
         (status = 504, description = "`outcome_unknown`: the peer may have been added", body = Problem),
@@ -120,7 +119,6 @@ pub(super) async fn add(State(node): State<Node>, by: RequestCaller, request: Re
         WriteRefusals,
         (status = 200, description = "Removed", body = RemovePeerResponse),
         (status = 404, description = "`peer_not_found`", body = Problem),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
         (status = 504, description = "`outcome_unknown`: the peer may have been removed", body = Problem),
     ),
 )]
@@ -147,7 +145,6 @@ pub(super) async fn remove(
         WriteRefusals,
         (status = 200, description = "Paused", body = PeerInfo),
         (status = 404, description = "`peer_not_found`", body = Problem),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
         (status = 504, description = "`outcome_unknown`: the peer may have been paused", body = Problem),
     ),
 )]
@@ -170,7 +167,6 @@ pub(super) async fn pause(
         WriteRefusals,
         (status = 200, description = "Resumed", body = PeerInfo),
         (status = 404, description = "`peer_not_found`", body = Problem),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
         (status = 504, description = "`outcome_unknown`: the peer may have been resumed", body = Problem),
     ),
 )]

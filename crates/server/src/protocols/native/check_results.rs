@@ -88,6 +88,6 @@ async fn answer(
 }
 
 fn unavailable(node: &Node, prober: u64) -> Failure {
-    let detail = format!("node {prober} checks this instance, and does not answer or runs an older version");
+    let detail = format!("node {prober} checks this instance, and does not answer");
     Failure::new(StatusCode::SERVICE_UNAVAILABLE, "checks_unavailable", node.with_names(&detail))
 }

@@ -45,7 +45,7 @@ pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) 
     responses(
         WriteRefusals,
         (status = 200, description = "The service is not down any more, or never was", body = Dismissed),
-        (status = 409, description = "`too_many_rulings`: the tenant has had 10000 dismissals within a day; `feature_level_too_low`", body = Problem),
+        (status = 409, description = "`too_many_rulings`: the tenant has had 10000 dismissals within a day", body = Problem),
     ),
 )]
 pub(super) async fn dismiss(

@@ -22,7 +22,7 @@ use crate::http::{Failure, Faults, Fields, RequestCaller, WriteRefusals, json, o
     responses(
         WriteRefusals,
         (status = 200, description = "The order applies", body = FilterOrderOutcome),
-        (status = 409, description = "`last_instances`: a service would have no instance left, which needs `force`; `too_many_rulings`: the tenant has 1000 such orders; `feature_level_too_low`", body = Problem),
+        (status = 409, description = "`last_instances`: a service would have no instance left, which needs `force`; `too_many_rulings`: the tenant has 1000 such orders", body = Problem),
     ),
 )]
 pub(super) async fn start_maintenance(
@@ -42,7 +42,6 @@ pub(super) async fn start_maintenance(
     responses(
         WriteRefusals,
         (status = 200, description = "The order does not apply any more, or never did", body = FilterOrderOutcome),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
 pub(super) async fn end_maintenance(
@@ -62,7 +61,7 @@ pub(super) async fn end_maintenance(
     responses(
         WriteRefusals,
         (status = 200, description = "The order applies", body = FilterOrderOutcome),
-        (status = 409, description = "`last_instances`: a service would have no instance left, which needs `force`; `feature_level_too_low`", body = Problem),
+        (status = 409, description = "`last_instances`: a service would have no instance left, which needs `force`", body = Problem),
     ),
 )]
 pub(super) async fn start_drain(
@@ -82,7 +81,6 @@ pub(super) async fn start_drain(
     responses(
         WriteRefusals,
         (status = 200, description = "The order does not apply any more, or never did", body = FilterOrderOutcome),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
 pub(super) async fn end_drain(

@@ -32,7 +32,7 @@ const SECRET_IN_SIGNED: &str =
         WriteRefusals,
         (status = 204, description = "The instance has the check"),
         (status = 404, description = "`not_found`", body = Problem),
-        (status = 409, description = "`too_many_rulings`: the instance has 32 checks; `feature_level_too_low`", body = Problem),
+        (status = 409, description = "`too_many_rulings`: the instance has 32 checks", body = Problem),
     ),
 )]
 pub(super) async fn put(
@@ -51,7 +51,6 @@ pub(super) async fn put(
     if check.probe.is_relative() {
         // The client may just have registered at another node.
         node.wait_for_latest(&by).await?;
-        node.require_relative_checks(&by)?;
         let found = node.read(&by, |view| view.get(&id)).ok_or_else(|| services::not_found(&id))?;
         url.push_str(found.instance.registration().url);
     }
@@ -68,7 +67,6 @@ pub(super) async fn register(
     checks: Option<Vec<NamedCheck>>,
 ) -> Result<Registered, Failure> {
     let Some(checks) = checks else { return Ok(node.register(by, new).await?) };
-    node.require_relative_checks(by)?;
     let (url, is_signed) = (new.registration.view().url, new.key.is_some());
     let fault = |check: &NamedCheck| {
         if is_signed && !check.headers.is_empty() {
@@ -111,7 +109,6 @@ fn to_registry(NamedCheck { id, probe, headers, .. }: &NamedCheck) -> NewCheck {
         WriteRefusals,
         (status = 204, description = "The check is removed"),
         (status = 404, description = "`not_found`: no such instance or check", body = Problem),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
 pub(super) async fn remove(

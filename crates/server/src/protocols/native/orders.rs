@@ -28,7 +28,7 @@ use crate::http::{
         WriteRefusals,
         (status = 200, description = "The order applies", body = OrderOutcome),
         (status = 404, description = "`not_found`: no such instance is registered, and the last one with this id was not under maintenance", body = Problem),
-        (status = 409, description = "`too_many_rulings`: 10000 ids of the tenant are under maintenance; `feature_level_too_low`", body = Problem),
+        (status = 409, description = "`too_many_rulings`: 10000 ids of the tenant are under maintenance", body = Problem),
     ),
 )]
 pub(super) async fn start_maintenance(
@@ -51,7 +51,6 @@ pub(super) async fn start_maintenance(
         WriteRefusals,
         (status = 200, description = "The order does not apply any more, or never did", body = OrderOutcome),
         (status = 404, description = "`not_found`: there is no instance with this id, and no order for it", body = Problem),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
 pub(super) async fn end_maintenance(
@@ -75,7 +74,6 @@ pub(super) async fn end_maintenance(
         WriteRefusals,
         (status = 200, description = "The order applies", body = OrderOutcome),
         (status = 404, description = "`not_found`", body = Problem),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
 pub(super) async fn start_drain(
@@ -96,7 +94,6 @@ pub(super) async fn start_drain(
         WriteRefusals,
         (status = 200, description = "The order does not apply any more, or never did", body = OrderOutcome),
         (status = 404, description = "`not_found`", body = Problem),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
 pub(super) async fn end_drain(

@@ -37,7 +37,7 @@ use crate::render::registered_response;
         (status = 200, description = "Replaced or renewed", body = Registered),
         (status = 401, description = "`invalid_signature`", body = Problem),
         (status = 403, description = "`signature_required`: the tenant requires signatures, or the owner has a key; `owner_key_mismatch`: the owner has another key; `owner_mismatch`: the instance belongs to another owner; `signature_replayed`: the owner has replaced or removed this registration", body = Problem),
-        (status = 409, description = "`feature_level_too_low`: an older node could not read the registration; `too_many_owner_keys`; `signatures_changed`", body = Problem),
+        (status = 409, description = "`too_many_owner_keys`; `signatures_changed`", body = Problem),
         (status = 412, description = "`precondition_failed`: the condition does not hold", body = Problem),
         (status = 413, description = "`body_too_large`: more than 64 KiB", body = Problem),
         (status = 415, description = "`unsupported_media_type`: not JSON", body = Problem),

@@ -38,7 +38,7 @@ pub(super) async fn mode(State(node): State<Node>, by: RequestCaller, uri: Uri) 
     responses(
         WriteRefusals,
         (status = 200, description = "The tenant has its own mode", body = SignaturesResponse),
-        (status = 409, description = "`too_many_signature_modes`: 4096 tenants have their own mode; `feature_level_too_low`", body = Problem),
+        (status = 409, description = "`too_many_signature_modes`: 4096 tenants have their own mode", body = Problem),
     ),
 )]
 pub(super) async fn set_mode(
@@ -57,7 +57,6 @@ pub(super) async fn set_mode(
     responses(
         WriteRefusals,
         (status = 200, description = "The tenant has no mode of its own", body = SignaturesResponse),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
 pub(super) async fn unset_mode(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
@@ -101,7 +100,7 @@ pub(super) async fn owner_keys(State(node): State<Node>, by: RequestCaller, uri:
     responses(
         WriteRefusals,
         (status = 200, description = "The owner's key", body = OwnerKeyInfo),
-        (status = 409, description = "`too_many_owner_keys`; `feature_level_too_low`", body = Problem),
+        (status = 409, description = "`too_many_owner_keys`", body = Problem),
     ),
 )]
 pub(super) async fn put_owner_key(
@@ -125,7 +124,6 @@ pub(super) async fn put_owner_key(
         WriteRefusals,
         (status = 200, description = "Removed", body = RemoveOwnerKeyResponse),
         (status = 404, description = "`owner_key_not_found`", body = Problem),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
 pub(super) async fn remove_owner_key(

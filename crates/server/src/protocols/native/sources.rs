@@ -65,7 +65,6 @@ const KEY_IN_URL: &str =
         (status = 200, description = "Replaced or renewed", body = Registered),
         (status = 400, description = "The request is faulty. `tools_not_read`, `card_not_fetched`: the address gave no usable answer", body = Problem),
         (status = 403, description = "`signature_required`, `owner_mismatch`: the tenant or the owner requires signatures", body = Problem),
-        (status = 409, description = "`feature_level_too_low`: `headers` before the upgrade from 0.3 is finished", body = Problem),
         (status = 413, description = "`body_too_large`, `card_too_large`", body = Problem),
         (status = 415, description = "`unsupported_media_type`: not JSON", body = Problem),
     ),

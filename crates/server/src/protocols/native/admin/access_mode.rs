@@ -19,7 +19,7 @@ pub(crate) static ACCESS: Setting<TenantAccess, TenantAccess> = Setting {
     ),
     delete: ("resetAccessMode", "Make the tenant open again"),
     shows: "The setting",
-    conflicts: "`feature_level_too_low`",
+    conflicts: None,
     parse,
     change: |wanted| {
         let is_strict = wanted.is_some_and(|wanted| wanted.mode == api::AccessMode::Strict);

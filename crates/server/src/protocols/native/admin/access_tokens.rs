@@ -39,7 +39,7 @@ const EVERY_TENANT: &str = "*";
     responses(
         WriteRefusals,
         (status = 201, description = "Created", body = IssuedToken),
-        (status = 409, description = "`too_many_tokens`; `feature_level_too_low`: an older node could not read the token", body = Problem),
+        (status = 409, description = "`too_many_tokens`", body = Problem),
         (status = 504, description = "`outcome_unknown`: the token may exist, but its secret is lost", body = Problem),
     ),
 )]

@@ -59,7 +59,7 @@ pub(crate) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) 
     responses(
         WriteRefusals,
         (status = 200, description = "The target. If the node created a secret, only this answer has it", body = SetAlertTargetResponse),
-        (status = 409, description = "`too_many_rulings`: the tenant has 8 targets already; `feature_level_too_low`", body = Problem),
+        (status = 409, description = "`too_many_rulings`: the tenant has 8 targets already", body = Problem),
     ),
 )]
 pub(crate) async fn set_target(
@@ -112,7 +112,6 @@ pub(crate) async fn set_target(
     responses(
         WriteRefusals,
         (status = 200, description = "The target does not exist any more, or never did", body = RemoveAlertTargetResponse),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
 pub(crate) async fn remove(

@@ -4,7 +4,7 @@ use std::io;
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, HeaderValue, Uri, header};
+use axum::http::{HeaderValue, Uri, header};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
@@ -39,23 +39,15 @@ pub(crate) async fn backup(
     State(node): State<Node>,
     by: RequestCaller,
     uri: Uri,
-    headers: HeaderMap,
 ) -> Result<Response, Failure> {
     params::none(&uri)?;
     let BackupStream { backup, freshness, permit: place } = node.backup(&by).await?;
-    let backup = if is_from_version_0_1(&headers) { backup.without_wall_clock() } else { backup };
     let moment = backup.state().clone();
     tracing::info!(revision = %moment.revision, epoch = %moment.epoch, "sending a backup");
     let mut response = Response::new(Body::from_stream(bounded(backup.into_stream(), place, node)));
     describe(&mut response, &moment);
     set_read_headers(&mut response, ReadPoint { revision: moment.revision, freshness });
     Ok(response)
-}
-
-/// The command line of 0.1 discards a backup with a frame that it does not know. Its request has no other sign of what
-/// it can read.
-fn is_from_version_0_1(headers: &HeaderMap) -> bool {
-    headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"rollcall-client/0.1."))
 }
 
 /// Ends the stream after a time limit, because it keeps an old state in memory. The stream also holds the permit, and

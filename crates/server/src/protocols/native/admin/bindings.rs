@@ -47,7 +47,7 @@ pub(crate) async fn issuers(State(node): State<Node>, by: RequestCaller, uri: Ur
     responses(
         WriteRefusals,
         (status = 200, description = "The issuer is stored", body = BindingChange),
-        (status = 409, description = "`too_many_rulings`: there are 64 issuers already; `feature_level_too_low`", body = Problem),
+        (status = 409, description = "`too_many_rulings`: there are 64 issuers already", body = Problem),
     ),
 )]
 pub(crate) async fn set_issuer(
@@ -69,7 +69,6 @@ pub(crate) async fn set_issuer(
     responses(
         WriteRefusals,
         (status = 200, description = "The issuer does not exist any more, or never did", body = BindingChange),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
 pub(crate) async fn remove_issuer(
@@ -105,7 +104,7 @@ pub(crate) async fn rules(State(node): State<Node>, by: RequestCaller, uri: Uri)
     responses(
         WriteRefusals,
         (status = 200, description = "The rule is stored", body = BindingChange),
-        (status = 409, description = "`too_many_rulings`: there are 256 rules already; `feature_level_too_low`", body = Problem),
+        (status = 409, description = "`too_many_rulings`: there are 256 rules already", body = Problem),
     ),
 )]
 pub(crate) async fn set_rule(
@@ -137,7 +136,6 @@ pub(crate) async fn set_rule(
     responses(
         WriteRefusals,
         (status = 200, description = "The rule does not exist any more, or never did", body = BindingChange),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
 pub(crate) async fn remove_rule(

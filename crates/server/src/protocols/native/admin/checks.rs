@@ -22,7 +22,7 @@ pub(crate) static CHECKS: Setting<ChecksRequest, ChecksSetting> = Setting {
     ),
     delete: ("resetChecks", "Check only the tenant's instances that ask for it"),
     shows: "The setting",
-    conflicts: "`feature_level_too_low`",
+    conflicts: None,
     parse,
     change: |wanted| {
         let checks = wanted.map(|ChecksRequest { scope, interval_ms }| TenantChecks {

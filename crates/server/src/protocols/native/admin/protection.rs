@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
-use rollcall_api::{Problem, ProtectionRequest, ProtectionResponse};
+use rollcall_api::{ProtectionRequest, ProtectionResponse};
 use rollcall_node::{Node, rfc3339};
 use rollcall_registry::{ProtectionStatus, SettingChange};
 use serde_json::Value;
@@ -22,7 +22,7 @@ pub(crate) static PROTECTION: Setting<ProtectionRequest, ProtectionResponse> = S
     ),
     delete: ("resetProtection", "Switch the tenant's protection off\n\nHeld instances are removed."),
     shows: "The rule, and whether protection is in force now",
-    conflicts: "`feature_level_too_low`",
+    conflicts: None,
     parse,
     change: |wanted| {
         let protection = wanted.map(translate::protection_in).transpose();
@@ -40,7 +40,6 @@ pub(crate) static PROTECTION: Setting<ProtectionRequest, ProtectionResponse> = S
     responses(
         WriteRefusals,
         (status = 200, description = "Protection is not in force any more, or was not", body = ProtectionResponse),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
 pub(crate) async fn release(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {

@@ -22,7 +22,7 @@ pub(crate) static QUOTA: Setting<QuotaLimits, QuotaResponse> = Setting {
     ),
     delete: ("clearQuota", "Remove the tenant's quotas"),
     shows: "The limits and the use. A limit that is not set is absent",
-    conflicts: "`too_many_quotas`: 10000 tenants have quotas; `feature_level_too_low`",
+    conflicts: Some("`too_many_quotas`: 10000 tenants have quotas"),
     parse,
     change: |limits| Ok(SettingChange::Quota(limits.map(translate::quota_in))),
     answer,

@@ -19,7 +19,7 @@ pub(crate) static RANKING: Setting<RankingRequest, RankingResponse> = Setting {
     ),
     delete: ("resetRanking", "Rank the tenant's results by the default weights again"),
     shows: "The weights",
-    conflicts: "`feature_level_too_low`",
+    conflicts: None,
     parse,
     change: |wanted| {
         let weights = wanted.map(|wanted| translate::rank_weights_in(wanted.weights)).transpose();

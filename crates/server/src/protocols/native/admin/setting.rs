@@ -28,8 +28,8 @@ pub(crate) struct Setting<Wanted, Answer> {
     pub(super) delete: (&'static str, &'static str),
     /// The document's description of what GET returns.
     pub(super) shows: &'static str,
-    /// The same for a PUT that is refused with 409.
-    pub(super) conflicts: &'static str,
+    /// The same for a PUT that is refused with 409, if it can be.
+    pub(super) conflicts: Option<&'static str>,
     pub(super) parse: fn(Value) -> Result<Wanted, Faults>,
     /// The command that sets a value, or without one resets the setting.
     pub(super) change: fn(Option<Wanted>) -> Result<SettingChange, Failure>,
@@ -118,13 +118,13 @@ where
         let describe = || {
             let wanted = ContentBuilder::new().schema(Some(Ref::from_schema_name(Wanted::name()))).build();
             let wanted = RequestBodyBuilder::new().content("application/json", wanted).required(Some(Required::True));
-            let operation = |operation, conflicts| {
-                let operation = self.operation::<WriteRefusals>(operation, "The setting after the change");
-                operation.response("409", documented_answer("Problem", conflicts))
-            };
-            let put = operation(self.put, self.conflicts).request_body(Some(wanted.build()));
+            let operation = |operation| self.operation::<WriteRefusals>(operation, "The setting after the change");
+            let mut put = operation(self.put).request_body(Some(wanted.build()));
+            if let Some(conflicts) = self.conflicts {
+                put = put.response("409", documented_answer("Problem", conflicts));
+            }
             let mut item = PathItem::new(HttpMethod::Put, put);
-            let delete = operation(self.delete, "`feature_level_too_low`");
+            let delete = operation(self.delete);
             item.merge_operations(PathItem::new(HttpMethod::Delete, delete));
             (item, Self::schemas())
         };

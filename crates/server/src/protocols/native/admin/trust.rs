@@ -35,7 +35,7 @@ pub(crate) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) 
     responses(
         WriteRefusals,
         (status = 200, description = "The new setting", body = TrustInfo),
-        (status = 409, description = "`too_many_rulings`: the tenant has settings for 10000 owners; `feature_level_too_low`", body = Problem),
+        (status = 409, description = "`too_many_rulings`: the tenant has settings for 10000 owners", body = Problem),
     ),
 )]
 pub(crate) async fn put(
@@ -61,7 +61,6 @@ pub(crate) async fn put(
     responses(
         WriteRefusals,
         (status = 200, description = "The owner has no setting", body = TrustInfo),
-        (status = 409, description = "`feature_level_too_low`", body = Problem),
     ),
 )]
 pub(crate) async fn remove(
