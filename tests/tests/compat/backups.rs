@@ -4,24 +4,19 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use rollcall_tests::{Cluster, Missing, Node, clean_command, rollcall, skip};
+use rollcall_tests::{Cluster, Node, clean_command, rollcall};
 use serde_json::Value;
 
 use crate::answers::Rules;
 use crate::command_line::run;
-use crate::release::Release;
-use crate::releases::RELEASES;
-use crate::upgrade::assert_cannot_go_back;
+use crate::release::previous_program;
+use crate::upgrade::{assert_cannot_go_back, restart};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-for_each_release!(all_releases_take_backups_before_and_after_the_upgrade);
-async fn all_releases_take_backups_before_and_after_the_upgrade(release: Release) {
-    let programs: Result<Vec<_>, _> = RELEASES.iter().map(|release| release.program()).collect();
-    let (old, programs) = match (release.program(), programs) {
-        (Ok(old), Ok(programs)) => (old, programs),
-        (Err(why), _) | (_, Err(why)) => return skip("backups by the releases", Missing::Release(why)),
-    };
+#[tokio::test]
+async fn both_programs_take_backups_before_and_after_the_upgrade() {
+    let Some(old) = previous_program("backups by the previous release") else { return };
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("backup");
     let mut node = Node::new(directory.path(), "node", Vec::new());
@@ -31,12 +26,9 @@ async fn all_releases_take_backups_before_and_after_the_upgrade(release: Release
     node.api.register("kept", 600_000).await;
     assert_takes_backup(rollcall(), node, &file);
 
-    node.term();
-    assert!(node.wait_for_exit(DEADLINE).await.success());
-    node.set_program(None);
-    node.start();
+    restart(node, None).await;
     node.ready(DEADLINE).await;
-    for (number, program) in programs.iter().map(|program| clean_command(program)).chain([rollcall()]).enumerate() {
+    for (number, program) in [clean_command(&old), rollcall()].into_iter().enumerate() {
         assert_eq!(assert_takes_backup(program, node, &file)["instances"], 1);
         // Until the upgrade is finished, a backup is a way back to the release.
         let restored = file.with_file_name(format!("restored-{number}"));
@@ -44,9 +36,7 @@ async fn all_releases_take_backups_before_and_after_the_upgrade(release: Release
     }
 
     run(rollcall().args(["cluster", "upgrade", "--finish", "--endpoint", &node.client_address()]));
-    for program in &programs {
-        assert_eq!(assert_takes_backup(clean_command(program), node, &file)["instances"], 1);
-    }
+    assert_eq!(assert_takes_backup(clean_command(&old), node, &file)["instances"], 1);
 
     // Now only a backup leads back. An attempt without one does no harm.
     node.api.register("later", 600_000).await;

@@ -14,7 +14,7 @@ pub(crate) const TENANT: &str = "upgrade";
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// So long that an agent can lose some heartbeats when a node restarts.
-const TTL_MS: &str = "10000";
+const TTL: &str = "10s";
 
 /// An agent and a watcher of each version.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl Clients {
         let api = cluster.nodes[0].api.clone().with_tenant(TENANT);
         for (version, program) in versions {
             let id = format!("agent-{version}");
-            let register = ["register", "--id", &id, "--name", "agent", "--url", "http://a", "--ttl-ms", TTL_MS];
+            let register = ["register", "--id", &id, "--name", "agent", "--url", "http://a", "--ttl", TTL];
             let process =
                 start(program, &[&register[..], &["--keep-alive"]].concat(), &cluster.directory().join(&id));
             let revision = wait_until("an agent is registered", DEADLINE, || revision(&api, &id)).await;

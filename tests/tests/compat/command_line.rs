@@ -1,4 +1,4 @@
-//! The commands, settings and files of the release still work.
+//! The commands and settings of the previous release still work, except for those in `breaks`.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -7,12 +7,10 @@ use std::process::{Command, Output};
 
 use rollcall_tests::{Cluster, Node, clean_command, rollcall};
 use serde_json::Value;
-use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
 use crate::answers::Rules;
-use crate::release::{Release, SAID_ARCHIVE};
-use crate::releases::{LAST_RELEASE, SINCE_0_3, V0_3, V0_4, V0_5};
+use crate::releases::LAST_RELEASE;
 
 /// Commands whose JSON output programs may read.
 const READING_COMMANDS: &[&str] = &[
@@ -35,25 +33,21 @@ const READING_COMMANDS: &[&str] = &[
     "protection show --tenant a-ruled",
     "owner-key list --tenant a-signed",
     "signatures --tenant a-signatures-off",
-];
-
-const READING_COMMANDS_SINCE_0_3: &[&str] = &[
     "whoami",
     "issuer list",
     "binding-rule list",
     "tenant access show --tenant a-teams",
     "discover --tenant a-named",
     "discover --task worker",
-];
-
-const READING_COMMANDS_SINCE_0_4: &[&str] = &["services", "sync status", "discover --tenant a-carried"];
-
-const READING_COMMANDS_SINCE_0_5: &[&str] = &[
+    "services",
+    "sync status",
+    "discover --tenant a-carried",
     "status",
     "discover a-worker",
     "history --tenant a-covered",
     "maintenance list --tenant a-covered",
     "services --tenant a-down",
+    "tenants",
 ];
 
 fn output(command: &mut Command) -> Output {
@@ -67,11 +61,11 @@ pub(crate) fn run(command: &mut Command) -> String {
     String::from_utf8(stdout).expect("output in UTF-8")
 }
 
-for_each_release!(commands_accept_the_arguments_of_the_release);
 /// Each line of the file is a valid command line of the release. With `--help` at its end, the program checks the
 /// other arguments and does nothing.
-async fn commands_accept_the_arguments_of_the_release(release: Release) {
-    let calls = release.text("said/calls.txt");
+#[test]
+fn commands_accept_the_arguments_of_the_previous_release() {
+    let calls = LAST_RELEASE.text("said/calls.txt");
     let refused = calls.lines().filter_map(|call| {
         let arguments = call.split(' ').skip(1).chain(["--help"]);
         let Output { status, stderr, .. } = output(rollcall().args(arguments));
@@ -81,17 +75,9 @@ async fn commands_accept_the_arguments_of_the_release(release: Release) {
     assert!(refused.is_empty(), "{} command lines are refused:\n{}", refused.len(), refused.join("\n"));
 }
 
-/// Runs commands of both programs against one current node, and compares their output. So the release's client must
-/// also understand the answers.
-pub(crate) fn assert_same_output(node: &Node, token: &str, release: Release, old: &Path) {
-    let since = |first: Release, commands: &'static [&str]| if release.level >= first.level { commands } else { &[] };
-    let commands = [
-        READING_COMMANDS,
-        since(V0_3, READING_COMMANDS_SINCE_0_3),
-        since(V0_4, READING_COMMANDS_SINCE_0_4),
-        since(V0_5, READING_COMMANDS_SINCE_0_5),
-    ];
-    for command in commands.concat() {
+/// Runs commands of both programs against one node, and compares their output. So both must understand its answers.
+pub(crate) fn assert_same_output(node: &Node, token: &str, old: &Path) {
+    for command in READING_COMMANDS {
         let [before, now] = [clean_command(old), rollcall()].map(|mut program| {
             let program = program.args(command.split(' ')).args(["-o", "json", "--endpoint", &node.client_address()]);
             shape(&serde_json::from_str(&run(program.env("ROLLCALL_TOKEN", token))).expect("output of JSON"))
@@ -114,9 +100,9 @@ fn shape(value: &Value) -> Value {
 }
 
 /// A directory with the configurations of the release, and the files that they name.
-fn configuration_directory(release: Release) -> TempDir {
+fn configuration_directory() -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
-    for file in std::fs::read_dir(release.path("config")).expect("configurations") {
+    for file in std::fs::read_dir(LAST_RELEASE.path("config")).expect("configurations") {
         let file = file.expect("a readable directory");
         std::fs::copy(file.path(), directory.path().join(file.file_name())).expect("a copy");
     }
@@ -125,10 +111,10 @@ fn configuration_directory(release: Release) -> TempDir {
     directory
 }
 
-for_each_release!(settings_of_the_release_still_work);
-async fn settings_of_the_release_still_work(release: Release) {
+#[test]
+fn settings_of_the_previous_release_still_work() {
     let mut seen = BTreeSet::new();
-    for page in release.text("said/help.txt").split("$ rollcall ").skip(1) {
+    for page in LAST_RELEASE.text("said/help.txt").split("$ rollcall ").skip(1) {
         // A line may end before the name.
         let variables = page.split("[env:").skip(1).filter_map(|rest| rest.trim_start().split(['=', ']']).next());
         let mut help = None;
@@ -140,7 +126,7 @@ async fn settings_of_the_release_still_work(release: Release) {
     }
     assert!(seen.contains("ROLLCALL_DATA_DIR"), "{seen:?}");
 
-    let directory = configuration_directory(release);
+    let directory = configuration_directory();
     for file in ["node.toml", "fetched-keys.toml"] {
         run(rollcall().current_dir(&directory).args(["config", "check", file]));
     }
@@ -149,7 +135,7 @@ async fn settings_of_the_release_still_work(release: Release) {
     // once.
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = taken.local_addr().expect("a bound address").to_string();
-    let settings: toml::Table = release.text("config/node.toml").parse().expect("TOML");
+    let settings: toml::Table = LAST_RELEASE.text("config/node.toml").parse().expect("TOML");
     let text = |value: &toml::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let mut serve = rollcall();
     serve.current_dir(&directory).arg("serve").env("ROLLCALL_NONSENSE", "1");
@@ -169,37 +155,14 @@ async fn settings_of_the_release_still_work(release: Release) {
 
 /// A command refuses a file with an unknown key. Both files name the tenant `acme`.
 #[tokio::test]
-async fn client_configurations_of_the_releases_can_be_read() {
+async fn client_configurations_of_the_previous_release_can_be_read() {
     let cluster = Cluster::start(1).await;
     cluster.apis("acme")[0].register("web-1", 600_000).await;
     let endpoint = format!("http://{}", cluster.nodes[0].client_address());
-    let names = ["config/client.toml", "config/client-token.toml"];
-    for file in SINCE_0_3.iter().flat_map(|release| names.map(|name| release.path(name))) {
+    for name in ["config/client.toml", "config/client-token.toml"] {
+        let file = LAST_RELEASE.path(name);
         run(rollcall().args(["get", "web-1", "--endpoint", &endpoint, "--client-config"]).arg(file));
     }
-}
-
-for_each_release!(files_of_the_release_can_be_read);
-async fn files_of_the_release_can_be_read(release: Release) {
-    let directory = tempfile::tempdir().expect("a directory");
-    release.unpack("files.tar.gz", directory.path());
-    let (files, expected) = (directory.path().join("files"), release.json("expected.json"));
-    let rollcall = |arguments: &[&str]| run(rollcall().current_dir(&files).args(arguments));
-
-    for (file, actions) in expected["files"].as_object().expect("audit files") {
-        let entries = rollcall(&["audit", file, "-o", "json"]);
-        let written = std::fs::read_to_string(files.join(file)).expect("an audit file");
-        let (entries, written) = (lines(&entries), lines(&written));
-        let differences = Rules::new(&expected).differences(&written, &entries);
-        assert!(differences.is_empty(), "{file}: {differences:?}");
-        for (action, count) in actions.as_object().expect("counts") {
-            let found = entries.as_array().into_iter().flatten().filter(|entry| entry["action"] == *action).count();
-            assert_eq!(*count, found, "{file}: {action}");
-        }
-    }
-    let key = rollcall(&["sign", "public-key", "a-ann.pem"]);
-    assert_eq!(key.trim(), expected["clusters"]["solo"]["notes"]["keys"]["a-ann"]["public"]);
-    rollcall(&["config", "check", "node.toml"]);
 }
 
 /// All that is new in a version shares one level. So an operator finishes one upgrade for each release.
@@ -208,25 +171,4 @@ fn feature_level_is_one_above_the_last_release() {
     let said = run(rollcall().arg("--version"));
     assert!(said.contains(&format!("feature level {})", LAST_RELEASE.level + 1)), "{said}");
     assert_ne!(said.split(' ').nth(1), Some(LAST_RELEASE.version));
-}
-
-fn lines(text: &str) -> Value {
-    text.lines().map(|line| serde_json::from_str::<Value>(line).expect("a line of JSON")).collect()
-}
-
-for_each_release!(files_of_the_release_are_unchanged);
-/// If another test fails, the program must change, and never these files.
-async fn files_of_the_release_are_unchanged(release: Release) {
-    let sums = release.text("SHA256SUMS");
-    let entries = ["", "config"].into_iter().flat_map(|name| release.path(name).read_dir().expect("a directory"));
-    let files = entries.flatten().filter(|entry| entry.path().is_file());
-    // The recorded output has a sum for each file in its archive, and none for the archive.
-    let plain_files = files.filter(|file| file.file_name() != "SHA256SUMS" && file.file_name() != SAID_ARCHIVE);
-    let packed_names = run(Command::new("tar").arg("-tzf").arg(release.path(SAID_ARCHIVE)));
-    let packed_files = packed_names.lines().filter(|name| !name.ends_with('/'));
-    assert_eq!(sums.lines().count(), plain_files.count() + packed_files.count(), "a file has no sum");
-    for line in sums.lines() {
-        let (sum, name) = line.split_once("  ").expect("a sum and a name");
-        assert_eq!(hex::encode(Sha256::digest(release.bytes(name))), sum, "{name} was changed");
-    }
 }

@@ -1,10 +1,10 @@
-//! A cluster of a release's Compose file upgrades with its names and volumes. Each file works with each image.
+//! A cluster of the previous release's Compose file upgrades with its names and volumes. Each file works with each image.
 
-use rollcall_tests::{Compose, Missing, skip};
+use rollcall_tests::Compose;
 use serde_json::Value;
 
-use crate::release::Release;
-use crate::releases::{V0_2, V0_3, V0_4, V0_5};
+use crate::release::previous_program;
+use crate::releases::LAST_RELEASE;
 
 /// The cluster and the id of each node, once all are ready.
 async fn identities(compose: &Compose) -> Vec<(Value, Value)> {
@@ -18,31 +18,9 @@ async fn identities(compose: &Compose) -> Vec<(Value, Value)> {
 }
 
 #[tokio::test]
-async fn compose_cluster_of_0_2_upgrades_with_its_volumes() {
-    upgrade(V0_2).await;
-}
-
-#[tokio::test]
-async fn compose_cluster_of_0_3_upgrades_with_its_volumes() {
-    upgrade(V0_3).await;
-}
-
-#[tokio::test]
-async fn compose_cluster_of_0_4_upgrades_with_its_volumes() {
-    upgrade(V0_4).await;
-}
-
-#[tokio::test]
-async fn compose_cluster_of_0_5_upgrades_with_its_volumes() {
-    upgrade(V0_5).await;
-}
-
-async fn upgrade(release: Release) {
-    let released_file = format!("tests/tests/compat/compose-{}.yml", release.short_version());
-    let program = match release.program() {
-        Ok(program) => program,
-        Err(reason) => return skip("the upgrade of a Compose cluster", Missing::Release(reason)),
-    };
+async fn compose_cluster_of_the_previous_release_upgrades_with_its_volumes() {
+    let released_file = format!("tests/tests/compat/compose-{}.yml", LAST_RELEASE.short_version());
+    let Some(program) = previous_program("the upgrade of a Compose cluster") else { return };
     let Some(compose) = Compose::prepare("upgrade", &released_file) else { return };
     let released_image = compose.docker.build_image(&program, "released");
     compose.run(&format!("ROLLCALL_IMAGE={released_image} docker compose up -d"));
@@ -60,7 +38,6 @@ async fn upgrade(release: Release) {
     for index in 0..3 {
         compose.wait_for_instances(index, &["web-1"]).await;
     }
-    // The image of 0.2 had no such directory when it got the volume.
     let backup = ["exec", &compose.container(1), "rollcall", "cluster", "backup", "/backups/upgraded.backup"];
     compose.docker.docker(&backup);
 

@@ -1,22 +1,19 @@
-//! P1, P2: nodes of a release and of the current version elect each other, and install each other's snapshots.
+//! P1, P2: nodes of the previous release and of the current version elect each other, and install each other's snapshots.
 
 use std::time::Duration;
 
-use rollcall_tests::{Cluster, Missing, Node, skip, wait_until};
+use rollcall_tests::{Cluster, Node, wait_until};
 
-use crate::release::Release;
+use crate::release::previous_program;
 use crate::upgrade::{restart, transfer_leadership};
 
 /// Only a takeover elects a leader in time, and the log is soon purged.
 const FLAGS: &str =
     "--election-timeout-ms-min 60000 --election-timeout-ms-max 120000 --snapshot-entries 20 --log-entries-kept 1";
 
-for_each_release!(p1_p2_either_version_takes_over_and_sends_a_snapshot_to_the_other);
-async fn p1_p2_either_version_takes_over_and_sends_a_snapshot_to_the_other(release: Release) {
-    let old = match release.program() {
-        Ok(old) => old,
-        Err(why) => return skip("elections and snapshots between versions", Missing::Release(why)),
-    };
+#[tokio::test]
+async fn p1_p2_either_version_takes_over_and_sends_a_snapshot_to_the_other() {
+    let Some(old) = previous_program("elections and snapshots between versions") else { return };
     let directory = tempfile::tempdir().expect("a temporary directory");
     let flags = || FLAGS.split(' ').map(str::to_owned).collect();
     let mut nodes = ["a", "b", "c"].map(|name| Node::new(directory.path(), name, flags()));

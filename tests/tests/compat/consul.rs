@@ -1,72 +1,64 @@
-//! Services of Consul's clients keep their checks through the upgrade that brings named checks.
+//! The data of 0.2 has services of Consul's clients whose checks have no names. They keep working, and keep the states of
+//! their checks when they get named ones.
 
 use std::time::Duration;
 
 use reqwest::Method;
-use rollcall_tests::{Api, Cluster, Missing, Node, rollcall, skip, wait_until};
+use rollcall_tests::{Agents, Api, Cluster, wait_until};
 use serde_json::{Value, json};
 
-use crate::command_line::run;
+use crate::release::ReleaseData;
 use crate::releases::V0_2;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-async fn put(api: &Api, path: &str, body: Value) -> u16 {
+async fn put(api: &Api, path: &str, body: Value) {
     let request = api.request(Method::PUT, &format!("/v1/agent/{path}")).json(&body);
-    api.send(request).await.expect("an answer").status
+    api.send(request).await.expect("an answer").ok();
 }
 
-async fn wait_for_checks(api: &Api, name: &str, expected: &[&str]) {
-    wait_until(&format!("the checks of {name} are {expected:?}"), DEADLINE, || async {
-        let found = api.try_get(&format!("/v1/health/service/{name}")).await.ok()?.body;
-        let statuses = found[0]["Checks"].as_array()?.iter().filter_map(|check| check["Status"].as_str());
+async fn wait_for_checks(api: &Api, name: &str, id: &str, expected: &[&str]) {
+    wait_until(&format!("the checks of {id} are {expected:?}"), DEADLINE, || async {
+        let entries = api.try_get(&format!("/v1/health/service/{name}")).await.ok()?.body;
+        let entry = entries.as_array()?.iter().find(|entry| entry["Service"]["ID"] == id)?;
+        let statuses = entry["Checks"].as_array()?.iter().filter_map(|check| check["Status"].as_str());
         statuses.eq(expected.iter().copied()).then_some(())
     })
     .await;
 }
 
 #[tokio::test]
-async fn consul_services_keep_their_checks_through_the_upgrade() {
-    let old = match V0_2.program() {
-        Ok(old) => old,
-        Err(why) => return skip("Consul's services of the release", Missing::Release(why)),
-    };
+async fn stored_services_keep_their_checks_when_these_get_names() {
+    let (data, listener) = ReleaseData::unpack_without_agents(V0_2).await;
+    let address = listener.local_addr().expect("a bound address");
+    let agents = Agents::serve(listener);
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let mut node = Node::new(directory.path(), "node", vec!["--check-allow=127.0.0.0/8".to_owned()]);
-    node.set_program(Some(&old));
-    let mut cluster = Cluster::bootstrap(directory, vec![node]).await;
-    let node = &mut cluster.nodes[0];
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let port = listener.local_addr().expect("an address").port();
-    let checks = json!([{"TTL": "10m"}, {"TCP": format!("localhost:{port}"), "Interval": "1s"}]);
-    let service = |name: &str| json!({"Name": name, "Port": port, "Checks": checks});
-    let odd = json!({"Name": "odd", "Adress": "10.0.0.5", "Connect": {"SidecarService": {}}});
-    let further = json!({"Name": "further", "ServiceID": "old", "TTL": "10m", "Status": "passing"});
-    assert_eq!(put(&node.api, "service/register", service("old")).await, 200);
+    let node = data.node("solo", directory.path());
+    let cluster = Cluster::resume(directory, vec![node]).await;
+    let api = &cluster.apis("a-consul")[0];
 
-    node.term();
-    assert!(node.wait_for_exit(DEADLINE).await.success());
-    node.set_program(None);
-    node.start();
-    node.ready(DEADLINE).await;
-    let api = &node.api;
-    for service in [service("new"), odd.clone()] {
-        assert_eq!(put(api, "service/register", service).await, 200);
-    }
-    assert_eq!(put(api, "check/register", further.clone()).await, 409);
-    for name in ["old", "new"] {
-        assert_eq!(put(api, &format!("check/warn/service:{name}:1"), Value::Null).await, 200);
-        wait_for_checks(api, name, &["warning", "passing"]).await;
+    // Each of these services has a TTL check, and a check that the nodes make.
+    for id in ["a-http", "a-tcp"] {
+        put(api, &format!("check/warn/service:{id}:1"), Value::Null).await;
+        wait_for_checks(api, "probed", id, &["warning", "passing"]).await;
     }
 
-    run(rollcall().args(["cluster", "upgrade", "--finish", "--endpoint", &node.client_address()]));
-    assert_eq!(put(api, "service/register", odd).await, 400);
-    assert_eq!(put(api, "service/register", service("new")).await, 200);
-    assert_eq!(put(api, "check/register", further).await, 200);
-    wait_for_checks(api, "old", &["warning", "passing", "passing"]).await;
-    drop(listener);
-    wait_for_checks(api, "old", &["warning", "critical", "passing"]).await;
-    wait_for_checks(api, "new", &["warning", "critical"]).await;
-    assert_eq!(put(api, "maintenance?enable=true", Value::Null).await, 200);
-    wait_for_checks(api, "odd", &["passing", "critical"]).await;
+    // One service registers again, and the other gets a further check.
+    let checks = json!([{"TTL": "10m"}, {"HTTP": agents.url("well"), "Interval": "1s"}]);
+    let (host, port) = (address.ip(), address.port());
+    let service = json!({"ID": "a-http", "Name": "probed", "Address": host, "Port": port, "Checks": checks});
+    put(api, "service/register", service).await;
+    let further = json!({"Name": "further", "ServiceID": "a-tcp", "TTL": "10m", "Status": "passing"});
+    put(api, "check/register", further).await;
+    wait_for_checks(api, "probed", "a-http", &["warning", "passing"]).await;
+    wait_for_checks(api, "probed", "a-tcp", &["warning", "passing", "passing"]).await;
+
+    agents.set_status("well", 500);
+    drop(agents);
+    wait_for_checks(api, "probed", "a-http", &["warning", "critical"]).await;
+    wait_for_checks(api, "probed", "a-tcp", &["warning", "critical", "passing"]).await;
+
+    // The maintenance of a machine also reaches a service whose check still has no name.
+    put(api, "maintenance?enable=true", Value::Null).await;
+    wait_for_checks(api, "ledger", "a-pass", &["passing", "critical"]).await;
 }

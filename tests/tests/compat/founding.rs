@@ -1,20 +1,17 @@
-//! Founders beside a node of a release, and on its data.
+//! Founders beside a node of the previous release, and on the data of interrupted founders.
 
 use std::time::Duration;
 
-use rollcall_tests::{Cluster, Missing, Node, skip, wait_until};
+use rollcall_tests::{Cluster, Node, wait_until};
 
-use crate::release::{Release, ReleaseData};
-use crate::releases::{SINCE_0_3, V0_3};
+use crate::release::{Release, ReleaseData, previous_program};
+use crate::releases::{LAST_RELEASE, SINCE_0_3};
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
-for_each_release!(p17_node_of_the_release_never_counts_as_empty);
-async fn p17_node_of_the_release_never_counts_as_empty(release: Release) {
-    let program = match release.program() {
-        Ok(program) => program,
-        Err(why) => return skip("founding beside a release", Missing::Release(why)),
-    };
+#[tokio::test]
+async fn p17_node_of_the_previous_release_never_counts_as_empty() {
+    let Some(program) = previous_program("founding beside the previous release") else { return };
     let directory = tempfile::tempdir().expect("a temporary directory");
     let [mut old, mut new] = ["old", "new"].map(|name| Node::new(directory.path(), name, Vec::new()));
     let join = format!("--join={},{}", old.peer_address(), new.peer_address());
@@ -27,8 +24,7 @@ async fn p17_node_of_the_release_never_counts_as_empty(release: Release) {
     old.start();
     configure(&mut new);
     new.start();
-    let why = if release.level < V0_3.level { "is starting" } else { "runs without `bootstrap_expect`" };
-    let has_asked = || async { new.log().contains(why).then_some(()) };
+    let has_asked = || async { new.log().contains("runs without `bootstrap_expect`").then_some(()) };
     wait_until("the founder has asked the empty node", DEADLINE, has_asked).await;
     assert!(!new.api.is_ready().await);
 
@@ -76,7 +72,9 @@ async fn resume_founders(release: Release) {
         for (number, node) in (1..).zip(&cluster.nodes) {
             let status = node.api.status().await.expect("a status");
             assert_eq!(status["cluster_id"], data.expected["founders"][stage], "{stage}");
-            assert_eq!([&status["node_id"], &status["feature_level"]], [number, release.level].each_ref(), "{stage}");
+            assert_eq!(status["node_id"], number, "{stage}");
+            // Older founders agreed on a lower level, which the cluster raises before it serves.
+            assert_eq!(status["feature_level"], LAST_RELEASE.level, "{stage} of {}", release.version);
         }
         cluster.nodes[0].api.register("first", 600_000).await;
         cluster.assert_equal_digests().await;
@@ -84,23 +82,14 @@ async fn resume_founders(release: Release) {
 }
 
 #[tokio::test]
-async fn founders_of_both_versions_found_a_cluster_at_the_level_of_the_release() {
-    for &release in SINCE_0_3 {
-        found_with_both_versions(release).await;
-    }
-}
-
-async fn found_with_both_versions(release: Release) {
-    let program = match release.program() {
-        Ok(program) => program,
-        Err(why) => return skip("founding with a release", Missing::Release(why)),
-    };
+async fn founders_of_both_versions_found_a_cluster_at_the_level_of_the_previous_release() {
+    let Some(program) = previous_program("founding with the previous release") else { return };
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut nodes = ["new", "old"].map(|name| Node::new(directory.path(), name, vec!["--bootstrap-expect=2".into()]));
     let join = format!("--join={}", nodes.each_ref().map(Node::peer_address).join(","));
     nodes.iter_mut().for_each(|node| node.add_argument(&join));
     nodes[1].set_program(Some(&program));
     let cluster = Cluster::resume(directory, nodes.into()).await;
-    assert_eq!(cluster.nodes[0].api.status().await.expect("a status")["feature_level"], release.level);
+    assert_eq!(cluster.nodes[0].api.status().await.expect("a status")["feature_level"], LAST_RELEASE.level);
     cluster.assert_equal_digests().await;
 }

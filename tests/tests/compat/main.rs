@@ -1,12 +1,11 @@
-//! Checks that the current program is compatible with each release. It opens the release's data, and nodes of both
-//! versions form one cluster. Every command, setting, route, field and metric of the release still works, and so do
-//! programs that use its SDKs.
+//! Checks the two promises of compatibility. The stored data of every release opens. The previous release works beside
+//! this one, as nodes and as clients, and programs that follow its manual keep working, except for those in `breaks`.
 //!
-//! The files of the releases are in `tests/compat`, and the README there describes them. Some tests need the release's
-//! program. Without it, they are skipped.
+//! The recorded files are in `tests/compat`, and the README there describes them. Some tests need the program of the
+//! previous release, and report a skip without it.
 //!
-//! Read in this order: `releases` (the list), `release` (the files and the program), `answers` (the comparison), `data`,
-//! `upgrade`, `clients`, `backups`, `command_line`, `openapi`, `metrics`, `side_by_side` and its `requests`, the SDKs.
+//! Read `releases`, `release` and `answers` first. Then `data` leads to the tests of stored data, and `upgrade` to those
+//! of the previous release.
 
 #[macro_use]
 mod releases;
@@ -20,9 +19,9 @@ mod compose;
 mod consensus;
 mod consul;
 mod data;
+mod files;
 mod founding;
 mod graces;
-mod members;
 mod metrics;
 mod migration;
 mod new_clients;

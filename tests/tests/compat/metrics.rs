@@ -1,17 +1,17 @@
-//! The metrics of the release, which dashboards and alerts may use.
+//! The metrics of the previous release, which dashboards and alerts may use.
 
 use std::collections::BTreeSet;
 
 use reqwest::Method;
 use rollcall_tests::{Api, Cluster};
 
-use crate::release::Release;
+use crate::releases::LAST_RELEASE;
 
-for_each_release!(node_with_tls_has_the_metrics_of_the_release);
 /// The test of the upgrade checks all other metrics.
-async fn node_with_tls_has_the_metrics_of_the_release(release: Release) {
+#[tokio::test]
+async fn node_with_tls_has_the_metrics_of_the_previous_release() {
     let cluster = Cluster::start_with_tls(1).await;
-    assert_all_present(&cluster.nodes[0].api, release, "said/metrics-tls.txt").await;
+    assert_all_present(&cluster.nodes[0].api, "said/metrics-tls.txt").await;
 }
 
 /// Whether the value of a label may differ: the id of a node, the version of the program, or the boot of the machine.
@@ -20,10 +20,10 @@ fn is_free(key: &str, value: &str) -> bool {
 }
 
 /// Checks that a node has every series in a file of the release, with the same name, type and labels.
-pub(crate) async fn assert_all_present(api: &Api, release: Release, file: &str) {
+pub(crate) async fn assert_all_present(api: &Api, file: &str) {
     let answer = api.request(Method::GET, "/metrics").send().await.expect("metrics");
     let now = series(&answer.text().await.expect("metrics are text"));
-    let before = series(&release.text(file));
+    let before = series(&LAST_RELEASE.text(file));
     let missing: Vec<&String> = before.difference(&now).collect();
     assert!(missing.is_empty(), "{} series are missing:\n{missing:#?}", missing.len());
 }

@@ -1,20 +1,16 @@
-//! Compares the OpenAPI documents. The current API must accept all that clients of the release send, and return all
+//! Compares the OpenAPI documents. The current API must accept all that clients of the previous release send, and return all
 //! that they read.
 
 use rollcall_tests::workspace;
 use serde_json::{Map, Value, json};
 
-use crate::release::Release;
+use crate::releases::LAST_RELEASE;
 
-/// Answers that repeat a word of the request. A client of the release never sends the new word, so it never gets it.
-const REPEATED: [(&str, &str); 1] = [("0.1.0", "get /api/services/pick: 200.strategy: its enum")];
-
-for_each_release!(http_api_is_compatible_with_the_release);
-async fn http_api_is_compatible_with_the_release(release: Release) {
+#[test]
+fn http_api_is_compatible_with_the_previous_release() {
     let now = std::fs::read_to_string(workspace().join("docs/openapi.json")).expect("the current document");
     let now: Value = serde_json::from_str(&now).expect("it is JSON");
-    let mut faults = breaking_changes(&release.json("said/openapi.json"), &now);
-    faults.retain(|fault| !REPEATED.iter().any(|(version, at)| *version == release.version && fault.starts_with(at)));
+    let faults = breaking_changes(&LAST_RELEASE.json("said/openapi.json"), &now);
     assert!(faults.is_empty(), "{} breaking changes:\n{}", faults.len(), faults.join("\n"));
 }
 

@@ -1,5 +1,5 @@
-//! The Python SDK of a release works with current nodes, and programs that were written for it work with the current
-//! SDK. The release's own tests stand for such programs.
+//! The Python SDK of the previous release works with current nodes, and programs that were written for it work with the
+//! current SDK. The release's own tests stand for such programs.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,8 +9,7 @@ use rollcall_tests::{Missing, binary_path, python_command, python_tool, skip, wo
 use tempfile::TempDir;
 
 use crate::command_line::run;
-use crate::release::Release;
-use crate::releases::SINCE_0_2;
+use crate::releases::LAST_RELEASE;
 
 const ARCHIVE: &str = "python-sdk.tar.gz";
 
@@ -21,13 +20,6 @@ const FILES: [&str; 4] = ["test_registrations.py", "test_search.py", "test_watch
 /// release cannot be mended.
 const WITHOUT_SHORT_LEASES: &str =
     "not (lease_is_renewed or survives_a_blocked_loop or lost_lease or newer_registration)";
-
-/// The tests of the releases leave an error of `urllib` unclosed, and their SDKs a call that is cancelled before it
-/// begins. Today's Python warns of both, and these tests treat warnings as errors.
-const KNOWN_WARNINGS: [&str; 2] = [
-    "-Wignore:Implicitly cleaning up <HTTPError:ResourceWarning",
-    "-Wignore:coroutine 'Inbox.wait' was never awaited:RuntimeWarning",
-];
 
 /// Tries the heartbeats in their place, with a longer lease.
 const HEARTBEAT_TEST: &str = r#"
@@ -42,25 +34,21 @@ def test_nodes_accept_heartbeats(real: Cluster) -> None:
         assert client.get(me.id).lease_id == first.lease_id
 "#;
 
-/// The unpacked SDK of a release.
+/// The unpacked SDK of the previous release.
 struct Sdk {
-    release: Release,
     python: PathBuf,
     directory: TempDir,
 }
 
 impl Sdk {
-    fn of_all_releases() -> Vec<Self> {
+    fn unpack() -> Option<Self> {
         let Some(python) = python_tool("python-sdk", "python") else {
-            skip("the Python SDK of the releases", Missing::Tool("pytest"));
-            return Vec::new();
+            skip("the Python SDK of the previous release", Missing::Tool("pytest"));
+            return None;
         };
-        let unpack = |&release: &Release| {
-            let directory = tempfile::tempdir().expect("a temporary directory");
-            release.unpack(ARCHIVE, directory.path());
-            Self { release, python: python.clone(), directory }
-        };
-        SINCE_0_2.iter().map(unpack).collect()
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        LAST_RELEASE.unpack(ARCHIVE, directory.path());
+        Some(Self { python, directory })
     }
 
     /// Python, with the SDK of the checkout at `root`.
@@ -77,9 +65,9 @@ impl Sdk {
         command.args(["-m", "pytest", "-q", "-k", &format!("{chosen} and {WITHOUT_SHORT_LEASES}")]).args(FILES);
         let heartbeats = self.directory.path().join("sdk/python/tests/test_heartbeat.py");
         std::fs::write(&heartbeats, HEARTBEAT_TEST).expect("a new file");
-        command.arg(heartbeats).args(KNOWN_WARNINGS);
+        command.arg(heartbeats);
         let said = run(command.env("ROLLCALL_BIN", binary_path("rollcall", "rollcall", "ROLLCALL_BIN")));
-        assert!(!said.contains(" skipped"), "{}: {said}", self.release.version);
+        assert!(!said.contains(" skipped"), "{said}");
     }
 
     fn interface(&self, root: &Path) -> BTreeSet<String> {
@@ -89,24 +77,21 @@ impl Sdk {
 }
 
 #[test]
-fn sdk_of_each_release_works_with_current_nodes() {
-    for sdk in Sdk::of_all_releases() {
-        let root = sdk.directory.path();
-        let version =
-            run(sdk.python(root).args(["-c", "import rollcall_client; print(rollcall_client.__version__)"]));
-        assert_eq!(version.trim(), sdk.release.version);
-        sdk.assert_tests_pass(root, "nodes");
-    }
+fn sdk_of_the_previous_release_works_with_current_nodes() {
+    let Some(sdk) = Sdk::unpack() else { return };
+    let root = sdk.directory.path();
+    let version = run(sdk.python(root).args(["-c", "import rollcall_client; print(rollcall_client.__version__)"]));
+    assert_eq!(version.trim(), LAST_RELEASE.version);
+    sdk.assert_tests_pass(root, "nodes");
 }
 
 #[test]
-fn programs_of_each_release_work_with_the_current_sdk() {
-    for sdk in Sdk::of_all_releases() {
-        let (before, now) = (sdk.interface(sdk.directory.path()), sdk.interface(&workspace()));
-        assert!(before.iter().any(|line| line.starts_with("Client.register takes")), "{before:#?}");
-        let lost: Vec<_> = before.difference(&now).collect();
-        assert!(lost.is_empty(), "true in {}, but not now: {lost:#?}", sdk.release.version);
-        // The test of pages sets a private constant.
-        sdk.assert_tests_pass(&workspace(), "[fake] and not all_pages");
-    }
+fn programs_of_the_previous_release_work_with_the_current_sdk() {
+    let Some(sdk) = Sdk::unpack() else { return };
+    let (before, now) = (sdk.interface(sdk.directory.path()), sdk.interface(&workspace()));
+    assert!(before.iter().any(|line| line.starts_with("Client.register takes")), "{before:#?}");
+    let lost: Vec<_> = before.difference(&now).collect();
+    assert!(lost.is_empty(), "true in {}, but not now: {lost:#?}", LAST_RELEASE.version);
+    // The test of pages sets a private constant.
+    sdk.assert_tests_pass(&workspace(), "[fake] and not all_pages");
 }

@@ -6,15 +6,17 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use rollcall_tests::{Agents, Node, clean_command, rollcall, wait_until, workspace};
+use rollcall_tests::{Agents, Missing, Node, clean_command, rollcall, skip, wait_until, workspace};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
+use crate::releases::LAST_RELEASE;
+
 /// Longer than all tests with the release's clusters take together.
 const OTHERS_DEADLINE: Duration = Duration::from_secs(400);
 
-/// The recorded output of a release's program. It is packed, so that a search of the repository does not find it.
+/// The recorded output of the previous release's program. It is packed, so that a search of the repository does not find it.
 pub(crate) const SAID_ARCHIVE: &str = "said.tar.gz";
 
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +28,7 @@ pub(crate) struct Release {
 }
 
 impl Release {
-    /// Such as `0.2`.
+    /// Such as `0.6`.
     pub(crate) fn short_version(self) -> &'static str {
         self.version.strip_suffix(".0").unwrap_or(self.version)
     }
@@ -75,6 +77,11 @@ impl Release {
         assert_eq!(said.split_whitespace().nth(1), Some(self.version), "the version of {}", program.display());
         Ok(program)
     }
+}
+
+/// The program of the previous release. If it is missing, the running test reports that it leaves out `what`.
+pub(crate) fn previous_program(what: &str) -> Option<PathBuf> {
+    LAST_RELEASE.program().map_err(|why| skip(what, Missing::Release(why))).ok()
 }
 
 /// Copies of the release's clusters, and their expected answers.

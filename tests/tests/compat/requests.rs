@@ -1,7 +1,7 @@
 //! Makes random requests for the routes that agents use most: valid ones, and ones with several faults.
 //!
-//! Input that only the current program accepts is left out, such as a byte order mark or `3.0` for a whole number.
-//! After such a request, the nodes of the two versions would hold different instances.
+//! Leave out input that only the current program accepts. After such a request, the nodes of the two versions would
+//! hold different instances.
 
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};

@@ -1,27 +1,25 @@
-//! A node of the release and a current one get the same random requests, and must give the same answers. This finds
-//! changes to parsing, storing and rendering for which the stored answers have no example.
+//! A node of the previous release and a current one get the same random requests, and must give the same answers. This
+//! finds changes to parsing, storing and rendering for which the stored answers have no example.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use reqwest::header::CONTENT_TYPE;
-use rollcall_tests::{Answer, Api, Cluster, Missing, Node, skip};
+use rollcall_tests::{Answer, Api, Cluster, Node};
 
 use crate::answers::Rules;
-use crate::release::Release;
+use crate::release::previous_program;
+use crate::releases::LAST_RELEASE;
 use crate::requests::{Request, Requests};
 
 const SEED: u64 = 1;
 const REQUESTS: usize = 1_500;
 
-for_each_release!(random_requests_get_the_answers_of_the_release);
-async fn random_requests_get_the_answers_of_the_release(release: Release) {
-    let old = match release.program() {
-        Ok(old) => old,
-        Err(why) => return skip("the comparison of random requests", Missing::Release(why)),
-    };
+#[tokio::test]
+async fn random_requests_get_the_answers_of_the_previous_release() {
+    let Some(old) = previous_program("the comparison of random requests") else { return };
     let (old, new) = tokio::join!(start(Some(&old)), start(None));
-    let rules = Rules::for_new_data(&release.json("expected.json"));
+    let rules = Rules::for_new_data(&LAST_RELEASE.json("expected.json"));
     let (mut requests, mut outcomes) = (Requests::new(SEED), BTreeSet::new());
     for number in 0..REQUESTS {
         let request = requests.generate();

@@ -1,5 +1,5 @@
-//! P1 to P4, P9: nodes of the release and of the current version can form one cluster, for any time. Operators replace
-//! the nodes one by one, and can go back until they finish the upgrade.
+//! P1 to P4, P9: nodes of the previous release and of the current version can form one cluster, for any time. Operators
+//! replace the nodes one by one, and can go back until they finish the upgrade.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,10 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use reqwest::Method;
-use rollcall_tests::{
-    Answer, Api, Cluster, Missing, Node, clean_command, rollcall, skip, wait_for, wait_until, workspace,
-};
+use rollcall_tests::{Api, Cluster, Node, clean_command, rollcall, wait_for, wait_until, workspace};
 use serde_json::{Value, json};
 
 use crate::answers;
@@ -19,70 +16,77 @@ use crate::backups;
 use crate::clients::{Clients, TENANT};
 use crate::command_line;
 use crate::metrics;
-use crate::release::{Release, ReleaseData};
-use crate::releases::{V0_3, V0_4, V0_5};
+use crate::release::{ReleaseData, previous_program};
+use crate::releases::LAST_RELEASE;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
 const TTL_MS: u64 = 600_000;
 
-/// Programs from this level on can finish an upgrade, and read a registration with a status.
-const LEVEL_OF_0_2: u64 = 6;
-
 /// The interval between two writes of a writer. There is always a write in progress, but other tests can run too.
 const PAUSE: Duration = Duration::from_millis(15);
 
-for_each_release!(p1_p2_p3_p4_p9_nodes_of_the_release_are_upgraded_one_after_the_other);
 /// The stored data contains every kind of record, so nodes of both versions must agree about all of them.
-async fn p1_p2_p3_p4_p9_nodes_of_the_release_are_upgraded_one_after_the_other(release: Release) {
-    let data = ReleaseData::unpack(release).await;
-    let old = release.program();
+#[tokio::test]
+async fn p1_p2_p3_p4_p9_recorded_cluster_is_upgraded_node_by_node() {
+    let Some(old) = &previous_program("the upgrade of the recorded cluster") else { return };
+    let data = ReleaseData::unpack(LAST_RELEASE).await;
+    let token = data.expected["clusters"]["trio"]["token"].as_str().expect("a token");
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut nodes = ["trio-1", "trio-2", "trio-3"].map(|name| data.node_at_stored_address(name, directory.path()));
-    match &old {
-        Err(why) => skip("the upgrade of a cluster", Missing::Release(why.clone())),
-        // The first node is already upgraded.
-        Ok(old) => nodes[1..].iter_mut().for_each(|node| node.set_program(Some(old))),
-    }
+    // The first node starts with the current program, so both versions replay the log that the release left.
+    nodes[1..].iter_mut().for_each(|node| node.set_program(Some(old)));
     let mut cluster = Cluster::resume(directory, nodes.into()).await;
     for node in &cluster.nodes {
         answers::assert_unchanged(&node.api, &data.expected, "trio").await;
     }
-    if let Ok(old) = &old {
-        upgrade(&mut cluster, &data, old).await;
-        let mut expected = data.expected.clone();
-        if release.level < V0_4.level {
-            expected = with_machines_and_secrets_counted(expected);
-        }
-        for node in &cluster.nodes {
-            answers::assert_unchanged(&node.api, &expected, "trio").await;
-        }
+    command_line::assert_same_output(&cluster.nodes[1], token, old);
+
+    upgrade(&mut cluster, token, old, async |api| renew_checked_leases(api, &data).await).await;
+
+    command_line::assert_same_output(&cluster.nodes[0], token, old);
+    let mut backup_job = clean_command(old);
+    backup_job.env("ROLLCALL_TOKEN", token);
+    backups::assert_takes_backup(backup_job, &cluster.nodes[0], &data.path("upgraded.backup"));
+    renew_checked_leases(&cluster.nodes[0].api, &data).await;
+    assert_federation_works(&cluster, &data, old).await;
+    renew_checked_leases(&cluster.nodes[0].api, &data).await;
+    assert_cannot_go_back(&mut cluster.nodes[2], old).await;
+    cluster.ready().await;
+    for node in &cluster.nodes {
+        answers::assert_unchanged(&node.api, &data.expected, "trio").await;
     }
     cluster.assert_equal_digests().await;
     let leader = cluster.leader().await;
-    metrics::assert_all_present(&cluster.nodes[leader].api, release, "said/metrics.txt").await;
+    metrics::assert_all_present(&cluster.nodes[leader].api, "said/metrics.txt").await;
 }
 
-/// From level 8, machines and the secrets of checks count towards a tenant's bytes.
-fn with_machines_and_secrets_counted(mut expected: Value) -> Value {
-    let answers = expected["clusters"]["trio"]["answers"].as_array_mut().expect("a list");
-    for answer in answers.iter_mut().filter(|answer| answer["path"] == "/api/quota") {
-        let more = match answer["tenant"].as_str() {
-            Some("a-named" | "b-named") => 63,
-            Some("a-machines" | "b-machines") => 10_519,
-            _ => continue,
-        };
-        let used = &mut answer["body"]["used"]["bytes"];
-        *used = json!(used.as_u64().expect("a number") + more);
+/// An older release founded the recorded cluster. This one has only entries of the previous release, and no checkpoint.
+#[tokio::test]
+async fn p1_p2_p3_p4_p9_cluster_that_the_previous_release_founded_is_upgraded_node_by_node() {
+    let Some(old) = &previous_program("the upgrade of a new cluster") else { return };
+    let token = format!("rctoken-0123456789abcdef-{}", "0123456789abcdef".repeat(4));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut nodes = ["a", "b", "c"].map(|name| Node::new(directory.path(), name, Vec::new()));
+    let join = format!("--join={}", nodes.each_ref().map(Node::peer_address).join(","));
+    for node in &mut nodes {
+        for argument in [&join, "--bootstrap-expect=3", "--auth", &format!("--first-token={token}")] {
+            node.add_argument(argument);
+        }
+        node.set_token(&token);
+        node.set_program(Some(old));
     }
-    expected
+    let mut cluster = Cluster::resume(directory, nodes.into()).await;
+
+    upgrade(&mut cluster, &token, old, async |_| {}).await;
+
+    assert_cannot_go_back(&mut cluster.nodes[2], old).await;
+    cluster.assert_equal_digests().await;
 }
 
-/// Upgrades the nodes one after the other, goes back, and upgrades them again. Clients of both versions must not be
-/// disturbed.
-async fn upgrade(cluster: &mut Cluster, data: &ReleaseData, old: &Path) {
-    let release = data.release;
-    let token = data.expected["clusters"]["trio"]["token"].as_str().expect("a token");
+/// Upgrades the nodes one after the other, goes back, upgrades them again, and finishes. Clients of both versions must
+/// not be disturbed.
+async fn upgrade(cluster: &mut Cluster, token: &str, old: &Path, before_each_restart: impl AsyncFn(&Api)) {
     let apis: Vec<Api> = cluster.nodes.iter().map(|node| node.api.clone().with_tenant(TENANT)).collect();
     let endpoints: Vec<String> = cluster.nodes.iter().map(Node::client_address).collect();
     let clients = Clients::start(cluster, token, old).await;
@@ -96,52 +100,43 @@ async fn upgrade(cluster: &mut Cluster, data: &ReleaseData, old: &Path) {
         }
     };
     let operator = async {
+        let mut replacements = 0;
+        let mut replace = async |cluster: &mut Cluster, index: usize, program: Option<&Path>| {
+            // At times, the first endpoint is a node of the release. Its status must be enough for the check.
+            let (code, said) = upgrade_command(&endpoints.join(","), token, &["--check", "--wait"]).await;
+            assert_eq!(code, Some(0), "{said}");
+            before_each_restart(&apis[index]).await;
+            restart(&mut cluster.nodes[index], program).await;
+            cluster.ready().await;
+            replacements += 1;
+            clients.assert_connected(&apis[index], &format!("after-replacement-{replacements}")).await;
+            assert_equal_digests_under_load(&apis).await;
+        };
+        replace(cluster, 0, None).await;
         // First the current node leads those of the release, and then one of them leads.
         for leader in [0, 1] {
             transfer_leadership(cluster, leader).await;
             assert_silent_instance_expires(&apis).await;
         }
-        let mut replacements = 0;
-        let mut replace = async |index: usize, program: Option<&Path>| {
-            // At times, the first endpoint is a node of the release. Its status must be enough for the check.
-            let (code, said) = upgrade_command(&endpoints.join(","), token, &["--check", "--wait"]).await;
-            assert_eq!(code, Some(0), "{said}");
-            renew_checked_leases(&apis[index], data).await;
-            restart(&mut cluster.nodes[index], program).await;
-            cluster.ready().await;
-            replacements += 1;
-            clients.assert_connected(&apis[index], &format!("after-replacement-{replacements}")).await;
-        };
         for index in [1, 2] {
-            replace(index, None).await;
+            replace(cluster, index, None).await;
         }
-        assert_can_go_back(&apis, release).await;
+        assert_can_go_back(&apis).await;
         // A majority goes back. The release must open the data that the current program wrote without it.
         for index in [0, 1] {
-            replace(index, Some(old)).await;
+            replace(cluster, index, Some(old)).await;
         }
-        assert_equal_digests_under_load(&apis).await;
-        let by_current = format!("runs version {}", release.version);
-        let by_release = if release.level < LEVEL_OF_0_2 { "runs an earlier version" } else { &by_current };
-        for (endpoint, why) in [(&endpoints[2], by_current.as_str()), (&endpoints[0], by_release)] {
-            // On a busy machine, a node may not answer in time. Then the command fails with another reason.
-            wait_until("the refusal names the old version", DEADLINE, || async {
-                let (code, said) = upgrade_command(endpoint, token, &["--finish"]).await;
-                // If it is the only current node that is silent, a node of the release sees no upgrade to finish.
-                assert!(code != Some(0) || said.contains(&format!("feature level {}", release.level)), "{said}");
-                (code == Some(4) && said.contains(why)).then_some(())
-            })
-            .await;
+        for endpoint in [&endpoints[2], &endpoints[0]] {
+            assert_cannot_finish(endpoint, token).await;
         }
         for index in [0, 1] {
-            replace(index, None).await;
+            replace(cluster, index, None).await;
         }
         // On a busy machine, a node may not answer in time. Then the command fails.
         wait_until("the upgrade is finished", DEADLINE, || async {
             (upgrade_command(&endpoints[0], token, &["--finish"]).await.0 == Some(0)).then_some(())
         })
         .await;
-        assert_eq!(register_with_status(&apis[0]).await.status, 201, "the node knows the new level");
         wait_for_feature_level(&apis).await;
         assert_silent_instance_expires(&apis).await;
         stop.store(true, Ordering::Relaxed);
@@ -156,19 +151,10 @@ async fn upgrade(cluster: &mut Cluster, data: &ReleaseData, old: &Path) {
         assert!(lost.is_none(), "{lost:?} was acknowledged and then lost");
     }
     clients.assert_undisturbed(&apis).await;
-    command_line::assert_same_output(&cluster.nodes[0], token, release, old);
-    let mut backup_job = clean_command(old);
-    backup_job.env("ROLLCALL_TOKEN", token);
-    backups::assert_takes_backup(backup_job, &cluster.nodes[0], &data.path("upgraded.backup"));
-    renew_checked_leases(&apis[0], data).await;
-    assert_federation_works(cluster, data, old).await;
-    renew_checked_leases(&apis[0], data).await;
-    assert_cannot_go_back(&mut cluster.nodes[2], old).await;
-    cluster.ready().await;
 }
 
-/// Only health checks renew the published MCP servers. A node of a release delays its checks at each restart, so these
-/// leases may not survive as many restarts as this test makes.
+/// Only health checks renew the published MCP servers. Each restart delays these checks, so the leases may not survive as
+/// many restarts as this test makes.
 async fn renew_checked_leases(api: &Api, data: &ReleaseData) {
     let answers = data.expected["clusters"]["trio"]["answers"].as_array().expect("a list");
     let tenants: BTreeSet<&str> = answers.iter().filter_map(|answer| answer["tenant"].as_str()).collect();
@@ -259,48 +245,28 @@ async fn upgrade_command(endpoints: &str, token: &str, arguments: &[&str]) -> (O
     (output.status.code(), String::from_utf8_lossy(&said).into_owned())
 }
 
-/// Nodes of 0.1 cannot read this registration.
-async fn register_with_status(api: &Api) -> Answer {
-    let body = json!({ "id": "newer", "name": "newer", "url": "http://a", "ttl_ms": TTL_MS, "status": "degraded" });
-    api.post("/api/services/register", &body).await
+/// Checks that a node refuses to finish the upgrade while members run the previous release.
+async fn assert_cannot_finish(endpoint: &str, token: &str) {
+    let reason = format!("runs version {}", LAST_RELEASE.version);
+    // On a busy machine, a node may not answer in time. Then the command fails with another reason.
+    wait_until("the refusal names the old version", DEADLINE, || async {
+        let (code, said) = upgrade_command(endpoint, token, &["--finish"]).await;
+        // If it is the only current node that is silent, a node of the release sees no upgrade to finish.
+        assert!(code != Some(0) || said.contains(&format!("feature level {}", LAST_RELEASE.level)), "{said}");
+        (code == Some(4) && said.contains(&reason)).then_some(())
+    })
+    .await;
 }
 
 /// Checks that the current program runs everywhere and the cluster still has the level of the release.
-async fn assert_can_go_back(apis: &[Api], release: Release) {
+async fn assert_can_go_back(apis: &[Api]) {
     for api in apis {
         wait_until("only the operator has to finish the upgrade", DEADLINE, || async {
             let status = api.status().await?;
-            assert_eq!(status["feature_level"], release.level, "the level rose by itself");
+            assert_eq!(status["feature_level"], LAST_RELEASE.level, "the level rose by itself");
             (status["unfinished_upgrade"]["waits_for"] == json!([])).then_some(())
         })
         .await;
-        // `level_9` has the other case.
-        if release.level < V0_5.level {
-            let order = api.request(Method::PUT, "/api/orders/maintenance").json(&json!({"name": "nobody"}));
-            assert_eq!(api.send(order).await.expect("an answer").refused(409), "feature_level_too_low");
-        }
-        // `level_8` has the other case.
-        if release.level < V0_4.level {
-            let checked = json!({"name": "checked", "url": "urn:a", "checks": []});
-            assert_eq!(api.post("/api/services/register", &checked).await.refused(409), "feature_level_too_low");
-            let with_password = json!({"card_url": "http://ann:secret@127.0.0.1:9"});
-            assert_eq!(api.post("/a2a/agents", &with_password).await.refused(409), "feature_level_too_low");
-        }
-        // `level_7` has the other case. Here a new token would change the recorded answers.
-        if release.level < V0_3.level {
-            let for_backups = json!({"role": "operator", "tenant": "*", "verbs": ["backup"]});
-            assert_eq!(api.post("/api/tokens", &for_backups).await.refused(409), "feature_level_too_low");
-        }
-        if release.level >= LEVEL_OF_0_2 {
-            // What the release accepted does not wait for the end of the upgrade.
-            register_with_status(api).await.ok();
-            api.delete("/api/services/newer").await.ok();
-            continue;
-        }
-        let refused = register_with_status(api).await;
-        assert_eq!(refused.refused(409), "feature_level_too_low");
-        let detail = refused.body["detail"].as_str().expect("a detail");
-        assert!(detail.contains("`rollcall cluster upgrade --finish`"), "{detail}");
     }
 }
 
@@ -347,10 +313,8 @@ async fn assert_equal_digests_under_load(apis: &[Api]) {
 /// Waits until every node knows that the upgrade is finished.
 async fn wait_for_feature_level(apis: &[Api]) {
     for api in apis {
-        wait_until("the cluster has the level of its nodes", DEADLINE, || async {
-            let status = api.status().await?;
-            let mut levels = status["members"].as_array()?.iter().map(|member| &member["feature_level"]);
-            levels.all(|level| *level == status["feature_level"]).then_some(())
+        wait_until("the cluster has the level of the current program", DEADLINE, || async {
+            (api.status().await?["feature_level"] == LAST_RELEASE.level + 1).then_some(())
         })
         .await;
     }

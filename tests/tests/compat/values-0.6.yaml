@@ -24,7 +24,9 @@ recover:
   pod: ""
 resources:
   requests: {cpu: 250m, memory: 512Mi}
-separateMachines: preferred
+separateMachines: ""
+restartAnyway: 0
+updateStrategy: RollingUpdate
 tls:
   enabled: false
   secret: ""
@@ -38,6 +40,9 @@ settings:
   log_format: json
 listenHost: 0.0.0.0
 env: []
+dns:
+  enabled: false
+  from: []
 ports: []
 volumes: []
 volumeMounts: []
@@ -91,4 +96,8 @@ sync:
 serviceMonitor:
   enabled: false
   labels: {}
+jobs:
+  resources: {}
+  podAnnotations: {}
+  podLabels: {}
 removeNodes: false

@@ -1,4 +1,5 @@
-# Three nodes. First load the image of a release, or build one by ./scripts/image. Then: docker compose up -d
+# Three nodes: docker compose up -d
+# docs/operate/containers.md says where the image comes from, and has recipes for backups, restores and TLS.
 # Clients on this machine reach the nodes at 127.0.0.1:7900, 7910 and 7920. The image contains the health check.
 #
 # `insecure` lets nodes listen on other addresses than loopback without TLS or tokens. That is safe here only because
@@ -20,56 +21,52 @@ x-environment: &environment
   # Docker restarts a container after any exit code, and a restart does not help a removed node. So the node keeps running,
   # is unhealthy, and logs the reason.
   ROLLCALL_WHEN_REMOVED: wait
-
-# Lists all nodes, because a new node can join through any that runs. An existing node ignores this setting.
-x-joining: &joining
-  <<: *environment
+  # The nodes found a cluster only if all three answer that they are empty. A node with data ignores both settings.
+  ROLLCALL_BOOTSTRAP_EXPECT: "3"
   ROLLCALL_JOIN: node1:7901,node2:7901,node3:7901
+  # A node that lost its volume replaces its former self.
+  ROLLCALL_REPLACE_LOST: "true"
+  # ROLLCALL_BACKUP_DIR=/backups turns on scheduled backups, into the volume `backups`.
+  ROLLCALL_BACKUP_DIR: ${ROLLCALL_BACKUP_DIR:-}
+  ROLLCALL_BACKUP_EVERY: ${ROLLCALL_BACKUP_EVERY:-}
+  ROLLCALL_BACKUPS_KEPT: ${ROLLCALL_BACKUPS_KEPT:-}
 
 services:
   node1:
     <<: *node
-    # A node with data ignores both flags. With an empty volume, node1 creates the cluster only if no other node answers.
-    # So a node1 that lost its volume creates no second cluster. It can join once the operator has removed the old node1.
-    # Exit codes 6 and 7 mean that no node answered. Any other code, also a refusal without a token, means that one runs.
-    # With TLS, set ROLLCALL_CA for this service. Otherwise the status command trusts no other node, and node1 waits
-    # to join a cluster that it should create.
-    # The timeout is 8 s because a name server may take 5 s.
-    # Process 1 receives only signals that it handles. Without `trap`, a container that is stopped during the status command
-    # would continue until Docker kills it after 30 s.
-    entrypoint: [sh, -c]
-    command:
-      - |
-        trap 'exit 0' TERM
-        rollcall cluster status --endpoint node2:7900,node3:7900 --timeout 8s >&2
-        case $$? in
-          6 | 7) exec rollcall serve --bootstrap ;;
-        esac
-        exec rollcall serve --join node1:7901,node2:7901,node3:7901
+    build:
+      # Compose compiles Rollcall if it finds no image. Only this service says how, so that it does so once for all three.
+      context: .
+      dockerfile: cluster/Dockerfile
+      args:
+        BUILDER: ${ROLLCALL_BUILDER:-rust:1.100-bookworm}
+        BASE: ${ROLLCALL_BASE:-debian:bookworm-slim}
+        ROLLCALL_COMMIT: ${ROLLCALL_COMMIT:-}
     environment:
       <<: *environment
       ROLLCALL_ADVERTISE: node1:7900
       ROLLCALL_PEER_ADVERTISE: node1:7901
     ports: ["127.0.0.1:${ROLLCALL_NODE1_PORT:-7900}:7900"]
-    volumes: ["node1:/data"]
+    volumes: ["node1:/data", "backups:/backups"]
   node2:
     <<: *node
     environment:
-      <<: *joining
+      <<: *environment
       ROLLCALL_ADVERTISE: node2:7900
       ROLLCALL_PEER_ADVERTISE: node2:7901
     ports: ["127.0.0.1:${ROLLCALL_NODE2_PORT:-7910}:7900"]
-    volumes: ["node2:/data"]
+    volumes: ["node2:/data", "backups:/backups"]
   node3:
     <<: *node
     environment:
-      <<: *joining
+      <<: *environment
       ROLLCALL_ADVERTISE: node3:7900
       ROLLCALL_PEER_ADVERTISE: node3:7901
     ports: ["127.0.0.1:${ROLLCALL_NODE3_PORT:-7920}:7900"]
-    volumes: ["node3:/data"]
+    volumes: ["node3:/data", "backups:/backups"]
 
 volumes:
   node1:
   node2:
   node3:
+  backups:
