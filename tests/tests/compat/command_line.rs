@@ -10,6 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::answers::Rules;
+use crate::breaks::with_successors;
 use crate::releases::LAST_RELEASE;
 
 /// Commands whose JSON output programs may read.
@@ -65,7 +66,7 @@ pub(crate) fn run(command: &mut Command) -> String {
 /// other arguments and does nothing.
 #[test]
 fn commands_accept_the_arguments_of_the_previous_release() {
-    let calls = LAST_RELEASE.text("said/calls.txt");
+    let calls = with_successors(&LAST_RELEASE.text("said/calls.txt"));
     let refused = calls.lines().filter_map(|call| {
         let arguments = call.split(' ').skip(1).chain(["--help"]);
         let Output { status, stderr, .. } = output(rollcall().args(arguments));
@@ -99,12 +100,13 @@ fn shape(value: &Value) -> Value {
     }
 }
 
-/// A directory with the configurations of the release, and the files that they name.
-fn configuration_directory() -> TempDir {
+/// A directory with the configurations of the release after the upgrade steps, and the files that they name.
+pub(crate) fn configuration_directory() -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
     for file in std::fs::read_dir(LAST_RELEASE.path("config")).expect("configurations") {
         let file = file.expect("a readable directory");
-        std::fs::copy(file.path(), directory.path().join(file.file_name())).expect("a copy");
+        let text = std::fs::read_to_string(file.path()).expect("a text file");
+        std::fs::write(directory.path().join(file.file_name()), with_successors(&text)).expect("a copy");
     }
     // The certificates of the release are valid for only a year.
     run(rollcall().current_dir(&directory).args(["tls", "init", "tls", "--node", "n1,127.0.0.1"]));
@@ -114,7 +116,7 @@ fn configuration_directory() -> TempDir {
 #[test]
 fn settings_of_the_previous_release_still_work() {
     let mut seen = BTreeSet::new();
-    for page in LAST_RELEASE.text("said/help.txt").split("$ rollcall ").skip(1) {
+    for page in with_successors(&LAST_RELEASE.text("said/help.txt")).split("$ rollcall ").skip(1) {
         // A line may end before the name.
         let variables = page.split("[env:").skip(1).filter_map(|rest| rest.trim_start().split(['=', ']']).next());
         let mut help = None;
@@ -135,7 +137,7 @@ fn settings_of_the_previous_release_still_work() {
     // once.
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = taken.local_addr().expect("a bound address").to_string();
-    let settings: toml::Table = LAST_RELEASE.text("config/node.toml").parse().expect("TOML");
+    let settings: toml::Table = with_successors(&LAST_RELEASE.text("config/node.toml")).parse().expect("TOML");
     let text = |value: &toml::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let mut serve = rollcall();
     serve.current_dir(&directory).arg("serve").env("ROLLCALL_NONSENSE", "1");

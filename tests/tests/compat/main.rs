@@ -12,6 +12,7 @@ mod releases;
 
 mod answers;
 mod backups;
+mod breaks;
 mod chart;
 mod clients;
 mod command_line;

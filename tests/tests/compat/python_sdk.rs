@@ -21,6 +21,9 @@ const FILES: [&str; 4] = ["test_registrations.py", "test_search.py", "test_watch
 const WITHOUT_SHORT_LEASES: &str =
     "not (lease_is_renewed or survives_a_blocked_loop or lost_lease or newer_registration)";
 
+/// This default only looked like the name of a strategy. It is `None` now, which has the same effect.
+const CHANGED_DEFAULT: &str = "has the default strategy='least_recently_failed'";
+
 /// Tries the heartbeats in their place, with a longer lease.
 const HEARTBEAT_TEST: &str = r#"
 from conftest import Cluster
@@ -90,7 +93,7 @@ fn programs_of_the_previous_release_work_with_the_current_sdk() {
     let Some(sdk) = Sdk::unpack() else { return };
     let (before, now) = (sdk.interface(sdk.directory.path()), sdk.interface(&workspace()));
     assert!(before.iter().any(|line| line.starts_with("Client.register takes")), "{before:#?}");
-    let lost: Vec<_> = before.difference(&now).collect();
+    let lost: Vec<_> = before.difference(&now).filter(|fact| !fact.ends_with(CHANGED_DEFAULT)).collect();
     assert!(lost.is_empty(), "true in {}, but not now: {lost:#?}", LAST_RELEASE.version);
     // The test of pages sets a private constant.
     sdk.assert_tests_pass(&workspace(), "[fake] and not all_pages");

@@ -189,7 +189,7 @@ fn unpacked(Release { version, commit, .. }: Release) -> Result<PathBuf, String>
     if program.is_file() {
         return Ok(program);
     }
-    let remedy = format!("`scripts/release/build-release {version}` builds it");
+    let remedy = "`scripts/release/build-release` builds it";
     let Some(releases) = std::env::var_os("GATE_RELEASES").filter(|path| !path.is_empty()) else {
         return Err(format!("the program of {version} is missing; {remedy}"));
     };

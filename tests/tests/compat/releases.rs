@@ -32,6 +32,7 @@ releases! {
 
 pub(crate) const V0_2: Release = RELEASES[1];
 pub(crate) const V0_3: Release = RELEASES[2];
+pub(crate) const V0_4: Release = RELEASES[3];
 pub(crate) const V0_5: Release = RELEASES[4];
 
 /// The releases whose data has interrupted founders.
@@ -39,6 +40,9 @@ pub(crate) const SINCE_0_3: &[Release] = RELEASES.split_at(2).1;
 
 /// The releases whose data has used graces, held failures, and a disk that lost data.
 pub(crate) const SINCE_0_4: &[Release] = RELEASES.split_at(3).1;
+
+/// The releases whose data has services that are down, and orders for filters.
+pub(crate) const SINCE_0_5: &[Release] = RELEASES.split_at(4).1;
 
 /// The releases whose data has the folders of `cluster init`, and a cache file of the Python SDK.
 pub(crate) const SINCE_0_6: &[Release] = RELEASES.split_at(5).1;

@@ -1,0 +1,84 @@
+//! What the previous release accepted, and the current program refuses on purpose. Each error must name the successor.
+//! The other tests take the upgrade steps from here, and so show that nothing else breaks.
+
+use std::net::TcpListener;
+use std::process::Command;
+
+use rollcall_tests::rollcall;
+
+use crate::command_line::configuration_directory;
+use crate::releases::LAST_RELEASE;
+
+/// Each removed flag, and its successor.
+const FLAGS: [(&str, &str); 6] = [
+    ("--ttl-ms", "--ttl"),
+    ("--reap-after-ms", "--reap-after"),
+    ("--max-staleness-ms", "--max-staleness"),
+    ("--interval-ms", "--interval"),
+    ("--window-ms", "--window"),
+    ("--soorma-origins", "--allowed-origins"),
+];
+
+/// The removed key of the configuration file, and its successor.
+const KEY: (&str, &str) = ("soorma_origins", "allowed_origins");
+
+/// The removed variable, and its successor.
+const VARIABLE: (&str, &str) = ("ROLLCALL_SOORMA_ORIGINS", "ROLLCALL_ALLOWED_ORIGINS");
+
+/// The removed way to run a program, and its successor.
+const WRAPPER: (&str, &str) = ("register --name web --url urn:web --keep-alive -- true", "`rollcall run`");
+
+/// Replaces each removed flag, key and variable in a text of the previous release by its successor.
+pub(crate) fn with_successors(text: &str) -> String {
+    let text = text.replace(KEY.0, KEY.1).replace(VARIABLE.0, VARIABLE.1);
+    FLAGS
+        .iter()
+        .fold(text, |text, (removed, successor)| text.replace(&format!("{removed}="), &format!("{successor}=")))
+}
+
+fn assert_error_names(command: &mut Command, successor: &str) {
+    let output = command.output().expect("the program starts");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(!output.status.success(), "{command:?} is accepted: {said}");
+    assert!(said.contains(successor), "{command:?} does not name {successor}: {said}");
+}
+
+/// With `--help` at the end, a command that wrongly accepts the flag does nothing.
+#[test]
+fn removed_flags_name_their_successors() {
+    let calls = LAST_RELEASE.text("said/calls.txt");
+    for (removed, successor) in FLAGS {
+        let removed = format!("{removed}=");
+        let calls: Vec<&str> = calls.lines().filter(|call| call.contains(&removed)).collect();
+        assert!(!calls.is_empty(), "the previous release has no {removed}");
+        for call in calls {
+            let upgrade =
+                |word: &str| if word.starts_with(&removed) { word.to_owned() } else { with_successors(word) };
+            let arguments = call.split(' ').skip(1).map(upgrade);
+            // The space tells the successor from a removed flag that begins with its name.
+            assert_error_names(rollcall().args(arguments).arg("--help"), &format!("{successor} "));
+        }
+    }
+}
+
+#[test]
+fn removed_setting_names_its_successor() {
+    let directory = configuration_directory();
+    let released_file = directory.path().join("released.toml");
+    std::fs::copy(LAST_RELEASE.path("config/node.toml"), &released_file).expect("a copy");
+    assert_error_names(rollcall().current_dir(&directory).args(["config", "check"]).arg(released_file), KEY.1);
+
+    // The port is in use, so a node that wrongly accepts the variable ends too.
+    let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = taken.local_addr().expect("a bound address").to_string();
+    let mut serve = rollcall();
+    serve.current_dir(&directory).args(["serve", "--data-dir", "data", "--listen", &address]);
+    assert_error_names(serve.env(VARIABLE.0, "http://localhost:3001"), VARIABLE.1);
+}
+
+#[test]
+fn register_with_a_program_names_its_successor() {
+    let silent_node = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let endpoint = silent_node.local_addr().expect("a bound address").to_string();
+    assert_error_names(rollcall().args(["--endpoint", &endpoint]).args(WRAPPER.0.split(' ')), WRAPPER.1);
+}
