@@ -5,7 +5,6 @@ pub(crate) mod binding;
 mod cluster;
 mod cluster_init;
 mod doctor;
-mod durations;
 mod federation;
 mod help;
 mod history;
@@ -16,6 +15,7 @@ mod operator;
 mod orders;
 #[cfg(test)]
 mod reference;
+mod removed;
 mod run;
 mod sign;
 pub(crate) mod sync;
@@ -29,12 +29,13 @@ mod variables;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 use rollcall_bench::args::parse_positive_duration;
 use rollcall_client::{Consistency, DiscoverQuery, Federated, Filters, Sort, WatchQuery, WatchStart};
 use rollcall_server::config::Settings;
 use rollcall_server::settings::{ArgParser, from_variable};
 
+use self::times::parse_ms;
 use crate::output::Format;
 use crate::version::version;
 
@@ -79,11 +80,6 @@ pub(crate) struct Cli {
     pub(crate) global: Global,
     #[command(subcommand)]
     pub(crate) command: Command,
-}
-
-/// All commands and flags, as people may type them.
-pub(crate) fn command() -> clap::Command {
-    durations::with_twins(Cli::command())
 }
 
 const EXIT_CODES: &str = "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 conflict, 5 not allowed, 6 unavailable, 7 timeout, 8 this node was removed from its cluster, 9 `cluster doctor` or `tls renew` found something to do";
@@ -372,8 +368,8 @@ pub(crate) struct Freshness {
     /// Return a state of this revision or a later one
     #[arg(long, value_name = "REVISION")]
     pub(crate) min_revision: Option<u64>,
-    /// Fail if the node's state may be older than this, in milliseconds
-    #[arg(long, value_name = "MS")]
+    /// Fail if the node's state may be older than this, such as `2s`
+    #[arg(long = "max-staleness", value_name = "DURATION", value_parser = parse_ms::<u64>)]
     pub(crate) max_staleness_ms: Option<u64>,
 }
 
@@ -597,13 +593,14 @@ fn parse_start(text: &str) -> Result<WatchStart, String> {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
     use rollcall_api::ResumePoint;
 
     use super::*;
 
     #[test]
     fn command_line_is_consistent() {
-        command().debug_assert();
+        removed::with_refusals(Cli::command()).debug_assert();
     }
 
     #[test]

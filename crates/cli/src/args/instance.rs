@@ -1,13 +1,13 @@
 //! Arguments of `rollcall register`, `rollcall heartbeat` and `rollcall deregister`.
 
 use std::collections::HashMap;
-use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 use rollcall_api::json::Raw;
 
 use super::SignKey;
+use super::times::parse_ms;
 
 pub(super) const REGISTER_EXAMPLES: &str = "\
 Examples:
@@ -18,7 +18,6 @@ Examples:
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("address").conflicts_with_all([
     "url", "kind", "capabilities", "checks", "health_check", "status", "if_absent", "if_revision", "keep_alive",
-    "command",
 ])))]
 pub(crate) struct Register {
     /// Registration as JSON; `-` reads standard input. Flags override the file
@@ -44,14 +43,10 @@ pub(crate) struct Register {
     /// Register only if the last change of the instance has this revision
     #[arg(long, value_name = "REVISION", conflicts_with = "keep_alive")]
     pub(crate) if_revision: Option<u64>,
-    /// Send heartbeats until a signal or until COMMAND ends, then deregister. If no node answers yet, register as soon as
-    /// one does
+    /// Send heartbeats until a signal, then deregister. If no node answers yet, register as soon as one does. To keep a
+    /// program registered while it runs, use `rollcall run`
     #[arg(long)]
     pub(crate) keep_alive: bool,
-    /// Program to run, and to keep registered while it runs. Prefer `rollcall run`, which waits for the program's port,
-    /// and lets callers move away before it stops the program
-    #[arg(last = true, value_name = "COMMAND", requires = "keep_alive")]
-    pub(crate) command: Vec<OsString>,
 }
 
 #[derive(Args, Debug, Default)]
@@ -97,11 +92,11 @@ pub(crate) struct RegistrationFields {
     /// Share of the load, relative to other instances: 0 to 1,000,000 [default: 1]
     #[arg(long)]
     pub(crate) weight: Option<u32>,
-    /// Time to live of the lease after a heartbeat, in milliseconds
-    #[arg(long, value_name = "MS")]
+    /// Time to live of the lease after a heartbeat, such as `10s`
+    #[arg(long = "ttl", value_name = "DURATION", value_parser = parse_ms::<u64>)]
     pub(crate) ttl_ms: Option<u64>,
-    /// How long an expired instance stays registered as `offline`, in milliseconds
-    #[arg(long, value_name = "MS")]
+    /// How long an expired instance stays registered as `offline`, such as `5m`
+    #[arg(long = "reap-after", value_name = "DURATION", value_parser = parse_ms::<u64>)]
     pub(crate) reap_after_ms: Option<u64>,
     /// Offer the instance only while this check by the nodes passes, for example `--check /health`. CHECK is a path below
     /// the instance's URL, a URL such as tcp://HOST:PORT, or JSON such as `{"path": "/health", "interval_ms": 2000}`.
@@ -240,8 +235,6 @@ mod tests {
         assert!(parse(&["-"]).is_ok());
         assert!(parse(&["--name", "web", "--url", "http://a"]).is_ok());
         assert!(parse(&["--name", "web"]).is_err());
-        assert!(parse(&["f.json", "--", "true"]).is_err(), "a command needs --keep-alive");
-        assert!(parse(&["f.json", "--keep-alive", "--", "sleep", "-1"]).is_ok());
     }
 
     #[test]

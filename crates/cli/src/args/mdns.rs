@@ -5,6 +5,7 @@ use rollcall_api::Visibility;
 use rollcall_mdns::ServiceType;
 
 use super::instance::parse_item;
+use super::times::parse_ms;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Mdns {
@@ -47,7 +48,7 @@ pub(crate) struct DeviceFlags {
     /// private, internal, restricted or public
     #[arg(long)]
     pub(crate) visibility: Option<Visibility>,
-    /// How long a device stays registered after this command has ended, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 60_000)]
+    /// How long a device stays registered after this command has ended
+    #[arg(long = "ttl", value_name = "DURATION", value_parser = parse_ms::<u32>, default_value = "60s")]
     pub(crate) ttl_ms: u32,
 }

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use rollcall_api::{AccessMode, AlertForm, CheckScope, PickStrategy, QuotaLimits, RankWeights};
 use rollcall_client::{Consistency, Federated, PickQuery, RankBy};
 
+use super::times::parse_ms;
 use super::{FederatedFlag, FilterFlags, Freshness};
 
 #[derive(Debug, Subcommand)]
@@ -110,8 +111,8 @@ pub(crate) enum Checks {
     Set {
         /// none (instances with named checks become `error`), asked (instances whose registration asks for it) or all (instances whose URL can be checked)
         scope: CheckScope,
-        /// Interval of the checks, in milliseconds, for instances that do not set their own
-        #[arg(long, value_name = "MS")]
+        /// Interval of the checks, such as `5s`, for instances that do not set their own
+        #[arg(long = "interval", value_name = "DURATION", value_parser = parse_ms::<u32>)]
         interval_ms: Option<u32>,
     },
     /// Restore the default: check the instances whose registration asks for it
@@ -127,8 +128,8 @@ pub(crate) enum Protection {
         /// Share of the tenant's leases, 0.001 to 0.999. Protection begins if more would expire within the window
         #[arg(long)]
         share: f64,
-        /// Window in milliseconds [default: 60000]
-        #[arg(long)]
+        /// Length of the window [default: 60s]
+        #[arg(long = "window", value_name = "DURATION", value_parser = parse_ms::<u32>)]
         window_ms: Option<u32>,
         /// How many suspects, which are silent instances, the registry removes in a minute [default: 60]
         #[arg(long)]
@@ -160,8 +161,8 @@ pub(crate) enum Alerts {
         /// File with the secret that signs the alerts [default: the target's secret, or a new one, which is shown]
         #[arg(long, value_name = "FILE")]
         secret_file: Option<PathBuf>,
-        /// Minimum time between two alerts about one instance, in milliseconds [default: 60000]
-        #[arg(long)]
+        /// Minimum time between two alerts about one instance [default: 60s]
+        #[arg(long = "interval", value_name = "DURATION", value_parser = parse_ms::<u32>)]
         interval_ms: Option<u32>,
     },
     /// Remove a target of alerts

@@ -6,7 +6,7 @@ use std::fmt::Write;
 use clap::{Arg, Command, CommandFactory};
 
 use super::help::GROUPS;
-use super::{Cli, Settings, command};
+use super::{Cli, Settings};
 
 #[test]
 fn page_has_every_command_and_flag() {
@@ -58,7 +58,7 @@ fn list_variables(command: &Command, listed: &mut BTreeSet<String>, text: &mut S
 }
 
 fn commands() -> String {
-    let (mut root, mut text) = (command().disable_help_subcommand(true), String::new());
+    let (mut root, mut text) = (Cli::command().disable_help_subcommand(true), String::new());
     root.build();
     list(root.get_arguments(), &mut text);
     for (heading, names) in GROUPS {

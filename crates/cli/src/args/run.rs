@@ -19,7 +19,7 @@ Examples:
   rollcall run --name mailer --no-wait -- ./queue-worker";
 
 #[derive(Args, Debug)]
-#[command(mut_arg("ttl_ms", |arg| arg.help("Time to live of the lease after a heartbeat, in milliseconds [default: 10000]")))]
+#[command(mut_arg("ttl_ms", |arg| arg.help("Time to live of the lease after a heartbeat [default: 10s]")))]
 #[command(mut_arg("name", |arg| arg.required_unless_present_any(["file", "mcp", "a2a"])))]
 pub(crate) struct Run {
     /// Registration as JSON; `-` reads standard input. Flags override the file

@@ -10,6 +10,15 @@ use rollcall_bench::args::parse_duration;
 const EXPECTED: &str = "expected a time such as 2026-11-26T22:00:00Z, \"2026-11-26 22:00\", 22:00 or \"yesterday 22:00\", \
                         or an age such as `12h`";
 
+/// Parses a duration for a request that counts in milliseconds.
+pub(super) fn parse_ms<T: TryFrom<u128>>(text: &str) -> Result<T, String> {
+    let duration = parse_duration(text)?;
+    if !duration.subsec_nanos().is_multiple_of(1_000_000) {
+        return Err("expected whole milliseconds".to_owned());
+    }
+    T::try_from(duration.as_millis()).map_err(|_| "is too long".to_owned())
+}
+
 pub(super) fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
     parse_at(text, Timestamp::now(), local_zone)
 }
@@ -55,6 +64,16 @@ fn local_zone() -> Option<TimeZone> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn duration_is_counted_in_whole_milliseconds() {
+        for (text, ms) in [("10s", 10_000), ("10", 10_000), ("1.5s", 1_500), ("250ms", 250), ("0", 0)] {
+            assert_eq!(parse_ms::<u32>(text), Ok(ms), "{text}");
+        }
+        for text in ["soon", "1500us", "50d"] {
+            assert!(parse_ms::<u32>(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn times_are_local_and_in_the_past() {

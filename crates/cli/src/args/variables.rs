@@ -8,13 +8,13 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use super::help::with_groups;
-use super::{Cli, durations, from_variable};
+use super::removed::with_refusals;
+use super::{Cli, from_variable};
 
 /// Parses the command line. Prints an error and exits if it is invalid.
 pub(crate) fn parse() -> Cli {
-    let mut command = with_groups(without_blank_variables(super::command()));
-    let words = durations::expand(&command, env::args_os());
-    let parsed = from_matches(command.clone().get_matches_from(words));
+    let mut command = with_groups(without_blank_variables(with_refusals(Cli::command())));
+    let parsed = from_matches(command.clone().get_matches());
     parsed.unwrap_or_else(|error| error.format(&mut command).exit())
 }
 

@@ -103,7 +103,7 @@ pub(crate) fn run(cli: Cli) -> Result<u8, Failure> {
         Command::Doctor(args) => block_on(doctor::run(&global, &args)).map(done),
         Command::Run(args) => block_on(run::run(&global, *args)),
         Command::Started { port } => block_on(started::run(&global, &port)).map(done),
-        Command::Register(args) => block_on(register::run(&global, *args)),
+        Command::Register(args) => block_on(register::run(&global, *args)).map(done),
         Command::Heartbeat(args) => block_on(instance::heartbeat(&global, args)).map(done),
         Command::Deregister(args) => block_on(instance::deregister(&global, &args)).map(done),
         Command::Get(args) => block_on(get::run(&global, &args)).map(done),

@@ -1,4 +1,4 @@
-//! `rollcall register`: registers an instance once, or keeps it registered until a signal or while a program runs.
+//! `rollcall register`: registers an instance once, or keeps it registered until a signal.
 
 use std::path::Path;
 
@@ -8,15 +8,13 @@ use rollcall_text_file as text_file;
 use serde_json::{Map, Value};
 use tokio::sync::oneshot;
 
-use super::readable_id::Ids;
-use super::wrapper::{Stop, Wrapper};
 use super::{attempt, sign};
 use crate::args::{Global, Register, RegistrationFields};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::process::Signals;
 
-pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> {
+pub(super) async fn run(global: &Global, args: Register) -> Result<(), Failure> {
     let client = sign::client(global, &args.key)?;
     let mut document = document(args.file.as_deref(), args.fields)?;
     if let Some((member, url)) = args.mcp.map(|url| ("mcp", url)).or(args.a2a.map(|url| ("a2a", url))) {
@@ -31,7 +29,7 @@ pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> 
             let (noun, plural) = (if member == "mcp" { "tool" } else { "skill" }, if count == 1 { "" } else { "s" });
             format!("registered {id} at revision {}, with {count} {noun}{plural}\n", answer.revision)
         })?;
-        return Ok(0);
+        return Ok(());
     }
     if !args.headers.is_empty() {
         return Err(Failure::Usage { what: "--header needs --mcp or --a2a".to_owned() });
@@ -50,20 +48,9 @@ pub(super) async fn run(global: &Global, args: Register) -> Result<u8, Failure> 
         output::show(global.output, &answer, |answer| {
             registered(&answer.registration_id, answer.revision, answer.lease.id, answer.lease.ttl_ms)
         })?;
-        return Ok(0);
+        return Ok(());
     }
-    if args.command.is_empty() {
-        return keep_alive(&client, &document, global.output, &mut Signals::new()?).await.map(|()| 0);
-    }
-    let wrapper = Wrapper {
-        client,
-        format: global.output,
-        stop: Stop::AtOnce,
-        ids: Ids::Usual,
-        awaits_port: false,
-        agent: None,
-    };
-    wrapper.run(&args.command, &document, async { document.clone() }).await
+    keep_alive(&client, &document, global.output, &mut Signals::new()?).await
 }
 
 fn warn_of_unusable_address(url: &str) {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::readable_id::Ids;
 use super::run_agent::RunningAgent;
-use super::wrapper::{Stop, Wrapper};
+use super::wrapper::Wrapper;
 use super::{register, sign};
 use crate::args::{Global, Run};
 use crate::failure::Failure;
@@ -67,10 +67,16 @@ pub(super) async fn run(global: &Global, args: Run) -> Result<u8, Failure> {
         note(&format!("another process already accepts connections at {address}; if that is a proxy, use --check"));
         taken = Some(address);
     }
-    let stop = Stop::AfterPause(args.stop_pause.unwrap_or(Reporter::STOP_PAUSE));
+    let stop_pause = args.stop_pause.unwrap_or(Reporter::STOP_PAUSE);
     let ids = if is_agent || args.key.sign_key.is_none() { Ids::Readable } else { Ids::Usual };
-    let wrapper =
-        Wrapper { client: client.clone(), format: global.output, stop, ids, awaits_port: address.is_some(), agent };
+    let wrapper = Wrapper {
+        client: client.clone(),
+        format: global.output,
+        stop_pause,
+        ids,
+        awaits_port: address.is_some(),
+        agent,
+    };
     let ready = async {
         let mut document = document.clone();
         if let Some(address) = taken {

@@ -1,4 +1,4 @@
-//! Keeps an instance registered while its program runs, for `rollcall run` and `rollcall register --keep-alive`.
+//! Keeps an instance registered while its program runs, for `rollcall run`.
 //!
 //! An outage of the cluster does not stop the program, not even before the registration. Only a refused registration
 //! does, or one that a newer registration replaced.
@@ -39,21 +39,13 @@ const STILL_RUNS: &str = "the program still runs; it may be finishing calls, or 
 pub(super) struct Wrapper {
     pub(super) client: Client,
     pub(super) format: Format,
-    pub(super) stop: Stop,
+    /// After SIGTERM, callers get this time to move away. Then the program gets the signal, and after its end its group.
+    pub(super) stop_pause: Duration,
     pub(super) ids: Ids,
     /// Whether the program is registered only once its port is open.
     pub(super) awaits_port: bool,
     /// If the program is registered with its tools or its card.
     pub(super) agent: Option<RunningAgent>,
-}
-
-/// What follows SIGTERM.
-#[derive(Clone, Copy)]
-pub(super) enum Stop {
-    /// The program's whole group gets the signal.
-    AtOnce,
-    /// Callers get this time to move away. Then the program gets the signal, and after its end its group.
-    AfterPause(Duration),
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,8 +99,8 @@ impl Wrapper {
         document: &Value,
         ready: impl Future<Output = Value>,
     ) -> Result<u8, Failure> {
-        let started = Program::start(words, self.stop);
-        if let (Err(Failure::Spawn { source, .. }), Stop::AfterPause(_)) = (&started, self.stop) {
+        let started = Program::start(words);
+        if let Err(Failure::Spawn { source, .. }) = &started {
             let cause = format!("cannot start: {source}");
             FailedStart::new(&self.client, document, self.ids)
                 .end(Some(&cause), self.awaits_port, Instant::now())
@@ -128,13 +120,11 @@ impl Wrapper {
             Ok(())
         };
         let life = async {
-            let status = program.supervise(&link, self.stop).await;
+            let status = program.supervise(&link, self.stop_pause).await;
             link.enter(Stage::Ended);
-            if let Stop::AfterPause(_) = self.stop {
-                // A shell dies of the signal. Its child is then the server, and needs as long as a program would get.
-                let was_shell = status.as_ref().is_ok_and(|status| status.signal() == Some(Signal::TERM.as_raw()));
-                program.end_group(if was_shell { program.timeout } else { STOP_TIMEOUT }).await;
-            }
+            // A shell dies of the signal. Its child is then the server, and needs as long as a program would get.
+            let was_shell = status.as_ref().is_ok_and(|status| status.signal() == Some(Signal::TERM.as_raw()));
+            program.end_group(if was_shell { program.timeout } else { STOP_TIMEOUT }).await;
             status
         };
         let (kept, status) = tokio::join!(registration, life);
@@ -226,21 +216,19 @@ enum Event {
 }
 
 impl Program {
-    fn start(words: &[OsString], stop: Stop) -> Result<Self, Failure> {
+    fn start(words: &[OsString]) -> Result<Self, Failure> {
         let (name, arguments) = words.split_first().expect("the command line has a program");
         let (stops, mut command) = (Signals::new()?, Command::new(name));
         command.args(arguments);
-        if let Stop::AfterPause(_) = stop {
-            // The port speaks for this instance, and not for one that the program registers by an SDK.
-            command.env_remove("ROLLCALL_STARTUP_PORT");
-        }
+        // The port speaks for this instance, and not for one that the program registers by an SDK.
+        command.env_remove("ROLLCALL_STARTUP_PORT");
         let process = ChildProcess::start(command)?;
         // Only now, so that the program inherits which of them are ignored, as SIGHUP is under `nohup`.
         Ok(Self { process, stops, reloads: Signals::reloads()?, timeout: STOP_TIMEOUT })
     }
 
     /// Returns when the program has ended, by itself or by a stop.
-    async fn supervise(&mut self, link: &Link, stop: Stop) -> Result<ExitStatus, Failure> {
+    async fn supervise(&mut self, link: &Link, pause: Duration) -> Result<ExitStatus, Failure> {
         let (signal, timeout) = match self.next(link.lost.notified()).await? {
             Event::Ended(status) => {
                 // If all processes got a signal at once, the program's end may be noticed first.
@@ -256,32 +244,23 @@ impl Program {
         };
         self.timeout = timeout;
         link.enter(Stage::Stopping);
-        match stop {
-            Stop::AtOnce => self.process.signal(signal),
+        if signal == Signal::INT {
             // A terminal sends Ctrl-C to the whole group, and shells rely on that.
-            Stop::AfterPause(_) if signal == Signal::INT => {
-                link.withdraw_after(Duration::ZERO).await;
-                self.process.signal(signal);
+            link.withdraw_after(Duration::ZERO).await;
+            self.process.signal(signal);
+        } else {
+            match self.next(link.withdraw_after(pause)).await? {
+                Event::Ended(status) => return Ok(status),
+                Event::Signal(_) => link.withdraw_after(Duration::ZERO).await,
+                Event::Done => {}
             }
-            Stop::AfterPause(pause) => {
-                match self.next(link.withdraw_after(pause)).await? {
-                    Event::Ended(status) => return Ok(status),
-                    Event::Signal(_) => link.withdraw_after(Duration::ZERO).await,
-                    Event::Done => {}
-                }
-                self.process.signal_alone(signal);
-            }
+            self.process.signal_alone(signal);
         }
         // The kernel suspends a group in the background when it reads from the terminal.
         self.process.signal(Signal::CONT);
         let mut overdue = pin!(async {
-            if let Stop::AtOnce = stop {
-                link.withdraw_after(Duration::ZERO).await;
-            }
             tokio::time::sleep(STOP_TIMEOUT).await;
-            if let Stop::AfterPause(_) = stop {
-                output::note(STILL_RUNS);
-            }
+            output::note(STILL_RUNS);
             tokio::time::sleep(timeout - STOP_TIMEOUT).await;
         });
         loop {

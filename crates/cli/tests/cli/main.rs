@@ -15,6 +15,7 @@ mod get;
 mod json_output;
 mod keep_alive;
 mod operator;
+mod removed;
 mod rotation;
 mod services;
 mod settings;

@@ -34,6 +34,31 @@ fn flag_overrides_variable_overrides_file() {
 }
 
 #[test]
+fn time_of_a_node_is_a_number_or_a_duration() {
+    // Without a data directory, the node only reports its faults.
+    let faults = |flags: &str| {
+        let (code, _, err) =
+            run(rollcall(&["serve"]).args(flags.split_whitespace()).env("ROLLCALL_DRAIN_MS", "30000"));
+        assert_eq!(code, Some(2), "{err}");
+        err
+    };
+    for (flags, fault) in [
+        ("", "ROLLCALL_DRAIN_MS: must be 0 to 20000"),
+        ("--drain-ms 20001", "--drain-ms: must be 0 to 20000"),
+        ("--drain 20.001s", "--drain-ms: must be 0 to 20000"),
+        ("--drain 21", "--drain-ms: must be 0 to 20000"),
+        ("--dns-ttl 61s", "--dns-ttl-s: must be 0 to 60"),
+        ("--dns-ttl 500ms", "expected whole seconds"),
+        ("--drain 1s --drain-ms 1000", "give --drain or --drain-ms, not both"),
+    ] {
+        let found = faults(flags);
+        assert!(found.contains(fault), "{flags}: {found}");
+    }
+    let found = faults("--drain 20s --dns-ttl 1m");
+    assert!(found.contains("data_dir") && !found.contains("must be 0 to"), "a flag overrides the variable: {found}");
+}
+
+#[test]
 fn endpoints_come_from_flags_or_the_environment() {
     let (flag, environment) =
         (Stub::start(|_| (200, discovered(Vec::new()))), Stub::start(|_| (200, discovered(Vec::new()))));

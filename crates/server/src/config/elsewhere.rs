@@ -9,15 +9,14 @@ use crate::settings::SettingGroup;
 impl Settings {
     /// The faults that these settings would have at a node with a data directory and certificates.
     pub fn faults_elsewhere(values: &Table) -> Vec<String> {
-        let (mut settings, mut faults, mut given) = (Self::default(), Vec::new(), Vec::new());
+        let (mut settings, mut faults) = (Self::default(), Vec::new());
         let mut fault = |key: &str, message: &str| faults.push(format!("{key}: {message}"));
         for (key, value) in values {
             match flag_values(value.clone()).map(|values| settings.set(key, &values)) {
                 Err(message) => fault(key, message),
                 Ok(None) => fault(key, "unknown key"),
-                Ok(Some((_, Err(message)))) => fault(key, &message),
-                Ok(Some((own, _))) if given.contains(&own) => fault(key, "is given under its other name too"),
-                Ok(Some((own, _))) => given.push(own),
+                Ok(Some(Err(message))) => fault(key, &message),
+                Ok(Some(Ok(_))) => {}
             }
         }
         settings.check(&mut fault);
@@ -37,7 +36,7 @@ impl Settings {
         let [one, other] = values.map(|value| {
             let mut settings = Self::default();
             if let Some(value) = value {
-                settings.set(key, &flag_values(value.clone()).ok()?)?.1.ok()?;
+                settings.set(key, &flag_values(value.clone()).ok()?)?.ok()?;
             }
             Some(settings.into_config())
         });

@@ -399,34 +399,13 @@ mod tests {
     }
 
     #[test]
-    fn alias_gives_the_same_setting() {
-        let protocols = |text: &str| config(&format!("{text}data_dir = \"d\"")).map(|config| config.protocols);
-        let named = protocols("soorma_origins = \"http://a\"\n");
-        assert_eq!(protocols("allowed_origins = \"http://a\"\n"), named);
-        assert_ne!(protocols(""), named);
-        let both = protocols("allowed_origins = \"http://a\"\nsoorma_origins = \"http://a\"\n").unwrap_err();
-        assert_eq!(both, ["soorma_origins: is another name of allowed_origins: give only one of them (line 2)"]);
-
-        // A stronger source wins, whichever name it uses.
-        let given = |source, key, origin: &str| {
-            let mut settings = Settings::default();
-            settings.set_from(source, key, &[origin.into()]);
-            settings
-        };
-        let flag = given(Source::Flag, "allowed_origins", "http://a");
-        let settings = flag.clone().over(given(Source::Variable, "soorma_origins", "http://b"));
-        assert_eq!(settings.protocols, flag.protocols);
-        assert_eq!(settings.sources.message("soorma_origins", "is faulty"), "--allowed-origins: is faulty");
-    }
-
-    #[test]
     fn setting_is_missing_if_blank() {
         for Setting { key, form, .. } in Settings::all() {
             for blank in ["", " \r", "\"\"", "' '"] {
                 let mut settings = Settings::default();
                 // An empty list is a value: it can replace a default.
                 let is_list = form.ends_with(",…");
-                let is_set = settings.set(key, &[blank.into()]).map(|(_, read)| read);
+                let is_set = settings.set(key, &[blank.into()]);
                 assert_eq!(is_set, Some(Ok(is_list)), "{key}: {blank:?}");
             }
         }

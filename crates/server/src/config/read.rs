@@ -1,10 +1,11 @@
 //! Reads settings from flags, environment variables and the configuration file.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use rollcall_text_file as text_file;
@@ -12,7 +13,7 @@ use toml::Value;
 use toml::de::DeTable;
 
 use super::{Config, Settings};
-use crate::settings::{Setting, SettingGroup, Source, Value as _};
+use crate::settings::{Setting, SettingGroup, Source, Value as _, why_unknown};
 
 /// The key with which a file can be moved together with the files that it names. It is about the file, and no setting.
 const RELATIVE_PATHS: &str = "paths_relative_to_file";
@@ -95,16 +96,14 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Reads one key. All keys of a `Settings` must come from the same kind of source, because two names of one
-    /// setting are a fault only there.
+    /// Reads one key.
     pub(super) fn set_from(&mut self, source: Source, key: &str, values: &[OsString]) {
         let fault = match self.set(key, values) {
-            None => Some("unknown key".to_owned()),
-            Some((_, Ok(false))) => None,
-            Some((setting, read)) => {
-                let other = self.sources.by_key.insert(setting, (source, key.to_owned()));
-                let twice = other.map(|(_, other)| format!("is another name of {other}: give only one of them"));
-                read.err().or(twice)
+            None => Some(why_unknown(key)),
+            Some(Ok(false)) => None,
+            Some(read) => {
+                self.sources.by_key.insert(key.to_owned(), source);
+                read.err()
             }
         };
         self.sources.faults.extend(fault.map(|fault| source.message(key, &fault)));
@@ -137,7 +136,7 @@ pub(super) fn flag_values(value: Value) -> Result<Vec<OsString>, &'static str> {
 
 impl clap::Args for Settings {
     fn augment_args(command: Command) -> Command {
-        command.args(Self::all().iter().map(Setting::arg))
+        command.args(Self::all().iter().flat_map(Setting::args))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -147,18 +146,24 @@ impl clap::Args for Settings {
 
 impl clap::FromArgMatches for Settings {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let (mut flags, mut variables) = (Self::default(), Self::default());
-        for Setting { key, .. } in Self::all() {
-            let (settings, source) = match matches.value_source(key) {
-                None => continue,
-                Some(ValueSource::EnvVariable) => (&mut variables, Source::Variable),
-                Some(_) => (&mut flags, Source::Flag),
+        let mut settings = Self::default();
+        for Setting { key, flag, duration_flag, .. } in Self::all() {
+            let duration_id = duration_flag.as_ref().map(|it| &*it.name).filter(|id| matches.contains_id(id));
+            // Clap's own rule for conflicts would not let the duration override the setting's variable.
+            let (id, source) = match (duration_id, matches.value_source(key)) {
+                (Some(duration_id), Some(ValueSource::CommandLine)) => {
+                    let message = format!("give --{duration_id} or --{flag}, not both");
+                    return Err(clap::Error::raw(ErrorKind::ArgumentConflict, message));
+                }
+                (Some(duration_id), _) => (duration_id, Source::Flag),
+                (None, Some(ValueSource::EnvVariable)) => (*key, Source::Variable),
+                (None, Some(_)) => (*key, Source::Flag),
+                (None, None) => continue,
             };
-            let values: Vec<_> = matches.get_raw(key).into_iter().flatten().map(OsStr::to_owned).collect();
+            let values: Vec<_> = matches.get_many::<OsString>(id).into_iter().flatten().cloned().collect();
             settings.set_from(source, key, &values);
         }
-        // Clap lets a flag override its own variable. This also overrides the variable of an alias.
-        Ok(flags.over(variables))
+        Ok(settings)
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

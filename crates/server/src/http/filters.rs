@@ -221,7 +221,7 @@ pub(crate) struct Filters;
 
 struct FilterName {
     name: &'static str,
-    /// A second name that clients may use for the same filter.
+    /// The name of the same filter in kAI's API, whose clients send it.
     other: Option<&'static str>,
     description: &'static str,
 }

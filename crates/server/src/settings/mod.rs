@@ -2,6 +2,8 @@
 //! the configuration file, the checks, the help text and `docs/reference/settings.md` all come from it.
 
 mod bounds;
+mod duration_flag;
+mod renamed;
 mod value;
 
 use std::collections::BTreeMap;
@@ -10,6 +12,8 @@ use std::ffi::OsString;
 use clap::{Arg, value_parser};
 
 pub(crate) use bounds::{Bounds, address, addresses, domain, minute_or_longer, node_name, reachable, zero_or};
+pub use duration_flag::DurationFlag;
+pub use renamed::{RENAMED, why_unknown};
 pub use value::{ArgParser, Value, from_variable};
 pub(crate) use value::{KnownWords, parse_default, trimmed, word_values};
 
@@ -17,10 +21,10 @@ pub(crate) use value::{KnownWords, parse_default, trimmed, word_values};
 ///
 /// ```text
 /// /// What it does.
-/// key | alias: Type = DEFAULT, "FORM" ("the default in words") in BOUNDS, usual, shared;
+/// key: Type = DEFAULT, "FORM" ("the default in words") in BOUNDS, usual, shared;
 /// ```
 ///
-/// An alias is another name of the same setting, as flag, variable and key. `usual` and `shared` are [`Mark`]s.
+/// `usual` and `shared` are [`Mark`]s.
 ///
 /// `Settings => Config` defines two structs. The first holds the values that the operator gave. The second adds the
 /// defaults, and a setting without a default stays an `Option` there. Fields after `with` are other groups of
@@ -37,7 +41,7 @@ macro_rules! settings {
         $visibility:vis struct $settings:ident => $config:ident {
             $(
                 $(#[doc = $help:literal])+
-                $key:ident $(| $alias:ident)*: $type:ty $(= $default:expr)?, $form:literal $(($words:expr))? $(in $bounds:expr)? $(, $mark:ident)*;
+                $key:ident: $type:ty $(= $default:expr)?, $form:literal $(($words:expr))? $(in $bounds:expr)? $(, $mark:ident)*;
             )*
         }
         $(with { $($(#[$group_doc:meta])* $group:ident: $group_type:ty,)+ })?
@@ -64,6 +68,7 @@ macro_rules! settings {
                     $crate::settings::Setting {
                         key: stringify!($key),
                         flag: $crate::settings::flag_of(stringify!($key)),
+                        duration_flag: $crate::settings::DurationFlag::of(stringify!($key)),
                         variable: $crate::settings::variable_of(stringify!($key)),
                         documentation: concat!($($help),+),
                         form: $form,
@@ -72,28 +77,17 @@ macro_rules! settings {
                         marks: &[$($crate::settings::settings!(@mark $mark)),*],
                         adapt: <$type as $crate::settings::Value>::adapt,
                     },
-                    $($crate::settings::Setting {
-                        key: stringify!($alias),
-                        flag: $crate::settings::flag_of(stringify!($alias)),
-                        variable: $crate::settings::variable_of(stringify!($alias)),
-                        documentation: concat!("The same as ", stringify!($key)),
-                        form: $form,
-                        default: None,
-                        bounds: None,
-                        marks: &[],
-                        adapt: <$type as $crate::settings::Value>::adapt,
-                    },)*
                 )*];
                 own.into_iter()$($(.chain(<$group_type as $crate::settings::SettingGroup>::definitions()))+)?.collect()
             }
 
-            fn set(&mut self, key: &str, values: &[std::ffi::OsString]) -> Option<(&'static str, Result<bool, String>)> {
-                $(if key == stringify!($key) $(|| key == stringify!($alias))* {
+            fn set(&mut self, key: &str, values: &[std::ffi::OsString]) -> Option<Result<bool, String>> {
+                $(if key == stringify!($key) {
                     let read = $crate::settings::Value::read(values).map(|value| value.is_some_and(|value| {
                         self.$key = Some(value);
                         true
                     }));
-                    return Some((stringify!($key), read));
+                    return Some(read);
                 })*
                 None$($(.or_else(|| $crate::settings::SettingGroup::set(&mut self.$group, key, values)))+)?
             }
@@ -143,6 +137,8 @@ pub struct Setting {
     /// The name in a configuration file.
     pub key: &'static str,
     pub flag: String,
+    /// Only for a time that has its unit in its key.
+    pub duration_flag: Option<DurationFlag>,
     pub variable: String,
     pub(crate) documentation: &'static str,
     /// How a value is written, such as `HOST:PORT` or `MS`.
@@ -162,6 +158,12 @@ impl Setting {
         format!("{}{shared}", self.documentation).trim().trim_end_matches('.').to_owned()
     }
 
+    /// The flag, and after it the one that takes a duration.
+    pub(crate) fn args(&'static self) -> impl Iterator<Item = Arg> {
+        let duration_arg = self.duration_flag.as_ref().map(|flag| flag.arg(self));
+        std::iter::once(self.arg()).chain(duration_arg)
+    }
+
     /// The flag accepts any text. [`SettingGroup::set`] checks it later, so that the error can name all faults at
     /// once.
     pub fn arg(&'static self) -> Arg {
@@ -173,11 +175,11 @@ impl Setting {
     }
 }
 
-pub(crate) fn flag_of(key: &str) -> String {
+pub fn flag_of(key: &str) -> String {
     key.replace('_', "-")
 }
 
-pub(crate) fn variable_of(key: &str) -> String {
+pub fn variable_of(key: &str) -> String {
     format!("ROLLCALL_{}", key.to_uppercase())
 }
 
@@ -190,9 +192,9 @@ pub trait SettingGroup: Default {
         Vec::new()
     }
 
-    /// Reads the values of one key, which may be an alias. Returns the setting's own key, and whether it is set now.
-    /// A blank value does not set it. `None` means that the key is unknown.
-    fn set(&mut self, _key: &str, _values: &[OsString]) -> Option<(&'static str, Result<bool, String>)> {
+    /// Reads the values of one key, and returns whether the setting is set now. A blank value does not set it. `None`
+    /// means that the key is unknown.
+    fn set(&mut self, _key: &str, _values: &[OsString]) -> Option<Result<bool, String>> {
         None
     }
 
@@ -239,9 +241,8 @@ impl Source {
 /// Where the operator gave each setting, and which values could not be read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sources {
-    /// The source, and the key that the operator used, which may be an alias. Settings with faulty values are
-    /// included.
-    pub(crate) by_key: BTreeMap<&'static str, (Source, String)>,
+    /// Settings with faulty values are included.
+    pub(crate) by_key: BTreeMap<String, Source>,
     pub(crate) faults: Vec<String>,
 }
 
@@ -251,11 +252,11 @@ impl Sources {
         let words = text.split(' ').map(|word| {
             let setting = word.trim_end_matches([',', ':', ';']);
             let given = self.by_key.get(setting);
-            given.map_or_else(|| word.to_owned(), |(source, name)| word.replacen(setting, &source.name(name), 1))
+            given.map_or_else(|| word.to_owned(), |source| word.replacen(setting, &source.name(setting), 1))
         });
         let text = words.collect::<Vec<_>>().join(" ");
         let given = self.by_key.get(key);
-        given.map_or_else(|| format!("{key}: {text}"), |(source, name)| source.message(name, &text))
+        given.map_or_else(|| format!("{key}: {text}"), |source| source.message(key, &text))
     }
 }
 

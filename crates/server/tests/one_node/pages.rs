@@ -97,7 +97,7 @@ async fn browser_gets_each_file_of_the_pages_once() {
 #[tokio::test]
 async fn every_response_forbids_caches_and_names_an_allowed_origin() {
     let (node, admin) = start_with_auth().await;
-    // One of the default `soorma_origins`, and another one.
+    // One of the default `allowed_origins`, and another one.
     let origins = [("http://localhost:3000", true), ("http://elsewhere.test", false)];
     let check = async |request: RequestBuilder, what: &str| {
         for (origin, is_allowed) in origins {

@@ -176,7 +176,7 @@ async fn p10_a_page_of_another_site_changes_nothing() {
     let (path, body) = &writes[0];
     assert_problem(&from("http://elsewhere.test", path, body).await, 403, "foreign_origin", path);
     assert_eq!(node.get("/api/services").await.body["total_count"], 0);
-    // The node's own origin, and one of the default `soorma_origins`.
+    // The node's own origin, and one of the default `allowed_origins`.
     for (path, body) in &writes {
         for origin in [&*node.base, "http://localhost:3000"] {
             let taken = from(origin, path, body).await;

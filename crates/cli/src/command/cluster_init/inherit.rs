@@ -25,13 +25,15 @@ pub(super) struct Earlier {
 }
 
 /// Leaves out broken files. Those of machines that stay have ended the command before.
-pub(super) fn read(dir: &Path, machines: &[Machine]) -> Vec<Earlier> {
+pub(super) fn read(dir: &Path, machines: &[Machine]) -> Result<Vec<Earlier>, String> {
     let read = |machine: &Machine| {
         let folder = dir.join(machine.name());
         let config = Document::read(folder.join(NODE_CONFIG)).ok()??;
         Some(Earlier { machine: machine.clone(), config, hosts: client_port_hosts(&folder) })
     };
-    machines.iter().filter_map(read).collect()
+    let earlier: Vec<_> = machines.iter().filter_map(read).collect();
+    earlier.iter().try_for_each(|it| settings::refuse_renamed(&it.config))?;
+    Ok(earlier)
 }
 
 #[derive(Default)]

@@ -45,14 +45,14 @@ pub(super) fn run(args: &ClusterInit, format: Format) -> Result<(), Failure> {
     let before = layout.machines.clone();
     let kept = change_machines(&mut layout, args, &machines)?;
 
-    let staying = inherit::read(dir, &kept);
+    let staying = inherit::read(dir, &kept).map_err(usage)?;
     staying.iter().try_for_each(|it| settings::check(&given, &it.config)).map_err(usage)?;
     let plain_config =
         |machine: &Machine| Document::parse(dir.join(machine.name()).join(NODE_CONFIG), layout.node_config(machine));
     let inherited = match machines.first().filter(|_| !new_cluster) {
         Some(machine) => {
             // If all machines are replaced at once, their successors inherit from them.
-            let earlier = if staying.is_empty() { inherit::read(dir, &before) } else { staying };
+            let earlier = if staying.is_empty() { inherit::read(dir, &before).map_err(usage)? } else { staying };
             Inherited::new(&earlier, &plain_config(machine)?, &given)
         }
         None => Inherited { warnings: inherit::differences(&staying, &given), ..Inherited::default() },

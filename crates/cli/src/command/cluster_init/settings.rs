@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use rollcall_api::node_name::host_and_port;
 use rollcall_server::Settings;
-use rollcall_server::settings::Setting;
+use rollcall_server::settings::{RENAMED, Setting, why_unknown};
 use toml::{Table, Value};
 
 use super::document::Document;
@@ -49,6 +49,9 @@ pub(super) fn parse(arguments: &[String]) -> Result<Table, String> {
     for argument in arguments {
         let (key, text) = argument.split_once('=').ok_or("--set takes KEY=VALUE, such as check_allow=10.0.0.0/16")?;
         let key = key.trim().replace('-', "_");
+        if RENAMED.iter().any(|(old_key, _)| *old_key == key) {
+            return Err(format!("--set {key}: {}", why_unknown(&key)));
+        }
         let value = parse_value(&key, text.trim()).map_err(|why| format!("--set {}: {why}", key.escape_debug()))?;
         let value = match (given.remove(&key), value) {
             (None, value) => value,
@@ -82,6 +85,14 @@ fn parse_value(key: &str, text: &str) -> Result<Value, &'static str> {
         return Err("must be an address that every machine has, such as 0.0.0.0:PORT");
     }
     Ok(value)
+}
+
+/// A machine with a renamed key would not start, and new machines would not inherit its value.
+pub(super) fn refuse_renamed(config: &Document) -> Result<(), String> {
+    match RENAMED.iter().find(|(old_key, _)| config.has(old_key)) {
+        Some((old_key, _)) => Err(format!("{}: {old_key}: {}", config.path.display(), why_unknown(old_key))),
+        None => Ok(()),
+    }
 }
 
 /// Checks the given settings together with those that a machine has already.

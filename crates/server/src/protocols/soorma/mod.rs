@@ -48,7 +48,7 @@ settings! {
         /// How long a heartbeat can still revive such an agent after its TTL.
         soorma_reap_after_ms: u32 = 60_000, "MS" in 0..=REAP_AFTER_MS_MAX;
         /// Web pages of these origins may use the Soorma protocol, and may write by the other protocols too.
-        soorma_origins | allowed_origins: Vec<Origin> = "http://localhost:3000,http://localhost:8000", "ORIGIN,…";
+        allowed_origins: Vec<Origin> = "http://localhost:3000,http://localhost:8000", "ORIGIN,…";
     }
 }
 
@@ -128,7 +128,7 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
             Endpoint(Access::DEFINE, Write, routes!(schemas::set_compatibility)),
             Endpoint(Access::Probe, Read, routes!(health)),
         ],
-        origins: config.soorma_origins.iter().map(|Origin(origin)| origin.clone()).collect(),
+        origins: config.allowed_origins.iter().map(|Origin(origin)| origin.clone()).collect(),
         refuse: |failure| Some(error_body(failure)),
         tags: &[("soorma", "The registry protocol of Soorma: PROTOCOLS.md")],
         error_form: ErrorForm::Json,
