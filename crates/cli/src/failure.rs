@@ -19,7 +19,6 @@ use rollcall_template::Error as TemplateError;
 
 use crate::output::printable;
 use request::client_next_step;
-pub(crate) use request::is_unknown_to_node;
 
 /// The exit codes of all commands. Scripts depend on the numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

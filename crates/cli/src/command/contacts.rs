@@ -2,19 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use rollcall_api::{Cluster, ConnectionsResponse, Member, PeerCause, PeerError, Role};
 use rollcall_client::{Client, Error};
 
 use super::{build, builder};
 use crate::args::Global;
-
-/// The feature level of the first programs that try new connections.
-const CONNECTIONS_LEVEL: u64 = 7;
-
-/// Enough for one node to give up on a connection that hangs.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// For a node that runs, and whose links fail.
 pub(super) const NETWORK_REMEDY: &str =
@@ -38,8 +31,8 @@ pub(super) fn client_of(global: &Global, endpoint: &str) -> Option<Client> {
 }
 
 /// Has the members try new connections.
-pub(super) async fn check(global: &Global, client: &Client) -> Result<ConnectionsResponse, Error> {
-    let found = check_once(global, client).await?;
+pub(super) async fn check(client: &Client) -> Result<ConnectionsResponse, Error> {
+    let found = client.check_connections().await?;
     let fails = |node| found.failures.iter().any(|error| error.to == node && error.cause == PeerCause::Network);
     let has_host_name = |member: &Member| member.peer_address.parse::<SocketAddr>().is_err();
     // If the first name server is silent, a lookup outlasts one test. The next one gets its result.
@@ -47,24 +40,9 @@ pub(super) async fn check(global: &Global, client: &Client) -> Result<Connection
         && let Ok(cluster) = client.cluster_view().await
         && cluster.members.iter().any(|member| fails(member.node_id) && has_host_name(member))
     {
-        return Ok(check_once(global, client).await.unwrap_or(found));
+        return Ok(client.check_connections().await.unwrap_or(found));
     }
     Ok(found)
-}
-
-/// If the asked node is too old for the test, asks one that was upgraded.
-async fn check_once(global: &Global, client: &Client) -> Result<ConnectionsResponse, Error> {
-    let found = client.check_connections().await?;
-    if !found.checked.is_empty() {
-        return Ok(found);
-    }
-    let members = client.cluster_view().await?.members;
-    let newer = members.iter().find(|member| member.reachable && member.feature_level >= CONNECTIONS_LEVEL);
-    match newer.and_then(|member| client_of(global, &endpoint_of(global, &member.api_address))) {
-        // This machine may not reach the addresses of the membership.
-        Some(newer) => Ok(newer.with_timeout(CHECK_TIMEOUT).check_connections().await.unwrap_or(found)),
-        None => Ok(found),
-    }
 }
 
 /// `node 3 (n3 at 10.0.0.3:7901)`.
@@ -120,7 +98,6 @@ pub(super) fn advice(cluster: &Cluster, node: u64) -> String {
             "check its disk and its kernel's log; it goes on when the flush returns; if it does not: {otherwise}"
         );
     }
-    // Nodes before version 0.3 name no cause.
     match cluster.last_error(node).map_or(PeerCause::Down, |error| error.cause) {
         PeerCause::Down | PeerCause::Network if cluster.leader_id == Some(node) => format!(
             "{} has just heard from it, but cannot call it; if this lasts, check the host names, and the firewalls \
@@ -242,8 +219,6 @@ pub(super) fn cut_off(cluster: &Cluster, failures: &[PeerError]) -> Vec<CutOff> 
 pub(super) fn not_checked(cluster: &Cluster, connections: &ConnectionsResponse) -> Option<String> {
     let left =
         cluster.members.iter().filter(|member| member.reachable && !connections.checked.contains(&member.node_id));
-    let names: Vec<_> = left.clone().map(|member| cluster.name(member.node_id)).collect();
-    let is_old = left.into_iter().any(|member| member.feature_level < CONNECTIONS_LEVEL);
-    let why = if is_old { "this needs version 0.3" } else { "no answer in time" };
-    (!names.is_empty()).then(|| format!("new connections from {} ({why})", names.join(", ")))
+    let names: Vec<_> = left.map(|member| cluster.name(member.node_id)).collect();
+    (!names.is_empty()).then(|| format!("new connections from {} (no answer in time)", names.join(", ")))
 }

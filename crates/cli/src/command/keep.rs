@@ -1,7 +1,7 @@
 //! `rollcall cluster keep`, and `cluster wait --exactly`: the members are the nodes that a deployment names.
 //!
-//! `keep` uses only requests that 0.2 has, because a deployment shrinks before it upgrades its nodes. It checks the whole
-//! plan first. Then it makes one change at a time, each for exactly the membership that it has just read.
+//! `keep` uses only requests that the previous release has, because a deployment shrinks before it upgrades its nodes. It
+//! checks the whole plan first. Then it makes one change at a time, each for exactly the membership that it has just read.
 
 use std::time::Duration;
 

@@ -209,7 +209,7 @@ pub(super) async fn run(global: &Global, client: &Client, command: &Membership) 
     };
     let after = wait_for(global, client, goal).await?;
     if let (Goal::Voter(id) | Goal::Replaced { successor: id, .. }, Some(after)) = (goal, &after) {
-        note_failed_callers(global, client, after, id).await;
+        note_failed_callers(client, after, id).await;
     }
     let answer = updated(answer, after.as_ref().map(|after| &after.status));
     let mut nodes = after.map(|after| after.nodes).unwrap_or_default();
@@ -346,9 +346,7 @@ async fn wait_for(global: &Global, client: &Client, goal: Goal) -> Result<Option
                         && tested_at.elapsed() >= CONNECTIONS_INTERVAL
                     {
                         let left = timeout.saturating_sub(started.elapsed());
-                        if let Ok(Some(why)) =
-                            tokio::time::timeout(left, failed_calls(global, client, &now, goal)).await
-                        {
+                        if let Ok(Some(why)) = tokio::time::timeout(left, failed_calls(client, &now, goal)).await {
                             progress.end();
                             return Err(Failure::NoVote { why });
                         }
@@ -368,9 +366,9 @@ async fn wait_for(global: &Global, client: &Client, goal: Goal) -> Result<Option
 }
 
 /// A node catches up if only the leader can call it. The next leader may be one that cannot.
-async fn note_failed_callers(global: &Global, client: &Client, members: &Members, node: u64) {
+async fn note_failed_callers(client: &Client, members: &Members, node: u64) {
     // The change is made, so a failure here costs only this note.
-    let found = contacts::check(global, &client.with_timeout(EXPLAIN_TIMEOUT)).await;
+    let found = contacts::check(&client.with_timeout(EXPLAIN_TIMEOUT)).await;
     for failure in found.iter().flat_map(|found| &found.failures).filter(|failure| failure.to == node) {
         let (from, to) = (members.describe(failure.from), members.describe(node));
         output::note(&format!("note: {from} cannot call {to}: {}", failure.detail));
@@ -378,7 +376,7 @@ async fn note_failed_callers(global: &Global, client: &Client, members: &Members
 }
 
 /// Describes the calls that keep a new node from its vote.
-async fn failed_calls(global: &Global, client: &Client, members: &Members, goal: Goal) -> Option<String> {
+async fn failed_calls(client: &Client, members: &Members, goal: Goal) -> Option<String> {
     let (node, old) = match goal {
         Goal::Voter(id) => (id, None),
         Goal::Replaced { successor, old, .. } => (successor, Some(old)),
@@ -386,10 +384,10 @@ async fn failed_calls(global: &Global, client: &Client, members: &Members, goal:
     };
     let mut voters = ids(&members.status, Role::Voter);
     voters.retain(|id| Some(*id) != old || Some(*id) == members.status.leader_id);
-    let mut failures = contacts::check(global, client).await.ok()?.failures;
+    let mut failures = contacts::check(client).await.ok()?.failures;
     failures.retain(|failure| failure.from == node && voters.contains(&failure.to));
     let detail = &failures.first()?.detail;
-    // The leader does not wait for a voter that it cannot reach itself, and earlier releases wait for none.
+    // The leader does not wait for a voter that it cannot reach itself.
     let is_learner = ids(&client.cluster_view().await.ok()?, Role::Learner).contains(&node);
     let targets: Vec<_> = failures.iter().map(|failure| members.describe(failure.to)).collect();
     is_learner.then(|| format!("{} cannot call {}: {detail}", members.describe(node), listed(&targets)))

@@ -71,6 +71,9 @@ use crate::streams;
 /// The feature level of this program.
 const FEATURE_LEVEL: u64 = rollcall_server::offline::FEATURE_LEVEL.0;
 
+/// The feature level of the oldest program that runs beside this one.
+const FEATURE_LEVEL_MIN: u64 = rollcall_server::offline::FEATURE_LEVEL_MIN.0;
+
 /// Runs the command and returns the exit code. That is 0, except after `bench` with errors, or the code of a program that
 /// `run` or `register` ran.
 pub(crate) fn run(cli: Cli) -> Result<u8, Failure> {

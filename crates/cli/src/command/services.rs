@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::{attempt, client, get, tenants};
 use crate::args::{Global, Services};
-use crate::failure::{Failure, is_unknown_to_node};
+use crate::failure::Failure;
 use crate::output::{self, Format, Table};
 
 /// The largest page that nodes give.
@@ -71,7 +71,6 @@ async fn down(client: &Client, query: &GroupsQuery, groups: &[ServiceGroup]) -> 
     let is_selected = |down: &DownService| wants_all || groups.iter().any(|group| group.name == down.name);
     match client.down_services(&filters, query.consistency).await {
         Ok(down) => Some(down.services.into_iter().filter(is_selected).collect()),
-        Err(error) if is_unknown_to_node(&error) => None,
         Err(error) => {
             output::warn(&format!("which services are down is unknown: {}", with_sources(&error)));
             None

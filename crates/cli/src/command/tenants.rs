@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::{attempt, client_for_tenant, get};
 use crate::args::Global;
-use crate::failure::{Failure, is_unknown_to_node};
+use crate::failure::Failure;
 use crate::output::{self, Table, shell_word};
 
 #[derive(Default, Serialize)]
@@ -18,9 +18,7 @@ struct Row {
     statuses: StatusCounts,
     /// The last ten services that went down.
     down: Vec<DownService>,
-    /// Absent if it is unknown.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    down_count: Option<u64>,
+    down_count: u64,
 }
 
 #[derive(Serialize)]
@@ -31,22 +29,15 @@ struct Overview {
 pub(super) async fn run(global: &Global) -> Result<(), Failure> {
     let client = client_for_tenant(global, None)?;
     let listed = attempt("list the tenants", list(&client).await)?;
-    let trouble = match client.tenants_trouble().await {
-        Err(error) if is_unknown_to_node(&error) => {
-            output::warn("which services are down is unknown, because this node is older than 0.6");
-            None
-        }
-        trouble => Some(attempt("read the trouble of the tenants", trouble)?),
-    };
-    let down_count = trouble.as_ref().map(|_| 0);
+    let trouble = attempt("read the trouble of the tenants", client.tenants_trouble().await)?;
     let row = |TenantInfo { tenant, instances, statuses, .. }| {
-        (tenant.clone(), Row { tenant, instances, statuses, down: Vec::new(), down_count })
+        (tenant.clone(), Row { tenant, instances, statuses, down: Vec::new(), down_count: 0 })
     };
     let mut by_name: BTreeMap<String, Row> = listed.into_iter().map(row).collect();
     // A tenant whose last instance has failed is no longer in the list.
-    for TenantTrouble { tenant, down, down_count, .. } in trouble.into_iter().flat_map(|all| all.tenants) {
+    for TenantTrouble { tenant, down, down_count, .. } in trouble.tenants {
         let row = by_name.entry(tenant.clone()).or_insert_with(|| Row { tenant, ..Row::default() });
-        (row.down, row.down_count) = (down, Some(down_count));
+        (row.down, row.down_count) = (down, down_count);
     }
     let mut tenants: Vec<_> = by_name.into_values().collect();
     let is_well = |StatusCounts { degraded, error, offline, .. }| degraded + error + offline == 0;
@@ -72,7 +63,7 @@ fn describe(Overview { tenants }: &Overview) -> String {
     for Row { tenant, instances, statuses, down, down_count } in tenants {
         let StatusCounts { active, degraded, maintenance, error, offline } = statuses;
         let counts = [instances, active, degraded, maintenance, error, offline].map(ToString::to_string);
-        let down = down_count.map_or_else(|| "unknown".to_owned(), |count| name_down(down, count));
+        let down = name_down(down, *down_count);
         table.row([tenant.clone()].into_iter().chain(counts).chain([down]).collect());
     }
     let worst = tenants.first().filter(|row| !row.down.is_empty());

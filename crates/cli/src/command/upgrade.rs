@@ -1,19 +1,20 @@
 //! `rollcall cluster upgrade`: says whether the next node may be replaced, and finishes an upgrade.
 //!
-//! The check works with nodes of every release, also before the first node has the new program. It names the nodes
-//! that are too old to try new connections.
+//! The check works before the first node has the new program. It also names the nodes that are too old to run beside
+//! that program.
 
 use std::time::Duration;
 
 use rollcall_api::node_name::number_and_name;
 use rollcall_api::{Cluster, ConnectionsResponse, Member, Role, UnfinishedUpgrade};
 use rollcall_client::{Client, Error};
+use rollcall_server::offline::PREVIOUS_RELEASE;
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::cluster::{POLL_PAUSE, PROBE_TIMEOUT, WAIT_TIMEOUT_DEFAULT};
 use super::members::majority;
-use super::{FEATURE_LEVEL, attempt, client, cluster_status, contacts};
+use super::{FEATURE_LEVEL, FEATURE_LEVEL_MIN, attempt, client, cluster_status, contacts};
 use crate::args::{Global, Upgrade};
 use crate::failure::Failure;
 use crate::output;
@@ -32,8 +33,8 @@ pub(super) async fn run(global: &Global, args: &Upgrade) -> Result<(), Failure> 
         return finish(global, &client, args.dry_run).await;
     }
     let (check, status) = match args.wait {
-        true => wait(global, &client, global.timeout.unwrap_or(WAIT_TIMEOUT_DEFAULT)).await?,
-        false => attempt("ask for the cluster status", check(global, &client).await)?,
+        true => wait(&client, global.timeout.unwrap_or(WAIT_TIMEOUT_DEFAULT)).await?,
+        false => attempt("ask for the cluster status", check(&client).await)?,
     };
     let refused = if args.check { check.refusal() } else { None };
     output::show(global.output, &check, |check| match &refused {
@@ -44,22 +45,27 @@ pub(super) async fn run(global: &Global, args: &Upgrade) -> Result<(), Failure> 
     refused.map_or(Ok(()), |why| Err(Failure::UpgradeRefused { why }))
 }
 
-async fn check(global: &Global, client: &Client) -> Result<(Check, Cluster), Error> {
+async fn check(client: &Client) -> Result<(Check, Cluster), Error> {
     // This chooses the node for the next requests.
-    client.current_cluster_view().await?;
+    let cluster = client.current_cluster_view().await?;
+    if let Some(obstacle) = programs_too_old(&cluster) {
+        // Such nodes may not know the other requests, and no other finding would change the advice.
+        return Ok((Check::new(&cluster, vec![obstacle], Vec::new()), cluster));
+    }
     // Before the status, because it makes the nodes read changed certificates. The status has their warnings.
-    let connections = contacts::check(global, client).await?;
+    let connections = contacts::check(client).await?;
     let cluster = client.cluster_view().await?;
-    Ok((Check::new(&cluster, &connections), cluster))
+    let not_checked = contacts::not_checked(&cluster, &connections).into_iter().collect();
+    Ok((Check::new(&cluster, obstacles(&cluster, &connections, FEATURE_LEVEL), not_checked), cluster))
 }
 
 /// Waits until the next node may be replaced.
-async fn wait(global: &Global, client: &Client, timeout: Duration) -> Result<(Check, Cluster), Failure> {
+async fn wait(client: &Client, timeout: Duration) -> Result<(Check, Cluster), Failure> {
     let deadline = Instant::now() + timeout;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let client = client.with_timeout(left.clamp(PROBE_TIMEOUT, CHECK_TIMEOUT));
-        let missing = match check(global, &client).await {
+        let missing = match check(&client).await {
             Ok((check, status)) => match check.refusal() {
                 Some(why) => why,
                 None => return Ok((check, status)),
@@ -79,6 +85,8 @@ struct Check {
     may_replace: bool,
     obstacles: Vec<Obstacle>,
     not_checked: Vec<String>,
+    /// What the replacement of the next node will do besides.
+    notes: Vec<String>,
     /// The version of this program.
     version: &'static str,
     /// The nodes that run another version. The leader is the last one, so that leadership changes only once.
@@ -96,8 +104,7 @@ struct Obstacle {
 }
 
 impl Check {
-    fn new(cluster: &Cluster, connections: &ConnectionsResponse) -> Self {
-        let obstacles = obstacles(cluster, connections, FEATURE_LEVEL);
+    fn new(cluster: &Cluster, obstacles: Vec<Obstacle>, not_checked: Vec<String>) -> Self {
         let others = cluster.members.iter().filter(|member| member.version.as_deref() != Some(VERSION));
         let (leader, mut other_versions): (Vec<_>, Vec<_>) =
             others.map(|member| member.node_id).partition(|node| Some(*node) == cluster.leader_id);
@@ -105,7 +112,8 @@ impl Check {
         Self {
             may_replace: obstacles.is_empty(),
             obstacles,
-            not_checked: contacts::not_checked(cluster, connections).into_iter().collect(),
+            not_checked,
+            notes: level_will_rise(cluster).into_iter().collect(),
             version: VERSION,
             other_versions,
             feature_level: cluster.feature_level,
@@ -118,6 +126,32 @@ impl Check {
         let details: Vec<&str> = self.obstacles.iter().map(|obstacle| obstacle.detail.as_str()).collect();
         (!self.may_replace).then(|| format!("no node may be replaced now: {}", details.join("; ")))
     }
+}
+
+/// A node with this program would end beside these members. The status says nothing about a silent member's program.
+fn programs_too_old(cluster: &Cluster) -> Option<Obstacle> {
+    let too_old = cluster.members.iter().filter(|it| it.reachable && it.feature_level < FEATURE_LEVEL_MIN);
+    let nodes: Vec<_> = too_old.map(|member| member.named().to_string()).collect();
+    if nodes.is_empty() {
+        return None;
+    }
+    let detail = format!(
+        "a program older than {PREVIOUS_RELEASE} runs at {}, and version {VERSION} cannot run beside it: either \
+         upgrade node by node to {PREVIOUS_RELEASE} first, or stop all nodes and start them with this program",
+        nodes.join(", ")
+    );
+    Some(Obstacle { code: "program_too_old", detail })
+}
+
+/// This program serves only at [`FEATURE_LEVEL_MIN`] or above, so it raises a lower level without being asked.
+fn level_will_rise(cluster: &Cluster) -> Option<String> {
+    let level = cluster.feature_level;
+    (level < FEATURE_LEVEL_MIN).then(|| {
+        format!(
+            "the first node with this program raises the feature level from {level} to {FEATURE_LEVEL_MIN} by \
+             itself, and then no node can go back to a program older than {PREVIOUS_RELEASE}; make a backup first"
+        )
+    })
 }
 
 /// `program_level` is the feature level of the program that is to replace that of the next node.
@@ -135,9 +169,7 @@ fn obstacles(cluster: &Cluster, connections: &ConnectionsResponse, program_level
     if cluster.leader_id.is_none() {
         add("no_leader", "no leader is known, so nothing can be written".to_owned());
     }
-    // Nodes below version 0.2 report only replacements.
-    let is_member = |id: u64| cluster.members.iter().any(|member| member.node_id == id);
-    if cluster.members_changing || cluster.members.iter().any(|member| member.replaces.is_some_and(is_member)) {
+    if cluster.members_changing {
         let detail = "the members are changing: wait until each new node votes or has replaced another one";
         add("change_in_progress", detail.to_owned());
     }
@@ -153,6 +185,17 @@ fn obstacles(cluster: &Cluster, connections: &ConnectionsResponse, program_level
                 add("not_caught_up", cluster.with_names(&format!("node {node} is {lag} entries behind")))
             }
             _ => {}
+        }
+    }
+    if cluster_level < FEATURE_LEVEL_MIN {
+        // A leader of the previous release raises the level only while all members answer, learners too.
+        for learner in cluster.members.iter().filter(|member| member.role == Role::Learner && !member.reachable) {
+            let detail = format!(
+                "{}; start or remove it, because a node with this program serves only once all members have \
+                 reached feature level {FEATURE_LEVEL_MIN}",
+                contacts::silence(cluster, learner.node_id)
+            );
+            add("node_unreachable", detail);
         }
     }
     for node in contacts::cut_off(cluster, &connections.failures) {
@@ -186,18 +229,13 @@ fn describe(check: &Check, status: &Cluster) -> String {
     };
     let mut fields =
         vec![("upgrade", next), ("versions", versions), ("feature level", cluster_status::feature_level(status))];
+    fields.extend(check.notes.iter().map(|note| ("note", note.clone())));
     fields.extend(check.not_checked.iter().map(|what| ("not checked", what.clone())));
     output::fields(&fields)
 }
 
 async fn finish(global: &Global, client: &Client, dry_run: bool) -> Result<(), Failure> {
-    let answer = match client.finish_upgrade(dry_run).await {
-        Err(Error::Refused { status: 404, .. }) => {
-            let why = "the node that was asked runs an earlier version, which cannot finish an upgrade";
-            return Err(Failure::UpgradeRefused { why: format!("{why}: upgrade it first") });
-        }
-        answer => attempt("finish the upgrade", answer)?,
-    };
+    let answer = attempt("finish the upgrade", client.finish_upgrade(dry_run).await)?;
     output::show(global.output, &answer, |answer| {
         let (before, after) = (answer.feature_level_before, answer.feature_level);
         match (before == after, answer.dry_run) {
@@ -223,12 +261,12 @@ mod tests {
         let member = |node_id: u64| {
             json!({
                 "node_id": node_id, "role": "voter", "api_address": "a:1", "peer_address": "a:2", "reachable": true,
-                "applied_index": 7, "lag_entries": 3, "version": "0.1.0", "feature_level": 5,
+                "applied_index": 7, "lag_entries": 3, "version": "0.6.0", "feature_level": 10,
             })
         };
         let mut status = json!({
             "cluster_id": "c", "epoch": 0, "node_id": 1, "leader_id": 1, "term": 1, "revision": 7, "applied_index": 7,
-            "committed_index": 7, "cluster_time_ms": 5, "feature_level": 5,
+            "committed_index": 7, "cluster_time_ms": 5, "feature_level": 10,
             "members": [member(1), member(2), member(3)],
         });
         for (path, value) in changes {
@@ -245,17 +283,19 @@ mod tests {
 
     #[test]
     fn every_obstacle_holds_back_the_next_node() {
-        assert_eq!(codes(5, &[]), Vec::<&str>::new());
-        assert_eq!(codes(4, &[]), ["feature_level_too_low"]);
-        assert_eq!(codes(6, &[("/leader_id", Value::Null)]), ["no_leader"]);
-        assert_eq!(codes(6, &[("/members_changing", true.into())]), ["change_in_progress"]);
-        assert_eq!(codes(6, &[("/members/2/replaces", 1.into())]), ["change_in_progress"]);
-        assert_eq!(codes(6, &[("/members/1/lag_entries", 5_000.into())]), ["not_caught_up"]);
-        assert_eq!(codes(6, &[("/members/1/reachable", false.into())]), ["node_unreachable", "quorum_at_risk"]);
+        assert_eq!(codes(10, &[]), Vec::<&str>::new());
+        assert_eq!(codes(11, &[("/feature_level", 12.into())]), ["feature_level_too_low"]);
+        assert_eq!(codes(11, &[("/leader_id", Value::Null)]), ["no_leader"]);
+        assert_eq!(codes(11, &[("/members_changing", true.into())]), ["change_in_progress"]);
+        assert_eq!(codes(11, &[("/members/1/lag_entries", 5_000.into())]), ["not_caught_up"]);
+        assert_eq!(codes(11, &[("/members/1/reachable", false.into())]), ["node_unreachable", "quorum_at_risk"]);
         let warnings = json!([{"name": "slow_flush", "detail": ""}, {"name": "peer_tls_files", "detail": ""}]);
-        assert_eq!(codes(6, &[("/members/1/warnings", warnings)]), ["cannot_restart"]);
+        assert_eq!(codes(11, &[("/members/1/warnings", warnings)]), ["cannot_restart"]);
         // A learner that is down holds back nothing, but two voters need each other.
         let learner = [("/members/2/role", json!("learner")), ("/members/2/reachable", false.into())];
-        assert_eq!(codes(6, &learner), ["quorum_at_risk"]);
+        assert_eq!(codes(11, &learner), ["quorum_at_risk"]);
+        // It does hold back the rise of a level that is too low for this program.
+        let unfinished = [&learner[..], &[("/feature_level", (FEATURE_LEVEL_MIN - 1).into())]].concat();
+        assert_eq!(codes(11, &unfinished), ["node_unreachable", "quorum_at_risk"]);
     }
 }

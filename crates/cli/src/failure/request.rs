@@ -28,7 +28,7 @@ fn tls_next_step(trouble: TlsTrouble) -> Option<&'static str> {
 }
 
 /// Whether the node lacks a route or a parameter that this program uses.
-pub(crate) fn is_unknown_to_node(error: &ClientError) -> bool {
+fn is_unknown_to_node(error: &ClientError) -> bool {
     let ClientError::Refused { problem, .. } = error else { return false };
     problem.code == "no_such_route" || problem.errors.iter().any(|fault| fault.message == "unknown parameter")
 }

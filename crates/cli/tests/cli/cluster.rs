@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use rollcall_server::offline::FEATURE_LEVEL_MIN;
 use rollcall_server::{ADMIN_TOKEN, RESET_REQUEST};
 use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
@@ -84,13 +85,13 @@ fn status(revision: u64) -> Value {
     };
     json!({
         "cluster_id": "c", "epoch": 0, "node_id": 1, "leader_id": 1, "term": 1, "revision": revision,
-        "applied_index": 7, "committed_index": 7, "membership_index": 1, "cluster_time_ms": 5, "feature_level": 1,
-        "unfinished_upgrade": { "feature_level": 2, "waits_for": [2] },
+        "applied_index": 7, "committed_index": 7, "membership_index": 1, "cluster_time_ms": 5, "feature_level": 10,
+        "unfinished_upgrade": { "feature_level": 11, "waits_for": [2] },
         "autopilot": {
             "dead_node_removal_ms": 60_000, "voters_min": 3, "learner_stable_ms": 0,
             "findings": [{ "node_id": 2, "silent_ms": 61_000, "kept_because": "voters_min" }],
         },
-        "members": [member(1, 2), member(2, 1)],
+        "members": [member(1, 11), member(2, 10)],
     })
 }
 
@@ -99,7 +100,7 @@ fn status_explains_the_feature_level_and_the_autopilot() {
     let stub = Stub::start(|_| (200, status(7)));
     let (code, out, err) = run(&mut rollcall(&["cluster", "status", "--endpoint", &stub.endpoint]));
     assert_eq!(code, Some(0), "{err}");
-    assert!(out.contains("feature level  1; the upgrade to 2 waits for node 2 (a)\n"), "{out}");
+    assert!(out.contains("feature level  10; the upgrade to 11 waits for node 2 (a)\n"), "{out}");
     assert!(out.contains("autopilot      removes after 60 s out of reach, leaves 3 voters or more\n"), "{out}");
     assert!(out.contains("node 2 (a) is out of reach for 61 s and is kept: too few voters would be left\n"), "{out}");
 }
@@ -211,13 +212,50 @@ fn status_shows_which_node_a_learner_replaces() {
     assert!(out.contains("3     learner, replaces 1  a:3") && !out.contains("replaces 2"), "{out}");
 }
 
+/// Three nodes have reached each other.
+fn connections() -> Value {
+    json!({"checked": [1, 2, 3], "failures": []})
+}
+
+#[test]
+fn upgrade_check_says_what_becomes_of_a_cluster_below_the_lowest_level() {
+    let (lowest, below) = (FEATURE_LEVEL_MIN.0, FEATURE_LEVEL_MIN.0 - 1);
+    let upgrade = |cluster_level: u64, program_levels: [u64; 3], flags: &[&str]| {
+        let mut status = members(&[(1, "voter", "a:1"), (2, "voter", "a:2"), (3, "voter", "a:3")]);
+        status["feature_level"] = cluster_level.into();
+        for (index, level) in program_levels.into_iter().enumerate() {
+            status["members"][index]["feature_level"] = level.into();
+        }
+        let stub = Stub::start(move |line: &str| match line {
+            "GET /api/cluster/status" => (200, status.clone()),
+            "GET /api/cluster/connections" if !program_levels.contains(&below) => (200, connections()),
+            _ => (404, problem(404, "no_such_route")),
+        });
+        run(rollcall(&["cluster", "upgrade", "--endpoint", &stub.endpoint]).args(flags))
+    };
+    let names_both_ways = |text: &str| {
+        ["older than 0.6 runs at node 2 ", "node by node to 0.6 first", "stop all nodes"].map(|it| text.contains(it))
+    };
+    let (code, _, err) = upgrade(below, [lowest, below, lowest], &["--check"]);
+    assert_eq!((code, names_both_ways(&err)), (Some(4), [true; 3]), "{err}");
+    let (code, out, _) = upgrade(below, [lowest, below, lowest], &[]);
+    assert_eq!((code, names_both_ways(&out)), (Some(0), [true; 3]), "{out}");
+
+    let note = format!("raises the feature level from {below} to {lowest} by itself");
+    let (code, out, err) = upgrade(below, [lowest; 3], &["--check"]);
+    assert!(code == Some(0) && out.contains(&note), "{out}{err}");
+    let (code, out, err) = upgrade(lowest, [lowest; 3], &["--check"]);
+    assert!(code == Some(0) && !out.contains("by itself"), "{out}{err}");
+}
+
 #[test]
 fn upgrade_is_checked_and_finished() {
     let stub_with = |nodes: &'static [(u64, &'static str, &'static str)]| {
         Stub::start(move |line: &str| match line {
             "GET /api/cluster/status" => (200, members(nodes)),
+            "GET /api/cluster/connections" => (200, connections()),
             "POST /api/cluster/upgrade" => {
-                (200, json!({ "feature_level": 2, "feature_level_before": 1, "dry_run": false }))
+                (200, json!({ "feature_level": 11, "feature_level_before": 10, "dry_run": false }))
             }
             "POST /api/cluster/upgrade?dry_run=true" => (409, problem(409, "feature_level_too_low")),
             _ => (404, problem(404, "no_such_route")),
@@ -243,7 +281,7 @@ fn upgrade_is_checked_and_finished() {
     assert!(code == Some(7) && err.contains("not ready within 2000 ms"), "{err}");
 
     let (code, out, err) = upgrade(&three, &["--finish"]);
-    let expected = "the cluster is at feature level 2 (was 1); no node can go back to an earlier version\n";
+    let expected = "the cluster is at feature level 11 (was 10); no node can go back to an earlier version\n";
     assert_eq!((code, out.as_str()), (Some(0), expected), "{err}");
     assert_eq!(upgrade(&three, &["--finish", "--dry-run"]).0, Some(4));
     assert_eq!(upgrade(&three, &["--finish", "--check"]).0, Some(2));

@@ -76,7 +76,7 @@ fn expect_join(dir: &Path, flags: &str, founders: usize, hosts: &[&str]) {
 }
 
 #[test]
-fn init_mends_a_directory_of_0_3_and_keeps_what_the_operator_added() {
+fn init_mends_an_incomplete_record_and_keeps_what_the_operator_added() {
     let directory = tempfile::tempdir().expect("a directory");
     let dir = directory.path();
     expect(dir, "cluster init . --node a --node b", 0, "");

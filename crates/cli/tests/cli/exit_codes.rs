@@ -258,7 +258,7 @@ fn status_of_one(member: &str) -> Value {
         "cluster_id": "c", "epoch": 0, "node_id": 1, "leader_id": 1, "term": 1, "revision": 1, "applied_index": 7,
         "committed_index": 7, "cluster_time_ms": 5, "members": [{
             "node_id": 1, "role": "voter", "api_address": member, "peer_address": member, "reachable": true,
-            "applied_index": 7, "lag_entries": 0, "feature_level": 6,
+            "applied_index": 7, "lag_entries": 0, "feature_level": 11,
         }],
     })
 }

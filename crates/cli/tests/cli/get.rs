@@ -1,4 +1,4 @@
-//! `rollcall get`, with stubs of nodes that are old, fail, or are in a rare state.
+//! `rollcall get`, with stubs of nodes that fail, or are in a rare state.
 
 use serde_json::{Value, json};
 
@@ -33,13 +33,16 @@ fn assert_says(text: &str, part: &str) {
 }
 
 #[test]
-fn passing_check_at_a_node_of_0_3_does_not_speak_for_the_others() {
+fn passing_check_does_not_speak_for_the_others() {
     let latest = json!({"checked_at": "T", "result": "healthy", "in_a_row": 58, "parts": [], "issues": []});
     let instance = json!({
         "status": "error", "reported_status": "active", "status_since": "T", "status_since_or_earlier": true,
         "health": {"verdict": "error", "since": "T"},
         "checks": [check("live", "passing", ""), check("new", "unchecked", ""), check("db", "critical", "a\nb\u{1b}[2J")],
-        "check": {"type": "http", "interval_ms": 1_000, "prober": 2, "prober_address": "b:1", "latest": latest},
+        "check": {
+            "id": "live", "type": "http", "interval_ms": 1_000, "prober": 2, "node": "n2", "prober_address": "b:1",
+            "latest": latest,
+        },
     });
     let expected = "
 status        error
@@ -50,8 +53,8 @@ check         new: unchecked since T
 check         live: passing since T
 reports       active
 checks find   error since T
-is checked    by http every 1000 ms, from node 2 at b:1
-last check    healthy 58 times in a row, at T (only one of its checks)
+is checked    by http every 1000 ms, from node n2 at b:1
+last check    healthy 58 times in a row, at T (only the check live)
 ";
     assert_says(&get(Some(instance), None), expected);
 }

@@ -71,7 +71,6 @@ fn services_that_are_down_or_hidden_come_first() {
                 web 1 0 0 1 0 0 0 hidden by the maintenance of host a db 1 0 0 1 0 0 0 no instance is offered 3 services";
     says(&stub, "services", 0, &[rows]);
     says(&stub, "services -o json", 0, &[r#""groups": ["#, r#""down": ["#]);
-    assert!(says(&node(vec![groups(&["db"])]), "services", 0, &["SUSPECT PROBLEM db"]).ends_with("revision 3"));
     let refusing = node(vec![groups(&[]), ("GET /api/down", problem(403, "forbidden"))]);
     says(&refusing, "services", 0, &["which services are down is unknown"]);
 }

@@ -27,7 +27,7 @@ pub(super) fn has_folder(dir: &Path, name: &str) -> bool {
 
 /// Also returns every machine that the files may name, at old addresses too.
 ///
-/// The folders count beside the record: version 0.3 recorded only the first machines, and the operator may have changed
+/// The folders count beside the record: an old record has only the first machines, and the operator may have changed
 /// an address. The record counts too, because a folder may have moved to its machine.
 pub(super) fn read(dir: &Path, removed: &[String]) -> Result<(Layout, Vec<Machine>), Failure> {
     let mut layout = Layout::read(&dir.join(RECORD))?;

@@ -14,7 +14,7 @@ use super::metrics::Metrics;
 use super::{sources, waiting};
 use crate::args::Global;
 use crate::command::{attempt, client, contacts};
-use crate::failure::{Failure, is_unknown_to_node};
+use crate::failure::Failure;
 
 /// How long one node may take for an answer.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -83,7 +83,7 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
     let (client, cluster) = best.map_or((&client, cluster), |view| (&view.client, view.cluster.clone()));
 
     // Before the health, because it makes the nodes read changed certificates.
-    let connections = match contacts::check(global, client).await {
+    let connections = match contacts::check(client).await {
         Ok(connections) => {
             missing.extend(contacts::not_checked(&cluster, &connections));
             connections
@@ -115,8 +115,7 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
     let trouble = match impatient(client).tenants_trouble().await {
         Ok(answer) => answer.tenants,
         Err(error) => {
-            let unread = format!("the services of all tenants: {}", with_sources(&error));
-            missing.extend((!is_unknown_to_node(&error)).then_some(unread));
+            missing.push(format!("the services of all tenants: {}", with_sources(&error)));
             Vec::new()
         }
     };
@@ -169,7 +168,6 @@ async fn examine(view: &View, timeout: Duration) -> (Node, Vec<String>) {
     let health = health.inspect_err(|error| note("health", error)).unwrap_or_default();
     let text = metrics.inspect_err(|error| note("metrics", error)).unwrap_or_default();
     let metrics = Metrics::parse(&text);
-    // Nodes before version 0.6 have neither this metric nor the list.
     let mut refused_registrations = Vec::new();
     if metrics.value("rollcall_refused_registrations_total").is_some_and(|count| count > 0.0) {
         match client.refused_registrations().await {
@@ -178,9 +176,5 @@ async fn examine(view: &View, timeout: Duration) -> (Node, Vec<String>) {
         }
     }
     let start = Start::read(&metrics, status.node_id, &status.members).await;
-    if start.is_none() && !text.is_empty() {
-        let node = status.node_id;
-        missing.push(format!("whether node {node} would found a cluster on a new disk: its version does not say"));
-    }
     (Node { health, metrics, start, refused_registrations }, missing)
 }

@@ -33,7 +33,7 @@ pub(super) struct Start {
 }
 
 impl Start {
-    /// None for version 0.3 and below.
+    /// None if the node's metrics could not be read.
     pub(super) async fn read(metrics: &Metrics, node: u64, members: &[Member]) -> Option<Self> {
         let setting = |name| metrics.by_label("rollcall_start_info", name).next().map(|(value, _)| value);
         let join = setting("join")?.split_terminator(',').map(|address| async move {

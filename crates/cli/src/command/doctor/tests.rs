@@ -30,7 +30,7 @@ fn cluster(change: impl Fn(u64, String) -> String) -> Facts {
         json!({
             "node_id": id, "role": "voter", "api_address": format!("10.0.0.{id}:7900"),
             "peer_address": format!("10.0.0.{id}:7901"), "reachable": true, "applied_index": 7, "lag_entries": 0,
-            "version": "1.0.0", "feature_level": 6, "name": format!("n{id}"),
+            "version": "1.0.0", "feature_level": 11, "name": format!("n{id}"),
         })
     };
     let status = json!({
@@ -275,21 +275,17 @@ fn differences_between_nodes_are_found() {
 #[test]
 fn upgrade_that_only_waits_for_the_operator_is_found() {
     let mut facts = healthy();
-    facts.cluster.feature_level = 5;
-    facts.cluster.unfinished_upgrade = Some(UnfinishedUpgrade { feature_level: 6, waits_for: vec![3] });
+    facts.cluster.feature_level = 10;
+    facts.cluster.unfinished_upgrade = Some(UnfinishedUpgrade { feature_level: 11, waits_for: vec![3] });
     expect(&facts, &[]);
-    facts.cluster.unfinished_upgrade = Some(UnfinishedUpgrade { feature_level: 6, waits_for: Vec::new() });
+    facts.cluster.unfinished_upgrade = Some(UnfinishedUpgrade { feature_level: 11, waits_for: Vec::new() });
     for (member, day) in facts.cluster.members.iter_mut().zip([20, 23, 21]) {
         member.started_at = Some(format!("2026-11-{day}T11:30:00.123Z"));
     }
     let findings = expect(&facts, &[(Warning, "upgrade_unfinished", &[])]);
-    let says = "every node supports feature level 6 (for 3 d 0 h at least), but the cluster is at 5, ";
+    let says = "every node supports feature level 11 (for 3 d 0 h at least), but the cluster is at 10, ";
     assert!(findings[0].what.starts_with(says), "{findings:?}");
     assert!(findings[0].help.starts_with("`rollcall cluster upgrade --finish`"), "{findings:?}");
-    // Nodes of earlier versions do not say when they started.
-    facts.cluster.members[0].started_at = None;
-    let findings = expect(&facts, &[(Warning, "upgrade_unfinished", &[])]);
-    assert!(findings[0].what.starts_with("every node supports feature level 6, but "), "{findings:?}");
 }
 
 #[test]

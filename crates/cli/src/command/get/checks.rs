@@ -107,7 +107,6 @@ fn unnamed_line(instance: &Instance, finding: Option<&Finding>) -> (u8, String) 
     )
 }
 
-/// Nodes up to version 0.3 send only the number.
 pub(super) fn node_name(check: &CheckDetails) -> String {
     check.node.clone().unwrap_or_else(|| check.prober.to_string())
 }
@@ -138,8 +137,7 @@ pub(super) fn last_result(instance: &Instance) -> Option<String> {
     let whose = match &check.id {
         _ if !(has_others && differs) => String::new(),
         Some(id) => format!(" (only the check {id})"),
-        None if has_unnamed(instance) => " (only health_check)".to_owned(),
-        None => " (only one of its checks)".to_owned(),
+        None => " (only health_check)".to_owned(),
     };
     let score = latest.score.map_or_else(String::new, |score| format!(", score {score}"));
     let took = latest.response_time_ms.map_or_else(String::new, |ms| format!(", {ms} ms"));
@@ -176,8 +174,8 @@ fn least_severity(verdict: Verdict) -> u8 {
 
 fn has_unnamed(instance: &Instance) -> bool {
     let asks = instance.health_check.is_some() || metadata(instance, "health_check_endpoint").is_some();
-    // A tenant can have all instances checked. Nodes of 0.3 send no `id` for a named check either, and no types.
-    let is_checked = unnamed(instance).is_some() && instance.checks.iter().all(|check| check.check_type.is_some());
+    // A tenant can have all instances checked.
+    let is_checked = unnamed(instance).is_some();
     asks && instance.origin.is_none() || is_checked || unnamed_health(instance).is_some()
 }
 

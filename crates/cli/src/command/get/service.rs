@@ -5,7 +5,6 @@ use rollcall_client::{ChangesQuery, Client, Consistency, DiscoverQuery, Error, F
 
 use super::{cause, gone};
 use crate::command::services::is_offered;
-use crate::failure::is_unknown_to_node;
 use crate::output::shell_word;
 
 /// How each note begins that says what the service is like.
@@ -58,7 +57,7 @@ pub(super) async fn explain(client: &Client, name: &str) -> Vec<String> {
 
 fn unknown(what: &str, error: &Error) -> Option<String> {
     // A node answers 400 if the text cannot be a name.
-    let is_expected = is_unknown_to_node(error) || error.status() == Some(400);
+    let is_expected = error.status() == Some(400);
     (!is_expected).then(|| format!("whether a service of this name {what} is unknown: {}", with_sources(error)))
 }
 

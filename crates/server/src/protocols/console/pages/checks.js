@@ -12,8 +12,8 @@ const TYPES = { grpc: "gRPC", client: "set by a client" };
 /** The key of the check that has no name. Those of the others have a prefix. */
 const OWN = "health_check";
 
-/** Without such a check, `check` describes a named one. A node of 0.3 does not say which. */
-const hasOwn = ({ check, checks, health_check, metadata }) => !check?.id && (health_check || metadata.health_check_endpoint || check?.node || (check && !checks?.length));
+/** Without such a check, `check` describes a named one. */
+const hasOwn = ({ check, health_check, metadata }) => !check?.id && (health_check || metadata.health_check_endpoint || check);
 
 /** All checks in one form. Those that nodes run have the route of their `results`. `answers` has these by key. */
 function checksOf(service, answers) {
