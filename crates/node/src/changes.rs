@@ -240,7 +240,7 @@ mod tests {
     /// Applies each command 10 ms after the one before. The first is at 10 ms.
     fn state(changes_max: usize, commands: Vec<Command>) -> State {
         let history = HistoryLimits { changes_max, ..HistoryLimits::default() };
-        let mut state = State::new(Options { history, ..Options::default() });
+        let mut state = State::for_test(Options { history, ..Options::default() });
         for (n, command) in (1..).zip(commands) {
             let (stamp, wall) = (ClusterTime(10 * n), WallTime(10 * n));
             state.apply(Term(1), &Proposal { stamp, wall, commands: vec![command], once: Vec::new() });

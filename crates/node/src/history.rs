@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn cursor_passes_each_change_once_or_is_lost() {
         let history = HistoryLimits { changes_max: 4, ..HistoryLimits::default() };
-        let mut state = State::new(Options { history, ..Options::default() });
+        let mut state = State::for_test(Options { history, ..Options::default() });
         for id in ["a", "b", "c", "d", "e"] {
             let (id, name) = (InstanceId::parse(id).unwrap(), ServiceName::parse("web").unwrap());
             let registration = Registration::new(id, name, "http://a", 10_000).pack();

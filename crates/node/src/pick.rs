@@ -195,7 +195,7 @@ mod tests {
             };
             Command::register(tenant(), registration.pack(), Condition::None)
         });
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         let (stamp, wall) = (ClusterTime(0), WallTime(0));
         state.apply(Term(1), &Proposal { stamp, wall, commands: commands.into(), once: Vec::new() });
         state

@@ -340,7 +340,7 @@ mod tests {
             let registration = Registration::new(id, name, "http://a", 10_000).pack();
             Command::register(tenant.clone(), registration, Condition::None)
         });
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         let (stamp, wall) = (ClusterTime(0), WallTime(0));
         state.apply(Term(1), &Proposal { stamp, wall, commands: commands.into(), once: Vec::new() });
 

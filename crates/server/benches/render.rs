@@ -38,7 +38,7 @@ fn register(n: u64) -> Command {
 }
 
 fn render(c: &mut Criterion) {
-    let mut state = State::new(Options::default());
+    let mut state = State::for_test(Options::default());
     let commands = (0..INSTANCES).map(register).collect();
     let wall = WallTime(1_700_000_000_000);
     state.apply(Term(1), &Proposal { stamp: ClusterTime(0), wall, commands, once: Vec::new() });

@@ -100,10 +100,10 @@ impl Cluster {
             prober.set_members(&members);
             Node { prober, attempts: Vec::new(), replies: Vec::new(), divided: (Vec::new(), 0) }
         };
-        let mut cluster = Self {
+        Self {
             now: 1_000_000 + seed * TICK_MS,
             random: StdRng::seed_from_u64(seed),
-            state: State::new(Options::default()),
+            state: State::for_test(Options::default()),
             guard: Guard::default(),
             nodes: (0..).zip(enabled).map(node).collect(),
             leader: 0,
@@ -111,9 +111,7 @@ impl Cluster {
             fault: None,
             loss: 0.0,
             late_ms_max: BTreeMap::new(),
-        };
-        cluster.apply(vec![Command::AdoptCheckRules]);
-        cluster
+        }
     }
 
     fn apply(&mut self, commands: Vec<Command>) {

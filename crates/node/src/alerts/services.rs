@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn flapping_service_alerts_once_in_an_interval_and_for_at_most_a_day() {
         let (mut state, mut alerts) =
-            (State::new(Options::default()), ServiceAlerts::new(60_000, Revision(0), false));
+            (State::for_test(Options::default()), ServiceAlerts::new(60_000, Revision(0), false));
         let sent = (0..10).flat_map(|second| {
             toggle(&mut state, second * 1_000);
             due(&mut alerts, &state, second * 1_000)
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn loop_of_crashes_stays_one_alert_until_the_service_has_served_for_an_interval() {
         let (mut state, mut alerts) =
-            (State::new(Options::default()), ServiceAlerts::new(60_000, Revision(0), false));
+            (State::for_test(Options::default()), ServiceAlerts::new(60_000, Revision(0), false));
         let sent = (0..=100).flat_map(|step| {
             toggle(&mut state, step * 3_000);
             due(&mut alerts, &state, step * 3_000)
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn new_leader_sends_what_the_last_one_may_not_have() {
         let resumed = |changes: u64, sent| {
-            let mut state = State::new(Options::default());
+            let mut state = State::for_test(Options::default());
             (0..changes).for_each(|second| toggle(&mut state, second * 1_000));
             due(&mut ServiceAlerts::new(60_000, Revision(sent), false), &state, 9_000)
         };
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn reported_error_alerts_only_if_no_deregistration_follows() {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         toggle(&mut state, 0);
         let (id, status) = (InstanceId::parse("i0").unwrap(), Some(rollcall_registry::Status::Error));
         let commands =
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn new_leader_ends_an_alert_that_it_had_no_time_to_repeat() {
         let (mut state, mut alerts) =
-            (State::new(Options::default()), ServiceAlerts::new(60_000, Revision(0), false));
+            (State::for_test(Options::default()), ServiceAlerts::new(60_000, Revision(0), false));
         (0..2).for_each(|second| toggle(&mut state, second * 1_000));
         let downs = state.downs_of(&tenant(), WallTime(1_000));
         assert_eq!(alerts.take_due(&downs, Revision(0), WallTime(1_000), usize::MAX), []);

@@ -20,7 +20,7 @@ fn clock_advances_while_stamps_stand_still() {
 #[tokio::test]
 async fn next_leader_sends_alerts_that_were_due_but_unsent() {
     const INTERVAL_MS: u32 = 60_000;
-    let (tenant, mut state) = (TenantId::parse("t").unwrap(), State::new(Options::default()));
+    let (tenant, mut state) = (TenantId::parse("t").unwrap(), State::for_test(Options::default()));
     let id = |id: &str| InstanceId::parse(id).unwrap();
     let register = |name: &str| {
         Command::register(

@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn answer_is_right_until_a_match_changes() {
-        let (mut state, web, mut unchanged) = (State::new(Options::default()), named("web"), Unchanged::default());
+        let (mut state, web, mut unchanged) =
+            (State::for_test(Options::default()), named("web"), Unchanged::default());
         register(&mut state, "web-1", "web");
         unchanged.update(&state, &web);
         assert_eq!(range(unchanged), (1, 1));
@@ -152,7 +153,8 @@ mod tests {
 
     #[test]
     fn later_epoch_ends_what_is_known() {
-        let (mut state, web, mut unchanged) = (State::new(Options::default()), named("web"), Unchanged::default());
+        let (mut state, web, mut unchanged) =
+            (State::for_test(Options::default()), named("web"), Unchanged::default());
         register(&mut state, "web-1", "web");
         register(&mut state, "db-1", "db");
         unchanged.update(&state, &web);
@@ -161,7 +163,7 @@ mod tests {
         unchanged.update(&state, &web);
         assert_eq!((unchanged.epoch, range(unchanged)), (Epoch(1), (2, 2)));
         // A restored registry can be at an earlier revision.
-        let mut restored = State::new(Options::default());
+        let mut restored = State::for_test(Options::default());
         restored.begin_epoch(Epoch(1));
         unchanged.update(&restored, &web);
         assert_eq!(range(unchanged), (0, 0));
@@ -169,7 +171,7 @@ mod tests {
 
     #[test]
     fn earlier_changes_are_found_in_the_history() {
-        let (mut state, web) = (State::new(Options::default()), named("web"));
+        let (mut state, web) = (State::for_test(Options::default()), named("web"));
         register(&mut state, "web-1", "web");
         for n in 0..3 {
             register(&mut state, &format!("db-{n}"), "db");

@@ -308,7 +308,7 @@ fn write(by: Option<&Caller>, action: &str, tenant: Option<&TenantId>, id: &str,
 
 #[cfg(test)]
 mod tests {
-    use rollcall_registry::InstanceId;
+    use rollcall_registry::{ClientOrder, InstanceId};
 
     use super::*;
 
@@ -321,10 +321,12 @@ mod tests {
             (record.action, record.tenant, record.id)
         };
         for (maintenance, change, action) in [
-            (Some(None), SettingChange::GiveOrder { id: id.clone(), kind, reason: None }, "maintenance.begin"),
+            (Some(None), SettingChange::OperatorMaintenance { id: id.clone(), reason: None }, "maintenance.begin"),
             (None, SettingChange::LiftOrder { id: id.clone(), kind }, "maintenance.end"),
         ] {
-            let own = Command::SetMaintenance { tenant: tenant.clone(), id: id.clone(), maintenance, by: None };
+            let order = HealthChange::Order(ClientOrder { maintenance, ..ClientOrder::default() });
+            let subject = Subject::Instance(id.clone());
+            let own = Command::Health { tenant: tenant.clone(), subject, change: order, by: None };
             let of_operator = Command::ChangeSetting { tenant: tenant.clone(), change, by: None };
             assert_eq!(described(&own), (action, Some(tenant.clone()), "a".to_owned()));
             assert_eq!(described(&own), described(&of_operator));

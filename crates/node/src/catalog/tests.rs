@@ -18,7 +18,8 @@ fn p11_index_reads_only_changed_instances_and_forgets_with_the_history() {
     });
     let source = CatalogSource { name: "test", filter: Filter::default(), key_of };
     let history = HistoryLimits { changes_max: 10, ..HistoryLimits::default() };
-    let (mut state, tenant) = (State::new(Options { history, ..Options::default() }), TenantId::parse("t").unwrap());
+    let (mut state, tenant) =
+        (State::for_test(Options { history, ..Options::default() }), TenantId::parse("t").unwrap());
     let query = Search::new(tenant.clone(), Filter::default()).query;
     let mut index = Index::new(&state, source, query, HistoryCursor::at_end(&state));
     for n in 0..500 {

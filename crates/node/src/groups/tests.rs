@@ -54,7 +54,7 @@ fn report(id: &str, status: Status) -> Command {
 }
 
 fn state() -> State {
-    let mut state = State::new(Options::default());
+    let mut state = State::for_test(Options::default());
     for row in ROWS {
         apply(&mut state, vec![register(row.0, row)]);
         apply(&mut state, vec![report(row.0, row.4)]);
@@ -322,7 +322,7 @@ async fn later_pages_show_the_revision_of_the_first() {
 #[tokio::test]
 async fn forgotten_revision_has_no_groups() {
     let history = HistoryLimits { changes_max: 1, ..HistoryLimits::default() };
-    let world = World::new(State::new(Options { history, ..Options::default() }), Viewer::All);
+    let world = World::new(State::for_test(Options { history, ..Options::default() }), Viewer::All);
     world.apply(register("a", ROWS[0]));
     world.apply(register("b", ROWS[2]));
     let mut search = GroupSearch { limit: 1, ..search(GroupSort::Name) };

@@ -84,7 +84,7 @@ impl Draw {
 fn list_changes_exactly_when_the_visible_names_do() {
     for viewer in [Viewer::All, Viewer::named("ann"), Viewer::Unnamed, Viewer::Anonymous] {
         let (by, mut draw, mut state) =
-            (Caller::for_test("default", viewer), Draw(7), State::new(Options::default()));
+            (Caller::for_test("default", viewer), Draw(7), State::for_test(Options::default()));
         let names = Arc::new(ServiceNames { changed: Revision(0), services: BTreeMap::new() });
         let mut list = List {
             instances_changed: Revision(0),

@@ -100,7 +100,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Proposal {
 
 /// Registers so many instances. One second of cluster time passes for each ten thousand.
 pub(crate) fn filled(instances: u64, registration: impl Fn(u64) -> PackedRegistration) -> State {
-    let mut state = State::new(Options::default());
+    let mut state = State::for_test(Options::default());
     for first in (0..instances).step_by(BATCH as usize) {
         let batch = first..(first + BATCH).min(instances);
         let commands = batch.map(|n| register(registration(n))).collect();

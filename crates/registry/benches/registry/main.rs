@@ -167,6 +167,7 @@ fn restores(c: &mut Criterion) {
                 let mut loaded = LoadedInstances::new(Options::default());
                 instances.into_iter().try_for_each(|instance| loaded.push(instance)).expect("the rows are valid");
                 restoring.instances(loaded).expect("the rows are valid");
+                delta.tables.rules.put.iter().try_for_each(|row| restoring.row(*row)).expect("the rows are valid");
                 restoring.finish().expect("the rows are valid")
             },
             BatchSize::PerIteration,

@@ -41,7 +41,7 @@ fn told(id: &str, status: Status) -> ReceivedInstance {
 
 impl Cluster {
     fn new(peers: &[&str]) -> Self {
-        let mut cluster = Self { state: State::new(Options::default()), now: ClusterTime(1), told_at: 0 };
+        let mut cluster = Self { state: State::for_test(Options::default()), now: ClusterTime(1), told_at: 0 };
         for (priority, peer) in (0..).zip(peers) {
             let terms = PeerTerms {
                 name: PeerName::parse(peer).unwrap(),

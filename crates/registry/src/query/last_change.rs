@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn last_match_change_is_exact() {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         for n in 0..6 {
             register(&mut state, &format!("web-{n}"), "web", "http://a");
             register(&mut state, &format!("db-{n}"), "db", "http://a");
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn last_match_change_is_the_present_one_if_unknown() {
         let history = HistoryLimits { changes_max: 2, ..HistoryLimits::default() };
-        let mut state = State::new(Options { history, ..Options::default() });
+        let mut state = State::for_test(Options { history, ..Options::default() });
         for n in 0..4 {
             register(&mut state, &format!("db-{n}"), "db", "http://a");
         }

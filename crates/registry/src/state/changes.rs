@@ -104,7 +104,7 @@ mod tests {
         };
         let history = HistoryLimits { changes_max: 4, ..HistoryLimits::default() };
         let (mut state, mut kept) =
-            (State::new(Options { history, ..Options::default() }), MemoryCheckpoint::default());
+            (State::for_test(Options { history, ..Options::default() }), MemoryCheckpoint::default());
         let commands = [
             by(register("http://a"), "token:1"),
             by(heartbeat(Status::Error), "token:2"),
@@ -144,7 +144,7 @@ mod tests {
         let begin = || order(SettingChange::GiveOrder { id: id.clone(), kind, reason: Some(text("new disk")) });
         let because = |reason| order(SettingChange::LiftOrderBecause { id: id.clone(), kind, reason: text(reason) });
         let history = HistoryLimits { changes_max: 3, ..HistoryLimits::default() };
-        let mut state = State::new(Options { history, ..Options::default() });
+        let mut state = State::for_test(Options { history, ..Options::default() });
         let commands = vec![
             Command::register(tenant.clone(), registration, Condition::None),
             begin(),

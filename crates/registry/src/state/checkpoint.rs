@@ -299,7 +299,7 @@ mod tests {
 
     /// Two tenants, with enough instances for postings of all sizes, and the first delta.
     fn filled() -> (State, Delta) {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         for n in 0..2_000 {
             let tenant = tenant(if n % 3 == 0 { "red" } else { "blue" });
             let command = Command::register(tenant, registration(n), Condition::None);
@@ -321,6 +321,7 @@ mod tests {
             loader.instances(loaded)?;
             loader.instances(LoadedInstances::new(Options::default()))?;
         }
+        delta.tables.rules.put.iter().try_for_each(|row| loader.row(*row))?;
         loader.finish()
     }
 
@@ -373,11 +374,11 @@ mod tests {
     /// A state with two instances: `a` has leases 1 and 2, and `b` has lease 3. `change` alters `b` before it is
     /// loaded.
     fn restored(change: impl FnOnce(&mut Instance, &mut ClusterTime)) -> Result<State, StateLoadError> {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         let commands = vec![register("a", "http://1"), register("a", "http://2"), register("b", "http://3")];
         let proposal = Proposal { stamp: ClusterTime(5), wall: WallTime(7), commands, once: Vec::new() };
         state.apply(Term(1), &proposal);
-        let Delta { header, instances, deadlines, .. } = state.take_delta();
+        let Delta { header, instances, deadlines, tables, .. } = state.take_delta();
         let [a, b] = instances.try_into().expect("two instances");
         let (mut b, mut deadline) = (Instance::clone(&b), deadlines[1].1);
         change(&mut b, &mut deadline);
@@ -389,6 +390,7 @@ mod tests {
         loaded.push(Instance::clone(&a))?;
         loaded.push(b)?;
         loader.instances(loaded)?;
+        tables.rules.put.into_iter().try_for_each(|row| loader.row(row))?;
         loader.finish()
     }
 

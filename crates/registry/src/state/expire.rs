@@ -235,7 +235,7 @@ mod tests {
 
     /// Instances with several TTLs. Some are offline before they are removed, and every third was renewed once.
     fn filled() -> State {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         for n in 0..INSTANCES {
             let (id, name) = (InstanceId::parse(&n.to_string()).unwrap(), ServiceName::parse("web").unwrap());
             let registration = Registration {

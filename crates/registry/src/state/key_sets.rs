@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn older_fetch_never_replaces_a_newer_one() {
-        let (mut state, origin) = (State::new(Options::default()), KeyOrigin::Setting([0; 32]));
+        let (mut state, origin) = (State::for_test(Options::default()), KeyOrigin::Setting([0; 32]));
         assert!(store(&mut state, &origin, 20, None));
         assert!(!store(&mut state, &origin, 10, None));
         assert!(store(&mut state, &origin, 30, None));
@@ -183,7 +183,7 @@ mod tests {
             (put(Issuer { jwks: Some("{}".into()), ..issuer.clone() }), false),
             (BindingCommand::Remove(BindingKey::Issuer(name.clone())), false),
         ] {
-            let mut state = State::new(Options::default());
+            let mut state = State::for_test(Options::default());
             state.change_binding(&put(issuer.clone())).unwrap();
             assert!(store(&mut state, &origin, 1, None));
             state.change_binding(&change).unwrap();
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn p11_only_the_latest_settings_keep_their_sets() {
-        let (mut state, origin) = (State::new(Options::default()), |n: u8| KeyOrigin::Setting([20 - n; 32]));
+        let (mut state, origin) = (State::for_test(Options::default()), |n: u8| KeyOrigin::Setting([20 - n; 32]));
         (0..20).for_each(|n| assert!(store(&mut state, &origin(n), n.into(), None)));
         assert!((0..20).filter(|n| state.fetched_keys(&origin(*n)).is_some()).eq(12..20));
     }

@@ -287,7 +287,7 @@ mod tests {
 
     /// The state after these commands, and that of a node which loads it.
     fn states(commands: Vec<Command>) -> [State; 2] {
-        let (mut state, mut kept) = (State::new(options()), MemoryCheckpoint::default());
+        let (mut state, mut kept) = (State::for_test(options()), MemoryCheckpoint::default());
         state.apply(Term(1), &Proposal { stamp: ClusterTime(0), wall: WallTime(0), commands, once: Vec::new() });
         kept.write(state.take_delta());
         [state, kept.restore(options()).unwrap()]

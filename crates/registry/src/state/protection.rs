@@ -406,7 +406,7 @@ mod tests {
 
     #[test]
     fn forecast_avoids_reading_all_leases() {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         apply(&mut state, 0, set_protection([500, 60_000, 60, 10]));
         for number in 0..100 {
             apply(&mut state, 0, register(number, 60_000));
@@ -432,7 +432,7 @@ mod tests {
             share_permille in 1u32..1_000,
             steps in vec((0u64..400, 0u32..12, 0u32..8, 1_000u32..20_000), 0..300),
         ) {
-            let (mut state, mut forgetful) = (State::new(Options::default()), State::new(Options::default()));
+            let (mut state, mut forgetful) = (State::for_test(Options::default()), State::for_test(Options::default()));
             for state in [&mut state, &mut forgetful] {
                 apply(state, 0, set_protection([share_permille, 5_000, 60, 3]));
             }

@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn tenants_have_instances_or_quotas() {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         let tenant = |name: &str| TenantId::parse(name).unwrap();
         for name in ["b", "d"] {
             let (id, service) = (InstanceId::parse("i").unwrap(), ServiceName::parse("n").unwrap());
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn number_of_quotas_is_limited() {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         let tenant = |n: usize| TenantId::parse(&format!("t{n}")).unwrap();
         let quota = |registrations| {
             SettingChange::Quota(Some(Quota { registrations: Some(registrations), ..Quota::default() }))

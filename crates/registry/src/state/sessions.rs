@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn p3_entry_with_a_heartbeat_does_not_expire_its_instance() {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         state.apply(Term(1), &proposal(0, vec![register("a"), register("b")], Vec::new()));
         let expire = Command::Expire { term: Term(1), up_to: ClusterTime(1_000), limit: 10 };
         let outcomes = state.apply(Term(1), &proposal(1_000, vec![expire], vec![once(1, 1, register("a"))]));
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn last_node_number_only_rises() {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         assert_eq!(state.last_node_number(), None);
         for (number, last) in [(2, 2), (3, 3), (2, 3), (3, 3), (7, 7)] {
             let outcomes = state.apply(Term(1), &proposal(0, Vec::new(), vec![OnceBatch::node_number(number)]));
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn least_recent_session_is_dropped_first() {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         for node in 2..2 + SESSIONS_MAX as u64 {
             state.apply(Term(1), &proposal(node, Vec::new(), vec![once(node, 1, register("x"))]));
         }

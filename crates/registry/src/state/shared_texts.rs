@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn instances_share_text_that_is_equal_after_the_url() {
-        let mut state = State::new(Options { seed: 7, ..Options::default() });
+        let mut state = State::for_test(Options { seed: 7, ..Options::default() });
         for id in ["a", "b", "c"] {
             register(&mut state, "red", id, &format!("http://{id}"), "x");
         }

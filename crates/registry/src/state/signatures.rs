@@ -499,7 +499,7 @@ mod tests {
 
     #[test]
     fn oldest_retired_registration_is_dropped_first() {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         // Each document but the last is retired, and that drops the first from memory.
         let documents = RETIRED_MAX + 2;
         for document in 0..documents {

@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn status_start_survives_a_restart_as_far_as_the_history_reaches() {
-        let (mut state, mut kept) = (State::new(Options::default()), MemoryCheckpoint::default());
+        let (mut state, mut kept) = (State::for_test(Options::default()), MemoryCheckpoint::default());
         for (n, command) in (1..).zip([
             register("a", "http://1"),
             register("b", "http://1"),
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn instance_registered_after_a_removal_has_its_own_start() {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         let removal = Command::deregister(tenant(), id("a"), None, Condition::None);
         let commands = ["a", "b", "c"].map(|id| register(id, "http://1")).into_iter();
         let commands = commands.chain([report("a", Status::Error, "0.1"), removal, register("a", "http://1")]);

@@ -442,7 +442,7 @@ mod tests {
     #[test]
     fn p3_p10_long_renewal_moves_exactly_the_deadlines_of_its_tenant() {
         let [own, other] = ["own", "other"].map(|name| TenantId::parse(name).unwrap());
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         let mut apply = |at, commands| {
             let (stamp, wall) = (ClusterTime(at), WallTime(at));
             state.apply(Term(1), &Proposal { stamp, wall, commands, once: Vec::new() })

@@ -80,7 +80,7 @@ struct Cluster {
 impl Cluster {
     fn new(history: usize) -> Self {
         let history = HistoryLimits { changes_max: history, bytes_max: usize::MAX };
-        let state = State::new(Options { seed: 1, history, keys: &[] });
+        let state = State::for_test(Options { seed: 1, history, keys: &[] });
         Self { state, now: ClusterTime(1), kept: MemoryCheckpoint::default() }
     }
 

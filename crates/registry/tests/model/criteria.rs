@@ -1,10 +1,8 @@
 //! Random filter criteria, each as a filter for the state machine and as a simple predicate for the model.
 
 use rollcall_registry::selector::{Requirement, Selector};
-use rollcall_registry::visibility::ALLOWED_REQUESTERS;
 use rollcall_registry::{
-    Filter, FoldedText, Kind, MetadataValue, Presence, PrincipalId, Protocol, Status, VersionRange, Viewer,
-    Visibility,
+    Filter, FoldedText, Kind, Presence, PrincipalId, Protocol, Status, VersionRange, Viewer, Visibility,
 };
 
 use crate::model::Entry;
@@ -145,18 +143,7 @@ impl Criterion {
                 name.starts_with(&text.to_lowercase()) || registration.id.as_str().starts_with(text)
             }
             Self::Suspect(wanted) => (entry.presence == Presence::Suspect) == *wanted,
-            Self::Seen(viewer, principal) => {
-                let named = registration.metadata.pairs().get(ALLOWED_REQUESTERS);
-                let named = matches!(named, Some(MetadataValue::Json(list)) if list.contains(viewer));
-                let registered_by = entry.registered_by.as_ref().map(PrincipalId::as_str);
-                let own = registration.owner.as_deref() == Some(*viewer)
-                    || principal.is_some() && registered_by == *principal;
-                match registration.visibility {
-                    Visibility::Public | Visibility::Internal => true,
-                    Visibility::Restricted => own || named,
-                    Visibility::Private => own,
-                }
-            }
+            Self::Seen(viewer, principal) => entry.is_seen_by(viewer, *principal),
         }
     }
 

@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use rollcall_registry::registration::{Capability, JsonText};
-use rollcall_registry::state::MemoryCheckpoint;
+use rollcall_registry::state::{MemoryCheckpoint, StoredChange, WholeChange};
 use rollcall_registry::{
-    ClusterTime, Command, Condition, Coordinates, FeatureLevel, Filter, HistoryLimits, Instance, InstanceId,
+    Change, ClusterTime, Command, Condition, Coordinates, Filter, HistoryLimits, Instance, InstanceId,
     InstanceReader, Location, Metadata, MetadataValue, Options, PickStrategy, Proposal, Query, Ranking, Registration,
     Revision, ServiceName, Sort, State, Status, TenantId, Term, WallTime,
 };
@@ -51,7 +51,7 @@ fn apply(state: &mut State, commands: impl IntoIterator<Item = Command>) {
 }
 
 fn fleet() -> State {
-    let mut state = State::new(Options::default());
+    let mut state = State::for_test(Options::default());
     apply(&mut state, (0..INSTANCES).map(|n| register(&registration(n, n))));
     apply(&mut state, (0..INSTANCES).map(|n| report_load(n, n)));
     state
@@ -148,7 +148,7 @@ fn picks_follow_scores_loads_and_weights() {
 
 #[test]
 fn p9_load_alone_has_a_revision_and_can_be_skipped() {
-    let mut state = State::new(Options::default());
+    let mut state = State::for_test(Options::default());
     apply(
         &mut state,
         [
@@ -179,15 +179,30 @@ fn p9_load_alone_has_a_revision_and_can_be_skipped() {
 #[test]
 fn p11_loads_take_little_of_the_history_and_stay_within_its_bytes() {
     let history = HistoryLimits { changes_max: 2, bytes_max: 100_000 };
-    for (level, expected) in [(6, 40..50), (7, 300..400)] {
-        let mut state = State::new(Options { history, ..Options::default() });
-        apply(&mut state, [register(&registration(1, 1)), report_load(1, 1)]);
-        state.store_for_level(FeatureLevel(level));
-        apply(&mut state, (0..1_000).map(|load| report_load(1, load)));
-        let stored = state.take_delta().history.changes;
-        assert!(expected.contains(&stored.len()), "{} changes at level {level}", stored.len());
-        assert!(stored.iter().all(|change| change.as_whole().is_some() == (level == 6)));
-    }
+    let mut state = State::for_test(Options { history, ..Options::default() });
+    apply(&mut state, [register(&registration(1, 1)), report_load(1, 1)]);
+    apply(&mut state, (0..1_000).map(|load| report_load(1, load)));
+    let stored = state.take_delta().history.changes;
+    assert!((300..400).contains(&stored.len()), "{} changes", stored.len());
+    assert!(stored.iter().all(|change| change.as_whole().is_none()));
+}
+
+/// Old checkpoints have the whole previous instance for each change of its load.
+#[test]
+fn p9_loads_that_were_stored_whole_are_restored_as_loads() {
+    let mut state = State::for_test(Options::default());
+    apply(&mut state, [register(&registration(1, 1)), report_load(1, 1), report_load(1, 2)]);
+    let mut delta = state.take_delta();
+    let whole = |change: Change<'_>| {
+        StoredChange::Whole(WholeChange { kind: change.kind, wall: change.wall, before: change.before.cloned() })
+    };
+    delta.history.changes = state.changes_after(Revision(0)).unwrap().map(whole).collect();
+    let mut kept = MemoryCheckpoint::default();
+    kept.write(delta);
+    let restored = kept.restore(Options::default()).unwrap();
+    restored.assert_consistent();
+    let loads = restored.changes_after(Revision(0)).unwrap().filter(|change| change.is_load_only());
+    assert_eq!(Vec::from_iter(loads.map(|change| change.revision.0)), [2, 3]);
 }
 
 #[test]
@@ -204,7 +219,7 @@ fn p2_replicas_with_their_own_label_or_card_share_capabilities_and_keep_their_by
     let format = bincode::config::standard();
     let encoded = |instance: &Instance| bincode::serde::encode_to_vec(instance, format).unwrap();
     for replicas in [[1, 2, 3].map(own_label), [1, 2, 3].map(own_card)] {
-        let (mut state, mut reader) = (State::new(Options::default()), InstanceReader::default());
+        let (mut state, mut reader) = (State::for_test(Options::default()), InstanceReader::default());
         apply(&mut state, replicas.iter().chain(&replicas).map(register));
         assert_eq!(state.revision(), Revision(3), "the same registration is no change");
         let live: Vec<_> = state.instances_after(None).map(|each| Instance::clone(each)).collect();

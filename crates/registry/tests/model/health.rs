@@ -155,7 +155,8 @@ fn p2_p3_p16_status_follows_named_checks_machines_and_orders() {
     for seed in 0..10 {
         let entries = MACHINES.map(|name| (name, Entry::default())).into();
         let (mut random, mut model) = (Random::new(seed), Model { entries, ordered_by_operator: Vec::new() });
-        let (mut states, mut kept) = ([(); 2].map(|()| State::new(Options::default())), MemoryCheckpoint::default());
+        let (mut states, mut kept) =
+            ([(); 2].map(|()| State::for_test(Options::default())), MemoryCheckpoint::default());
         for now in 1..500 {
             let (stamp, wall) = (ClusterTime(now), WallTime(now));
             model.pass_time(now);

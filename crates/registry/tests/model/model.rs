@@ -3,13 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use rollcall_registry::visibility::ALLOWED_REQUESTERS;
 use rollcall_registry::{
     AccessToken, AccessTokenId, Actor, Admission, ChangeKind, ClusterTime, Command, Compatibility, Condition,
     Defined, Definition, DefinitionChange, DefinitionContent, DefinitionKey, DefinitionName, DefinitionRefusal,
-    Edition, HeartbeatOutcome, Instance, InstanceId, JoinToken, JoinTokenCommand, JoinTokenId, JoinTokenRefusal,
-    LeaseId, LeaseSet, Metadata, MetadataValue, Observed, Orders, Outcome, PackedRegistration, Pair, Presence,
-    PrincipalId, Proposal, Ranking, Refusal, Registered, RegisteredStatus, Registration, Revision, Signing, Sort,
-    Status, TenantId, Term, WallTime, WriteScope,
+    Edition, HealthChange, HeartbeatOutcome, Instance, InstanceId, JoinToken, JoinTokenCommand, JoinTokenId,
+    JoinTokenRefusal, LeaseId, LeaseSet, Metadata, MetadataValue, Observed, Orders, Outcome, PackedRegistration,
+    Pair, Presence, PrincipalId, Proposal, Ranking, Refusal, Registered, RegisteredStatus, Registration, Revision,
+    Signing, Sort, Status, Subject, TenantId, Term, Visibility, WallTime, WriteScope,
 };
 
 use crate::access;
@@ -59,6 +60,19 @@ impl Entry {
         let mut all: BTreeMap<_, _> = self.registration.metadata.pairs().map(owned).collect();
         all.extend(self.reported.clone());
         all
+    }
+
+    pub(crate) fn is_seen_by(&self, viewer: &str, principal: Option<&str>) -> bool {
+        let named = self.registration.metadata.pairs().get(ALLOWED_REQUESTERS);
+        let named = matches!(named, Some(MetadataValue::Json(list)) if list.contains(viewer));
+        let registered_by = self.registered_by.as_ref().map(PrincipalId::as_str);
+        let own =
+            self.registration.owner.as_deref() == Some(viewer) || principal.is_some() && registered_by == principal;
+        match self.registration.visibility {
+            Visibility::Public | Visibility::Internal => true,
+            Visibility::Restricted => own || named,
+            Visibility::Private => own,
+        }
     }
 
     pub(crate) fn is(&self, instance: &Instance) -> bool {
@@ -117,12 +131,15 @@ impl Model {
 
     fn command(&mut self, term: Term, command: &Command) -> Result<Outcome, Refusal> {
         match command {
+            Command::Health { tenant, subject: Subject::Instance(id), change: HealthChange::Order(order), by } => {
+                self.client_order(&(tenant.clone(), id.clone()), order, by.as_ref())
+            }
             Command::Register { checks: Some(_), .. }
             | Command::Health { .. }
             | Command::HealthInMode { .. }
-            | Command::AdoptCheckRules
-            | Command::Unanswered { .. } => {
-                unreachable!("`health` has their model")
+            | Command::Unanswered { .. } => unreachable!("`health` and `silence` cover named checks"),
+            Command::AdoptCheckRules | Command::SetMaintenance { .. } => {
+                unreachable!("the scripts for old entries cover these commands")
             }
             Command::Register { tenant, registration, condition, by, signing, status, checks: None } => {
                 self.register_signed(tenant, registration, *condition, by.as_ref(), *signing, *status)
@@ -166,11 +183,6 @@ impl Model {
             Command::ChangeSetting { tenant, change, by: _ } => self.rule(tenant, change),
             Command::Observe { tenant, id, lease, verdict } => self.observe(tenant, id, *lease, Some(*verdict)),
             Command::ForgetObserved { tenant, id, lease } => self.observe(tenant, id, *lease, None),
-            Command::SetMaintenance { tenant, id, maintenance, by } => {
-                let entry = self.instances.get(&(tenant.clone(), id.clone())).ok_or(Refusal::NotRegistered)?;
-                check_actor(entry, by.as_ref())?;
-                self.set_maintenance(tenant, id, maintenance.clone())
-            }
         }
     }
 
@@ -391,11 +403,11 @@ impl Model {
             orders: Orders::default(),
             observed: None,
         };
-        let takes =
-            |before: &Entry| before.registered_by.is_none() && by.is_some_and(|by| by.scope == WriteScope::Own);
+        let is_agent = |by: &Actor| matches!(by.scope, WriteScope::Own | WriteScope::Visible { viewer: Some(_), .. });
+        let takes = |before: &Entry| before.registered_by.is_none() && by.is_some_and(is_agent);
         match &before {
             None => {
-                let orders = self.resume_orders(&key);
+                let orders = self.resume_orders(&key, &fresh.registration);
                 self.change(&key, Entry { orders, ..fresh }, ChangeKind::Registered);
             }
             Some(before) if !anew && before.registration == fresh.registration && !takes(before) => {
@@ -410,7 +422,11 @@ impl Model {
                 if superseded.len() > SUPERSEDED_MAX {
                     superseded.remove(0);
                 }
-                let (created, registered_at, orders) = (before.created, before.registered_at, before.orders.clone());
+                let mut orders = before.orders.clone();
+                if before.registration.name != fresh.registration.name {
+                    orders.client = None;
+                }
+                let (created, registered_at) = (before.created, before.registered_at);
                 let after = Entry { created, registered_at, superseded, orders, ..fresh };
                 self.change(&key, after, ChangeKind::Updated);
             }
@@ -536,12 +552,16 @@ fn defined(definition: &Definition, created: bool) -> Defined {
     Defined { created, edition, defined_at, updated_at }
 }
 
-fn check_actor(entry: &Entry, by: Option<&Actor>) -> Result<(), Refusal> {
+pub(crate) fn check_actor(entry: &Entry, by: Option<&Actor>) -> Result<(), Refusal> {
     let allowed = by.is_none_or(|by| match &by.scope {
         WriteScope::Tenant => true,
-        WriteScope::Visible { .. } => unreachable!("random actors have no such scope"),
-        WriteScope::Services(prefixes) => {
-            prefixes.iter().any(|prefix| entry.registration.name.as_str().starts_with(&**prefix))
+        WriteScope::Services(_) => unreachable!("the scripts for old entries cover this scope"),
+        WriteScope::Visible { services, viewer } => {
+            let name = entry.registration.name.as_str();
+            let has_service = services.exact.iter().any(|exact| **exact == *name)
+                || services.prefixes.iter().any(|prefix| name.starts_with(&**prefix));
+            let is_seen = viewer.as_ref().is_none_or(|viewer| entry.is_seen_by(viewer, Some(by.principal.as_str())));
+            has_service && (is_seen || entry.registered_by.is_none())
         }
         WriteScope::Own => entry.registered_by.is_none() || entry.registered_by.as_ref() == Some(&by.principal),
     });

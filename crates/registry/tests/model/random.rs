@@ -3,11 +3,12 @@
 use rollcall_registry::registration::{Capability, Extras};
 use rollcall_registry::visibility::ALLOWED_REQUESTERS;
 use rollcall_registry::{
-    AccessRole, AccessTokenCommand, AccessTokenId, Actor, Admission, ClusterTime, Command, Compared, Compatibility,
-    Condition, DefinitionChange, DefinitionKey, DefinitionName, Edition, EventDefinition, Grant, InstanceId,
-    JoinTokenCommand, JoinTokenId, Kind, LeaseId, LeaseSet, Metadata, MetadataValue, Names, NewAccessToken,
-    PackedRegistration, PrincipalId, Protocol, Reach, RegisteredStatus, Registration, Revision, SchemaDefinition,
-    Scopes, SecretDigest, ServiceName, Status, TenantId, Term, Verb, Visibility, WriteScope,
+    AccessRole, AccessTokenCommand, AccessTokenId, Actor, Admission, ClientOrder, ClusterTime, Command, Compared,
+    Compatibility, Condition, DefinitionChange, DefinitionKey, DefinitionName, Edition, EventDefinition, Grant,
+    HealthChange, InstanceId, JoinTokenCommand, JoinTokenId, Kind, LeaseId, LeaseSet, Metadata, MetadataValue, Names,
+    NewAccessToken, PackedRegistration, PrincipalId, Protocol, Reach, RegisteredStatus, Registration, Revision,
+    SchemaDefinition, Scopes, SecretDigest, ServiceName, Status, Subject, TenantId, Term, Verb, Visibility,
+    WriteScope,
 };
 
 use crate::signatures;
@@ -203,7 +204,9 @@ pub(crate) fn command(random: &mut Random, revision: Revision, now: ClusterTime,
         31 => {
             let reason = random.once_in(2).then(|| random.pick(&["a", "b"]).into());
             let maintenance = random.once_in(2).then_some(reason);
-            Command::SetMaintenance { tenant, id: id(random), maintenance, by: None }
+            let reported = random.once_in(4).then(|| random.pick(Status::ALL));
+            let change = HealthChange::Order(ClientOrder { maintenance, reported, label: None });
+            Command::Health { tenant, subject: Subject::Instance(id(random)), change, by: None }
         }
         27.. => crate::tenant_settings::command(random, revision.0),
         18 => Command::Signatures(signatures::command(random, tenant)),
@@ -251,7 +254,10 @@ fn principal(random: &mut Random) -> PrincipalId {
 fn actor(random: &mut Random) -> Actor {
     let scope = match random.below(4) {
         0 => WriteScope::Tenant,
-        1 => WriteScope::Services(boxed(random.some(&["web", "d", ""], 1, 2))),
+        1 => WriteScope::Visible {
+            services: Names::from_patterns(random.some(&["web", "mail", "d", "d*", "*"], 1, 2)),
+            viewer: random.once_in(2).then(|| random.pick(OWNERS).into()),
+        },
         _ => WriteScope::Own,
     };
     Actor { principal: principal(random), scope }

@@ -24,7 +24,7 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let [state, restarted] = [1, 2].map(|seed| State::new(Options { seed, ..Options::default() }));
+        let [state, restarted] = [1, 2].map(|seed| State::for_test(Options { seed, ..Options::default() }));
         Self { state, restarted, kept: MemoryCheckpoint::default(), now: 0 }
     }
 
@@ -332,17 +332,14 @@ fn down_services_agree_with_a_model_however_entries_group_the_changes() {
 
 #[test]
 fn dismissal_ends_one_failure_and_a_day_any() {
-    let of_failure = SettingChange::Dismiss { service: service("web"), failure: rollcall_registry::Revision(2) };
-    for dismissal in [of_failure, SettingChange::DismissService(service("web"))] {
-        let mut world = World::new();
-        let fail = || [register("a", "web", "a", LONG_MS), crash("a")];
-        world.apply(fail());
-        world.apply([setting(dismissal)]);
-        assert!(world.down().is_empty());
-        world.apply(fail());
-        assert_eq!(world.down().len(), 1);
-        assert!(world.down_after(DOWN_MS_MAX).is_empty());
-    }
+    let mut world = World::new();
+    let fail = || [register("a", "web", "a", LONG_MS), crash("a")];
+    world.apply(fail());
+    world.apply([setting(SettingChange::DismissService(service("web")))]);
+    assert!(world.down().is_empty());
+    world.apply(fail());
+    assert_eq!(world.down().len(), 1);
+    assert!(world.down_after(DOWN_MS_MAX).is_empty());
 }
 
 #[test]
@@ -422,7 +419,7 @@ fn machine_covers_its_address_only_on_command_and_is_forgotten_when_idle() {
         Command::Health { tenant: tenant(), subject: Subject::Machine("10.0.0.7".into()), change, by: None };
     let (mut world, start) = (World::new(), || register("a", "web", "10.0.0.7", LONG_MS));
     world.apply([start(), maintenance]);
-    assert_eq!(world.offered(), 1, "as in the logs of earlier releases");
+    assert_eq!(world.offered(), 1, "the order alone covers only instances that name the machine");
     world.apply([setting(SettingChange::CoverMachine("10.0.0.7".into()))]);
     for (before, offered) in [(start(), 0), (leave("a"), 1)] {
         world.now += 4 * DOWN_MS_MAX;

@@ -1,4 +1,4 @@
-//! Random commands under the rules of feature level 8. One replica restarts at each step, so it has only what is stored.
+//! Random commands for checks, under protection. One replica restarts at each step, so it has only what is stored.
 
 use rollcall_registry::registration::JsonText;
 use rollcall_registry::state::MemoryCheckpoint;
@@ -93,14 +93,16 @@ fn command(random: &mut Random, registry: &State) -> Command {
 
 #[test]
 fn p2_silent_checks_are_held_alike_after_restarts_and_none_for_ever() {
-    let (mut held, seeds) = (0, 4);
-    for seed in 0..seeds {
+    // The step that adopts the rules for checks, for each seed. The last log begins with old entries.
+    let adoption_steps = [0, 0, 0, 0, 100];
+    let mut held = 0;
+    for (seed, adoption_step) in (0..).zip(adoption_steps) {
         let (mut random, mut kept, mut now) = (Random::new(seed), MemoryCheckpoint::default(), 0);
         let mut states = [(); 2].map(|()| State::new(Options::default()));
         for step in 0..560 {
             now += if step < 500 { random.below(120) } else { 1_500 };
             let (stamp, wall) = (ClusterTime(now), WallTime(now));
-            let mut commands = Vec::from_iter((step == 40).then_some(Command::AdoptCheckRules));
+            let mut commands = Vec::from_iter((step == adoption_step).then_some(Command::AdoptCheckRules));
             commands.extend((step < 500).then(|| command(&mut random, &states[0])));
             commands.push(Command::Expire { term: Term(1), up_to: stamp, limit: random.pick(&[0, 1, 99, 99]) });
             let proposal = Proposal { stamp, wall, commands, once: Vec::new() };
@@ -111,9 +113,9 @@ fn p2_silent_checks_are_held_alike_after_restarts_and_none_for_ever() {
             kept.write(states[1].take_delta());
             states[1] = kept.restore(Options::default()).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             states.iter().for_each(State::assert_consistent);
-            held += states[0].instances_after(None).filter(|it| it.presence == Presence::Held).count() as u64;
+            held += states[0].instances_after(None).filter(|it| it.presence == Presence::Held).count();
         }
         assert_eq!((states[0].suspects(), states[0].tenants_protected()), (0, 0), "seed {seed}");
     }
-    assert!(held > 100 * seeds, "holds were hardly tested: {held}");
+    assert!(held > 100 * adoption_steps.len(), "holds were hardly tested: {held}");
 }

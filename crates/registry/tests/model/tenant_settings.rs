@@ -2,21 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use rollcall_registry::tenant_setting::Departed;
 use rollcall_registry::{
-    AlertForm, AlertProgress, AlertSecret, AlertTarget, ChangeKind, CheckScope, Command, InstanceId, LeaseId,
-    Location, Observed, Order, OrderKind, Orders, Outcome, OwnerName, Presence, Quota, QuotaKind, RankWeights,
-    Ranking, Refusal, Registration, Revision, SettingChange, SettingContent, SettingOutcome, State, Status,
-    TargetName, TenantChecks, TenantId, TenantSetting, Trust, Verdict,
+    Actor, AlertForm, AlertProgress, AlertSecret, AlertTarget, ChangeKind, CheckScope, ClientOrder, Command,
+    InstanceId, LeaseId, Location, Observed, Order, OrderKind, Orders, Outcome, OwnerName, Presence, Quota,
+    QuotaKind, RankWeights, Ranking, Refusal, Registration, Revision, SettingChange, SettingContent, SettingOutcome,
+    State, Status, TargetName, TenantChecks, TenantId, TenantSetting, Trust, Verdict, Visibility, WallTime,
 };
 
-use crate::model::{Entry, Key, Model, check_lease};
+use crate::model::{Entry, Key, Model, check_actor, check_lease};
 use crate::protection::{self, Protections};
 use crate::random::{CAPABILITIES, OWNERS, REGIONS, Random, ZONES, id, tenant};
 
 /// All settings and the orders of unregistered ids.
 #[derive(Default)]
 pub(crate) struct TenantSettings {
-    absent: BTreeMap<Key, Order>,
+    absent: BTreeMap<Key, (Order, Departed)>,
     trust: BTreeMap<(TenantId, OwnerName), Trust>,
     ranking: BTreeMap<TenantId, RankWeights>,
     quotas: BTreeMap<TenantId, Quota>,
@@ -26,9 +27,9 @@ pub(crate) struct TenantSettings {
 
 impl TenantSettings {
     pub(crate) fn agrees_with(&self, protections: &Protections, state: &State) {
-        let orders = self.absent.iter().map(|((tenant, id), order)| TenantSetting {
+        let orders = self.absent.iter().map(|((tenant, id), (order, of))| TenantSetting {
             tenant: tenant.clone(),
-            content: SettingContent::Order { id: id.clone(), order: order.clone() },
+            content: SettingContent::OperatorOrder { id: id.clone(), order: order.clone(), of: of.clone() },
         });
         let trust = self.trust.iter().map(|((tenant, owner), trust)| TenantSetting {
             tenant: tenant.clone(),
@@ -72,15 +73,24 @@ pub(crate) fn shown_status(entry: &Entry) -> Status {
     if entry.status != Status::Active && !(entry.status == Status::Degraded && shown == Status::Error) {
         shown = entry.status;
     }
-    if entry.orders.maintenance.is_some() || entry.orders.drain.is_some() {
+    if entry.orders.maintenance.is_some() || entry.orders.drain.is_some() || entry.orders.client.is_some() {
         shown = Status::Maintenance;
     }
     if entry.presence == Presence::Lapsed { Status::Offline } else { shown }
 }
 
+/// A new order keeps the time of the one that it replaces.
+fn renewed_order(before: Option<&Order>, reason: Option<Box<str>>, wall: WallTime) -> Order {
+    Order { reason, since: before.map_or(wall, |before| before.since) }
+}
+
 fn set(orders: &mut Orders, kind: OrderKind, order: Option<Order>) {
     match kind {
-        OrderKind::Maintenance => orders.maintenance = order,
+        // An operator ends the client's maintenance too.
+        OrderKind::Maintenance if order.is_none() => {
+            *orders = Orders { drain: orders.drain.take(), ..Orders::default() };
+        }
+        OrderKind::Maintenance => (orders.maintenance, orders.by_operator) = (order, true),
         OrderKind::Drain => orders.drain = order,
     }
 }
@@ -135,15 +145,17 @@ impl Model {
             SettingChange::GiveFilterOrder { .. }
             | SettingChange::LiftFilterOrder(_)
             | SettingChange::CoverMachine(_)
-            | SettingChange::Dismiss { .. }
             | SettingChange::DismissService(_) => unreachable!("`services` has its model"),
-            SettingChange::OperatorMaintenance { .. } => unreachable!("`health` has its model"),
-            SettingChange::GiveOrder { id, kind, reason } => {
-                let reason = reason.clone();
-                self.order(tenant, id, *kind, |before, wall| {
-                    let since = before.map_or(wall, |before| before.since);
-                    Some(Order { reason, since })
-                })
+            SettingChange::Dismiss { .. } | SettingChange::GiveOrder { kind: OrderKind::Maintenance, .. } => {
+                unreachable!("the scripts for old entries cover these changes")
+            }
+            SettingChange::OperatorMaintenance { id, reason } => {
+                let give = |before: Option<&Order>, wall| Some(renewed_order(before, reason.clone(), wall));
+                self.order(tenant, id, OrderKind::Maintenance, give)
+            }
+            SettingChange::GiveOrder { id, kind: OrderKind::Drain, reason } => {
+                let give = |before: Option<&Order>, wall| Some(renewed_order(before, reason.clone(), wall));
+                self.order(tenant, id, OrderKind::Drain, give)
             }
             SettingChange::LiftOrder { id, kind } | SettingChange::LiftOrderBecause { id, kind, .. } => {
                 self.order(tenant, id, *kind, |_, _| None)
@@ -151,19 +163,22 @@ impl Model {
         }
     }
 
-    /// The maintenance that a client orders for its own instance is that of an operator.
-    pub(crate) fn set_maintenance(
+    pub(crate) fn client_order(
         &mut self,
-        tenant: &TenantId,
-        id: &InstanceId,
-        maintenance: Option<Option<Box<str>>>,
+        key: &Key,
+        order: &ClientOrder,
+        by: Option<&Actor>,
     ) -> Result<Outcome, Refusal> {
-        let (id, kind) = (id.clone(), OrderKind::Maintenance);
-        let change = match maintenance {
-            Some(reason) => SettingChange::GiveOrder { id, kind, reason },
-            None => SettingChange::LiftOrder { id, kind },
-        };
-        self.rule(tenant, &change)
+        let entry = self.instances.get(key).ok_or(Refusal::NotRegistered)?.clone();
+        check_actor(&entry, by)?;
+        let mut after = entry.clone();
+        after.status = order.reported.unwrap_or(entry.status);
+        after.orders.client =
+            order.maintenance.clone().map(|reason| renewed_order(entry.orders.client.as_ref(), reason, self.wall));
+        if after != entry {
+            self.change_within(key, &entry, after);
+        }
+        Ok(Outcome::Observed { revision: self.instances[key].revision })
     }
 
     fn order(
@@ -171,16 +186,16 @@ impl Model {
         tenant: &TenantId,
         id: &InstanceId,
         kind: OrderKind,
-        change: impl FnOnce(Option<&Order>, rollcall_registry::WallTime) -> Option<Order>,
+        change: impl FnOnce(Option<&Order>, WallTime) -> Option<Order>,
     ) -> Result<Outcome, Refusal> {
         let (key, wall) = ((tenant.clone(), id.clone()), self.wall);
         let Some(entry) = self.instances.get(&key).cloned() else {
             let before = self.settings.absent.get(&key).filter(|_| kind == OrderKind::Maintenance).cloned();
-            let before = before.ok_or(Refusal::NotRegistered)?;
+            let (before, of) = before.ok_or(Refusal::NotRegistered)?;
             let after = change(Some(&before), wall);
             let changed = after.as_ref() != Some(&before);
             self.settings.absent.remove(&key);
-            after.map(|after| self.settings.absent.insert(key, after));
+            after.map(|after| self.settings.absent.insert(key, (after, of)));
             return Ok(Outcome::TenantSetting(SettingOutcome { changed, revision: self.revision() }));
         };
         let mut after = entry.clone();
@@ -234,14 +249,22 @@ impl Model {
         self.change(key, after, if same { ChangeKind::Updated } else { ChangeKind::StatusChanged });
     }
 
-    /// The orders of an id that is registered again.
-    pub(crate) fn resume_orders(&mut self, key: &Key) -> Orders {
-        Orders { maintenance: self.settings.absent.remove(key), ..Orders::default() }
+    /// The orders of an id that is registered again. An order waits for the service that had it.
+    pub(crate) fn resume_orders(&mut self, key: &Key, registration: &Registration) -> Orders {
+        match self.settings.absent.get(key).cloned() {
+            Some((order, of)) if of.service.as_deref() == Some(registration.name.as_str()) => {
+                self.settings.absent.remove(key);
+                Orders { maintenance: Some(order), by_operator: true, ..Orders::default() }
+            }
+            _ => Orders::default(),
+        }
     }
 
-    pub(crate) fn keep_orders(&mut self, key: &Key, entry: &Entry) {
-        if let Some(order) = entry.orders.maintenance.clone() {
-            self.settings.absent.insert(key.clone(), order);
+    pub(crate) fn keep_orders(&mut self, key: &Key, Entry { orders, registration, .. }: &Entry) {
+        if let Some(order) = orders.maintenance.clone() {
+            let service = Some(registration.name.as_str().into());
+            let was_open = matches!(registration.visibility, Visibility::Public | Visibility::Internal);
+            self.settings.absent.insert(key.clone(), (order, Departed { service, was_open }));
         }
     }
 
@@ -346,7 +369,10 @@ pub(crate) fn command(random: &mut Random, revision: u64) -> Command {
         }
         2 | 3 => {
             let reason = random.once_in(2).then(|| random.pick(&["a", "b"]).into());
-            SettingChange::GiveOrder { id: id(random), kind, reason }
+            match kind {
+                OrderKind::Maintenance => SettingChange::OperatorMaintenance { id: id(random), reason },
+                OrderKind::Drain => SettingChange::GiveOrder { id: id(random), kind, reason },
+            }
         }
         4 => SettingChange::LiftOrder { id: id(random), kind },
         5 => SettingChange::LiftOrderBecause { id: id(random), kind, reason: "a".into() },

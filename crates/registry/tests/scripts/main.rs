@@ -1,7 +1,8 @@
 //! Runs each file in `testscripts/`, and compares the output of the state machine with the expected one.
 //!
 //! The name of a file is the claim that it tests. A file has blocks: commands, a line `---`, the expected output, and
-//! an empty line. [`session::Session`] lists the commands.
+//! an empty line. [`session::Session`] lists the commands. The scripts in `old_entries` are logs of earlier releases.
+//! All others have only the commands and rules of today.
 //!
 //! `UPDATE_GOLDEN=1 cargo test -p rollcall-registry --test scripts` writes the output into the files. Read the
 //! difference before you commit it.
@@ -12,7 +13,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use session::Session;
+use session::{Entries, Session};
 
 const SEPARATOR: &str = "---";
 
@@ -29,7 +30,8 @@ fn scripts_say_what_they_claim() {
     for file in &files {
         let expected = fs::read_to_string(file).expect("a script is readable text");
         let name = file.strip_prefix(&root).expect("collected below the root").display();
-        let actual = run(&expected).unwrap_or_else(|fault| panic!("{name}: {fault}"));
+        let entries = if file.starts_with(root.join("old_entries")) { Entries::Old } else { Entries::Current };
+        let actual = run(&expected, entries).unwrap_or_else(|fault| panic!("{name}: {fault}"));
         if actual == expected {
             continue;
         }
@@ -50,8 +52,8 @@ fn collect(directory: &Path, files: &mut Vec<PathBuf>) {
 }
 
 /// Returns the script with the actual output.
-fn run(script: &str) -> Result<String, String> {
-    let mut session = Session::new();
+fn run(script: &str, entries: Entries) -> Result<String, String> {
+    let mut session = Session::new(entries);
     let mut blocks = Vec::new();
     let mut lines = script.lines();
     while lines.clone().any(|line| !line.is_empty()) {

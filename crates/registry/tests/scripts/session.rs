@@ -5,6 +5,7 @@ mod arguments;
 mod changes;
 mod definitions;
 mod health;
+mod old_entries;
 mod refusals;
 mod signatures;
 mod tenant_settings;
@@ -36,8 +37,7 @@ use rollcall_registry::{
 /// - `heartbeat lease=1,2 [tenant=]` renews leases. `beat ID [lease= status= meta.KEY=]` renews one and reports
 ///   changes.
 /// - `deregister ID [lease= if=]`
-/// - `outage` says that an outage has just ended. `adopt` switches to the rules for checks of feature level 8.
-/// - `maintain ID [reason= | end=yes]` is the maintenance that a client orders for its own instance.
+/// - `outage` says that an outage has just ended.
 /// - `create-token ID secret= ttl_ms= [uses= role=learner]`, `spend-token ID secret= address= [role=learner]` and
 ///   `revoke-token ID` are for join tokens.
 /// - `define_event NAME [topic= document=]`, `define_schema NAME version= [schema= owner= mode= latest=eN]`,
@@ -46,15 +46,17 @@ use rollcall_registry::{
 /// - `grant ID secret= [reach= role= services= verbs= ttl_ms= description= by= first=]`, `rotate ID secret=
 ///   [overlap_ms= within= services= verbs=]`, `withdraw ID [within=]`, `use tokens=1,2` and `reset ID secret=` are
 ///   for access tokens. `within` is the reach of the administrator.
-/// - `by=PRINCIPAL [power=own|tenant|PREFIX,…]` sets the actor of a write to instances.
-/// - `order ID kind= [reason=]`, `lift ID kind=`, `trust OWNER [hundredths=]`, `ranking [weights=]`, `quota
-///   [registrations= bytes= watchers= requests=]`, `protect [share= window_ms= rate= min=]`, `release`, `target NAME
-///   [url= form= secret= interval_ms=]` and `told NAME up_to=rN [begun= in_force=]` are an operator's settings.
+/// - `by=PRINCIPAL [power=own|tenant|PREFIX,…]` sets the actor of a write to instances. With prefixes, `viewer=NAME`
+///   limits the actor to the instances that this name can see.
+/// - `order ID kind= [reason=]`, `lift ID kind=`, `dismiss SERVICE`, `trust OWNER [hundredths=]`, `ranking [weights=]`,
+///   `quota [registrations= bytes= watchers= requests=]`, `protect [share= window_ms= rate= min=]`, `release`, `target
+///   NAME [url= form= secret= interval_ms=]` and `told NAME up_to=rN [begun= in_force=]` are an operator's settings.
 /// - `observe ID lease= verdict=` is the result of a health check. [`health`] has the commands for named checks.
 /// - `signatures MODE|default`, `put-key OWNER key=`, `remove-key OWNER`. `register … [mode= key= document=
 ///   signature=]` and `deregister … [mode= key=]` are signed with that key.
 /// - `expire [term= up_to= limit=]` applies one command. `tick MS` advances the clock and expires leases until none
 ///   is due.
+/// - [`old_entries`] has the commands that only the scripts in the folder of that name may use.
 ///
 /// Time and restarts: `advance MS` advances the clock, and `clock MS` sets it. `term N` elects a new leader. `history
 /// changes=` starts again with a short history. `checkpoint` writes a checkpoint and shows its rows, and `restore`
@@ -63,9 +65,10 @@ use rollcall_registry::{
 /// Questions: `get ID`, `query [filters] [sort= limit= at=]` with the ranking `weights= prefer= near_region=
 /// near_zone= near=`, `next` for the next page, `pick [filters] draw=best|turn|weighted [n=]`, `count`, `changes
 /// after=`, `tokens`, `keys [after=]`, `grants`, `admit ID secret=`, `definitions`, `latest NAME`, `rulings`,
-/// `usage`, `protection`, `now`, `digest`, and `remember NAME` and `compare NAME` for digests.
+/// `usage`, `protection`, `down`, `now`, `digest`, and `remember NAME` and `compare NAME` for digests.
 pub(crate) struct Session {
     state: State,
+    entries: Entries,
     options: Options,
     clock: ClusterTime,
     term: Term,
@@ -75,16 +78,30 @@ pub(crate) struct Session {
     page: Option<(Query, Revision, Option<Position>)>,
 }
 
+/// The kind of log that a script stands for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Entries {
+    /// The rules for checks are adopted, and all commands have the form that nodes write today.
+    Current,
+    /// The rules for checks are not adopted until the script says so, and commands may have earlier forms.
+    Old,
+}
+
 type Output = Result<Vec<String>, String>;
 
 impl Session {
-    pub(crate) fn new() -> Self {
-        Self::with(Options::default())
+    pub(crate) fn new(entries: Entries) -> Self {
+        Self::with(entries, Options::default())
     }
 
-    fn with(options: Options) -> Self {
+    fn with(entries: Entries, options: Options) -> Self {
+        let state = match entries {
+            Entries::Current => State::for_test(options),
+            Entries::Old => State::new(options),
+        };
         Self {
-            state: State::new(options),
+            state,
+            entries,
             options,
             clock: ClusterTime(0),
             term: Term(1),
@@ -137,7 +154,7 @@ impl Session {
                     changes_max: arguments.number("changes")?.unwrap_or(usize::MAX),
                     bytes_max: arguments.number("bytes")?.unwrap_or(usize::MAX),
                 };
-                *self = Self::with(Options { history, ..self.options });
+                *self = Self::with(self.entries, Options { history, ..self.options });
                 Vec::new()
             }
             "checkpoint" => self.checkpoint(),
@@ -148,6 +165,7 @@ impl Session {
             "next" => self.next()?,
             "pick" => self.pick(&mut arguments)?,
             "protection" => vec![tenant_settings::protecting(&self.state, &arguments.tenant()?)],
+            "down" => tenant_settings::down_services(&self.state, &arguments.tenant()?),
             "rulings" => tenant_settings::list(&self.state, &arguments.tenant()?),
             "usage" => tenant_settings::usage(&self.state, &arguments.tenant()?),
             "count" => {
@@ -202,6 +220,13 @@ impl Session {
     }
 
     fn write(&self, verb: &str, arguments: &mut Arguments) -> Result<Command, String> {
+        match self.entries {
+            Entries::Current => self.current_command(verb, arguments),
+            Entries::Old => old_entries::command(verb, arguments, |arguments| self.current_command(verb, arguments)),
+        }
+    }
+
+    fn current_command(&self, verb: &str, arguments: &mut Arguments) -> Result<Command, String> {
         if let Some(command) = tokens::command(verb, arguments)? {
             return Ok(Command::JoinToken(command));
         }
@@ -232,11 +257,6 @@ impl Session {
                 let (condition, signing) = (condition(arguments)?, signatures::signing(arguments)?);
                 Command::Deregister { tenant, id, lease, condition, by: None, signing }
             }
-            "maintain" => {
-                let (id, reason) = (arguments.id()?, arguments.take("reason").map(String::into_boxed_str));
-                let maintenance = (!arguments.flag("end")).then_some(reason);
-                Command::SetMaintenance { tenant, id, maintenance, by: None }
-            }
             "heartbeat" => {
                 let leases = arguments.list("lease").iter().map(|n| n.parse().map(LeaseId)).collect::<Result<_, _>>();
                 Command::Renew { tenant, leases: LeaseSet::new(leases.map_err(|e| format!("lease: {e}"))?), by: None }
@@ -249,7 +269,6 @@ impl Session {
                 metadata: Some(arguments.metadata()).filter(|metadata| !metadata.pairs().is_empty()),
                 by: None,
             },
-            "adopt" => Command::AdoptCheckRules,
             "outage" => Command::EndOutage,
             "expire" => Command::Expire {
                 term: Term(arguments.number("term")?.unwrap_or(self.term.0)),

@@ -107,7 +107,7 @@ impl Checker {
             trace: Vec::new(),
             counts: BTreeMap::new(),
             changes: Vec::new(),
-            registry: State::new(Options::default()),
+            registry: State::for_test(Options::default()),
             rewriter,
             log: Vec::new(),
             expected_leases: BTreeMap::new(),

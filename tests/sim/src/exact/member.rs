@@ -129,7 +129,7 @@ impl Member {
         let options = Options { seed: random.draw(), history, keys: &[] };
         let (state, mut applied) = match &disk.rows {
             Some(rows) => (rows.restore(options), rows.at),
-            None => (State::new(options), Position::default()),
+            None => (State::for_test(options), Position::default()),
         };
         // The entries in a checkpoint were flushed before it was written.
         disk.flushed = disk.flushed.max(applied.index.min(disk.last().index));

@@ -202,7 +202,7 @@ impl Leases {
     /// Applies a log, and checks it with a simple record: the current holder, and when its last effective request was
     /// sent.
     fn replay(&self, log: &[LogItem]) -> (State, Verdict) {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         let mut verdict = Verdict::default();
         let mut leases = vec![None; 3];
         // The current holder, and when its last effective registration or renewal was sent.

@@ -476,6 +476,8 @@ impl World {
         for (name, process) in self.running() {
             self.workload.follow(&process.replica, 0);
             process.replica.registry().read(|state| state.assert_consistent());
+            let has_check_rules = process.replica.registry().read(|state| state.has_check_rules());
+            assert!(has_check_rules, "{name} ran by the rules for old entries");
             for key in clients::agents_on(&process.replica) {
                 self.fail(format!("P4: i-{key} is still registered at {name}, and has long been silent"));
             }

@@ -1,7 +1,7 @@
 use rollcall_api::stop::{CRASHED, STOPPING};
 use rollcall_registry::{
-    ClusterTime, Command, Condition, InstanceId, MetadataValue, Options, OrderKind, Proposal, Registration,
-    ServiceName, SettingChange, State, Status, TenantId, Term,
+    ClusterTime, Command, Condition, InstanceId, MetadataValue, Options, Proposal, Registration, ServiceName,
+    SettingChange, State, Status, TenantId, Term,
 };
 
 use super::super::services::ServiceAlerts;
@@ -36,7 +36,7 @@ struct World {
 impl World {
     fn new() -> Self {
         let tracker = Tracker::new(INTERVAL_MS, EXPIRED_MEMORY_MS);
-        Self { state: State::new(Options::default()), tracker, changes: Vec::new() }
+        Self { state: State::for_test(Options::default()), tracker, changes: Vec::new() }
     }
 
     /// Returns the alerts that are due, and those of the command.
@@ -342,7 +342,7 @@ fn stop_of_a_failing_instance_is_no_recovery() {
 
 #[test]
 fn expiry_causes_no_alert_after_a_restart_or_during_maintenance() {
-    let change = SettingChange::GiveOrder { id: id(), kind: OrderKind::Maintenance, reason: None };
+    let change = SettingChange::OperatorMaintenance { id: id(), reason: None };
     let order = Command::ChangeSetting { tenant: tenant(), change, by: None };
     for (at, command, alerts) in [
         (105_000, other("restart", "http://a"), 0),
@@ -441,7 +441,7 @@ fn expired_instance_that_returns_has_recovered() {
 fn p11_tracker_remembers_a_limited_number_of_expired_instances() {
     let mut tracker = Tracker::new(INTERVAL_MS, EXPIRED_MEMORY_MS);
     let instance = |n: usize| {
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         let id = InstanceId::parse(&format!("i-{n}")).unwrap();
         let registration = Registration::new(id.clone(), ServiceName::parse("web").unwrap(), "http://a", 5_000);
         let command = Command::register(tenant(), registration.pack(), Condition::NewIncarnation);

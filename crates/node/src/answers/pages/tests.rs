@@ -28,7 +28,7 @@ fn search(name: &str) -> Search {
 impl Registry {
     /// Has two instances of `web` with the leases 1 and 2, and one of `db` with the lease 3.
     fn new(bytes_max: usize) -> Self {
-        let (state, pages) = (State::new(Options::default()), RecentPages::new(bytes_max));
+        let (state, pages) = (State::for_test(Options::default()), RecentPages::new(bytes_max));
         let mut registry = Self { state, now: ClusterTime(100), pages, written: 0, encode: |text| text };
         for (id, name) in [("a", "web"), ("b", "web"), ("c", "db")] {
             registry.register(id, name);

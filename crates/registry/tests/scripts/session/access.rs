@@ -67,7 +67,7 @@ fn secret(arguments: &mut Arguments) -> Result<SecretDigest, String> {
     Ok(SecretDigest([text.bytes().next().unwrap_or(0); 32]))
 }
 
-/// The actor of a write: `by=PRINCIPAL [power=own|tenant|PREFIX,…]`.
+/// The actor of a write: `by=PRINCIPAL [power=own|tenant|PREFIX,…] [viewer=]`.
 pub(super) fn actor(arguments: &mut Arguments) -> Result<Option<Actor>, String> {
     let Some(by) = arguments.take("by") else { return Ok(None) };
     let principal = PrincipalId::parse(&by).map_err(|error| error.to_string())?;
@@ -77,7 +77,8 @@ pub(super) fn actor(arguments: &mut Arguments) -> Result<Option<Actor>, String> 
     } else if prefixes.iter().all(|text| **text == *"tenant") {
         WriteScope::Tenant
     } else {
-        WriteScope::Services(prefixes.into())
+        let services = Names { prefixes: prefixes.into(), ..Names::default() };
+        WriteScope::Visible { services, viewer: arguments.take("viewer").map(Into::into) }
     };
     Ok(Some(Actor { principal, scope }))
 }

@@ -1,4 +1,4 @@
-//! Named checks, machines and orders with an author in scripts.
+//! Named checks, machines and clients' orders in scripts.
 //!
 //! The subject is the id of an instance, or `@MACHINE`. A check is `ID:SOURCE`, with a TTL in milliseconds, `nodes`, a URL,
 //! a path or `fixed` as its source.
@@ -6,14 +6,13 @@
 //! - `register ID … lifetime= [checks=CHECK,… machine= replace=yes]` and `put-check SUBJECT checks=CHECK`, both with
 //!   `[first= remove_after_ms= secret= notes_bytes=]`
 //! - `remove-check SUBJECT id=`, `report SUBJECT id= state= [output=]`, `find SUBJECT id= version= state=`
-//! - `own-order SUBJECT [reason= label= reported=]` ends the maintenance without a reason. `operator-order ID`.
+//! - `own-order SUBJECT [reason= label= reported=]` ends the maintenance without a reason.
 //! - `silent SUBJECT id= [version=]` and `silent ID lease= verdict=`, both with `[wait_ms= obstacle=yes]`
 //! - `health SUBJECT` shows the checks.
 
 use rollcall_registry::{
     Basis, Check, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, Command, HealthChange,
-    InstanceId, LeaseId, NewCheck, RegisteredChecks, SettingChange, State, Subject, TenantId, Unanswered,
-    UnansweredCheck,
+    InstanceId, LeaseId, NewCheck, RegisteredChecks, State, Subject, TenantId, Unanswered, UnansweredCheck,
 };
 
 use super::arguments::Arguments;
@@ -86,10 +85,6 @@ pub(super) fn command(verb: &str, tenant: TenantId, arguments: &mut Arguments) -
             label: text(arguments, "label"),
             reported: arguments.word("reported")?,
         }),
-        "operator-order" => {
-            let change = SettingChange::OperatorMaintenance { id: arguments.id()?, reason: None };
-            return Ok(Command::ChangeSetting { tenant, change, by: None });
-        }
         _ => return Err("no such command".to_owned()),
     };
     Ok(Command::Health { tenant, subject: subject(arguments)?, change, by: None })

@@ -1,9 +1,10 @@
 //! Tenant settings, orders and check results in scripts.
 
 use rollcall_registry::{
-    AlertForm, AlertProgress, AlertSecret, AlertTarget, Command, Coordinates, Location, OwnerName, Protection,
-    ProtectionState, ProtectionStatus, Quota, QuotaKind, RankWeights, Ranking, Score, SettingChange, SettingContent,
-    SettingOutcome, State, TargetName, TenantChecks, TenantId, TenantSetting, Trust, Usage,
+    AlertForm, AlertProgress, AlertSecret, AlertTarget, Command, Coordinates, Down, Location, OrderKind, OwnerName,
+    Protection, ProtectionState, ProtectionStatus, Quota, QuotaKind, RankWeights, Ranking, Score, ServiceName,
+    SettingChange, SettingContent, SettingOutcome, State, TargetName, TenantChecks, TenantId, TenantSetting, Trust,
+    Usage,
 };
 
 use super::arguments::Arguments;
@@ -11,11 +12,15 @@ use super::arguments::Arguments;
 /// The command, if the verb is one of these.
 pub(super) fn command(verb: &str, arguments: &mut Arguments) -> Result<Option<Command>, String> {
     let change = match verb {
-        "order" => SettingChange::GiveOrder {
-            id: arguments.id()?,
-            kind: arguments.word("kind")?.ok_or("a kind is missing")?,
-            reason: reason(arguments),
-        },
+        "order" => {
+            let id = arguments.id()?;
+            let reason = reason(arguments);
+            match arguments.word("kind")?.ok_or("a kind is missing")? {
+                OrderKind::Maintenance => SettingChange::OperatorMaintenance { id, reason },
+                OrderKind::Drain => SettingChange::GiveOrder { id, kind: OrderKind::Drain, reason },
+            }
+        }
+        "dismiss" => SettingChange::DismissService(service(arguments)?),
         "lift" => {
             let (id, kind) = (arguments.id()?, arguments.word("kind")?.ok_or("a kind is missing")?);
             match reason(arguments) {
@@ -62,6 +67,10 @@ pub(super) fn command(verb: &str, arguments: &mut Arguments) -> Result<Option<Co
         _ => return Ok(None),
     };
     Ok(Some(Command::ChangeSetting { tenant: arguments.tenant()?, change, by: None }))
+}
+
+pub(super) fn service(arguments: &mut Arguments) -> Result<ServiceName, String> {
+    ServiceName::parse(&arguments.subject::<String>()?).map_err(|error| error.to_string())
 }
 
 fn reason(arguments: &mut Arguments) -> Option<Box<str>> {
@@ -139,6 +148,15 @@ pub(super) fn protecting(state: &State, tenant: &TenantId) -> String {
     let ProtectionStatus { protection: _, since, begun, suspects } = state.protection_status(tenant);
     let since = since.map_or("not in force".to_owned(), |since| format!("in force since {since}"));
     format!("{since}, begun {begun} times, {suspects} suspects")
+}
+
+/// The last failure of each service, and what has ended it.
+pub(super) fn down_services(state: &State, tenant: &TenantId) -> Vec<String> {
+    let line = |down: &Down| {
+        let end = down.end.map_or(String::new(), |end| format!(", ended by {:?}", end.by));
+        format!("{} down since r{}{end}", down.service(), down.revision)
+    };
+    state.downs_of(tenant, state.wall()).iter().map(line).collect()
 }
 
 /// Reads the ranking of a query: `weights=`, `prefer=`, `near_region=`, `near_zone=`, `near=LATITUDE,LONGITUDE`.

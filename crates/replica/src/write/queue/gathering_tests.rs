@@ -140,7 +140,8 @@ fn only_a_renewal_with_time_left_may_wait() {
         let status = Some(status);
         Command::Heartbeat { tenant: tenant(), id: id(name), lease: None, status, metadata: None, by: None }
     };
-    let (mut state, commands) = (State::new(Options::default()), vec![register("a", 9_000), register("b", 1_000)]);
+    let (mut state, commands) =
+        (State::for_test(Options::default()), vec![register("a", 9_000), register("b", 1_000)]);
     state.apply(Term(1), &Proposal { stamp: ClusterTime(0), wall: WallTime(0), commands, once: Vec::new() });
     assert!(may_wait(&state, &renewal(1)) && may_wait(&state, &report("a", Status::Active)));
     let news = [report("a", Status::Degraded), register("c", 9_000)];

@@ -414,7 +414,7 @@ mod tests {
             Command::register(tenant.clone(), Registration::new(id, name, &url, 60_000).pack(), Condition::None)
         };
         let commands = urls.enumerate().map(command).collect();
-        let mut state = State::new(Options::default());
+        let mut state = State::for_test(Options::default());
         let (stamp, wall) = (ClusterTime(0), WallTime(0));
         state.apply(Term(1), &Proposal { stamp, wall, commands, once: Vec::new() });
         let query = Query {

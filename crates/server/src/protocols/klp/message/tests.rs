@@ -38,7 +38,7 @@ fn instance(metadata: MetadataValue<'_>) -> Arc<Instance> {
 }
 
 fn encode_one(message: OutgoingMessage) -> (Vec<u8>, u64) {
-    let (mut state, mut peer) = (rollcall_registry::State::new(Default::default()), None);
+    let (mut state, mut peer) = (rollcall_registry::State::for_test(Default::default()), None);
     let terms = rollcall_registry::PeerTerms {
         name: rollcall_registry::PeerName::parse("p").unwrap(),
         key: rollcall_registry::ClusterKey([1; 32]),
