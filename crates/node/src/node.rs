@@ -377,7 +377,7 @@ impl Node {
     pub fn readiness_for_lookups(&self) -> Vec<Check> {
         self.readiness()
             .into_iter()
-            .filter(|check| !matches!(check.name, "leader" | "leader_calls" | "vote" | "flush"))
+            .filter(|check| !matches!(check.name, "leader" | "leader_calls" | "vote" | "flush" | "feature_level"))
             .collect()
     }
 

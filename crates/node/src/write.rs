@@ -220,7 +220,7 @@ impl Node {
             self.check_first_key(by, owner).boxed().await?;
         }
         let (tenant, mode) = (by.tenant.clone(), self.config().signatures);
-        // Older nodes cannot read `signing`, so plain registrations omit it.
+        // A plain registration in the default mode needs no `signing`, and has a shorter stored form without it.
         let is_plain = key.is_none() && registration.view().extras.signature.is_none();
         let signing = (!is_plain || mode != SignatureMode::Accepted).then_some(Signing { mode, key });
         let command = Command::Register { tenant, registration, condition, by: None, signing, status, checks };
@@ -539,11 +539,16 @@ impl Node {
         by: &Caller,
         terms: OperationOptions,
     ) -> Result<(FeatureLevel, FeatureLevel), Error> {
-        let observed = self.running(by).replica.observe();
+        let replica = &self.running(by).replica;
+        let before = replica.feature_level();
         self.operate(by, Operation::FinishUpgrade, terms).await?;
-        // The leader refuses unless all programs support the same level. An earlier upgrade comes first.
-        let before = observed.feature_level;
-        Ok((before, if before < FEATURE_LEVEL_MIN { FEATURE_LEVEL_MIN } else { observed.program_feature_level }))
+        let after = match terms.dry_run {
+            false => replica.feature_level(),
+            true if before < FEATURE_LEVEL_MIN => FEATURE_LEVEL_MIN,
+            // The leader refuses unless all programs support the same level.
+            true => replica.observe().program_feature_level,
+        };
+        Ok((before, after))
     }
 }
 

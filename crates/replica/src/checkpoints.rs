@@ -8,7 +8,7 @@ use rollcall_registry::FeatureLevel;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::core::Core;
-use crate::membership::upgrade;
+use crate::membership::{migration, upgrade};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -65,7 +65,8 @@ pub(crate) async fn drive(core: Arc<Core>, mut saved_level: Option<FeatureLevel>
         let (changes, tally) = core.registry.read(|state| (state.unsaved(), state.tally()));
         // Instances that stay registered after their lease has expired count too.
         let expiries = tally.expired + tally.lapsed + tally.suspected;
-        let are_too_many = unsaved.are_too_many(changes, expiries, Instant::now());
+        // Until the level has risen, the operator may go back to a program that cannot read this one's checkpoints.
+        let are_too_many = unsaved.are_too_many(changes, expiries, Instant::now()) && !migration::is_pending(&core);
         if (upgrade::has_unsaved_level(&core, &mut saved_level) || are_too_many)
             && let Err(error) = core.raft.trigger().snapshot().await
         {

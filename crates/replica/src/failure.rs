@@ -68,7 +68,7 @@ impl StartError {
 #[error(
     "the node at {address} runs a version older than {PREVIOUS_RELEASE} (feature level {level}, below {needed}), and this \
      version cannot run beside it: either stop all nodes and then start them with this version, or first upgrade one \
-     node after the other to {PREVIOUS_RELEASE}; this node has changed no data"
+     node after the other to {PREVIOUS_RELEASE}; the cluster keeps its feature level"
 )]
 pub struct OlderNode {
     pub address: String,

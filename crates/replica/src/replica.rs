@@ -172,7 +172,9 @@ impl Replica {
             let (patience, path, peers) = (options.patience(), &options.data_dir, options.start.peers());
             let is_meant = async {
                 admission::check_cluster(&*transport, patience, path, identity, &members, peers).await?;
-                Ok::<_, StartError>(migration::check_members(&*transport, &options, node_id, &members).await?)
+                Ok::<_, StartError>(
+                    migration::check_members(&*transport, &options, cluster, node_id, &members).await?,
+                )
             };
             let is_meant = is_meant.await;
             if is_meant.is_err() {

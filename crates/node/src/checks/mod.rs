@@ -38,7 +38,7 @@ use rollcall_names::NameServerTrouble;
 use rollcall_net::files::FileBudget;
 use rollcall_net::log_limit::LogLimiter;
 use rollcall_net::tls;
-use rollcall_registry::{CheckScope, ClusterTime, Command, Outcome, TenantChecks};
+use rollcall_registry::{CheckScope, ClusterTime, Command, FEATURE_LEVEL_MIN, Outcome, TenantChecks};
 use rollcall_replica::{Replica, SubmitError};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
@@ -184,9 +184,11 @@ impl Shared {
         act(&mut prober, self.started_at_ms + self.started_at.elapsed().as_millis() as Ms)
     }
 
-    /// Whether this node follows the log, and knows the members. An ordinary failover does not interrupt that.
+    /// Whether this node follows the log, may write to it, and knows the members. An ordinary failover does not interrupt
+    /// that.
     fn is_current(&self) -> bool {
-        !self.replica.is_leaderless() && !self.probers.read().is_empty()
+        let may_write = self.replica.feature_level() >= FEATURE_LEVEL_MIN;
+        may_write && !self.replica.is_leaderless() && !self.probers.read().is_empty()
     }
 
     async fn submit(&self, command: Command) -> Result<(), SubmitError> {

@@ -14,7 +14,7 @@ use crate::core::Core;
 use crate::leader::link;
 use crate::membership::{operate, quorum};
 
-/// When each member last tested its link to this node. Those of earlier releases never do, and have no entry.
+/// When each member last tested its link to this node.
 #[derive(Default)]
 pub(crate) struct Callers(Mutex<BTreeMap<NodeId, Instant>>);
 

@@ -1,7 +1,7 @@
 //! A member whose flush does not return can acknowledge nothing, although it could answer from memory.
 //!
-//! So it refuses to describe itself, and all others, also those of earlier releases, count it as a member that does
-//! not answer. If it leads, it hands over.
+//! So it refuses to describe itself, and all others count it as a member that does not answer.
+//! If it leads, it hands over.
 //!
 //! After a fast flush, the next one runs on the replica's own thread. If that one hangs, the member is silent like a
 //! frozen one, and the others elect a leader by themselves.

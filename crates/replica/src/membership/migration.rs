@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use openraft::Membership;
 use parking_lot::Mutex;
-use rollcall_storage::{Member, NodeId, lowest_feature_level};
+use rollcall_storage::{ClusterId, Member, NodeId, lowest_feature_level};
 use tokio::sync::SetOnce;
 
 use crate::core::Core;
@@ -51,16 +51,21 @@ pub(crate) fn failed_check(core: &Core) -> Option<Check> {
     })
 }
 
-/// Fails if a node at one of these peer addresses runs a program from before the previous release.
+/// Fails if a node at one of these peer addresses runs a program from before the previous release. With a
+/// `cluster`, only its members count, because a node of another cluster may have taken over an address.
 pub(crate) async fn check_programs(
     transport: &dyn AnyTransport,
     options: &Options,
+    cluster: Option<ClusterId>,
     addresses: &[String],
 ) -> Result<(), OlderNode> {
     let asked = addresses.iter().map(|address| admission::ask_identity(transport, options.patience(), address));
     let needed = options.feature_level_min();
     for (address, answer) in addresses.iter().zip(join_all(asked).await) {
-        if let Some(node) = answer.ok().filter(|node| node.feature_level < needed) {
+        if let Ok(node) = answer
+            && node.feature_level < needed
+            && (cluster.is_none() || node.identity.map(|(its_cluster, _)| its_cluster) == cluster)
+        {
             return Err(OlderNode { address: address.clone(), level: node.feature_level, needed });
         }
     }
@@ -72,6 +77,7 @@ pub(crate) async fn check_programs(
 pub(crate) async fn check_members(
     transport: &dyn AnyTransport,
     options: &Options,
+    cluster: ClusterId,
     own_id: NodeId,
     members: &Membership<NodeId, Member>,
 ) -> Result<(), OlderNode> {
@@ -80,7 +86,7 @@ pub(crate) async fn check_members(
     }
     let others = members.nodes().filter(|(id, _)| **id != own_id);
     let addresses: Vec<String> = others.map(|(_, member)| member.peer_address.clone()).collect();
-    check_programs(transport, options, &addresses).await
+    check_programs(transport, options, Some(cluster), &addresses).await
 }
 
 fn is_below_minimum(options: &Options, members: &Membership<NodeId, Member>) -> bool {
@@ -105,7 +111,7 @@ pub(crate) async fn drive(core: Arc<Core>) {
 async fn try_to_raise(core: &Core) -> Result<(), OlderNode> {
     let metrics = core.metrics();
     let latest = metrics.membership_config.membership();
-    check_members(core.network.transport(), &core.options, core.node_id, latest).await?;
+    check_members(core.network.transport(), &core.options, core.cluster, core.node_id, latest).await?;
     let committed = &metrics.committed_membership_config;
     if !is_below_minimum(&core.options, committed.membership()) {
         return Ok(());

@@ -46,7 +46,7 @@ pub(crate) async fn new_identity(
     dir: &DataDir,
 ) -> Result<Identity, StartError> {
     // An older leader would admit this node, which could then only end.
-    migration::check_programs(transport, options, options.start.peers()).await?;
+    migration::check_programs(transport, options, None, options.start.peers()).await?;
     let node = NewNode { options, transport, dir };
     let (identity, saved) = match &options.start {
         StartMode::Bootstrap => {

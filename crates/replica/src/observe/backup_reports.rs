@@ -66,7 +66,7 @@ impl Replica {
         *self.core.backup_report.0.lock() = Some((report, Instant::now()));
     }
 
-    /// Asks all other members about backups. Leaves out those that do not answer, and older programs.
+    /// Asks all other members about backups. Leaves out those that do not answer.
     pub async fn backup_reports(&self) -> Vec<(NodeId, BackupReport)> {
         let core: &Core = &self.core;
         let membership = core.metrics().membership_config;

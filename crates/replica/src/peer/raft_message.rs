@@ -1,6 +1,6 @@
 //! Raft's messages between nodes, and their translation to and from openraft's types.
 //!
-//! Nodes of older releases read them, so the order of fields and variants is fixed.
+//! Nodes of the previous release read them, so the order of fields and variants is fixed.
 
 use openraft::raft::{
     self, AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,

@@ -49,7 +49,7 @@ pub(super) struct Document {
     pub(super) instance_id: Option<String>,
     pub(super) host_name: String,
     pub(super) ip_addr: String,
-    /// The registered status, unless that is `UP`. Version 0.2 stored only `STARTING` and `UNKNOWN`.
+    /// The registered status, unless that is `UP`. Old data has only `STARTING` and `UNKNOWN`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) status: Option<EurekaStatus>,
     /// The override that was set at the registration, if the status [outranks it](EurekaStatus::outranks_override).
