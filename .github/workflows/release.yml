@@ -1,4 +1,4 @@
-# Builds the packages of each tag, such as v0.2.0, and publishes them as a release. docs/internals/building.md says how to set the
+# Builds the packages of each tag, such as v0.7.0, and publishes them as a release. docs/internals/building.md says how to set the
 # repository up so that they also reach PyPI, npm and a container registry.
 name: release
 "on":

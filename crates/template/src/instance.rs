@@ -33,7 +33,8 @@ pub(crate) fn to_value(service: &Instance) -> Option<Value> {
         }};
     }
     // `lease`, `heartbeat` and `revision` differ after each heartbeat, and would change the files each time. The times of
-    // a status can differ between nodes. Only reads of a single instance have `rank` and `check`.
+    // a status can differ between nodes. So can the output of `checks`. Only reads of a single instance have `rank` and
+    // `check`.
     Some(members!(
         id,
         tenant,

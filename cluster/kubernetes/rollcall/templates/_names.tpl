@@ -35,7 +35,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- define "rollcall.replicas" }}{{ .Values.replicaCount | default .Values.replicas | int }}{{ end }}
 {{- define "rollcall.port" }}
 {{- /* `helm upgrade --reuse-values` keeps the defaults of the chart that was first installed, which may lack values of this one. */}}
-{{- required "service.port is missing: set it, or give --reset-then-reuse-values in place of --reuse-values" (.Values.service).port }}
+{{- required "service.port is missing: give --reset-then-reuse-values in place of --reuse-values" (.Values.service).port }}
 {{- end }}
 {{- define "rollcall.dnsPort" }}{{ (.Values.settings).dns_listen | default "8600" | regexFind "[0-9]+$" }}{{ end }}
 {{- define "rollcall.secret" }}{{ .Values.tls.secret | default (printf "%s-tls" (include "rollcall.fullname" .)) }}{{ end }}

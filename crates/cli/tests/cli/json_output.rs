@@ -1,4 +1,4 @@
-//! `-o json` prints the members that the released types of the SDK lack.
+//! `-o json` prints all members of the answers.
 
 use std::process::Stdio;
 

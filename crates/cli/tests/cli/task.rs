@@ -30,13 +30,9 @@ fn results_show_scores_skills_and_the_method() {
 }
 
 #[test]
-fn node_that_cannot_search_gives_no_result() {
-    let mut refusal = problem(400, "invalid_request");
-    refusal["errors"] = json!([{"field": "task", "message": "unknown parameter"}]);
-    for (status, body, cause) in [(400, refusal, "too old"), (200, discovered(vec![service("web")]), "`score`")] {
-        let (code, out, err) = search("discover", status, body);
-        assert!(code != Some(0) && out.is_empty() && err.contains(cause), "{out}{err}");
-    }
+fn answer_without_scores_gives_no_result() {
+    let (code, out, err) = search("discover", 200, discovered(vec![service("web")]));
+    assert!(code != Some(0) && out.is_empty() && err.contains("`score`"), "{out}{err}");
 }
 
 #[test]

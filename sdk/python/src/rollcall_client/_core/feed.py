@@ -174,8 +174,10 @@ class Feed:
         position = _position(event.id)
         self._check_not_behind(position)
         if event.event == "bookmark":
+            was_stale = self._stale_since is not None
             self._stale_since = stale_since(event_data(event).get("staleness_ms"))
-            if self._stale_since is None:
+            # A stream that was current all along must not hide that another node is stale.
+            if was_stale and self._stale_since is None:
                 self._nodes.staleness.note(self._endpoint.url, None)
         # The wait for the program is no silence of the node.
         self._silence = -math.inf

@@ -342,8 +342,6 @@ class Leases:
             elif lease_id in superseded:
                 self._supersede(lease)
             else:
-                # The nodes may have named no cluster when they granted the lease, because their version was older.
-                lease.cluster.learn(cluster.name)
                 lease.renewed(sent_at)
                 if has_news and lease_id in news:
                     lease.has_news = lease.reported is not reported[lease_id]
