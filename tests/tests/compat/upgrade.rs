@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use rollcall_tests::{Api, Cluster, Node, clean_command, rollcall, wait_for, wait_until, workspace};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::answers;
 use crate::backups;
