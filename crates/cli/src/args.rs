@@ -33,7 +33,7 @@ use clap::{Args, Parser, Subcommand};
 use rollcall_bench::args::parse_positive_duration;
 use rollcall_client::{Consistency, DiscoverQuery, Federated, Filters, Sort, WatchQuery, WatchStart};
 use rollcall_server::config::Settings;
-use rollcall_server::settings::{ArgParser, from_variable};
+use rollcall_server::settings::{ArgParser, RENAMED, flag_of, from_variable, variable_of};
 
 use self::times::parse_ms;
 use crate::output::Format;

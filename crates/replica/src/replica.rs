@@ -1,6 +1,5 @@
 //! The handle to a member: it takes options, runs tasks until shutdown, and is cheap to clone.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,8 +13,8 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use rollcall_registry::{ClusterTime, Digest, Outcome, Revision};
 use rollcall_storage::{
-    Backup, ClusterId, DataDir, FailureWatch, Identity, Member, NodeId, NodeLog, OpenError, ReleaseNotice,
-    StateHandle, Stores, lowest_feature_level,
+    Backup, ClusterId, DataDir, FailureWatch, Identity, NodeId, NodeLog, OpenError, ReleaseNotice, StateHandle,
+    Stores, lowest_feature_level,
 };
 use tokio::sync::{Notify, SetOnce};
 use tokio::task::JoinHandle;
@@ -185,7 +184,7 @@ impl Replica {
         }
         // A founder that stopped before it wrote its first entry continues here.
         if node_id == FOUNDER {
-            bootstrap(&raft, &options).await?;
+            start::bootstrap(&raft, &options).await?;
         }
         opened.state.reset_tally();
         let (queue, waiting) = queue::channel(options.trace.is_some());
@@ -581,23 +580,6 @@ impl Replica {
             release.released().await;
         }
     }
-}
-
-/// Writes the first membership, with the founder alone. Does nothing if it exists.
-async fn bootstrap(raft: &Raft, options: &Options) -> Result<(), StartError> {
-    let fatal = |source: Box<dyn std::error::Error + Send + Sync>| StartError::Raft { source };
-    if raft.is_initialized().await.map_err(|error| fatal(error.into()))? {
-        return Ok(());
-    }
-    let founder = Member {
-        name: None,
-        api_address: options.api_address.clone(),
-        peer_address: options.peer_address.clone(),
-        learner: false,
-        replaces: None,
-        feature_level: options.feature_level,
-    };
-    raft.initialize(BTreeMap::from([(FOUNDER, founder)])).await.map_err(|error| fatal(error.into()))
 }
 
 #[cfg(test)]

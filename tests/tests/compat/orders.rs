@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::answers::Rules;
 use crate::command_line::run;
 use crate::release::{Release, ReleaseData};
-use crate::releases::{SINCE_0_5, V0_5};
+use crate::releases::SINCE_0_5;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -34,7 +34,7 @@ async fn assert_kept(release: Release) {
     for node in &cluster.nodes {
         assert_services_are_down(&node.api, &data.expected, "trio").await;
     }
-    assert_orders_cover_new_instances(&cluster.nodes[0].api, &data).await;
+    assert_orders_cover_new_instances(&cluster.nodes[0].api, &data.expected).await;
     cluster.assert_equal_digests().await;
 }
 
@@ -71,11 +71,8 @@ async fn assert_services_are_down(api: &Api, expected: &Value, cluster: &str) {
     }
 }
 
-async fn assert_orders_cover_new_instances(api: &Api, data: &ReleaseData) {
-    let expected = &data.expected;
+async fn assert_orders_cover_new_instances(api: &Api, expected: &Value) {
     let [nobody, mock] = ["nobody", "mock"].map(|place| format!("http://{}", text(&expected["place"][place])));
-    // An order of 0.4 covers no other instance at the machine's address.
-    let at_old_machine = if data.release.level == V0_5.level { "active" } else { "maintenance" };
     for (tenant, name, url, version, status) in [
         // One order covers a host, and another some versions of a service.
         ("a-future", "any", &nobody, "1.0.0", "maintenance"),
@@ -83,8 +80,8 @@ async fn assert_orders_cover_new_instances(api: &Api, data: &ReleaseData) {
         ("a-future", "later", &mock, "3.0.0", "active"),
         // The maintenance of a machine covers its address.
         ("a-resting", "any", &nobody, "1.0.0", "maintenance"),
-        // The release before this one ordered that maintenance.
-        ("o-machines", "any", &mock, "1.0.0", at_old_machine),
+        // An older form of that order does not.
+        ("o-machines", "any", &mock, "1.0.0", "active"),
     ] {
         let api = api.clone().with_tenant(tenant);
         let id = format!("new-{version}");
@@ -94,7 +91,7 @@ async fn assert_orders_cover_new_instances(api: &Api, data: &ReleaseData) {
     }
     let api = api.clone().with_tenant("o-machines");
     assert_eq!(status_of(&api, "o-resting").await, "maintenance");
-    assert_eq!(status_of(&api, "o-uncovered").await, at_old_machine);
+    assert_eq!(status_of(&api, "o-uncovered").await, "active");
 }
 
 async fn status_of(api: &Api, id: &str) -> Value {

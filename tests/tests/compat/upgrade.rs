@@ -61,7 +61,7 @@ async fn p1_p2_p3_p4_p9_recorded_cluster_is_upgraded_node_by_node() {
     metrics::assert_all_present(&cluster.nodes[leader].api, "said/metrics.txt").await;
 }
 
-/// An older release founded the recorded cluster. This one has only entries of the previous release, and no checkpoint.
+/// An older release founded the recorded cluster. This one has only entries of the previous release.
 #[tokio::test]
 async fn p1_p2_p3_p4_p9_cluster_that_the_previous_release_founded_is_upgraded_node_by_node() {
     let Some(old) = &previous_program("the upgrade of a new cluster") else { return };

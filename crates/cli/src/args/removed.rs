@@ -8,7 +8,8 @@ use std::ffi::OsStr;
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, Command};
-use rollcall_server::settings::{RENAMED, flag_of, variable_of};
+
+use super::{RENAMED, flag_of, variable_of};
 
 /// These flags take a duration. With `-ms` at their end, they took a number.
 const DURATION_FLAGS: [&str; 5] = ["ttl", "reap-after", "max-staleness", "interval", "window"];

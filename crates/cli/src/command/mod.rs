@@ -74,6 +74,9 @@ const FEATURE_LEVEL: u64 = rollcall_server::offline::FEATURE_LEVEL.0;
 /// The feature level of the oldest program that runs beside this one.
 const FEATURE_LEVEL_MIN: u64 = rollcall_server::offline::FEATURE_LEVEL_MIN.0;
 
+/// The version of that program.
+const PREVIOUS_RELEASE: &str = rollcall_server::offline::PREVIOUS_RELEASE;
+
 /// Runs the command and returns the exit code. That is 0, except after `bench` with errors, or the code of a program that
 /// `run` or `register` ran.
 pub(crate) fn run(cli: Cli) -> Result<u8, Failure> {

@@ -8,13 +8,12 @@ use std::time::Duration;
 use rollcall_api::node_name::number_and_name;
 use rollcall_api::{Cluster, ConnectionsResponse, Member, Role, UnfinishedUpgrade};
 use rollcall_client::{Client, Error};
-use rollcall_server::offline::PREVIOUS_RELEASE;
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::cluster::{POLL_PAUSE, PROBE_TIMEOUT, WAIT_TIMEOUT_DEFAULT};
 use super::members::majority;
-use super::{FEATURE_LEVEL, FEATURE_LEVEL_MIN, attempt, client, cluster_status, contacts};
+use super::{FEATURE_LEVEL, FEATURE_LEVEL_MIN, PREVIOUS_RELEASE, attempt, client, cluster_status, contacts};
 use crate::args::{Global, Upgrade};
 use crate::failure::Failure;
 use crate::output;

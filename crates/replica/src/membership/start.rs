@@ -13,7 +13,7 @@ use rollcall_storage::{
 };
 use tokio::time::Instant;
 
-use crate::core::Core;
+use crate::core::{Core, Raft};
 use crate::failure::StartError;
 use crate::membership::founding::{self, Answer, Candidate, Standing, Step};
 use crate::membership::pending::{IdentitySaved, PendingNode};
@@ -312,6 +312,23 @@ impl NewNode<'_> {
         }
         (answers, members)
     }
+}
+
+/// Writes the first membership, with the founder alone. Does nothing if it exists.
+pub(crate) async fn bootstrap(raft: &Raft, options: &Options) -> Result<(), StartError> {
+    let fatal = |source: Box<dyn std::error::Error + Send + Sync>| StartError::Raft { source };
+    if raft.is_initialized().await.map_err(|error| fatal(error.into()))? {
+        return Ok(());
+    }
+    let founder = Member {
+        name: None,
+        api_address: options.api_address.clone(),
+        peer_address: options.peer_address.clone(),
+        learner: false,
+        replaces: None,
+        feature_level: options.feature_level,
+    };
+    raft.initialize(BTreeMap::from([(FOUNDER, founder)])).await.map_err(|error| fatal(error.into()))
 }
 
 /// Writes the founders' agreement into an empty log, and then removes it from the directory.

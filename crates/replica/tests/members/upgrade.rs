@@ -105,6 +105,8 @@ async fn p13_no_member_writes_what_another_cannot_read() {
     .await;
     waiting.abort();
     assert_eq!(a.status().await.membership_index, before);
+    // A program finds the level in the checkpoint, which a node writes a moment after the rise. A backup waits for one.
+    drop(c.backup().await.unwrap());
     drop(c);
     network.end("c").await;
     let refused = try_start(&network, &dir, "c", StartMode::Wait(PendingNode::default())).await;
