@@ -67,8 +67,8 @@ impl StartError {
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
     "the node at {address} runs a version older than {PREVIOUS_RELEASE} (feature level {level}, below {needed}), and this \
-     version cannot run beside it: either stop all nodes and then start them with this version, or first upgrade one \
-     node after the other to {PREVIOUS_RELEASE}; the cluster keeps its feature level"
+     version cannot run beside it: either make a backup, stop all nodes and then start them with this version, or first \
+     upgrade one node after the other to {PREVIOUS_RELEASE}; until then, a member can start with its old program again"
 )]
 pub struct OlderNode {
     pub address: String,

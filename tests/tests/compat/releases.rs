@@ -33,7 +33,6 @@ releases! {
 pub(crate) const V0_2: Release = RELEASES[1];
 pub(crate) const V0_3: Release = RELEASES[2];
 pub(crate) const V0_4: Release = RELEASES[3];
-pub(crate) const V0_5: Release = RELEASES[4];
 
 /// The releases whose data has interrupted founders.
 pub(crate) const SINCE_0_3: &[Release] = RELEASES.split_at(2).1;

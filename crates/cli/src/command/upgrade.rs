@@ -66,8 +66,9 @@ async fn wait(client: &Client, timeout: Duration) -> Result<(Check, Cluster), Fa
         let client = client.with_timeout(left.clamp(PROBE_TIMEOUT, CHECK_TIMEOUT));
         let missing = match check(&client).await {
             Ok((check, status)) => match check.refusal() {
-                Some(why) => why,
-                None => return Ok((check, status)),
+                Some(why) if !check.has_program_too_old() => why,
+                // No wait makes a program newer.
+                _ => return Ok((check, status)),
             },
             Err(error) => format!("no cluster status: {error}"),
         };
@@ -95,6 +96,8 @@ struct Check {
     unfinished_upgrade: Option<UnfinishedUpgrade>,
 }
 
+const PROGRAM_TOO_OLD: &str = "program_too_old";
+
 /// What holds back the replacement of a node. Where the HTTP API has a code for it, this is the same.
 #[derive(Debug, Serialize)]
 struct Obstacle {
@@ -108,16 +111,22 @@ impl Check {
         let (leader, mut other_versions): (Vec<_>, Vec<_>) =
             others.map(|member| member.node_id).partition(|node| Some(*node) == cluster.leader_id);
         other_versions.extend(leader);
+        // Beside a program that is too old, the first new node would end instead.
+        let notes = level_will_rise(cluster).filter(|_| programs_too_old(cluster).is_none());
         Self {
             may_replace: obstacles.is_empty(),
             obstacles,
             not_checked,
-            notes: level_will_rise(cluster).into_iter().collect(),
+            notes: notes.into_iter().collect(),
             version: VERSION,
             other_versions,
             feature_level: cluster.feature_level,
             unfinished_upgrade: cluster.unfinished_upgrade.clone(),
         }
+    }
+
+    fn has_program_too_old(&self) -> bool {
+        self.obstacles.iter().any(|obstacle| obstacle.code == PROGRAM_TOO_OLD)
     }
 
     /// Why no node may be replaced now.
@@ -127,19 +136,25 @@ impl Check {
     }
 }
 
-/// A node with this program would end beside these members. The status says nothing about a silent member's program.
+/// This program does not run beside these members. The status says nothing about a silent member's program.
 fn programs_too_old(cluster: &Cluster) -> Option<Obstacle> {
     let too_old = cluster.members.iter().filter(|it| it.reachable && it.feature_level < FEATURE_LEVEL_MIN);
     let nodes: Vec<_> = too_old.map(|member| member.named().to_string()).collect();
     if nodes.is_empty() {
         return None;
     }
+    let step = match cluster.feature_level < FEATURE_LEVEL_MIN {
+        true => format!(
+            "either upgrade node by node to {PREVIOUS_RELEASE} first, or make a backup, stop all nodes and start them \
+             with this program"
+        ),
+        false => "the other nodes are upgraded already, so install this program there now, without this check".into(),
+    };
+    let nodes = nodes.join(", ");
     let detail = format!(
-        "a program older than {PREVIOUS_RELEASE} runs at {}, and version {VERSION} cannot run beside it: either \
-         upgrade node by node to {PREVIOUS_RELEASE} first, or stop all nodes and start them with this program",
-        nodes.join(", ")
+        "a program older than {PREVIOUS_RELEASE} runs at {nodes}, and version {VERSION} cannot run beside it: {step}"
     );
-    Some(Obstacle { code: "program_too_old", detail })
+    Some(Obstacle { code: PROGRAM_TOO_OLD, detail })
 }
 
 /// This program serves only at [`FEATURE_LEVEL_MIN`] or above, so it raises a lower level without being asked.

@@ -236,8 +236,12 @@ fn upgrade_check_says_what_becomes_of_a_cluster_below_the_lowest_level() {
     let names_both_ways = |text: &str| {
         ["older than 0.6 runs at node 2 ", "node by node to 0.6 first", "stop all nodes"].map(|it| text.contains(it))
     };
-    let (code, _, err) = upgrade(below, [lowest, below, lowest], &["--check"]);
-    assert_eq!((code, names_both_ways(&err)), (Some(4), [true; 3]), "{err}");
+    for flags in [&["--check"][..], &["--check", "--wait"]] {
+        let (code, _, err) = upgrade(below, [lowest, below, lowest], flags);
+        assert_eq!((code, names_both_ways(&err)), (Some(4), [true; 3]), "{err}");
+    }
+    let (code, _, err) = upgrade(lowest, [lowest, below, lowest], &["--check"]);
+    assert!(code == Some(4) && err.contains("install this program there now"), "{err}");
     let (code, out, _) = upgrade(below, [lowest, below, lowest], &[]);
     assert_eq!((code, names_both_ways(&out)), (Some(0), [true; 3]), "{out}");
 

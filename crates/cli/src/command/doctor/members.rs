@@ -208,6 +208,19 @@ fn describe_groups(groups: impl IntoIterator<Item = (String, Vec<u64>)>) -> Stri
 }
 
 fn versions(facts: &Facts) -> Vec<Finding> {
+    // Such a node was down while the others raised the level.
+    let level = facts.cluster.feature_level;
+    let too_old = facts.cluster.members.iter().filter(|member| member.reachable && member.feature_level < level);
+    let too_old: Vec<u64> = too_old.map(|member| member.node_id).collect();
+    if !too_old.is_empty() {
+        let what = format!(
+            "the program of {} is below the cluster's feature level {level}, and follows the log only until an entry \
+             that it cannot read",
+            name_nodes(&too_old)
+        );
+        let help = "install the newest version there, and restart it";
+        return vec![Finding::new(Severity::Critical, "program_too_old", what, help).at(too_old)];
+    }
     let versions = facts.cluster.members.iter().filter_map(|member| Some((member.node_id, member.version.clone()?)));
     let versions = group(versions);
     if versions.len() < 2 {

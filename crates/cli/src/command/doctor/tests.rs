@@ -273,6 +273,14 @@ fn differences_between_nodes_are_found() {
 }
 
 #[test]
+fn program_below_the_level_of_its_cluster_is_found() {
+    let mut facts = healthy();
+    facts.cluster.feature_level = 11;
+    facts.cluster.members[2].feature_level = 10;
+    expect(&facts, &[(Critical, "program_too_old", &[3])]);
+}
+
+#[test]
 fn upgrade_that_only_waits_for_the_operator_is_found() {
     let mut facts = healthy();
     facts.cluster.feature_level = 10;
