@@ -50,12 +50,7 @@ pub(super) struct Members {
 impl Members {
     /// Opens the object at `path`. Unknown members are dropped, because newer clients send some. But one that
     /// is an edit or a swap away from an absent member is a fault: without `Adress`, a service gets a wrong address.
-    pub(super) fn open<'f>(
-        &self,
-        path: String,
-        value: Value,
-        faults: &'f mut Faults,
-    ) -> Option<Fields<'f>> {
+    pub(super) fn open<'f>(&self, path: String, value: Value, faults: &'f mut Faults) -> Option<Fields<'f>> {
         let misspelled = value.as_object().map(|members| self.misspelled(members));
         let mut fields = Fields::open(path, with_known_names(value, self.read), faults)?;
         for (name, meant) in misspelled.unwrap_or_default() {

@@ -35,11 +35,7 @@ const BACKUP: HeaderValue = HeaderValue::from_static("application/octet-stream")
         (status = 503, description = "`not_ready`", body = Problem),
     ),
 )]
-pub(crate) async fn backup(
-    State(node): State<Node>,
-    by: RequestCaller,
-    uri: Uri,
-) -> Result<Response, Failure> {
+pub(crate) async fn backup(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     params::none(&uri)?;
     let BackupStream { backup, freshness, permit: place } = node.backup(&by).await?;
     let moment = backup.state().clone();
