@@ -25,11 +25,11 @@ async fn p1_p2_data_of_the_release_opens_whole(release: Release) {
         let differences = Rules::default().differences(before, &now);
         assert!(differences.is_empty(), "{name} has other content: {differences:?}");
     }
-    tokio::join!(start_one_node(&data), restore_backups(&data), start_three_nodes(&data));
+    tokio::join!(start_one_node(&data), restore_backups(&data), recover_one_of_three(&data));
+    // These run alone, because the other clusters are their peers, and would send changes to the stored addresses.
+    start_two_of_three(&data).await;
     drop(data);
-
-    let data = ReleaseData::unpack(release).await;
-    tokio::join!(start_two_of_three(&data), recover_one_of_three(&data));
+    start_three_nodes(&ReleaseData::unpack(release).await).await;
 }
 
 async fn start(data: &ReleaseData, name: &str) -> Cluster {
