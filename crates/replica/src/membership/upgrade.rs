@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use crate::core::Core;
 use crate::membership::operate;
 use crate::membership::operation::{Objection, OperateError, refused};
+use crate::membership::quorum::shortage_of_any;
 use crate::membership::{self, ClusterStatus, MemberStatus};
 
 /// The cluster's feature level. It never goes down, because a program with a lower level cannot join.
@@ -71,10 +72,12 @@ impl ClusterStatus {
 /// ready for it.
 async fn next_level(core: &Core) -> Result<Option<FeatureLevel>, OperateError> {
     let status = membership::status(core).await;
-    // The cluster takes no writes below this level, so it cannot wait for silent members.
+    // The cluster takes no writes below this level, so a quorum is enough. An older program must not be a part of it.
     let level_min = core.options.feature_level_min();
-    let is_older = |member: &MemberStatus| member.reachable && member.feature_level < level_min;
-    if status.feature_level < level_min && !status.members.iter().any(is_older) {
+    let answering = || status.members.iter().filter(|member| member.reachable);
+    let has_older = answering().any(|member| member.feature_level < level_min);
+    let has_quorum = shortage_of_any(&core.metrics(), &answering().map(|member| member.node_id).collect()).is_none();
+    if status.feature_level < level_min && has_quorum && !has_older {
         return Ok(Some(level_min));
     }
     let Some(UnfinishedUpgrade { feature_level, waits_for }) = status.unfinished_upgrade() else { return Ok(None) };
