@@ -24,7 +24,8 @@ async fn sdk_of_the_previous_release_works_with_current_nodes() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     LAST_RELEASE.unpack("typescript-sdk.tar.gz", directory.path());
     let sdk = directory.path().join("sdk/typescript");
-    let build = r#"source scripts/lib/typescript.sh; with_typescript_tools tsc --noCheck --project "$0""#;
+    let build =
+        r#"source scripts/lib/typescript.sh; with_typescript_tools tsc --noCheck --types null --project "$0""#;
     succeeds(Command::new("bash").args(["-ec", build]).arg(&sdk).current_dir(workspace()));
     assert_tests_pass(&node, &sdk).await;
 }
