@@ -9,7 +9,7 @@ services:
     # Each engine that registers in one cluster needs a name of its own.
     command: ["sync", "docker", "--source", "${ROLLCALL_SYNC_SOURCE:-local}"]
     environment:
-      ROLLCALL_ENDPOINTS: node1:7900,node2:7900,node3:7900
+      ROLLCALL_ENDPOINTS: http://node1:7900,http://node2:7900,http://node3:7900
     # node1 builds a missing image.
     depends_on: [node1, node2, node3]
     restart: unless-stopped

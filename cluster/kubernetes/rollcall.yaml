@@ -86,7 +86,7 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
   # By this, Helm knows whether an upgrade restarts the pods.
-  annotations: {rollcall/template: "7cd3ce74f344780898a731403e2e96a8221a81646f4c1ca09ad746297aaa3633"}
+  annotations: {rollcall/template: "cdbb8163c29c009e7090cb0687d2b70dd556f4958302b20c7095f5a2c768443b"}
 spec:
   serviceName: rollcall
   replicas: 3
@@ -162,6 +162,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: ROLLCALL_ADVERTISE
               value: "$(POD_NAME).rollcall.$(POD_NAMESPACE).svc:7900"
+            - name: ROLLCALL_ALLOWED_HOSTS
+              value: "rollcall.$(POD_NAMESPACE),*.rollcall.$(POD_NAMESPACE),rollcall-api.$(POD_NAMESPACE)"
             - name: ROLLCALL_BOOTSTRAP_EXPECT
               value: "3"
             - name: ROLLCALL_DATA_DIR

@@ -218,6 +218,22 @@ tests:
               description: It has served, and none of its instances works now.
               runbook: docs/OPERATIONS.md#rollcallserviceoutage
 
+  - name: more services than series, at two nodes
+    interval: 1m
+    input_series:
+      - {series: 'rollcall_service_series_truncated{job="rollcall", instance="a"}', values: "0x4 1x20"}
+      - {series: 'rollcall_service_series_truncated{job="rollcall", instance="b"}', values: "0x4 1x20"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RollcallServiceSeriesTruncated, exp_alerts: []}
+      - eval_time: 7m
+        alertname: RollcallServiceSeriesTruncated
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rollcall}
+            exp_annotations:
+              summary: rollcall has too many services for all to have metrics
+              description: The tenants with the most services lose series. Their outages may fire no RollcallServiceOutage.
+              runbook: docs/OPERATIONS.md#rollcallserviceseriestruncated
+
   - name: an alert target that fails for a moment, and then for long
     interval: 1m
     input_series:

@@ -312,6 +312,15 @@ groups:
           description: It has served, and none of its instances works now.
           runbook: docs/OPERATIONS.md#rollcallserviceoutage
 
+      - alert: RollcallServiceSeriesTruncated
+        expr: max by (job) (rollcall_service_series_truncated) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{$labels.job}} has too many services for all to have metrics"
+          description: The tenants with the most services lose series. Their outages may fire no RollcallServiceOutage.
+          runbook: docs/OPERATIONS.md#rollcallserviceseriestruncated
+
       - alert: RollcallAlertTargetFailing
         expr: max by (job) (rollcall_alert_targets_failing) > 0
         for: 2m

@@ -27,7 +27,7 @@ def main() -> None:
         stop_on_sigterm(options.pause)
         async with (
             AsyncClient(node, tenant=tenant or None) as client,
-            client.register(own_card.name, url, card=own_card, visibility="public", ttl=15) as me,
+            client.register(own_card.name, url, card=own_card, ttl=15) as me,
         ):
             print(f"registered: {options.registry}/a2a/agents/{me.id}/.well-known/agent-card.json", flush=True)
             yield

@@ -18,7 +18,11 @@ class Shop:
     def __init__(self, control_plane: str, name: str, values: str) -> None:
         self.namespace = Namespace(control_plane, name)
         self.notes = self.namespace.run("helm", "install", "shop", str(ROOT / CHART), "--set", values)
-        until("all pods have a machine", lambda: all(self.machines()))
+        try:
+            until("all pods have a machine", lambda: all(self.machines()))
+        except AssertionError as error:
+            error.add_note(self.namespace.run("kubectl", "events"))
+            raise
 
     def pod(self, number: int) -> Json:
         """Empty if it does not exist."""

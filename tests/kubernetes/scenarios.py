@@ -193,7 +193,7 @@ def restore(release: Release) -> None:
         nodes = release.settled(3)
         assert all(release.instances(pod) == expected for pod in nodes)
         # The value stays in the release, without an effect.
-        release.upgrade("service.type=NodePort")
+        release.upgrade("service.type=NodePort,insecure=true")
         assert release.settled(3) == nodes
 
 

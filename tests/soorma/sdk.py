@@ -170,7 +170,8 @@ async def tenants(urls: list[str]) -> None:
     def token(tenant: str, **claims: object) -> str:
         return jwt.encode({"exp": 4102444800, "platform_tenant_id": tenant, **claims}, secret, algorithm="HS256")
 
-    red, blue = clients(urls, token("red", principal_type="worker", roles=[])), clients(urls, token("x", tenant_id="blue"))
+    red = clients(urls, token("red", principal_type="worker", roles=[]))
+    blue = clients(urls, token("x", tenant_id="blue", principal_type="worker"))
     schema = PayloadSchema(schema_name="s", version="1", json_schema={})
     await red[0].register_agent(agent("a", "worker"))
     await red[1].register_schema(schema)

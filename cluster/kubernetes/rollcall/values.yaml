@@ -64,7 +64,6 @@ restartAnyway: 0
 updateStrategy: RollingUpdate
 
 tls:
-  # Without TLS, only the network policy restricts access.
   enabled: false
   # Secrets with tls.crt, tls.key and ca.crt, as cert-manager writes them. Nodes use renewed files without a restart.
   # The first is for clients. The second is for connections between nodes, and its authority must sign nothing else.
@@ -80,6 +79,10 @@ tls:
 # Whether clients need a token. With TLS, set this or tls.clientCertificates.
 auth: false
 
+# Without `auth` or client certificates, every client may do everything. So the chart then refuses ingress, httpRoute, a
+# service.type other than ClusterIP, and podSpec.hostNetwork. Set this if something in front of the nodes keeps strangers out.
+insecure: false
+
 # A secret whose key `token` becomes the first administrator's token: rctoken-<16 hex digits>-<64 hex digits>. Commands in the
 # pods use it too. Empty: the first pod generates one into /data/admin.token.
 firstTokenSecret: ""
@@ -88,7 +91,8 @@ firstTokenSecret: ""
 # Helm removes nodes with it, or else with the first token.
 tokenSecret: ""
 
-# Any settings of docs/reference/settings.md, such as `ttl_ms_default: 10000`.
+# Any settings of docs/reference/settings.md, such as `ttl_ms_default: 10000`. The chart adds the names of its Services and
+# routes to `allowed_hosts`.
 settings:
   log_format: json
 

@@ -4,7 +4,7 @@ use http::{Method, StatusCode};
 use serde_json::Value;
 use url::Url;
 
-use crate::{Http, ReadError, collect, parse, request, send};
+use crate::{Http, ReadError, collect, is_huge_document, parse, request, send};
 
 /// The second one is that of A2A before 0.3.
 const CARD_PATHS: [&str; 2] = ["/.well-known/agent-card.json", "/.well-known/agent.json"];
@@ -76,7 +76,11 @@ async fn get(http: &dyn Http, url: &Url, bytes_max: usize) -> Result<(Option<Vec
     let response = send(http, &mut url.clone(), request(Method::GET, "application/json")).await?;
     match response.status() {
         StatusCode::OK => {
-            parse(http, collect(response.into_body(), bytes_max).await?, |text| (endpoints(&text), text)).await
+            let text = collect(response.into_body(), bytes_max).await?;
+            if is_huge_document(&text) {
+                return Err(ReadError::TooLarge);
+            }
+            parse(http, text, |text| (endpoints(&text), text)).await
         }
         status => Err(ReadError::Status(status.as_u16())),
     }
@@ -84,6 +88,9 @@ async fn get(http: &dyn Http, url: &Url, bytes_max: usize) -> Result<(Option<Vec
 
 /// What to compare of a card. Some agents order its members, or sign it, anew for each request.
 pub fn card_content(text: &[u8]) -> Option<Value> {
+    if is_huge_document(text) {
+        return None;
+    }
     let mut card: Value =
         rollcall_api::json::from_str(str::from_utf8(text).ok()?.trim_start_matches('\u{feff}')).ok()?;
     let signatures = card.get_mut("signatures").and_then(Value::as_array_mut).into_iter().flatten();

@@ -30,7 +30,7 @@ use url::{Position, Url};
 pub use card::{FoundCard, NoCard, agent_address, card_content, read_card};
 pub use follow::{Sessions, Visit};
 pub use mcp::{McpServer, Transport, read_server};
-pub use message::is_huge_tool;
+pub use message::{DOCUMENT_VALUES_MAX, is_huge_document};
 pub use name::{is_server_name, service_name};
 
 /// As many as a health check follows.

@@ -2,15 +2,16 @@
 //! tools stay text, only one of them is a tree at a time, and no tree is large.
 
 use rmcp::model::Tool;
-use rollcall_api::json::Raw;
+use rollcall_api::json::{Raw, TreeSize};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::ReadError;
 
-/// Usual schemas with so many are twice as long as a registration can be. The tree takes 10 to 30 MB.
-const TOOL_VALUES_MAX: usize = 100_000;
+/// The JSON names and values of one tool or card. Usual schemas with so many are twice as long as a registration can
+/// be. The tree takes 10 to 30 MB.
+pub const DOCUMENT_VALUES_MAX: usize = 100_000;
 
 /// Of a response without its tools, which becomes a tree. Servers introduce themselves with about 50.
 const OTHER_VALUES_MAX: usize = 1_024;
@@ -44,7 +45,7 @@ pub(crate) fn parse_response(text: &[u8]) -> Result<Option<Answer>, ReadError> {
     let start = |tool: Raw<'_>| tool.get().as_ptr().addr() - text.as_ptr().addr();
     let (from, to) = tools.last().map_or((0, 0), |&last| (start(tools[0]), start(last) + last.get().len()));
     let rest = [&text[..from], &text[to..]].concat();
-    if tools.len() > TOOLS_MAX || has_more_values(&rest, OTHER_VALUES_MAX) {
+    if tools.len() > TOOLS_MAX || TreeSize::of(rest.as_bytes()).values > OTHER_VALUES_MAX {
         let is_response = serde_json::from_str::<Envelope<IgnoredAny>>(&rest).is_ok_and(|it| it.method.is_none());
         return if is_response { Err(ReadError::TooLarge) } else { Ok(None) };
     }
@@ -59,7 +60,7 @@ pub(crate) fn parse_response(text: &[u8]) -> Result<Option<Answer>, ReadError> {
 
 /// Without blanks and unknown members. Empty if the tool is invalid, so that it is only counted.
 fn normalized(tool: &str) -> String {
-    if is_huge_tool(tool) {
+    if is_huge_document(tool.as_bytes()) {
         return tool.to_owned();
     }
     let Ok(tool) = serde_json::from_str::<Tool>(tool) else { return String::new() };
@@ -68,27 +69,7 @@ fn normalized(tool: &str) -> String {
     text
 }
 
-/// Whether the JSON of a tool would take too much memory as a tree.
-pub fn is_huge_tool(tool: &str) -> bool {
-    has_more_values(tool, TOOL_VALUES_MAX)
-}
-
-/// The names of members count too. Each name and each value follows one of four signs.
-fn has_more_values(json: &str, max: usize) -> bool {
-    let (mut rest, mut is_in_text, mut count) = (json.as_bytes(), false, 0);
-    while count <= max {
-        match rest {
-            [] => return false,
-            [b'\\', _, after @ ..] => rest = after,
-            [byte, after @ ..] => {
-                match byte {
-                    b'"' => is_in_text = !is_in_text,
-                    b'{' | b'[' | b',' | b':' if !is_in_text => count += 1,
-                    _ => {}
-                }
-                rest = after;
-            }
-        }
-    }
-    true
+/// Whether the JSON of a tool or a card would take too much memory as a tree.
+pub fn is_huge_document(text: &[u8]) -> bool {
+    TreeSize::of(text).values > DOCUMENT_VALUES_MAX
 }

@@ -111,13 +111,14 @@ impl CallerRights {
 }
 
 /// What a tenant allows where a caller's scopes say nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum AccessMode {
     /// Every service and capability.
     Open,
     /// None, except to operators of the whole tenant.
+    #[default]
     Strict,
 }
 
@@ -149,11 +150,13 @@ pub enum TokenStatus {
 #[schema(as = CreateTokenRequest)]
 #[non_exhaustive]
 pub struct TokenRequest {
-    /// The tenant that the token is for; `*` for all tenants and the cluster itself. Default: the caller's tenant.
+    /// The tenant that the token is for; `*` for all tenants and the cluster itself. Default: the tenant of the
+    /// request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     pub role: AccessRole,
-    /// Prefixes of the service names that the token may write, at most 16. Default: any.
+    /// Prefixes of the service names that the token may write, at most 16. `*` allows every name. An agent needs
+    /// these or `exact_services`. Default for other roles: any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub services: Option<Vec<String>>,
     /// The actions that the token allows. Default: all of its role; for an operator, not `backup`.
@@ -224,6 +227,10 @@ pub struct AccessToken {
     /// What its instances may offer: names, and prefixes followed by `*`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub capabilities: Vec<String>,
+    /// Whether the token is valid, and a client has used it within a week. A token with a lifetime of at most a week must
+    /// also have an instance, or be in use after its first hour. Only the list of tokens has this member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub in_use: Option<bool>,
 }
 
 impl AccessToken {

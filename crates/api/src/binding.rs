@@ -52,7 +52,8 @@ pub struct BindingRule {
     /// Whether the rule is for client certificates.
     #[serde(default)]
     pub certificate: bool,
-    /// Claims by name or JSON pointer, each with the pattern that it must match.
+    /// Claims by name or JSON pointer, each with the pattern that it must match. A rule needs a condition. `sub`, or a
+    /// certificate's `name`, with the pattern `*` admits all callers.
     #[serde(default, rename = "match")]
     pub matches: BTreeMap<String, String>,
     /// The caller's tenant, or `*` for all.
@@ -71,31 +72,42 @@ pub struct BindingRule {
 }
 
 impl BindingRule {
-    /// A warning if nothing keeps a stranger out of the rule's tenant: a stranger can often choose a claim.
+    /// Says what to add if nothing keeps a stranger out of the rule's tenant: a stranger can often choose a claim. Nodes
+    /// refuse such a rule, and admit nobody by one that an earlier release has stored.
     #[must_use]
-    pub fn warning(&self) -> Option<&'static str> {
+    pub fn missing_condition(&self) -> Option<&'static str> {
         // All callers have the same issuer, and can ask for the same audience.
         let tells_apart = |claim: &str| !matches!(claim.trim_start_matches('/'), "iss" | "aud");
-        let fits_all = |pattern: &str| {
-            !pattern.contains(char::is_alphanumeric)
-                || pattern.starts_with("${") && pattern.find('}') == Some(pattern.len() - 1)
-        };
-        let has_condition = self.matches.iter().any(|(claim, pattern)| tells_apart(claim) && !fits_all(pattern))
+        let has_condition = self.matches.iter().any(|(claim, pattern)| tells_apart(claim) && has_own_text(pattern))
             || self.audience_claim.as_deref().is_some_and(tells_apart);
         // Kubernetes and a cluster's own authority are no shared issuers.
-        if has_condition || self.tenant.contains(if self.certificate { "${" } else { "${/kubernetes.io/" }) {
+        let has_trusted_tenant = self.tenant.contains(if self.certificate { "${" } else { "${/kubernetes.io/" });
+        let subject = if self.certificate { "name" } else { "sub" };
+        let admits_all_on_purpose =
+            self.matches.iter().any(|(claim, pattern)| claim.trim_start_matches('/') == subject && pattern == "*");
+        if has_condition || has_trusted_tenant || admits_all_on_purpose {
             None
         } else if self.certificate {
             Some(
-                "the rule has no condition, so it admits every certificate that `tls_client_ca` accepts: add `--match`",
+                "the rule has no condition, so it would admit every certificate that `tls_client_ca` accepts: set it \
+                 with `--match CLAIM=PATTERN`, or with `--match 'name=*'` if you mean them all",
             )
         } else {
             Some(
-                "the rule has no condition, so it admits every token of its issuer with this audience. At a shared \
-                 issuer, such as GitHub Actions or Google, any customer can get one: add `--match`",
+                "the rule has no condition, so it would admit every token of its issuer with this audience, which any \
+                 customer of a shared issuer can get: set it with `--match CLAIM=PATTERN`, or with `--match 'sub=*'` \
+                 if you mean them all",
             )
         }
     }
+}
+
+/// Whether a pattern has a letter or a digit outside its variables. Separators alone fit every caller of an issuer.
+fn has_own_text(pattern: &str) -> bool {
+    let mut parts = pattern.split("${");
+    let first = parts.next();
+    let after_variables = parts.map(|part| part.split_once('}').map_or(part, |(_, text)| text));
+    first.into_iter().chain(after_variables).any(|text| text.contains(char::is_alphanumeric))
 }
 
 /// The response to `GET /api/issuers`.
@@ -115,6 +127,9 @@ pub struct IssuerList {
 pub struct BindingRuleList {
     /// By name, which is the order in which nodes try them.
     pub rules: BTreeMap<String, BindingRule>,
+    /// By name: why a rule that an earlier release has stored admits nobody, and what to change.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub faults: BTreeMap<String, String>,
 }
 
 /// The response to a change of an issuer or a binding rule.
@@ -123,7 +138,7 @@ pub struct BindingRuleList {
 pub struct BindingChange {
     /// False if everything was as requested already.
     pub changed: bool,
-    /// Why callers cannot use it yet at the node that responds, or that a rule has no condition.
+    /// Why callers cannot use it yet at the node that responds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }

@@ -28,6 +28,12 @@ pub const CLUSTER: &str = "rollcall-cluster";
 /// these: the node's [list](crate::MemberList) as JSON, if that is another one.
 pub const MEMBERS: &str = "rollcall-members";
 
+/// On requests for a watch: [`SHORT_EVENTS`] lets the node send events with a [`base`](crate::watch::EventBase).
+pub const EVENTS: &str = "rollcall-events";
+
+/// The only value of [`EVENTS`] that has an effect.
+pub const SHORT_EVENTS: &str = "short";
+
 /// On requests and responses: identifies the request in logs, at most 128 visible ASCII characters. Default:
 /// generated.
 pub const REQUEST_ID: &str = "x-request-id";

@@ -15,6 +15,7 @@ use crate::lease::LeaseInfo;
 use crate::operator::{HealthInfo, Orders};
 use crate::ranking::RankInfo;
 use crate::service::{Auth, Capability, Endpoint, Kind, Locality, Protocol, Status, UnknownWord, Visibility, words};
+use crate::shared_list::SharedList;
 
 fn is_false(flag: &bool) -> bool {
     !flag
@@ -47,8 +48,7 @@ pub struct Instance {
     pub visibility: Visibility,
     /// As registered: names as strings, details as objects.
     #[schema(value_type = Vec<Capability>)]
-    #[serde(deserialize_with = "crate::json::literal")]
-    pub capabilities: Vec<Value>,
+    pub capabilities: SharedList,
     pub consumed_events: Vec<String>,
     pub produced_events: Vec<String>,
     /// Includes what heartbeats have merged in.

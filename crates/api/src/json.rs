@@ -31,6 +31,52 @@ pub fn literal<'de, D: Deserializer<'de>, T: Shape>(deserializer: D) -> Result<T
     T::from_value(Literal::deserialize(deserializer)?.0)
 }
 
+/// How large a JSON text becomes as a `Value`. The tree of a text with many small values is 150 times its size.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TreeSize {
+    /// The values and the names of members, apart from the outermost value.
+    pub values: usize,
+    /// The most memory that lists and objects take. The strings in them take as much as in the text, on top.
+    pub bytes: usize,
+}
+
+impl TreeSize {
+    /// A list or object begins with room for four values of 72 bytes.
+    pub const CONTAINER_BYTES: usize = 288;
+    /// A list or object that is full doubles its room.
+    const ITEM_BYTES: usize = 144;
+    /// What a member needs beyond an item: its name, its hash, and its place in the object's table.
+    const NAME_BYTES: usize = 96;
+
+    /// Counts without parsing or allocating. If the text is not JSON, the result covers what a parser builds before
+    /// it fails.
+    pub fn of(text: &[u8]) -> Self {
+        let (mut size, mut rest, mut is_in_string) = (Self::default(), text, false);
+        loop {
+            let bytes = match rest {
+                [] => return size,
+                [b'\\', _, after @ ..] => {
+                    rest = after;
+                    continue;
+                }
+                [byte, after @ ..] => {
+                    rest = after;
+                    is_in_string ^= *byte == b'"';
+                    // Each name and each value follows one of four signs.
+                    match byte {
+                        _ if is_in_string => continue,
+                        b'{' | b'[' => Self::CONTAINER_BYTES,
+                        b',' => Self::ITEM_BYTES,
+                        b':' => Self::NAME_BYTES,
+                        _ => continue,
+                    }
+                }
+            };
+            size = Self { values: size.values + 1, bytes: size.bytes.saturating_add(bytes) };
+        }
+    }
+}
+
 /// A `Value`, or a container of them.
 pub trait Shape: Sized {
     /// # Errors

@@ -48,12 +48,15 @@ pub mod quota;
 pub mod ranking;
 mod refused_registration;
 mod registration;
+pub mod scheme;
 pub mod search;
 pub mod segment;
 pub mod selection;
 pub mod service;
+mod shared_list;
 pub mod signature;
 pub mod stop;
+mod tenancy;
 mod tenant_trouble;
 pub mod watch;
 
@@ -113,10 +116,12 @@ pub use service::{
     Auth, AuthType, Capability, CapabilityDetail, DeregisterRequest, DeregisterResponse, Endpoint, Kind, Locality,
     Method, Protocol, Status, Visibility,
 };
+pub use shared_list::SharedList;
 pub use signature::{
     OwnerKeyInfo, OwnerKeysResponse, PutOwnerKeyRequest, RemoveOwnerKeyResponse, ServiceSignatureResponse,
     SetSignaturesRequest, SignatureMode, SignaturesResponse,
 };
+pub use tenancy::{AuthEnded, CreatedTenant, RemovedTenant, TenantRequest};
 pub use tenant_trouble::{TenantTrouble, TenantsTrouble};
 pub use watch::{InstanceSnapshot, InstanceUpdate, Reached, ResumePoint, SocketMessage, UpdateType, WsRequest};
 

@@ -71,7 +71,7 @@ pub struct TenantInfo {
 /// `GET /api/tenants`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TenantsResponse {
-    /// The tenants with instances or quotas, sorted by name.
+    /// The tenants that were created, or have instances or quotas, sorted by name.
     pub tenants: Vec<TenantInfo>,
     /// All tenants, not only those on this page.
     pub total_count: u64,

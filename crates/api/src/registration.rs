@@ -111,7 +111,7 @@ pub struct Registered {
     pub lease: LeaseGrant,
     /// The revision of the instance's last visible change. A renewal does not change it.
     pub revision: u64,
-    /// A risk of this registration, for people to read. Only from `POST /api/sources`.
+    /// A risk of this registration, for people to read. Only from `POST /a2a/agents`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub warning: Option<String>,

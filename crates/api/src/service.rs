@@ -171,6 +171,7 @@ pub struct Endpoint {
 pub struct Auth {
     #[serde(rename = "type")]
     pub auth_type: AuthType,
+    /// A registration can have it, but no response does.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -46,6 +46,19 @@ impl UpdateType {
     }
 }
 
+/// An instance that the watcher already has, with the same `origin` as the event's `service`. A short event does not
+/// repeat what its instance has in common with this one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct EventBase {
+    pub id: String,
+    /// If the watcher's copy of the base has another `revision`, the watcher must start again with a snapshot.
+    pub revision: u64,
+    /// The members to copy from the base: `tags`, `endpoints`, `auth`, `capabilities`, `consumed_events`,
+    /// `produced_events`, `health_check` or `metadata`. The event's own keys of `metadata` replace those of the base.
+    pub members: Vec<String>,
+}
+
 /// One change: `event: change`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = ServiceUpdate)]
@@ -55,6 +68,10 @@ pub struct InstanceUpdate {
     #[serde(rename = "type")]
     pub message_type: String,
     pub update_type: UpdateType,
+    /// Only if the watcher has asked for short events.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub base: Option<EventBase>,
     /// The instance after the change. For `left`, `deregistered` and `expired`: its last state that matched the
     /// filter.
     pub service: Instance,
@@ -70,6 +87,10 @@ pub struct InstanceUpdate {
 #[schema(as = Snapshot)]
 #[non_exhaustive]
 pub struct InstanceSnapshot {
+    /// Only if the watcher has asked for short events.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub base: Option<EventBase>,
     pub service: Instance,
     /// The revision of the registry that the snapshot shows, equal for all its instances. For an instance with an
     /// `origin`, the revision up to which this registry's changes have been sent.

@@ -24,6 +24,11 @@ const LINE_BYTES_KEPT: usize = 128;
 /// Near the start of a change's data if the change is an expiry.
 const EXPIRED: &[u8] = br#""update_type":"expired""#;
 
+type Headers = &'static [(&'static str, &'static str)];
+
+/// Asks for events that do not repeat what the watcher already has.
+pub(crate) const SHORT_EVENTS: Headers = &[(rollcall_api::header::EVENTS, "short")];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Synced,
@@ -52,7 +57,9 @@ pub(crate) struct EventStream {
     token: Option<HeaderValue>,
     revision: Option<u64>,
     filter: String,
+    headers: Headers,
     timeout: Duration,
+    pub(crate) received_bytes: u64,
 }
 
 impl EventStream {
@@ -62,13 +69,32 @@ impl EventStream {
     /// # Errors
     /// If the node refuses, or does not complete the snapshot in time.
     pub(crate) async fn open(endpoint: Arc<Endpoint>, timeout: Duration, filter: &str) -> Result<Self, RequestError> {
+        Self::open_with(endpoint, timeout, filter, &[]).await
+    }
+
+    /// As [`Self::open`], with further headers.
+    pub(crate) async fn open_with(
+        endpoint: Arc<Endpoint>,
+        timeout: Duration,
+        filter: &str,
+        headers: Headers,
+    ) -> Result<Self, RequestError> {
         let uri = format!("/api/services/watch?{filter}&consistency=linearizable");
-        let call = Call::get(Uri::try_from(uri).expect("filters are percent-encoded"));
+        let call = Call::get(Uri::try_from(uri).expect("filters are percent-encoded")).with_headers(headers);
         let late = || RequestError::Timeout { endpoint: endpoint.authority.clone(), timeout_ms: timeout.as_millis() };
         let open = async {
             let (token, filter) = (endpoint.authorization(), filter.to_owned());
             let stream = Connection::new(endpoint.clone(), timeout).stream(&call).await?;
-            let mut opened = Self { stream, scanner: Scanner::default(), token, revision: None, filter, timeout };
+            let mut opened = Self {
+                stream,
+                scanner: Scanner::default(),
+                token,
+                revision: None,
+                filter,
+                headers,
+                timeout,
+                received_bytes: 0,
+            };
             let mut synced = false;
             while !synced {
                 opened.next(|event| synced |= event.kind == Kind::Synced).await?;
@@ -92,6 +118,7 @@ impl EventStream {
             let revision = self.revision.filter(|_| self.endpoint().has_replaced(self.token.as_ref()));
             return Box::pin(self.resume(revision.ok_or_else(|| ended("the node closed it"))?)).await;
         };
+        self.received_bytes += bytes.len() as u64;
         let mut too_slow = false;
         self.scanner.feed(&bytes, &mut |event| {
             too_slow |= event.kind == Kind::Resync;
@@ -103,7 +130,7 @@ impl EventStream {
 
     async fn resume(&mut self, revision: u64) -> Result<(), RequestError> {
         let uri = format!("/api/services/watch?{}&from_revision={revision}", self.filter);
-        let call = Call::get(Uri::try_from(uri).expect("filters are percent-encoded"));
+        let call = Call::get(Uri::try_from(uri).expect("filters are percent-encoded")).with_headers(self.headers);
         let (token, endpoint) = (self.endpoint().authorization(), Arc::new(self.endpoint().clone()));
         self.stream = Connection::new(endpoint, self.timeout).stream(&call).await?;
         (self.token, self.scanner) = (token, Scanner::default());

@@ -7,6 +7,7 @@ use std::time::Duration;
 use hyper::Uri;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
 use rollcall_api::header::{REQUEST_TIMEOUT_MS, TENANT_ID};
+use rollcall_api::scheme::{Credentials, DefaultScheme};
 use rollcall_api::{Cluster, Role};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
@@ -28,7 +29,7 @@ const NODE_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     /// Client ports, as `https://127.0.0.1:7900`, `http://127.0.0.1:7900` or
-    /// `127.0.0.1:7900`. The last form means https if `ca` is set.
+    /// `127.0.0.1:7900`. The last form means https with a `ca`, or with a token beyond loopback.
     pub endpoints: Vec<String>,
     /// The authority (PEM) that signed the nodes' certificates.
     pub ca: Option<Vec<u8>>,
@@ -36,6 +37,17 @@ pub struct Access {
     pub tenant: Option<String>,
     /// Timeout of one request. Default: 10 s.
     pub timeout: Option<Duration>,
+}
+
+impl Access {
+    fn scheme(&self) -> DefaultScheme {
+        DefaultScheme::of(Credentials { has_ca: self.ca.is_some(), has_token: self.token.is_some() })
+    }
+
+    /// The URL for an address that the cluster reports.
+    fn member_url(&self, api_address: &str) -> String {
+        self.scheme().for_members(&self.endpoints).url_of(api_address)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -119,7 +131,7 @@ impl Target {
         }
         let mut nodes = Vec::new();
         for address in addresses {
-            nodes.push(resolve(address, &self.access, self.timeout).await?);
+            nodes.push(resolve(&self.access.member_url(address), &self.access, self.timeout).await?);
         }
         Ok(nodes)
     }
@@ -180,7 +192,8 @@ impl Target {
     pub(crate) async fn all_nodes(&self) -> Vec<Arc<Endpoint>> {
         let mut nodes = self.endpoints.clone();
         for member in self.cluster.iter().flat_map(|cluster| &cluster.members) {
-            if let Ok(endpoint) = resolve(&member.api_address, &self.access, self.timeout).await
+            if let Ok(endpoint) =
+                resolve(&self.access.member_url(&member.api_address), &self.access, self.timeout).await
                 && nodes.iter().all(|node| node.address != endpoint.address)
             {
                 nodes.push(endpoint);
@@ -220,26 +233,26 @@ async fn status(endpoints: &[Arc<Endpoint>], timeout: Duration) -> Result<Cluste
 
 async fn resolve(text: &str, access: &Access, timeout: Duration) -> Result<Arc<Endpoint>, Error> {
     let wrong = |why: &str| Error::Usage { what: format!("endpoint `{text}`: {why}") };
-    let scheme = if access.ca.is_some() { "https" } else { "http" };
-    let whole = if text.contains("://") { text.to_owned() } else { format!("{scheme}://{text}") };
-    let uri: Uri = whole.parse().map_err(|_| wrong("it is not an http URL"))?;
-    if uri.scheme_str() != Some(scheme) {
-        return Err(wrong("it must be https with a certificate authority (--ca), and http without"));
-    }
+    let uri: Uri = access.scheme().complete(text).parse().map_err(|_| wrong("it is not an http URL"))?;
+    let is_secure = match uri.scheme_str() {
+        Some("https") => true,
+        Some("http") if access.ca.is_none() => false,
+        _ => return Err(wrong("it must be https, or http without a certificate authority (--ca)")),
+    };
     if uri.path().len() > 1 || uri.query().is_some() {
         return Err(wrong("it must not have a path or a query"));
     }
     let host = uri.host().ok_or_else(|| wrong("it has no host"))?;
-    let port = uri.port_u16().unwrap_or(80);
+    let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
     let address = tokio::net::lookup_host(format!("{host}:{port}")).await.ok().and_then(|mut found| found.next());
     let address = address.ok_or_else(|| wrong("its host has no address"))?;
 
-    let tls = match &access.ca {
-        None => None,
-        Some(ca) => {
+    let tls = match is_secure {
+        false => None,
+        true => {
             let bare = host.trim_matches(['[', ']']).to_owned();
             let name = ServerName::try_from(bare).map_err(|_| wrong("a certificate cannot hold its host name"))?;
-            Some(Tls { config: trusting(ca)?, name, handshakes: None })
+            Some(Tls { config: trusting(access.ca.as_deref())?, name, handshakes: None })
         }
     };
     let authority = format!("{host}:{port}");
@@ -261,13 +274,16 @@ async fn resolve(text: &str, access: &Access, timeout: Duration) -> Result<Arc<E
     Ok(Arc::new(Endpoint { authority, address, tls, token, headers, headers_of_json, receive_buffer_bytes: None }))
 }
 
-fn trusting(ca: &[u8]) -> Result<Arc<ClientConfig>, Error> {
+/// Without an authority, trusts those of the machine.
+fn trusting(ca: Option<&[u8]>) -> Result<Arc<ClientConfig>, Error> {
     let wrong = |error: &dyn std::fmt::Display| Error::Usage { what: format!("the certificate authority: {error}") };
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(ca) {
+    for certificate in CertificateDer::pem_slice_iter(ca.unwrap_or_default()) {
         roots.add(certificate.map_err(|error| wrong(&error))?).map_err(|error| wrong(&error))?;
     }
-    if roots.is_empty() {
+    if ca.is_none() {
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    } else if roots.is_empty() {
         return Err(wrong(&"it contains no PEM certificate"));
     }
     let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));

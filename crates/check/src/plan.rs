@@ -297,7 +297,7 @@ impl Plan {
         if scope == CheckScope::Nobody {
             return None;
         }
-        let registration = instance.registration();
+        let registration = instance.registration.stored_view();
         let endpoint = endpoint(&registration);
         let health_check: Option<HealthCheck> = match registration.extras.health_check {
             // The node that received the registration has validated this text.

@@ -121,7 +121,7 @@ impl Probe {
         // Only Consul's clients name machines, or give a check a name beside its id.
         probe.follows_to_other_ports |=
             definition.name != definition.id || instance.is_none_or(|it| it.rare.machine().is_some());
-        probe.at(instance.map_or("", |instance| instance.registration().url)).ok()
+        probe.at(instance.map_or("", |instance| instance.registration.stored_view().url)).ok()
     }
 
     /// Whether a stored check came with a native registration, or has a path. Only those store this member. It parses

@@ -33,7 +33,7 @@ use clap::{Args, Parser, Subcommand};
 use rollcall_bench::args::parse_positive_duration;
 use rollcall_client::{Consistency, DiscoverQuery, Federated, Filters, Sort, WatchQuery, WatchStart};
 use rollcall_server::config::Settings;
-use rollcall_server::settings::{ArgParser, RENAMED, flag_of, from_variable, variable_of};
+use rollcall_server::settings::{ArgParser, HostPattern, Origin, RENAMED, flag_of, from_variable, variable_of};
 
 use self::times::parse_ms;
 use crate::output::Format;
@@ -70,7 +70,7 @@ const LIST: ArgParser<List> = ArgParser::NEW;
 pub(crate) const ENDPOINT_DEFAULT: &str = "127.0.0.1:7900";
 
 /// The values of one flag or variable, separated by commas.
-type List = Vec<String>;
+type List<T = String> = Vec<T>;
 
 /// A replicated service registry for agents and services.
 #[derive(Debug, Parser)]
@@ -82,13 +82,13 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 conflict, 5 not allowed, 6 unavailable, 7 timeout, 8 this node was removed from its cluster, 9 `cluster doctor` or `tls renew` found something to do";
+const EXIT_CODES: &str = "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 conflict, 5 not allowed, 6 unavailable, 7 timeout, 8 this node was removed from its cluster, 9 `cluster doctor` or `tls renew` found something to do, or `cluster doctor` could not check everything";
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
     /// Client address of a node. Repeat it or separate several by commas: if one node is down, the command tries another.
-    /// Without a scheme, it means https with --ca, and http otherwise. `mdns:` finds nodes on the local network
+    /// Without a scheme, it means https with --ca, or with a token beyond loopback. `mdns:` finds nodes on the local network
     #[arg(
         long = "endpoint",
         global = true,
@@ -227,7 +227,7 @@ pub(crate) enum Command {
     /// Register the devices on the local network, or list them
     #[command(subcommand)]
     Mdns(Mdns),
-    /// Limit what a tenant uses and allows; --tenant names the tenant
+    /// Create or remove a tenant, or set the limits of the one that --tenant names
     #[command(subcommand)]
     Tenant(Tenant),
     /// Set which of a tenant's instances the nodes check
@@ -336,6 +336,12 @@ pub(crate) struct Dev {
     /// Client port of the first node. Its peer port is the next one, and each further node uses ports ten higher
     #[arg(long, default_value_t = rollcall_api::CLIENT_PORT, value_name = "BASE", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub(crate) port: u16,
+    /// Further host names by which clients reach the nodes, such as `registry.example.org` or `*.example.org`
+    #[arg(long, env = "ROLLCALL_ALLOWED_HOSTS", value_name = "HOST,…", value_parser = ArgParser::<List<HostPattern>>::NEW)]
+    pub(crate) allowed_hosts: Vec<List<HostPattern>>,
+    /// Web pages of these origins may use the nodes from a browser, such as `http://localhost:3000`
+    #[arg(long, env = "ROLLCALL_ALLOWED_ORIGINS", value_name = "ORIGIN,…", value_parser = ArgParser::<List<Origin>>::NEW)]
+    pub(crate) allowed_origins: Vec<List<Origin>>,
 }
 
 #[derive(Args, Debug)]

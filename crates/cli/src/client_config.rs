@@ -7,6 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use rollcall_api::scheme::{Credentials, DefaultScheme};
 use rollcall_client::Token;
 use rollcall_text_file as text_file;
 use url::Url;
@@ -117,9 +118,11 @@ impl ClientConfig {
 
     /// Compares schemes too, so that a token for https is never sent in clear text.
     fn names_endpoints_of(&self, global: &Global) -> bool {
-        let scheme = if global.ca.is_some() || self.ca.is_some() { "https" } else { "http" };
+        let has_ca = global.ca.is_some() || self.ca.is_some();
+        let has_token = self.token.is_some() || self.token_file.is_some();
+        let scheme = DefaultScheme::of(Credentials { has_ca, has_token });
         let url = |text: &String| {
-            let full = if text.contains("://") { text.clone() } else { format!("{scheme}://{text}") };
+            let full = scheme.complete(text);
             Url::parse(&full).map_or(full, String::from).trim_end_matches('/').to_owned()
         };
         let named: Vec<_> = self.endpoints.iter().map(url).collect();

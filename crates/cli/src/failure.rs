@@ -7,7 +7,7 @@ use std::io;
 use std::path::PathBuf;
 
 use rollcall_bench::{Error as BenchError, RequestError};
-use rollcall_client::{BuildError, Error as ClientError, KeepAliveError, with_sources};
+use rollcall_client::{BuildError, Error as ClientError, KeepAliveError, TlsTrouble, with_sources};
 use rollcall_mdns::MdnsError;
 use rollcall_server::RunError;
 use rollcall_server::config::ConfigError;
@@ -34,7 +34,7 @@ pub(crate) enum ExitCode {
     Timeout = 7,
     /// The node was removed from its cluster. A supervisor must not start it again.
     Removed = 8,
-    /// `cluster doctor` found something to do.
+    /// `cluster doctor` found something to do, or could not check everything.
     Findings = 9,
 }
 
@@ -369,8 +369,8 @@ impl Failure {
             Self::NotRegistered { notes, .. } => {
                 Some(notes.iter().map(|note| printable(note)).collect::<Vec<_>>().join("\n  "))
             }
-            Self::Bench { source: BenchError::Request { source: RequestError::Connect { .. }, .. } } => {
-                Some(NO_NODE.to_owned())
+            Self::Bench { source: BenchError::Request { source: RequestError::Connect { source, .. }, .. } } => {
+                Some(TlsTrouble::of(source).map_or_else(|| NO_NODE.to_owned(), |trouble| trouble.to_string()))
             }
             Self::KeyExists { .. } => Some("nothing is overwritten: name another file".to_owned()),
             Self::Template { source } => template_next_step(source),

@@ -143,8 +143,10 @@ fn filter(level: &str) -> EnvFilter {
         ""
     };
     // openraft logs an error for each request that a clean stop interrupts. The node itself reports a real failure.
-    let interrupted = if is_for_operators || level == "error" { ",openraft::raft::raft_inner=off" } else { "" };
-    EnvFilter::new(format!("{level}{others}{interrupted}"))
+    // The verifier logs each unknown certificate, which the error of the request names too.
+    let duplicates = ",openraft::raft::raft_inner=off,rustls_platform_verifier=off";
+    let duplicates = if is_for_operators || level == "error" { duplicates } else { "" };
+    EnvFilter::new(format!("{level}{others}{duplicates}"))
 }
 
 #[cfg(test)]
@@ -152,10 +154,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_that_a_stop_interrupts_are_logged_only_for_developers() {
+    fn errors_that_say_nothing_new_are_logged_only_for_developers() {
         for (level, is_logged) in [("error", false), ("warn", false), ("info", false), ("debug", true)] {
             let _default = tracing_subscriber::registry().with(filter(level)).set_default();
             assert_eq!(tracing::enabled!(target: "openraft::raft::raft_inner", Level::ERROR), is_logged, "{level}");
+            assert_eq!(tracing::enabled!(target: "rustls_platform_verifier", Level::ERROR), is_logged, "{level}");
             assert!(tracing::enabled!(target: "openraft::core::raft_core", Level::ERROR), "{level}");
         }
     }

@@ -110,6 +110,9 @@ impl Client {
 impl Attempt<'_> {
     async fn run<A: ResponseKind>(&mut self) -> Result<A, Failure> {
         let Self { client, endpoint, times, .. } = *self;
+        if let Some(refusal) = Failure::if_oversized(self.request, endpoint.url()) {
+            return Err(refusal);
+        }
         as_connecting(self.prepare()).await?;
         let own = endpoint.learned_from().cloned().or_else(|| client.endpoints().cluster());
         self.only = own.clone().filter(|_| endpoint.was_member());

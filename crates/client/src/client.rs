@@ -277,11 +277,21 @@ impl Client {
     /// Revokes a token by its id. Revoking it again has no effect.
     ///
     /// # Errors
-    /// 404 `token_not_found`.
+    /// 404 `token_not_found`; 409 `last_administrator`.
     pub async fn revoke_token(&self, id: &str) -> Result<RevokeTokenResponse, Error> {
         let [api, tokens] = TOKENS;
         let path = [api, tokens, addressable(id)?];
         self.send(&Request::new(Method::DELETE, &path, Repeat::Safe)).await
+    }
+
+    /// Also revokes the last token that administers the whole cluster.
+    ///
+    /// # Errors
+    /// 404 `token_not_found`.
+    pub async fn revoke_token_by_force(&self, id: &str) -> Result<RevokeTokenResponse, Error> {
+        let [api, tokens] = TOKENS;
+        let path = [api, tokens, addressable(id)?];
+        self.send(&Request::new(Method::DELETE, &path, Repeat::Safe).query(vec![("force", "true".to_owned())])).await
     }
 
     /// Returns the digest of one node's state: at log index `index`, or at its current one.

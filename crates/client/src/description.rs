@@ -88,10 +88,6 @@ impl Client {
         let mut body = json!(description);
         body["registration"] = document;
         let request = Request::new(Method::POST, &["api", "sources"], Repeat::Safe).json(&body)?;
-        let registered: Registered = self.send(&request).await?;
-        if let Some(warning) = &registered.warning {
-            tracing::warn!("{}", warning.escape_debug());
-        }
-        Ok(registered)
+        self.send(&request).await
     }
 }

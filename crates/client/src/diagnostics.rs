@@ -2,14 +2,17 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use reqwest::header::{ACCEPT, HeaderValue};
 use reqwest::{Method, StatusCode};
 use rollcall_api::{Cluster, ConnectionsResponse, ReadinessCheck, RefusedRegistrations};
 use serde::Deserialize;
 use tokio::time::Instant;
 
+use crate::body;
 use crate::client::{Client, Readiness};
 use crate::error::{Error, with_sources};
 use crate::request::{NOT_FROM_NODE, Repeat, Request};
+use crate::response::undecodable;
 use crate::staleness::Shown;
 
 /// Whether a node is well.
@@ -84,6 +87,21 @@ impl Client {
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
+    /// Whether one node has keys for JSON Web Tokens, but no `auth`. Only nodes of 0.6 start with such settings, and only
+    /// they ask for a token before they describe their service. Asks the same node as [`Self::health`].
+    ///
+    /// # Errors
+    /// If the node does not respond.
+    pub async fn has_jwt_keys_without_auth(&self) -> Result<bool, Error> {
+        let mut request = Request::new(Method::GET, &[""], Repeat::Safe);
+        request.headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
+        match self.ask_one(&request).await {
+            Ok(_) => Ok(false),
+            Err(error) if error.code().is_some_and(|code| code.starts_with("token_")) => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Returns the registrations that one node has refused in the last day. Asks the same node as [`Self::health`].
     ///
     /// # Errors
@@ -115,8 +133,9 @@ impl Client {
         let url = self.endpoints().given()[0].url().clone();
         let response = self.open_at(&url, request).await?;
         let endpoint = url.to_string();
-        match tokio::time::timeout(self.timeout(), response.bytes()).await {
-            Ok(Ok(body)) => Ok((endpoint, body)),
+        match tokio::time::timeout(self.timeout(), body::read(response)).await {
+            Ok(Ok(Ok(body))) => Ok((endpoint, body)),
+            Ok(Ok(Err(too_long))) => Err(undecodable(&url, StatusCode::OK, &too_long)),
             Ok(Err(source)) => {
                 Err(Error::Unreachable { endpoint, may_have_been_applied: false, source: source.without_url() })
             }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use reqwest::Url;
 use reqwest::header::HeaderValue;
+use rollcall_api::scheme::DefaultScheme;
 use tokio::time::Instant;
 
 use crate::error::BuildError;
@@ -20,12 +21,11 @@ const ANSWER_LASTS: Duration = Duration::from_millis(250);
 /// After this time, a lookup waits again for an endpoint that hung. It may be back, behind a slow connection.
 const HANG_LASTS: Duration = Duration::from_secs(60);
 
-/// With `secure`, plain http is refused.
-pub(crate) fn parse_url(text: &str, secure: bool) -> Result<Url, BuildError> {
+/// Where https is the default for every address, plain http is refused.
+pub(crate) fn parse_url(text: &str, scheme: DefaultScheme) -> Result<Url, BuildError> {
     let invalid = |reason| BuildError::Endpoint { endpoint: text.to_owned(), reason };
-    let scheme = if secure { "https" } else { "http" };
-    let full = if text.contains("://") { text.to_owned() } else { format!("{scheme}://{text}") };
-    let url = Url::parse(&full).map_err(|_| invalid("it cannot be parsed"))?;
+    let secure = scheme == DefaultScheme::Https;
+    let url = Url::parse(&scheme.complete(text)).map_err(|_| invalid("it cannot be parsed"))?;
     match url.scheme() {
         "https" => {}
         // Otherwise a missing `s` would send the token in clear text.
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn builder_refuses_plain_http_if_an_authority_is_given() {
-        let endpoint = |text: &str| parse_url(text, true).map(|url| url.to_string());
+        let endpoint = |text: &str| parse_url(text, DefaultScheme::Https).map(|url| url.to_string());
         assert_eq!(endpoint("node-1:7900").expect("a short one"), "https://node-1:7900/");
         let refused = endpoint("http://node-1:7900").expect_err("plain http");
         assert!(refused.to_string().contains("use https"), "{refused}");

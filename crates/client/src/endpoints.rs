@@ -8,6 +8,7 @@ use reqwest::Url;
 use reqwest::header::HeaderValue;
 use rollcall_api::MemberList;
 use rollcall_api::member_list::NO_VERSION;
+use rollcall_api::scheme::DefaultScheme;
 use tokio::time::Instant;
 
 use crate::endpoint::{Endpoint, parse_url};
@@ -15,6 +16,7 @@ use crate::endpoint::{Endpoint, parse_url};
 #[derive(Debug, Default)]
 pub(crate) struct Endpoints {
     is_fixed: bool,
+    member_scheme: DefaultScheme,
     /// As the program gave them, or as a search found them. Never empty.
     urls: Vec<Url>,
     /// Never empty. In both lists, the one that answered last comes first.
@@ -41,8 +43,8 @@ struct Members {
 }
 
 impl Endpoints {
-    pub(crate) fn new(urls: Vec<Url>, is_fixed: bool) -> Self {
-        let mut endpoints = Self { is_fixed, ..Self::default() };
+    pub(crate) fn new(urls: Vec<Url>, member_scheme: DefaultScheme, is_fixed: bool) -> Self {
+        let mut endpoints = Self { is_fixed, member_scheme, ..Self::default() };
         endpoints.replace_given(urls);
         endpoints
     }
@@ -199,8 +201,11 @@ impl Endpoints {
         };
         let (cluster, version) = (HeaderValue::try_from(&list.cluster), HeaderValue::try_from(list.version()));
         let (true, Ok(cluster), Ok(version)) = (is_news, cluster, version) else { return };
+        // Only a search shows whether the nodes of `mdns:` have TLS.
         let is_secure = self.urls.iter().any(|url| url.scheme() == "https");
-        let urls = distinct(list.addresses.iter().filter_map(|address| parse_url(address, is_secure).ok()));
+        let scheme = if is_secure { DefaultScheme::Https } else { self.member_scheme };
+        let urls =
+            distinct(list.addresses.iter().filter_map(|address| parse_url(&scheme.url_of(address), scheme).ok()));
         self.learned.retain(|known| urls.contains(known.url()));
         for url in urls {
             if self.learned.iter().all(|known| *known.url() != url) {
@@ -240,7 +245,8 @@ mod tests {
     use super::*;
 
     fn endpoints(url: &str, is_fixed: bool) -> (Endpoints, Endpoint) {
-        let endpoints = Endpoints::new(vec![parse_url(url, false).unwrap()], is_fixed);
+        let endpoints =
+            Endpoints::new(vec![parse_url(url, DefaultScheme::Http).unwrap()], DefaultScheme::Http, is_fixed);
         let given = endpoints.given[0].clone();
         (endpoints, given)
     }

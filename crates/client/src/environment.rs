@@ -114,6 +114,7 @@ impl Environment {
             BuildError::ClientCertificate { .. } => &[CLIENT_CERT, CLIENT_KEY],
             // The HTTP library is the first to look inside the certificates, and does not say which one it refuses.
             BuildError::Http { .. } => &[CA, CLIENT_CERT, CLIENT_KEY],
+            BuildError::MachineAuthorities { .. } => &[ENDPOINTS, CLIENT_CERT, CLIENT_KEY],
             BuildError::SigningKey { .. } => &[SIGN_KEY],
             BuildError::Environment { .. } => &[],
         };
@@ -195,7 +196,7 @@ mod tests {
 
     #[test]
     fn variables_are_read_without_blanks_and_quotes() {
-        let endpoints = "\" a:1, b:2 ,,c:3, d:4\"\r";
+        let endpoints = "\" http://a:1, http://b:2 ,,http://c:3, http://d:4\"\r";
         let variables = [(ENDPOINTS, endpoints), (FIXED_ENDPOINTS, "Yes"), (TENANT, "'shop'"), (TOKEN, " secret\n")];
         // Without fixed endpoints, the client would shuffle them.
         for _ in 0..20 {

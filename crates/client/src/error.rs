@@ -7,7 +7,7 @@ use rollcall_api::{Problem, WriteOutcome};
 
 use crate::node_search::SearchError;
 use crate::request::NOT_FROM_NODE;
-use crate::tls::{self, TlsTrouble};
+use crate::tls::TlsTrouble;
 
 /// The client waits no longer than this, even if a node asks for more.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
@@ -52,6 +52,14 @@ pub enum BuildError {
         #[source]
         source: reqwest::Error,
     },
+    /// An endpoint is https, no authority is given, and the machine has none either, as in a slim container.
+    #[error(
+        "use https with this machine's authorities (name one by --ca or ROLLCALL_CA, or write http:// for plain text)"
+    )]
+    MachineAuthorities {
+        #[source]
+        source: reqwest::Error,
+    },
     #[error("read the token file {}", path.display())]
     TokenFile {
         path: PathBuf,
@@ -75,7 +83,7 @@ pub enum Error {
     #[error("{}", refusal(*status, problem))]
     Refused { status: u16, problem: Box<Problem> },
     /// No endpoint could be reached, or the connection broke.
-    #[error("reach {endpoint}")]
+    #[error("reach {endpoint}{}", tls_step(source))]
     Unreachable {
         endpoint: String,
         /// Whether the request was sent, so that the node may have applied it.
@@ -125,7 +133,7 @@ pub enum Error {
 }
 
 /// What is wrong with a watch's connection. A [`Watch`](crate::Watch) recovers from the first six and
-/// the last by itself.
+/// the last two by itself.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WatchFault {
@@ -147,7 +155,7 @@ pub enum WatchFault {
     Restored,
     #[error("the response is not an event stream")]
     NoStream,
-    #[error("an event is larger than {size_max} bytes")]
+    #[error("an event is larger than {} MiB, which is the limit of this client", size_max >> 20)]
     TooLarge { size_max: usize },
     #[error("a `{event}` event has no resume point")]
     NoResumePoint { event: String },
@@ -155,6 +163,9 @@ pub enum WatchFault {
     OutOfPlace { event: String },
     #[error("the node has an older state than this client has seen")]
     Behind,
+    /// A directory's token may now see other instances than before. The directory starts again with all of them.
+    #[error("an event refers to an instance that this client does not have")]
+    NoBase,
 }
 
 impl WatchFault {
@@ -166,9 +177,18 @@ impl WatchFault {
             | Self::TooSlow
             | Self::Restored
             | Self::NoStream
-            | Self::Behind => true,
+            | Self::Behind
+            | Self::NoBase => true,
             Self::TooLarge { .. } | Self::NoResumePoint { .. } | Self::OutOfPlace { .. } => false,
         }
+    }
+}
+
+/// A token can make an endpoint https, although the user has never thought of TLS. So the error itself names the step.
+fn tls_step(error: &reqwest::Error) -> String {
+    match TlsTrouble::of(error) {
+        Some(trouble @ (TlsTrouble::NotTls | TlsTrouble::UnknownAuthority)) => format!(" ({trouble})"),
+        _ => String::new(),
     }
 }
 
@@ -213,7 +233,7 @@ impl Error {
                 Some(TlsTrouble::ClientCertificate)
             }
             Self::Unreachable { source, .. } | Self::Watch { source: WatchFault::Broken { source }, .. } => {
-                tls::find_trouble(source)
+                TlsTrouble::of(source)
             }
             _ => None,
         }

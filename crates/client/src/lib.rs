@@ -100,6 +100,7 @@
 mod attempt;
 mod backup;
 mod bindings;
+mod body;
 mod client;
 mod cluster;
 mod compression;
@@ -138,6 +139,7 @@ mod sleep_watch;
 mod sources;
 mod staleness;
 mod startup_port;
+mod tenancy;
 mod tls;
 mod token;
 mod turns;

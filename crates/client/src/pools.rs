@@ -1,7 +1,7 @@
 //! The connections of a client. Those of an endpoint lead to one address, also if its name has several (rule 1).
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use reqwest::Url;
@@ -21,8 +21,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Pools {
     tls: Tls,
     names: Names,
-    /// For URLs with an IP address. For a name without an address, it returns the error of the lookup.
-    common: reqwest::Client,
+    /// A client whose endpoints are http may learn members that are https, so each scheme has its common pool.
+    plain: OnceLock<reqwest::Client>,
+    secure: OnceLock<reqwest::Client>,
 }
 
 /// Resolves names, and tells the list of endpoints.
@@ -34,17 +35,28 @@ struct Names {
 }
 
 impl Pools {
-    pub(crate) fn new(tls: Tls, resolver: Resolver, endpoints: &Arc<Mutex<Endpoints>>) -> reqwest::Result<Self> {
-        let common = pool(&tls, resolver.clone())?;
-        Ok(Self { tls, names: Names { resolver, endpoints: Arc::downgrade(endpoints) }, common })
+    pub(crate) fn new(tls: Tls, resolver: Resolver, endpoints: &Arc<Mutex<Endpoints>>) -> Self {
+        let names = Names { resolver, endpoints: Arc::downgrade(endpoints) };
+        Self { tls, names, plain: OnceLock::new(), secure: OnceLock::new() }
+    }
+
+    /// The pool for URLs with an IP address. For a name without an address, it returns the error of the lookup.
+    pub(crate) fn common(&self, url: &Url) -> reqwest::Result<&reqwest::Client> {
+        let common = if url.scheme() == "https" { &self.secure } else { &self.plain };
+        if let Some(common) = common.get() {
+            return Ok(common);
+        }
+        let new = pool(&self.tls, url, self.names.resolver.clone())?;
+        Ok(common.get_or_init(|| new))
     }
 
     pub(crate) fn of<'a>(&'a self, endpoint: &'a Endpoint) -> reqwest::Result<&'a reqwest::Client> {
-        let Some(address) = endpoint.url().domain().and(endpoint.address()) else { return Ok(&self.common) };
+        let url = endpoint.url();
+        let Some(address) = url.domain().and(endpoint.address()) else { return self.common(url) };
         if let Some(own) = endpoint.connections().get() {
             return Ok(own);
         }
-        let own = pool(&self.tls, OneAddress { names: self.names.clone(), url: endpoint.url().clone(), address })?;
+        let own = pool(&self.tls, url, OneAddress { names: self.names.clone(), url: url.clone(), address })?;
         Ok(endpoint.connections().get_or_init(|| own))
     }
 
@@ -101,8 +113,8 @@ impl Resolve for OneAddress {
     }
 }
 
-fn pool(tls: &Tls, resolver: impl Resolve + 'static) -> reqwest::Result<reqwest::Client> {
-    tls.configure(connecting::configure(reqwest::Client::builder()))
+fn pool(tls: &Tls, url: &Url, resolver: impl Resolve + 'static) -> reqwest::Result<reqwest::Client> {
+    tls.configure(connecting::configure(reqwest::Client::builder()), url)
         .dns_resolver(Arc::new(resolver))
         .user_agent(concat!("rollcall-client/", env!("CARGO_PKG_VERSION")))
         .pool_idle_timeout(IDLE_TIMEOUT)

@@ -10,14 +10,21 @@ use rollcall_api::{Problem, WriteOutcome};
 use serde::de::DeserializeOwned;
 
 use crate::client::Client;
-use crate::compression;
 use crate::endpoint::Endpoint;
 use crate::error::{Error, WatchFault};
 use crate::request::{EVENT_STREAM, NOT_FROM_NODE, Request};
 use crate::staleness::Shown;
+use crate::{body, compression};
 
 /// How a peer port begins its answer to HTTP.
 const PEER_PORT: &[u8] = b"This is the peer port";
+
+/// A node takes 64 KiB for the URL and the headers together. The HTTP library cannot even send a longer URL.
+const URL_BYTES_MAX: usize = 65_000;
+
+/// More than any route of a node takes. A node discards so much before it answers 413. With a longer body, it would close
+/// the connection, and the client would see only that.
+const REQUEST_BYTES_MAX: usize = 16 << 20;
 
 /// The result of one attempt.
 pub(crate) struct Reply<A> {
@@ -81,6 +88,26 @@ impl Failure {
         Self::sent(Error::Refused { status: status.as_u16(), problem: Box::new(problem) })
     }
 
+    /// The refusal of a request that no node would read to its end.
+    pub(crate) fn if_oversized(request: &Request, endpoint: &Url) -> Option<Self> {
+        let body_bytes = request.body.as_ref().map_or(0, Bytes::len);
+        if body_bytes > REQUEST_BYTES_MAX {
+            let limit_mib = REQUEST_BYTES_MAX >> 20;
+            let detail = format!(
+                "the request has {body_bytes} bytes, but this client sends at most {limit_mib} MiB, and a node takes less"
+            );
+            let status = StatusCode::PAYLOAD_TOO_LARGE;
+            return Some(Self::worded(status, "body_too_large", detail, WriteOutcome::NotApplied));
+        }
+        (request.url(endpoint).as_str().len() > URL_BYTES_MAX).then(|| Self::uri_too_long(StatusCode::URI_TOO_LONG))
+    }
+
+    fn uri_too_long(status: StatusCode) -> Self {
+        let detail = "the request's URL and headers are too long: a node takes 64 KiB, and a proxy may take less; use \
+                      fewer or shorter filters";
+        Self::worded(status, "uri_too_long", detail.to_owned(), WriteOutcome::NotApplied)
+    }
+
     pub(crate) fn foreign(self) -> Self {
         Self { is_foreign: true, shown: None, ..self }
     }
@@ -134,15 +161,15 @@ impl ResponseKind for WholeBody {
         let cluster = response.headers().get(CLUSTER).cloned();
         let names_node = response.headers().contains_key(NODE);
         let is_compressed = compression::is_compressed(response.headers());
-        let body = response.bytes().await.map_err(|source| transport_failure(endpoint, source))?;
-        let body = if is_compressed { compression::decompress(&body) } else { Ok(body) };
+        let body = body::read(response).await.map_err(|source| transport_failure(endpoint, source))?;
+        let body = if is_compressed { body.and_then(|body| compression::decompress(&body)) } else { body };
         if !status.is_success() {
             // The status says enough to try another node.
             let failure = refused(status, &body.unwrap_or_default());
             let shown = shown.filter(|_| status == StatusCode::NOT_FOUND && !failure.is_foreign).map(Box::new);
             return Err(Failure { shown, ..failure });
         }
-        let body = body.map_err(|source| undecodable(endpoint, status, &source))?;
+        let body = body.map_err(|source| Failure::sent(undecodable(endpoint, status, &source)))?;
         // A node's header spares parsing the body twice. Its absence says nothing, because a proxy may drop it.
         if !(names_node && body.starts_with(b"{")) {
             (request.check_body)(&body)
@@ -165,8 +192,8 @@ impl ResponseKind for Response {
     async fn read(_client: &Client, endpoint: &Url, request: &Request, response: Response) -> Result<Self, Failure> {
         let status = response.status();
         if !status.is_success() {
-            let body = response.bytes().await.map_err(|source| transport_failure(endpoint, source))?;
-            return Err(refused(status, &body));
+            let body = body::read(response).await.map_err(|source| transport_failure(endpoint, source))?;
+            return Err(refused(status, &body.unwrap_or_default()));
         }
         let fault = |source| Failure::sent(Error::Watch { endpoint: endpoint.to_string(), source });
         let media_type = response.headers().get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
@@ -208,9 +235,9 @@ pub(crate) fn timed_out(endpoint: &Url, timeout: Duration, may_have_been_applied
     Failure { unsent: !may_have_been_applied, ..Failure::sent(error) }
 }
 
-fn undecodable(endpoint: &Url, status: StatusCode, source: &std::io::Error) -> Failure {
-    let source = serde::de::Error::custom(format_args!("decompress the body: {source}"));
-    Failure::sent(unreadable(endpoint, status, source))
+/// For a body that is too long, or that cannot be decompressed.
+pub(crate) fn undecodable(endpoint: &Url, status: StatusCode, source: &std::io::Error) -> Error {
+    unreadable(endpoint, status, serde::de::Error::custom(source))
 }
 
 fn unreadable(endpoint: &Url, status: StatusCode, source: serde_json::Error) -> Error {
@@ -218,6 +245,10 @@ fn unreadable(endpoint: &Url, status: StatusCode, source: serde_json::Error) -> 
 }
 
 fn refused(status: StatusCode, body: &[u8]) -> Failure {
+    // A node sends these before it has read the request, so they have no problem document.
+    if matches!(status, StatusCode::URI_TOO_LONG | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE) {
+        return Failure::uri_too_long(status);
+    }
     let error = Error::Refused { status: status.as_u16(), problem: Box::new(problem(status, body)) };
     // With these, a proxy says what a node would: the request is too large, or it should be repeated.
     let is_foreign = error.code() == Some(NOT_FROM_NODE) && !matches!(status.as_u16(), 413 | 502..=504);

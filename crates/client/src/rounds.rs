@@ -54,6 +54,8 @@ enum Weight {
     /// The user has not named this address, and it may never have been reachable from here.
     UselessMember,
     Silence,
+    /// The node runs, but the client's settings must change before it may get the token.
+    UnsafeNode,
     ForeignAnswer,
     /// A node may have got the request, which a proxy's 404 would deny.
     UnknownOutcome,
@@ -62,8 +64,13 @@ enum Weight {
 }
 
 impl Weight {
-    fn of(endpoint: &Endpoint, failure: &Failure) -> Self {
+    fn of(client: &Client, endpoint: &Endpoint, failure: &Failure) -> Self {
+        let is_unsafe =
+            matches!(failure.error.tls_trouble(), Some(TlsTrouble::NotTls | TlsTrouble::UnknownAuthority));
+        // A client that began with plain http at loopback is cut off from such a member only by its own token.
+        let began_plain = || client.endpoints().urls().iter().all(|url| url.scheme() == "http");
         match failure.error.code() {
+            _ if is_unsafe && (!endpoint.is_learned() || began_plain()) => Self::UnsafeNode,
             _ if endpoint.is_learned() && (failure.unsent || failure.is_foreign) => Self::UselessMember,
             None | Some(NOT_FROM_NODE) if failure.error.may_have_been_applied() => Self::UnknownOutcome,
             Some(NOT_FROM_NODE) => Self::ForeignAnswer,
@@ -321,7 +328,7 @@ impl Client {
                 if race.is_early() && !failure.unsent {
                     self.hedging().count_extra(Instant::now());
                 }
-                let (weight, error) = (Weight::of(&reply.at, &failure), failure.error);
+                let (weight, error) = (Weight::of(self, &reply.at, &failure), failure.error);
                 is_behind |= error.code() == Some(REVISION_NOT_REACHED);
                 if request.repeat == Repeat::IfNotApplied && error.may_have_been_applied() {
                     // This write cannot leave a node that is frozen or cut off, but the next one can.

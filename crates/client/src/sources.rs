@@ -20,10 +20,6 @@ impl Client {
     pub async fn register_source(&self, source: &impl Serialize) -> Result<Registered, Error> {
         // A repetition would do no harm. But each node would get only a share of the time, and agents can be slow.
         let request = Request::new(Method::POST, &["api", "sources"], Repeat::IfNotApplied).json(source)?;
-        let registered: Registered = self.send(&request).await?;
-        if let Some(warning) = &registered.warning {
-            tracing::warn!("{}", warning.escape_debug());
-        }
-        Ok(registered)
+        self.send(&request).await
     }
 }

@@ -29,6 +29,11 @@ pub enum TlsTrouble {
 }
 
 impl TlsTrouble {
+    /// Returns what is wrong with TLS, if that caused an error of `reqwest` or `rustls`.
+    pub fn of(error: &(dyn StdError + 'static)) -> Option<Self> {
+        find_trouble(error)
+    }
+
     /// Whether the problem stays until this client's settings change. An expired certificate can be renewed, and a
     /// machine's clock may only be wrong at first. A proxy without a running node behind it closes connections as if
     /// it did not speak TLS.
@@ -43,8 +48,10 @@ impl TlsTrouble {
 impl fmt::Display for TlsTrouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NotTls => "it speaks no TLS",
-            Self::UnknownAuthority => "its certificate is not of a trusted authority",
+            Self::NotTls => "it speaks no TLS; if you mean plain text, write http:// and name no authority",
+            Self::UnknownAuthority => {
+                "its certificate is not of a trusted authority; name that by --ca or ROLLCALL_CA"
+            }
             Self::WrongName => "its certificate is for other names",
             Self::Expired => "its certificate is not valid now",
             Self::ClientCertificate => "it wants a client certificate",
@@ -63,31 +70,36 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    pub(crate) fn new(ca: Option<Vec<u8>>, identity: Option<Vec<u8>>, endpoints: &[Url]) -> Result<Self, BuildError> {
+    pub(crate) fn new(ca: Option<Vec<u8>>, identity: Option<Vec<u8>>) -> Result<Self, BuildError> {
         let authorities = ca.map(|pem| Certificate::from_pem_bundle(&pem)).transpose();
         let authorities = match authorities.map_err(|source| BuildError::Authority { source })? {
             Some(authorities) if authorities.is_empty() => return Err(BuildError::NoAuthority),
-            // Loading the machine's authorities takes time, and a slim container has none. For nodes that the client
-            // finds itself they prove nothing: any host can have a certificate for its own name.
-            None if endpoints.iter().all(|endpoint| endpoint.scheme() != "https") => Some(Vec::new()),
             authorities => authorities,
         };
         let identity = identity.map(|pem| Identity::from_pem(&pem)).transpose();
         Ok(Self { authorities, identity: identity.map_err(|source| BuildError::ClientCertificate { source })? })
     }
 
-    pub(crate) fn configure(&self, http: ClientBuilder) -> ClientBuilder {
+    /// For nodes that the client finds itself, the machine's authorities prove nothing: any host can have a certificate
+    /// for its own name.
+    pub(crate) fn distrust_machine(&mut self) {
+        self.authorities.get_or_insert_default();
+    }
+
+    /// Configures connections to URLs with the scheme of this one.
+    pub(crate) fn configure(&self, http: ClientBuilder, url: &Url) -> ClientBuilder {
         // If the program turns on reqwest's `native-tls`, that becomes the default, and refuses this identity.
         let http = http.tls_backend_rustls();
-        let http = self.authorities.clone().into_iter().fold(http, ClientBuilder::tls_certs_only);
+        // Loading the machine's authorities takes time, and a slim container has none.
+        let authorities = self.authorities.clone().or_else(|| (url.scheme() != "https").then(Vec::new));
+        let http = authorities.into_iter().fold(http, ClientBuilder::tls_certs_only);
         self.identity.clone().into_iter().fold(http, ClientBuilder::identity)
     }
 }
 
-/// Returns what is wrong with TLS, if that caused the error.
-pub(crate) fn find_trouble(error: &reqwest::Error) -> Option<TlsTrouble> {
-    let connecting = error.is_connect();
-    let mut next: Option<&(dyn StdError + 'static)> = Some(error);
+fn find_trouble(error: &(dyn StdError + 'static)) -> Option<TlsTrouble> {
+    let connecting = error.downcast_ref::<reqwest::Error>().is_some_and(reqwest::Error::is_connect);
+    let mut next = Some(error);
     while let Some(error) = next {
         if let Some(error) = error.downcast_ref::<rustls::Error>() {
             return Some(from_rustls(error));

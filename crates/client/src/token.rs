@@ -6,8 +6,8 @@
 //! The Python SDK has the same rules (`sdk/python/src/rollcall_client/_core/token.py`).
 
 use std::fmt;
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs;
+use std::io;
 use std::path::{self, Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,7 +18,7 @@ use rollcall_text_file as text_file;
 use crate::error::BuildError;
 
 /// More than the headers of a request can carry.
-const FILE_BYTES_MAX: u64 = 64 << 10;
+const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// A bearer token that may change while the program runs. Clones share it.
 #[derive(Clone)]
@@ -70,7 +70,7 @@ impl Token {
         // Held during the read, so that a slow reader cannot bring an older token back.
         let mut last = self.0.last.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(TokenFile { path, read }) = &self.0.file
-            && fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() <= FILE_BYTES_MAX)
+            && fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() <= FILE_BYTES_MAX as u64)
             && let Some(token) = read(path).filter(|token| is_token(token))
         {
             *last = token.into();
@@ -114,11 +114,10 @@ fn is_token(text: &str) -> bool {
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    let mut file = File::open(path).map_err(|error| text_file::explain_denial(path, error))?.take(FILE_BYTES_MAX + 1);
-    let text = text_file::read_from(&mut file)?;
+    let text = text_file::read_within(path, FILE_BYTES_MAX)?;
     let fault = match text_file::trim_secret(&text) {
         "" => "it is empty",
-        token if is_token(token) && file.limit() > 0 => return Ok(token.to_owned()),
+        token if is_token(token) => return Ok(token.to_owned()),
         _ => "it must have one token and nothing else",
     };
     Err(io::Error::new(io::ErrorKind::InvalidData, fault))

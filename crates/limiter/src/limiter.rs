@@ -68,6 +68,16 @@ fn wake<K: Clone + Ord>(waiters: &mut Waiters<K>) {
     }
 }
 
+impl<K: Clone + Ord> Permit<K> {
+    /// Changes the amount without waiting. Returns false and changes nothing if the tenant's share has no room for it.
+    pub fn resize(&mut self, amount: usize) -> bool {
+        let mut waiters = self.limiter.0.lock();
+        let is_resized = waiters.resize(self.ticket, amount.max(1));
+        wake(&mut waiters);
+        is_resized
+    }
+}
+
 impl<K: Clone + Ord> Drop for Permit<K> {
     fn drop(&mut self) {
         let mut waiters = self.limiter.0.lock();
@@ -92,5 +102,15 @@ mod tests {
             drop(first);
         });
         assert!(next.is_ok());
+    }
+
+    #[test]
+    fn permit_outgrows_the_share_of_its_tenant_only_alone() {
+        let limiter = Limiter::new(8);
+        let [mut first, second] = [(); 2].map(|()| limiter.try_acquire(&'a', 1).unwrap());
+        assert!(first.resize(3) && !first.resize(4));
+        drop(second);
+        assert!(first.resize(8) && !first.resize(9) && limiter.try_acquire(&'b', 1).is_err());
+        assert!(first.resize(2) && limiter.try_acquire(&'b', 6).is_ok());
     }
 }

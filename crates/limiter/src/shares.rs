@@ -130,6 +130,22 @@ impl<K: Clone + Ord, W> Shares<K, W> {
         Some(work)
     }
 
+    /// Changes the amount of work that has started. It may grow ahead of work that waits, within its tenant's share,
+    /// or beyond that if it runs alone. Returns whether it did.
+    pub fn resize(&mut self, ticket: Ticket, amount: usize) -> bool {
+        let Some((claim, _)) = self.work.get_mut(&ticket) else { return false };
+        let (used, free) = (self.tenants[&claim.tenant].used_from(0), self.max - self.used);
+        let more = amount.saturating_sub(claim.amount);
+        let fits = more <= free && (used == claim.amount || used + more <= (used + free).div_ceil(2));
+        if more > 0 && !fits {
+            return false;
+        }
+        let before = std::mem::replace(&mut claim.amount, amount);
+        let (name, lane) = (claim.tenant.clone(), claim.priority as usize);
+        self.change(&name, |tenant| tenant.lanes[lane].used = tenant.lanes[lane].used - before + amount);
+        true
+    }
+
     /// Removes work unless it has started. Returns whether it did.
     pub fn withdraw(&mut self, ticket: Ticket) -> bool {
         let is_waiting = self.work.get(&ticket).is_some_and(|(claim, _)| {

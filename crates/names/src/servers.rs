@@ -10,6 +10,7 @@ use domain::base::{Message, MessageBuilder, Name};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use tokio::io::AsyncReadExt;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
@@ -44,12 +45,11 @@ pub(crate) struct NameServers {
 
 impl NameServers {
     pub(crate) async fn of_this_machine() -> Self {
-        let read = async |path| tokio::fs::read_to_string(path).await.unwrap_or_default();
-        let mut settings = read("/etc/resolv.conf").await;
+        let mut settings = read_settings("/etc/resolv.conf").await;
         if let Ok(domains) = std::env::var("LOCALDOMAIN") {
             settings += &format!("\nsearch {domains}");
         }
-        Self::parse(&settings, &read("/proc/sys/kernel/hostname").await)
+        Self::parse(&settings, &read_settings("/proc/sys/kernel/hostname").await)
     }
 
     /// Has the defaults of the system's resolver: a server on this machine, and the domain of its host name.
@@ -132,9 +132,18 @@ fn is_denied(host: &str, replies: &[(String, Reply)]) -> bool {
     replies.iter().all(denies)
 }
 
+/// Reads the first MiB of a file of the system. A file that cannot be read counts as empty, as it does for the resolver.
+async fn read_settings(path: &str) -> String {
+    let mut text = String::new();
+    if let Ok(file) = tokio::fs::File::open(path).await {
+        let _ = file.take(1 << 20).read_to_string(&mut text).await;
+    }
+    text
+}
+
 /// Whether the system's resolver asks no server at all. Then its own word is all that there is.
 pub(crate) async fn are_unused() -> bool {
-    let settings = tokio::fs::read_to_string("/etc/nsswitch.conf").await.unwrap_or_default();
+    let settings = read_settings("/etc/nsswitch.conf").await;
     let sources = settings.lines().find_map(|line| line.trim().strip_prefix("hosts:")?.split('#').next());
     sources.is_some_and(|sources| sources.split_whitespace().all(|source| matches!(source, "files" | "myhostname")))
 }

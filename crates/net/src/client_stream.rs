@@ -210,6 +210,19 @@ impl Inner {
         };
         self.bounded(polled, context)
     }
+
+    /// Like [`Self::write`], and reports the progress of a large response.
+    fn write_bytes(
+        &mut self,
+        context: &mut Context<'_>,
+        write: impl FnOnce(Pin<&mut Stream>, &mut Context<'_>) -> Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        let bytes = ready!(self.write(context, write))?;
+        if self.deadline.is_some() {
+            self.slot.sent(bytes);
+        }
+        Poll::Ready(Ok(bytes))
+    }
 }
 
 impl AsyncRead for ClientStream {
@@ -229,7 +242,7 @@ impl AsyncRead for ClientStream {
 
 impl AsyncWrite for ClientStream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.0.lock().write(context, |stream, context| stream.poll_write(context, buf))
+        self.0.lock().write_bytes(context, |stream, context| stream.poll_write(context, buf))
     }
 
     fn poll_write_vectored(
@@ -237,7 +250,7 @@ impl AsyncWrite for ClientStream {
         context: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.0.lock().write(context, |stream, context| stream.poll_write_vectored(context, bufs))
+        self.0.lock().write_bytes(context, |stream, context| stream.poll_write_vectored(context, bufs))
     }
 
     fn is_write_vectored(&self) -> bool {

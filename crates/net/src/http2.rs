@@ -2,7 +2,7 @@
 //!
 //! A client that stops reading one response does not block the others, so the connection itself never stalls. Each
 //! response therefore has its own timeout: a client that reads nothing of one response for [`WRITE_TIMEOUT`] loses
-//! the connection, as with HTTP/1.1.
+//! the connection, as with HTTP/1.1. So does one that reads a large response too slowly.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -29,7 +29,10 @@ use tokio_util::sync::CancellationToken;
 use crate::authority::AuthorityFilter;
 use crate::bodies::{BodyTracker, RequestBody};
 use crate::connections::{Busy, Slot};
-use crate::limits::{FIRST_HEADER_TIMEOUT, HEADER_BYTES_MAX, HTTP2_DISCARD, WRITE_TIMEOUT};
+use crate::limits::{
+    ANSWER_BYTES_PER_S_MIN, ANSWER_SMALL_BYTES_MAX, FIRST_HEADER_TIMEOUT, HEADER_BYTES_MAX, HTTP2_DISCARD,
+    WRITE_TIMEOUT,
+};
 use crate::tls::{self, Stream};
 
 /// The first bytes of an HTTP/2 connection. No HTTP/1.1 request starts with them.
@@ -211,7 +214,31 @@ struct TrackedBody<B> {
 /// A part of a response. The last one outlives its body while it waits for the client's window.
 struct Part<D> {
     data: D,
-    _busy: Arc<Busy>,
+    busy: Arc<Busy>,
+    /// Times a large part, which holds memory of the node until it is read.
+    timer: Option<PartTimer>,
+}
+
+struct PartTimer {
+    guard: ResponseGuard,
+    /// When a client that reads at the lowest rate has the whole part. Progress after that does not count.
+    read_by: Instant,
+}
+
+impl PartTimer {
+    /// None for a small part.
+    fn start(responses: &Responses, bytes: u64) -> Option<Self> {
+        (bytes > ANSWER_SMALL_BYTES_MAX).then(|| {
+            let read_by = Instant::now() + Duration::from_secs(bytes / ANSWER_BYTES_PER_S_MIN);
+            let timer = Self { guard: responses.begin(), read_by };
+            timer.note_progress();
+            timer
+        })
+    }
+
+    fn note_progress(&self) {
+        self.guard.record(Some(Instant::now().min(self.read_by)));
+    }
 }
 
 impl<D: Buf> Buf for Part<D> {
@@ -225,6 +252,10 @@ impl<D: Buf> Buf for Part<D> {
 
     fn advance(&mut self, bytes: usize) {
         self.data.advance(bytes);
+        if let Some(timer) = &self.timer {
+            timer.note_progress();
+            self.busy.slot().sent(bytes);
+        }
     }
 }
 
@@ -238,7 +269,11 @@ impl<B: Body> Body for TrackedBody<B> {
     ) -> Poll<Option<Result<Frame<Self::Data>, Self::Error>>> {
         let polled = self.body.as_mut().poll_frame(context);
         self.guard.record(matches!(polled, Poll::Ready(Some(_))).then(Instant::now));
-        polled.map_ok(|frame| frame.map_data(|data| Part { data, _busy: self.busy.clone() }))
+        let part = |data: B::Data| {
+            let timer = PartTimer::start(&self.guard.responses, data.remaining() as u64);
+            Part { data, busy: self.busy.clone(), timer }
+        };
+        polled.map_ok(|frame| frame.map_data(part))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -247,5 +282,21 @@ impl<B: Body> Body for TrackedBody<B> {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn p11_large_part_must_be_read_in_time_although_its_body_has_ended() {
+        let (responses, begun) = (Responses::new(), Instant::now());
+        let timer = PartTimer::start(&responses, 10 * ANSWER_BYTES_PER_S_MIN).unwrap();
+        for (pause_s, counted_s) in [(0, 0), (4, 4), (16, 10)] {
+            tokio::time::advance(Duration::from_secs(pause_s)).await;
+            timer.note_progress();
+            assert_eq!(responses.due(Duration::ZERO), begun + Duration::from_secs(counted_s) + WRITE_TIMEOUT);
+        }
     }
 }

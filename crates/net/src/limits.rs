@@ -49,5 +49,11 @@ pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A client must read a large response at this rate or faster. It gets [`WRITE_TIMEOUT`] on top.
 pub(crate) const ANSWER_BYTES_PER_S_MIN: u64 = 64 << 10;
 
+/// A client that reads more slowly than this loses its connection if another request waits for the response's memory.
+pub(crate) const USUAL_BYTES_PER_S: u32 = 256 << 10;
+
+/// So does a client that reads nothing for this long.
+pub const READ_PAUSE_MAX: Duration = Duration::from_secs(2);
+
 /// How long requests in progress may go on after shutdown begins.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -195,7 +195,8 @@ async fn http_connection<B>(
     };
     let certificate = tls::ClientCertificate::of(&stream).map(Arc::new);
     let (own, stop) = (slot.clone(), stop.child_token());
-    let client_connection = ClientConnection { id: slot.id(), stop: stop.clone() };
+    let abort = abort.child_token();
+    let client_connection = ClientConnection::new(&slot, stop.clone(), abort.clone());
     let handler = move |mut request: Request<RequestBody>, status: ConnectionStatus| {
         request.extensions_mut().insert(client_connection.clone());
         request.extensions_mut().insert(address);

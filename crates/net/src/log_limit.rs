@@ -31,7 +31,7 @@ impl LogLimiter {
     }
 
     /// Like [`Self::admit`], for a fault that repeats until an operator mends it.
-    pub(crate) fn admit_rarely(&self, now: Instant) -> Option<u64> {
+    pub fn admit_rarely(&self, now: Instant) -> Option<u64> {
         self.admit_up_to(RARE_LINES_MAX, RARE_WINDOW, now)
     }
 

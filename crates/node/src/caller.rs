@@ -3,20 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rollcall_net::connections::ClientConnection;
 use rollcall_registry::{AccessRole, Actor, Filter, Grant, Names, ServiceName, TenantId, Viewer, WriteScope};
 use rollcall_replica::BatchTimings;
 use tokio::time::Instant;
 
 use crate::access::{Identity, Load, Principal, RequiredReach};
+use crate::answers::Reservation;
 use crate::error::Error;
 use crate::view::Search;
 
-/// The tenant of requests that name none.
-pub(crate) const TENANT_DEFAULT: &str = "default";
-
-/// A request's id in logs, and the timings of its last write. Cheap to clone.
+/// A request's id in logs, the timings of its last write, and the memory for its response. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct RequestTrace(Arc<Trace>);
 
@@ -25,6 +23,7 @@ struct Trace {
     id: String,
     connection: Option<ClientConnection>,
     timings: Mutex<Option<BatchTimings>>,
+    reservation: Mutex<Reservation>,
 }
 
 impl RequestTrace {
@@ -34,7 +33,7 @@ impl RequestTrace {
 
     /// For a request that can become a watcher, which keeps its connection busy.
     pub fn on_connection(id: String, connection: Option<ClientConnection>) -> Self {
-        Self(Arc::new(Trace { id, connection, timings: Mutex::default() }))
+        Self(Arc::new(Trace { id, connection, timings: Mutex::default(), reservation: Mutex::default() }))
     }
 
     pub fn id(&self) -> &str {
@@ -44,6 +43,14 @@ impl RequestTrace {
     /// None if the request wrote nothing.
     pub fn timings(&self) -> Option<BatchTimings> {
         *self.0.timings.lock()
+    }
+
+    pub(crate) fn connection(&self) -> Option<&ClientConnection> {
+        self.0.connection.as_ref()
+    }
+
+    pub(crate) fn reservation(&self) -> MutexGuard<'_, Reservation> {
+        self.0.reservation.lock()
     }
 }
 
@@ -124,7 +131,7 @@ impl Caller {
     }
 
     pub(crate) fn connection(&self) -> Option<&ClientConnection> {
-        self.context.request.0.connection.as_ref()
+        self.context.request.connection()
     }
 
     pub(crate) fn record_timings(&self, timings: BatchTimings) {
@@ -160,9 +167,15 @@ impl Caller {
         self.principal().map_or_else(Grant::all, Principal::grant)
     }
 
-    /// The services to which all of the caller's writes are limited, if they are.
-    pub(crate) fn confinement(&self) -> Option<&Names> {
+    /// The caller's scope of services, if it has one.
+    pub(crate) fn services(&self) -> Option<&Names> {
         Some(&self.principal()?.scopes.services).filter(|services| !services.is_empty())
+    }
+
+    /// The services whose instances the caller may change, also those of other clients. The scope `*` allows every
+    /// name, but makes no service the caller's.
+    pub(crate) fn confinement(&self) -> Option<&Names> {
+        self.services().filter(|services| !services.has_all())
     }
 }
 

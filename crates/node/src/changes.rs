@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use rollcall_api::UpdateType;
 use rollcall_registry::{
-    Change, ChangeKind, Epoch, Filter, Instance, InstanceId, InstanceView, PrincipalId, Revision, Status, WallTime,
+    Change, ChangeKind, Epoch, Filter, Instance, InstanceId, InstanceView, PrincipalId, Revision, Status,
+    TenantHistory, WallTime,
 };
 
 use crate::caller::Caller;
@@ -52,7 +53,11 @@ impl View<'_> {
 
     /// The history has all changes after this time. None if it has all changes since the registry began.
     pub fn changes_known_since(&self) -> Option<WallTime> {
-        self.state.changes_known_since()
+        self.history().known_since()
+    }
+
+    pub(crate) fn history(&self) -> TenantHistory<'_> {
+        self.state.history_of(&self.by.tenant)
     }
 
     /// When an instance got its revision. If the history no longer has this change, the latest time that it can have
@@ -61,8 +66,7 @@ impl View<'_> {
         if instance.revision == instance.created_revision {
             return instance.registered_at;
         }
-        let before = Revision(instance.revision.0.saturating_sub(1));
-        let change = self.state.changes_after(before).and_then(|mut changes| changes.next());
+        let change = self.history().change(instance.revision);
         change.map(|change| change.wall).or(self.changes_known_since()).unwrap_or(instance.registered_at)
     }
 }
@@ -119,7 +123,8 @@ async fn changes_between(
 ) -> Option<Vec<RecentChange>> {
     assert_measured();
     let (search, mut found) = (by.search(filter.clone()), Vec::new());
-    let mut cursor = reader.read(|state| Some(HistoryCursor::at(state, state.revision_at(since)?)))?;
+    let mut cursor =
+        reader.read(|state| Some(HistoryCursor::at(state, state.history_of(&by.tenant).revision_at(since)?)))?;
     loop {
         let add = |change: &Change<'_>| {
             found.extend(RecentChange::new(change, by, search.filter()).filter(|change| change.revision <= up_to));
@@ -171,21 +176,20 @@ impl LatestChanges {
         let (revision, epoch) = (view.revision(), view.epoch());
         let unread = search.before.map_or(revision, |before| revision.min(Revision(before.0.saturating_sub(1))));
         let unread =
-            search.until.map_or(unread, |until| unread.min(view.state.revision_at(until).unwrap_or_default()));
-        Self { changes: Vec::new(), revision, known_since: view.state.changes_known_since(), epoch, unread }
+            search.until.map_or(unread, |until| unread.min(view.history().revision_at(until).unwrap_or_default()));
+        Self { changes: Vec::new(), revision, known_since: view.changes_known_since(), epoch, unread }
     }
 
     /// Reads the next earlier changes. Returns whether the search must go on.
     fn read_earlier(&mut self, view: &View<'_>, search: &ChangeSearch) -> bool {
-        let state = view.state;
-        let oldest_known = state.oldest_known();
-        let end = search.since.and_then(|since| state.revision_at(since)).unwrap_or(oldest_known);
-        let start = Revision(self.unread.0.saturating_sub(READ_CHANGES_MAX as u64)).max(end);
+        let history = view.history();
+        let end = search.since.and_then(|since| history.revision_at(since)).unwrap_or(history.oldest_known());
+        let start = history.step_back(self.unread, READ_CHANGES_MAX).max(end);
         // A snapshot may have replaced the registry.
         if view.epoch() != self.epoch || start >= self.unread {
             return false;
         }
-        let Some(changes) = state.changes_after(start) else { return false };
+        let Some(changes) = history.changes_after(start) else { return false };
         let changes: Vec<_> = changes.take_while(|change| change.revision <= self.unread).collect();
         // An expiry takes an instance offline, whichever status it had last.
         let any_status = Filter { statuses: Status::ALL.to_vec(), ..search.filter.clone() };

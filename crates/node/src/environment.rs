@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use rollcall_net::Warning;
 use rollcall_net::files::FileBudget;
-use rollcall_registry::State;
 use rustix::fs::StatVfs;
 
 /// Whether cargo's profile `dev` made this program.
@@ -127,14 +126,6 @@ pub(crate) fn clock_offset(offset_ms: Option<i64>) -> Option<Warning> {
     let detail =
         format!("a peer's wall clock differs by {offset_ms} ms; this affects only the times in answers and logs");
     Some(Warning { name: "clock_offset", detail })
-}
-
-/// The cluster has valid access tokens, but this node requires none.
-pub(crate) fn auth_off(state: &State, is_enforced: bool) -> Option<Warning> {
-    let is_open = !is_enforced && state.access_tokens().any(|token| !token.is_over(state.now()));
-    let detail = "the cluster has access tokens, but this node runs without `auth`: every client that reaches its \
-                  port may do everything; start it with --auth";
-    is_open.then(|| Warning { name: "auth_off", detail: detail.to_owned() })
 }
 
 #[cfg(test)]

@@ -29,8 +29,14 @@ pub enum Error {
     /// The caller is identified, but lacks a right.
     #[error("{0}")]
     Forbidden(String),
-    #[error("this cluster has no tenant `{0}`")]
-    UnknownTenant(TenantId),
+    #[error("this cluster has no tenant `{tenant}`: {step}")]
+    UnknownTenant { tenant: TenantId, step: String },
+    /// Names the members that keep an administrator from ending `auth`.
+    #[error("the cluster goes on requiring tokens: {0}")]
+    AuthStays(String),
+    /// A field of a registration has a URL with a password or a key.
+    #[error("{field} has a URL with a secret")]
+    SecretInUrl { field: String },
     /// The tenant has reached a limit. There may be room again after `wait`.
     #[error("{detail}")]
     QuotaExceeded { kind: QuotaKind, limit: u64, used: u64, wait: Duration, detail: String },

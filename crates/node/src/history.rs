@@ -46,8 +46,29 @@ impl HistoryCursor {
         self.pass(state, self.peek(state), count_max, each)
     }
 
-    /// Like [`Self::advance`], but passes only the changes of instances that matched before or after. Changes of the
-    /// load alone are skipped and do not count towards `count_max`, unless the filter selects by load.
+    /// Like [`Self::advance`], for a reader that needs only one tenant's changes. The changes of other tenants do not
+    /// make it lose its position. It passes some of them, so `each` must check the tenant.
+    pub(crate) fn advance_for(
+        &mut self,
+        state: &State,
+        tenant: &TenantId,
+        count_max: usize,
+        each: impl FnMut(&Change<'_>),
+    ) -> Progress {
+        self.pass(state, self.peek_for(state, tenant), count_max, each)
+    }
+
+    /// The changes that [`Self::advance_for`] would pass. None if they are lost.
+    pub(crate) fn peek_for<'s>(
+        self,
+        state: &'s State,
+        tenant: &TenantId,
+    ) -> Option<impl Iterator<Item = Change<'s>> + use<'s>> {
+        self.belongs_to(state).then(|| state.history_of(tenant).changes_after(self.revision)).flatten()
+    }
+
+    /// Like [`Self::advance_for`], but passes only the changes of instances that matched before or after. Changes of
+    /// the load alone are skipped and do not count towards `count_max`, unless the filter selects by load.
     pub(crate) fn advance_matching(
         &mut self,
         state: &State,
@@ -62,9 +83,10 @@ impl HistoryCursor {
             }
         };
         if filter.reads_load() {
-            return self.advance(state, count_max, each);
+            return self.advance_for(state, tenant, count_max, each);
         }
-        let changes = self.belongs_to(state).then(|| state.changes_except_loads_after(self.revision)).flatten();
+        let history = state.history_of(tenant);
+        let changes = self.belongs_to(state).then(|| history.changes_except_loads_after(self.revision)).flatten();
         self.pass(state, changes, count_max, each)
     }
 

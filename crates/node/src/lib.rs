@@ -15,8 +15,8 @@
 //! The node also works without requests: it checks instances and its own environment, sends alerts, and makes backups.
 //!
 //! Read in this order: `error`, `access`, `caller`, `node`, `view` and `pick`, `read`, [`relevance`], `changes`,
-//! `history` and `cache`, `groups` and `service_names`, `write` and `leases`, `audit`, `quotas` and `tenants`, `watch`,
-//! `answers`, `scopes`. Then `checks`, `alerts`, `members`, `clusters` (for the protocol between clusters), `backups`,
+//! `history` and `cache`, `groups` and `service_names`, `write` and `leases`, `audit`, `quotas`, `tenancy` and `tenants`,
+//! `watch`, `answers`, `scopes`. Then `checks`, `alerts`, `members`, `clusters` (for the protocol between clusters), `backups`,
 //! `down`, `hosts` and `filter_orders`, `embeddings`, `environment`, `hangs` and `metrics`.
 
 mod access;
@@ -56,6 +56,7 @@ pub mod relevance;
 mod scopes;
 mod secret;
 mod service_names;
+mod tenancy;
 mod tenants;
 mod time;
 mod view;
@@ -66,11 +67,13 @@ use rollcall_api::address;
 
 pub use access::{
     ADMIN_TOKEN, FirstToken, Identity, JwtConfig, JwtConfigError, Load, Need, RESET_REQUEST, RequiredReach, Rights,
-    SetError, ShowToken, TOKEN_PREFIX, bearer, generate_token, issuer_faults, rule_faults, single_header,
+    SetError, ShowToken, TOKEN_PREFIX, TokenTerms, bearer, generate_token, issuer_faults, rule_faults, single_header,
 };
 pub use address::{Address, Host};
 pub use alerts::{AlertUrlError, Delivery, Problem, Problems, WebhookError};
-pub use answers::{Answer, AnswerKey, Counted, Prepared, SharedPage};
+pub use answers::{
+    Answer, AnswerKey, Counted, NO_MEMORY, Prepared, SharedPage, claim_room, end_entry, is_large, make_room,
+};
 pub use api_types::{to_api_filter, to_api_orders, to_api_status};
 pub use backups::{BackupConfig, cluster_of_backup};
 pub use caller::{Caller, RequestContext, RequestTrace};
@@ -97,4 +100,4 @@ pub use service_names::ServiceNames;
 pub use tenants::{TenantOverview, TenantPage, Trouble};
 pub use time::{Moment, parse_rfc3339, rfc3339, wall};
 pub use view::{Search, View};
-pub use write::{NewRegistration, Renewed, Report, TokenTerms, TokenWithSecret};
+pub use write::{NewRegistration, Renewed, Report, TokenWithSecret};

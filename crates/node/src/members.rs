@@ -10,6 +10,7 @@ use rollcall_api::node_name::{self, NamedNode};
 use rollcall_api::{CheckResult, NodeWarning};
 use rollcall_check::cluster::{Reply, Request};
 use rollcall_net::Warning;
+use rollcall_net::address::split_address;
 use rollcall_registry::{Instance, InstanceId, LeaseId, TargetName, TenantId, WallTime};
 use rollcall_replica::{NodeId, Replica};
 use serde::de::DeserializeOwned;
@@ -31,6 +32,8 @@ enum Question {
     Attempts(Request),
     /// The answer is a [`Delivery`] for each target.
     Deliveries { tenant: TenantId },
+    /// The answer is whether the node has the setting `auth`.
+    AuthSetting,
 }
 
 impl Question {
@@ -73,6 +76,16 @@ impl Node {
         node_name::with_names(message, &nodes)
     }
 
+    /// Whether a member advertises this host name, to clients or to the other nodes. `host` has no dot at its end.
+    pub fn is_host_of_member(&self, host: &str) -> bool {
+        let Ok(running) = self.try_running() else { return false };
+        let has_host = |address: &str| {
+            split_address(address).is_some_and(|(own, _)| own.trim_end_matches('.').eq_ignore_ascii_case(host))
+        };
+        let mut members = running.replica.members().into_iter();
+        members.any(|(_, member)| has_host(&member.api_address) || has_host(&member.peer_address))
+    }
+
     /// Answers another node. None for a question that this version does not know.
     pub(crate) fn answer_member(&self, question: &[u8]) -> Option<Vec<u8>> {
         let running = self.try_running().ok()?;
@@ -87,6 +100,7 @@ impl Node {
             }
             Question::Attempts(request) => encode(&running.checker.reply(request)?),
             Question::Deliveries { tenant } => encode(&running.deliveries.of_tenant(&tenant)),
+            Question::AuthSetting => encode(&self.config().auth),
         }
     }
 
@@ -94,6 +108,12 @@ impl Node {
     pub async fn member_health(&self) -> Result<BTreeMap<NodeId, MemberHealth>, Error> {
         let answers = self.try_running()?.replica.ask_all(&Question::Health.encode()).await;
         Ok(answers.into_iter().filter_map(|(id, answer)| Some((id, decode(answer)?))).collect())
+    }
+
+    /// Whether each member has the setting `auth`. None for a member that does not answer.
+    pub(crate) async fn auth_settings(&self, by: &Caller) -> Vec<(NodeId, Option<bool>)> {
+        let answers = self.running(by).replica.ask_all(&Question::AuthSetting.encode()).await;
+        answers.into_iter().map(|(id, answer)| (id, decode(answer))).collect()
     }
 
     /// The results of the last checks of an instance that the caller sees, newest first. None if the node that checks

@@ -56,8 +56,10 @@ pub struct NodeConfig {
     pub has_client_tls: bool,
     /// Every tenant is allowed if this is empty.
     pub tenants: Vec<TenantId>,
-    /// Whether requests need a token.
+    /// Makes the cluster require tokens.
     pub auth: bool,
+    /// Whether clients read the metrics without a token.
+    pub metrics_open: bool,
     /// None if the node checks no JSON Web Tokens.
     pub jwt: Option<JwtConfig>,
     /// Applies to tenants that did not choose a mode.
@@ -83,6 +85,7 @@ impl Default for NodeConfig {
             has_client_tls: false,
             tenants: Vec::new(),
             auth: false,
+            metrics_open: false,
             jwt: None,
             signatures: SignatureMode::Accepted,
             checks: CheckConfig { enabled: true, allowed: Vec::new(), ca: None },
@@ -155,8 +158,7 @@ pub(crate) struct Running {
     pub(crate) started_at: WallTime,
     /// The same time, by a clock that never steps.
     pub(crate) started: Instant,
-    /// None if requests need no token.
-    pub(crate) gate: Option<Gate>,
+    pub(crate) gate: Gate,
     first_token: Option<Arc<FirstToken>>,
 }
 
@@ -170,7 +172,7 @@ impl Default for Node {
 impl Node {
     /// Fails if the keys for JSON Web Tokens cannot be loaded.
     pub fn new(config: NodeConfig) -> Result<Self, JwtConfigError> {
-        let auth = Auth::new(config.jwt.as_ref(), config.auth)?;
+        let auth = Auth::new(config.jwt.as_ref())?;
         let counters = Counters::default();
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Self(Arc::new(Shared {
@@ -209,10 +211,9 @@ impl Node {
     /// Accepts callers from now on, and starts the node's background tasks. Must be called once, on a runtime. With
     /// `first`, the node creates the first administrator's token before it is ready.
     pub fn start(&self, replica: Replica, first: Option<FirstToken>) {
-        let Shared { config, auth, webhook_client, counters, stream_guards, tasks, draining, ending, broken, .. } =
-            &*self.0;
+        let Shared { config, auth, webhook_client, counters, tasks, draining, ending, broken, .. } = &*self.0;
         let quotas = Quotas::new(replica.clone());
-        let gate = auth.is_enforced().then(|| Gate::new(auth.clone(), replica.clone()));
+        let gate = Gate::new(auth.clone(), config.auth, replica.clone());
         let first = first.map(Arc::new);
         let running = Running {
             hub: Hub::start(replica.clone(), counters.watch.clone(), broken.clone()),
@@ -236,13 +237,7 @@ impl Node {
         // The node owns the replica, and not the other way round.
         let node = Arc::downgrade(&self.0);
         replica.answer_questions(move |question| Self(node.upgrade()?).answer_member(question));
-        let token_tasks = TokenTasks {
-            replica: replica.clone(),
-            stream_guards: stream_guards.clone(),
-            gate,
-            first,
-            data_dir: config.data_dir.clone(),
-        };
+        let token_tasks = TokenTasks { node: self.clone(), replica: replica.clone(), gate, first };
         let (backups, permits) = (self.0.backups.clone(), self.0.backup_permits.clone());
         let (webhook_client, alert_counters) = (webhook_client.clone(), counters.alerts.clone());
         let member_lists = self.clone().publish_members(replica.clone());
@@ -334,11 +329,6 @@ impl Node {
         self.0.running.get().map(|running| running.replica.registry().read(State::epoch))
     }
 
-    /// Whether requests need a token.
-    pub fn requires_auth(&self) -> bool {
-        self.0.auth.is_enforced()
-    }
-
     /// Whether the replica makes progress. A node that starts or waits for other nodes counts as alive.
     pub fn is_alive(&self) -> bool {
         self.0.running.get().is_none_or(|running| running.replica.is_alive())
@@ -396,7 +386,6 @@ impl Node {
                     .state_differs()
                     .map(|detail| Warning { name: "state_differs", detail: self.with_names(&detail) }),
                 environment::clock_offset(replica.observe().clock_offset_ms),
-                replica.registry().read(|state| environment::auth_off(state, self.requires_auth())),
             ]
         });
         // A disk that hangs may not say how much space it has.
@@ -427,6 +416,11 @@ impl Node {
     /// Fails before the replica runs.
     pub(crate) fn try_running(&self) -> Result<&Running, Error> {
         self.0.running.get().ok_or_else(|| Error::NotReady(vec![("member", self.why_no_member())]))
+    }
+
+    /// None before the replica runs.
+    pub(crate) fn replica(&self) -> Option<&Replica> {
+        self.0.running.get().map(|running| &running.replica)
     }
 
     /// Never fails, because callers exist only once the replica runs.

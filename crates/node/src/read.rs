@@ -70,7 +70,8 @@ impl Node {
 
     /// Waits until this node's state is fresh enough, at most until the caller's deadline.
     pub async fn wait_for(&self, by: &Caller, consistency: Consistency) -> Result<Freshness, Error> {
-        Ok(self.running(by).replica.barrier(consistency, by.deadline).await?)
+        let freshness = self.running(by).replica.barrier(consistency, by.deadline).await?;
+        self.check_still_admitted(by).map(|()| freshness)
     }
 
     /// Fails until this node has caught up after its start. Needs no caller.
@@ -103,7 +104,7 @@ impl Node {
         consistency: Consistency,
     ) -> Result<Freshness, Error> {
         tokio::select! {
-            freshness = self.running(by).replica.barrier(consistency, by.deadline) => Ok(freshness?),
+            freshness = self.wait_for(by, consistency) => freshness,
             () = self.draining().cancelled() => Err(shutting_down()),
         }
     }
@@ -125,8 +126,9 @@ impl Node {
             None => Err(BarrierError::NoLeader),
         };
         match answer {
-            Err(BarrierError::NoLeader) => Ok(replica.barrier(Consistency::default(), by.deadline).await?),
-            answer => Ok(answer?),
+            Err(BarrierError::NoLeader) => self.wait_for(by, Consistency::default()).await,
+            Err(error) => Err(error.into()),
+            Ok(freshness) => self.check_still_admitted(by).map(|()| freshness),
         }
     }
 

@@ -49,7 +49,7 @@ impl NameRule<'_> {
     }
 
     fn is_strict(&self) -> bool {
-        self.state.tenant_settings().access_mode(self.tenant) == AccessMode::Strict
+        self.state.access_mode(self.tenant) == AccessMode::Strict
     }
 
     fn lacks_scope(&self) -> bool {
@@ -62,8 +62,18 @@ impl NameRule<'_> {
 
     fn missing(&self, scope: &str, what: &str, name: &str) -> Error {
         let (tenant, name) = (self.tenant, name.escape_debug());
+        let flag = if scope == "services" {
+            "`--exact-service` or `--service`"
+        } else {
+            "`--capability` for each tool or skill"
+        };
+        let opening = match self.state.has_tenant(tenant) {
+            true => format!("--tenant {tenant} tenant access set open"),
+            false => format!("tenant create {tenant} --open"),
+        };
         forbidden(format!(
-            "tenant `{tenant}` is strict: {what} `{name}` needs a scope of {scope}, and the token has none"
+            "tenant `{tenant}` is strict: {what} `{name}` needs a scope of {scope}, and the token has none; create the \
+             token or its binding rule with {flag}, or run `rollcall {opening}`"
         ))
     }
 
@@ -89,7 +99,8 @@ impl NameRule<'_> {
             return if capabilities.contains(name) {
                 check_trimmed("capabilities", capabilities, name)
             } else {
-                Err(outside("capabilities", capabilities, name))
+                let refusal = outside("capabilities", capabilities, name);
+                Err(forbidden(format!("{refusal}: a token needs `--capability` for each tool or skill")))
             };
         }
         if services.is_empty() || !self.is_strict() {
@@ -147,7 +158,7 @@ pub(crate) fn changed_id(command: &Command) -> Option<InstanceId> {
 
 impl Node {
     pub fn access_mode(&self, by: &Caller) -> AccessMode {
-        self.running(by).replica.registry().read(|state| state.tenant_settings().access_mode(&by.tenant))
+        self.running(by).replica.registry().read(|state| state.access_mode(&by.tenant))
     }
 
     /// Checks the caller's scopes, and adds the caller to the command.
@@ -156,7 +167,7 @@ impl Node {
         let Some((principal, actor)) = by.principal().zip(by.actor()) else { return Ok(command) };
         self.running(by).replica.registry().read(|state| self.check_command(state, by, principal, &command))?;
         if let Command::Define { within, .. } = &mut command {
-            *within = by.confinement().cloned();
+            *within = by.services().cloned();
         }
         Ok(command.by(actor))
     }
@@ -189,12 +200,17 @@ impl Node {
                 let token = state.access_token(*id).filter(|token| within.covers(&token.reach));
                 token.map_or(Ok(()), |token| check_covers(scopes, &token.scopes))
             }
+            Command::AccessToken(AccessTokenCommand::RevokeByForce { id }) => {
+                state.access_token(*id).map_or(Ok(()), |token| check_covers(scopes, &token.scopes))
+            }
             // `Node::create_token` and `Node::set` have checked theirs, and the state machine checks a rotation.
             Command::AccessToken(_) | Command::ChangeSetting { .. } => Ok(()),
             // These affect the whole tenant or the cluster.
-            Command::Signatures(_) | Command::JoinToken(_) | Command::Federation(_) | Command::Binding(..) => {
-                principal.check_tenant()
-            }
+            Command::Signatures(_)
+            | Command::JoinToken(_)
+            | Command::Federation(_)
+            | Command::Binding(..)
+            | Command::Tenancy(_) => principal.check_tenant(),
             // Only nodes send these.
             Command::Expire { .. }
             | Command::EndOutage

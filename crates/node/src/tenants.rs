@@ -45,8 +45,8 @@ pub struct TenantPage {
 }
 
 impl Node {
-    /// Lists the tenants that have instances or quotas, after a name and at most `limit`. Only for callers that may
-    /// read all tenants. Call [`Self::wait_for`] first.
+    /// Lists the tenants that were created, or have instances or quotas, after a name and at most `limit`. Only for
+    /// callers that may read all tenants. Call [`Self::wait_for`] first.
     pub fn tenants(&self, by: &Caller, after: Option<&TenantId>, limit: usize) -> TenantPage {
         let watchers = &self.running(by).watcher_limiter;
         self.read(by, |view| {
@@ -91,7 +91,7 @@ impl Node {
         (self.read(by, |view| all.map(|it| with_counts(view.state, it)).collect()), total)
     }
 
-    /// The tenants with instances or quotas that fit, by name. Empty unless the caller's rights are for all tenants.
+    /// The listed tenants that fit, by name. Empty unless the caller's rights are for all tenants.
     pub(crate) async fn tenants_where(&self, by: &Caller, fits: impl Fn(&State, &TenantId) -> bool) -> Vec<TenantId> {
         let (mut found, mut after) = (Vec::new(), None);
         while by.reaches_all_tenants() {

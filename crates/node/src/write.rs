@@ -5,25 +5,24 @@ use std::slice;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use rollcall_registry::{
-    AccessRole, AccessToken, AccessTokenCommand, AccessTokenId, Actor, ClusterSeed, Command, Condition, Defined,
-    DefinitionChange, FEATURE_LEVEL_MIN, FeatureLevel, FederationCommand, FederationOutcome, HeartbeatOutcome,
-    Instance, InstanceId, JoinToken, JoinTokenCommand, JoinTokenId, LeaseId, LeaseSet, Metadata, NewAccessToken,
-    Outcome, OwnerKey, PackedRegistration, Reach, Refusal, Registered, RegisteredChecks, RegisteredStatus, Revision,
-    Scopes, SettingChange, SettingOutcome, SignatureCommand, SignatureMode, Signing, State, Status, Viewer, WallTime,
-    WriteScope,
+    Actor, ClusterSeed, Command, Condition, Defined, DefinitionChange, FEATURE_LEVEL_MIN, FeatureLevel,
+    FederationCommand, FederationOutcome, HeartbeatOutcome, Instance, InstanceId, JoinToken, JoinTokenCommand,
+    JoinTokenId, LeaseId, LeaseSet, Metadata, Outcome, OwnerKey, PackedRegistration, Refusal, Registered,
+    RegisteredChecks, RegisteredStatus, Revision, SettingChange, SettingOutcome, SignatureCommand, SignatureMode,
+    Signing, State, Status, TenancyCommand, Viewer, WallTime, WriteScope,
 };
 use rollcall_replica::{
-    Applied, JoinSecret, OperateError, Operation, OperationOptions, OperationReport, SubmitError, TokenSecret,
+    Applied, JoinSecret, OperateError, Operation, OperationOptions, OperationReport, SubmitError,
 };
 use zeroize::Zeroizing;
 
-use crate::access::{TOKEN_PREFIX, forbidden};
+use crate::access::forbidden;
 use crate::audit::backlog::Admission;
 use crate::audit::{self, AuditRecord, PendingRecord};
 use crate::caller::Caller;
 use crate::error::Error;
 use crate::node::Node;
-use crate::scopes::{changed_id, check_covers};
+use crate::scopes::changed_id;
 
 /// What to register, and how.
 #[derive(Clone, Debug)]
@@ -61,20 +60,15 @@ pub struct Renewed {
     pub revision: Revision,
 }
 
-#[derive(Clone, Debug)]
-pub struct TokenTerms {
-    /// The caller's own reach if absent.
-    pub reach: Option<Reach>,
-    pub role: AccessRole,
-    pub scopes: Scopes,
-    pub ttl_ms: Option<u64>,
-    pub description: Box<str>,
-}
-
 /// A token and its secret. The registry stores only a digest of the secret, so no node can show it again.
 pub struct TokenWithSecret<T> {
     pub token: T,
     pub secret: Zeroizing<String>,
+}
+
+/// Readers would get the URL without its secret, and their calls would fail without a visible cause.
+fn refuse_secret(registration: &PackedRegistration) -> Result<(), Error> {
+    registration.field_with_secret().map_or(Ok(()), |field| Err(Error::SecretInUrl { field }))
 }
 
 impl Node {
@@ -97,6 +91,9 @@ impl Node {
         mut command: Command,
     ) -> BoxFuture<'a, Result<Applied, Error>> {
         Box::pin(async move {
+            if !only_renews(&command) {
+                self.confirm_admitted(by).await?;
+            }
             let replica = &self.running(by).replica;
             let record = match audit::is_enabled() {
                 true => AuditRecord::for_command(&command, replica.registry().read(State::revision)),
@@ -123,6 +120,9 @@ impl Node {
 
     /// Like [`Self::submit`], for several commands of one request. They share one log entry if they fit into it.
     pub(crate) async fn submit_all(&self, by: &Caller, commands: Vec<Command>) -> Result<Vec<Applied>, Error> {
+        if !commands.iter().all(only_renews) {
+            self.confirm_admitted(by).await?;
+        }
         let replica = &self.running(by).replica;
         let mut commands: Vec<_> =
             commands.into_iter().map(|command| self.authorize(by, command)).collect::<Result<_, _>>()?;
@@ -185,6 +185,7 @@ impl Node {
     /// stay, and so does its registrant, who could otherwise no longer renew it.
     pub async fn amend(&self, by: &Caller, known: &Instance, registration: PackedRegistration) -> Result<(), Error> {
         assert_eq!(known.id(), registration.id(), "the rights are those for `known`");
+        refuse_secret(&registration)?;
         let (rare, mode) = (&known.rare, self.config().signatures);
         let (machine, lifetime) = (rare.machine().map(Into::into), rare.lifetime());
         // The new lease is no sign of life.
@@ -216,6 +217,7 @@ impl Node {
         checks: Option<Box<RegisteredChecks>>,
     ) -> Result<Registered, Error> {
         let NewRegistration { registration, condition, key, status } = new;
+        refuse_secret(&registration)?;
         if let Some(owner) = key.and_then(|_| registration.view().owner) {
             self.check_first_key(by, owner).boxed().await?;
         }
@@ -353,70 +355,12 @@ impl Node {
     pub async fn define(&self, by: &Caller, change: DefinitionChange) -> Result<Defined, Error> {
         let name = change.name().clone();
         let command = Command::Define { tenant: by.tenant.clone(), change, within: None };
-        match (self.submit(by, command).await?.outcome, by.confinement()) {
+        match (self.submit(by, command).await?.outcome, by.services()) {
             (Outcome::Defined(defined), _) => Ok(defined),
             (Outcome::Refused(Refusal::RegisteredByOther), Some(services)) => Err(forbidden(format!(
                 "the token's scope allows the services {services}, and this definition of `{name}` is not theirs"
             ))),
             (other, _) => Err(into_refusal("a definition", other)),
-        }
-    }
-
-    /// Creates an access token. It has at most the rights of the caller.
-    pub async fn create_token(&self, by: &Caller, terms: TokenTerms) -> Result<TokenWithSecret<AccessToken>, Error> {
-        let TokenTerms { reach, role, scopes, ttl_ms, description } = terms;
-        let principal = by.principal();
-        let own = || principal.map_or_else(|| Reach::Tenant(by.tenant.clone()), |creator| creator.reach.clone());
-        let reach = reach.unwrap_or_else(own);
-        if !by.grant().reach.covers(&reach) || principal.is_some_and(|creator| role > creator.role) {
-            return Err(forbidden("a token cannot have more rights than its creator"));
-        }
-        check_covers(&by.grant().scopes, &scopes)?;
-        let secret = TokenSecret::generate();
-        let token = NewAccessToken {
-            id: AccessTokenId(secret.id()),
-            secret: secret.digest(),
-            reach,
-            role,
-            scopes,
-            ttl_ms,
-            description,
-            created_by: principal.map(|creator| creator.id.clone()),
-        };
-        let token = self.access_token(by, AccessTokenCommand::Create { token, first: false }).await?;
-        tracing::info!(token = %token.id, tenant = %token.reach, role = %token.role, "created an access token");
-        Ok(TokenWithSecret { token, secret: secret.text(TOKEN_PREFIX) })
-    }
-
-    /// Replaces the secret of an access token. The old secret stays valid for `overlap_ms`.
-    pub async fn rotate_token(
-        &self,
-        by: &Caller,
-        id: AccessTokenId,
-        overlap_ms: u64,
-    ) -> Result<TokenWithSecret<AccessToken>, Error> {
-        let secret = TokenSecret::generate_for(id.0);
-        let rotate = AccessTokenCommand::Rotate { id, secret: secret.digest(), overlap_ms, within: by.grant() };
-        let token = self.access_token(by, rotate).await?;
-        tracing::info!(token = %token.id, tenant = %token.reach, "rotated an access token");
-        Ok(TokenWithSecret { token, secret: secret.text(TOKEN_PREFIX) })
-    }
-
-    pub async fn revoke_token(&self, by: &Caller, id: AccessTokenId) -> Result<AccessToken, Error> {
-        if by.grant().scopes != Scopes::default() {
-            // This node compares the scopes, so it must know the token.
-            self.wait_for_latest(by).await?;
-        }
-        let revoke = AccessTokenCommand::Revoke { id, within: by.grant().reach };
-        let token = self.access_token(by, revoke).await?;
-        tracing::info!(token = %token.id, tenant = %token.reach, "revoked an access token");
-        Ok(token)
-    }
-
-    async fn access_token(&self, by: &Caller, command: AccessTokenCommand) -> Result<AccessToken, Error> {
-        match self.submit(by, Command::AccessToken(command)).await?.outcome {
-            Outcome::AccessToken(token) => Ok(*token),
-            other => Err(into_refusal("a token", other)),
         }
     }
 
@@ -494,6 +438,11 @@ impl Node {
 
     /// Adds, changes or removes a peer cluster.
     pub async fn change_peers(&self, by: &Caller, command: FederationCommand) -> Result<FederationOutcome, Error> {
+        if let FederationCommand::Add(terms) = &command {
+            for pair in &terms.tenants {
+                self.check_named_tenant(by, &pair.local).await?;
+            }
+        }
         match self.submit(by, Command::Federation(command)).await?.outcome {
             Outcome::Federation(outcome) => Ok(*outcome),
             other => Err(into_refusal("a change of peers", other)),
@@ -510,6 +459,7 @@ impl Node {
         if let Some(principal) = by.principal() {
             principal.check_tenant()?;
         }
+        self.confirm_admitted(by).await?;
         let replica = &self.running(by).replica;
         let is_audited = audit::is_enabled() && !terms.dry_run;
         let pending_record = is_audited.then(|| PendingRecord::new(AuditRecord::for_operation(&operation), by));
@@ -542,6 +492,11 @@ impl Node {
         let replica = &self.running(by).replica;
         let before = replica.feature_level();
         self.operate(by, Operation::FinishUpgrade, terms).await?;
+        let adoption = Command::Tenancy(TenancyCommand::AdoptRules);
+        if !terms.dry_run && adoption.feature_level() <= replica.feature_level() {
+            // So the operator's next request meets the new rules. If this fails, they come with the next log entry.
+            let _ = replica.submit(adoption, by.deadline).await;
+        }
         let after = match terms.dry_run {
             false => replica.feature_level(),
             true if before < FEATURE_LEVEL_MIN => FEATURE_LEVEL_MIN,
@@ -550,6 +505,11 @@ impl Node {
         };
         Ok((before, after))
     }
+}
+
+/// Such a command reaches the leader also from a node that is behind, and that may not know of `auth` yet (P21).
+fn only_renews(command: &Command) -> bool {
+    matches!(command, Command::Renew { .. } | Command::Heartbeat { status: None, metadata: None, .. })
 }
 
 /// Whether the actor may renew a lease by its number. The owner of a lease never changes, so this still holds when

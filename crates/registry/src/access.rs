@@ -248,6 +248,11 @@ impl AccessToken {
         PrincipalId::for_token(self.id)
     }
 
+    /// Whether the token may create every other token.
+    pub(crate) fn is_full_administrator(&self) -> bool {
+        self.role == AccessRole::Admin && self.reach == Reach::All && self.scopes == Scopes::default()
+    }
+
     /// Whether the token was revoked or has expired.
     pub fn is_over(&self, now: ClusterTime) -> bool {
         self.revoked_at.is_some() || self.expires_at.is_some_and(|at| at <= now)
@@ -309,18 +314,14 @@ pub enum AccessTokenCommand {
         overlap_ms: u64,
         within: Grant,
     },
-    Revoke {
-        id: AccessTokenId,
-        within: Reach,
-    },
+    /// While the cluster requires tokens, this refuses to revoke the longest-lived token that may do everything.
+    Revoke { id: AccessTokenId, within: Reach },
     /// Records that tokens were used. Unknown ids are ignored.
-    Used {
-        ids: Vec<AccessTokenId>,
-    },
+    Used { ids: Vec<AccessTokenId> },
     /// Revokes all tokens that administer every tenant, and creates a new one that does.
-    Reset {
-        token: NewAccessToken,
-    },
+    Reset { token: NewAccessToken },
+    /// Revokes any token, also the last administrator's. Only for administrators of all tenants.
+    RevokeByForce { id: AccessTokenId },
 }
 
 /// Why a change of the table was refused.
@@ -343,6 +344,8 @@ pub enum AccessTokenRefusal {
     BeyondGrant,
     #[error("a token is beyond what is kept")]
     OutOfBounds,
+    #[error("no other token administers the whole cluster for as long as this one")]
+    LastAdministrator,
 }
 
 /// Why a token was not accepted.

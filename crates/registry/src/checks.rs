@@ -177,7 +177,8 @@ pub struct Check {
     /// Rises when the definition or the secret changes, so that a late result for an earlier one is refused.
     pub version: u64,
     pub state: CheckState,
-    pub output: Box<str>,
+    /// Versions of an instance share it.
+    pub output: Arc<str>,
     /// Since when it has had this state.
     pub since: WallTime,
 }

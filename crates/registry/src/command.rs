@@ -18,7 +18,7 @@ use crate::registration::{PackedRegistration, Status};
 use crate::scopes::Names;
 use crate::state::{
     JoinToken, JoinTokenCommand, JoinTokenRefusal, KeyFetch, OwnerKey, SignatureCommand, SignatureMode,
-    SignatureRefusal, Signing,
+    SignatureRefusal, Signing, TenancyCommand, TenantRefusal,
 };
 use crate::tenant_setting::{SettingChange, SettingOutcome};
 
@@ -190,6 +190,7 @@ pub enum Command {
         by: Option<Actor>,
         mode: SignatureMode,
     },
+    Tenancy(TenancyCommand),
 }
 
 /// The actor in a command, as `Some(by)`. None if commands of this variant name no actor.
@@ -207,6 +208,7 @@ macro_rules! actor_of {
             Command::Expire { .. }
             | Command::EndOutage
             | Command::AdoptCheckRules
+            | Command::Tenancy(_)
             | Command::JoinToken(_)
             | Command::Define { .. }
             | Command::AccessToken(_)
@@ -332,6 +334,7 @@ impl Command {
             Self::Expire { .. }
             | Self::EndOutage
             | Self::AdoptCheckRules
+            | Self::Tenancy(_)
             | Self::JoinToken(_)
             | Self::Observe { .. }
             | Self::ForgetObserved { .. }
@@ -515,6 +518,8 @@ pub enum Refusal {
     QuotaExceeded { kind: QuotaKind, limit: u64, used: u64 },
     #[error("{max} tenants have a quota already, the most that are allowed")]
     TooManyQuotas { max: u32 },
+    #[error(transparent)]
+    Tenant(#[from] TenantRefusal),
 }
 
 #[cfg(test)]

@@ -7,8 +7,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::checks::{Check, CheckState, Lifetime, Subject};
 use crate::health::{self, Health, Observed, Order, Orders, Verdict};
 use crate::ids::{InstanceId, LeaseId, PrincipalId, Revision, TenantId, WallTime};
-use crate::metadata::{Metadata, MetadataValue, Pair};
+use crate::metadata::{Metadata, MetadataValue, Pair, Pairs};
 use crate::order_filter::FilterOrder;
+use crate::redaction::redact_metadata;
 use crate::registration::{PackedRegistration, RegistrationView, Status};
 
 /// How many earlier leases of an id are remembered, so that a heartbeat with one of them is refused as superseded.
@@ -32,6 +33,8 @@ pub struct RareFields(Option<Box<Fields>>);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Fields {
     reported_metadata: Option<Metadata>,
+    /// What readers get instead of `reported_metadata`, if that has a secret. It follows from it, and is not stored.
+    redacted_metadata: Option<Metadata>,
     superseded: Vec<LeaseId>,
     registered_by: Option<PrincipalId>,
     /// None instead of the default.
@@ -79,7 +82,7 @@ impl Serialize for RareFields {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let stored = match self.0.as_deref() {
             None => StoredRef::Nothing,
-            Some(Fields { reported_metadata, superseded, registered_by, health: _, observed }) => {
+            Some(Fields { reported_metadata, superseded, registered_by, observed, .. }) => {
                 let (health, orders) = (self.health(), self.orders());
                 if let Some(order) = orders.filter.as_deref() {
                     StoredRef::WithFilterOrder(
@@ -113,15 +116,27 @@ impl<'de> Deserialize<'de> for RareFields {
             Stored::Whole(reported_metadata, superseded, registered_by, [maintenance, drain], observed) => {
                 let orders = Orders { maintenance, drain, ..Orders::default() };
                 let health = shared(Health { orders, ..Health::default() });
-                Fields { reported_metadata, superseded, registered_by, health, observed }
+                Fields { reported_metadata, superseded, registered_by, health, observed, ..Fields::default() }
             }
-            Stored::WithChecks(reported_metadata, superseded, registered_by, health, observed) => {
-                Fields { reported_metadata, superseded, registered_by, health: shared(*health), observed }
-            }
+            Stored::WithChecks(reported_metadata, superseded, registered_by, health, observed) => Fields {
+                reported_metadata,
+                superseded,
+                registered_by,
+                health: shared(*health),
+                observed,
+                ..Fields::default()
+            },
             Stored::WithFilterOrder(reported_metadata, superseded, registered_by, both, observed) => {
                 let (mut health, order) = *both;
                 health.orders.filter = Some(Arc::new(order));
-                Fields { reported_metadata, superseded, registered_by, health: shared(health), observed }
+                Fields {
+                    reported_metadata,
+                    superseded,
+                    registered_by,
+                    health: shared(health),
+                    observed,
+                    ..Fields::default()
+                }
             }
         }))
     }
@@ -136,7 +151,8 @@ impl RareFields {
         Self::from_fields(Fields { reported_metadata, superseded, registered_by, ..Fields::default() })
     }
 
-    fn from_fields(fields: Fields) -> Self {
+    fn from_fields(mut fields: Fields) -> Self {
+        fields.redacted_metadata = fields.reported_metadata.as_ref().map(Metadata::pairs).and_then(redact_metadata);
         Self((fields != Fields::default()).then(|| Box::new(fields)))
     }
 
@@ -148,6 +164,12 @@ impl RareFields {
     /// signature stays valid.
     pub fn reported_metadata(&self) -> Option<&Metadata> {
         self.0.as_ref()?.reported_metadata.as_ref()
+    }
+
+    /// [`Self::reported_metadata`] without secrets.
+    fn shown_metadata(&self) -> Pairs<'_> {
+        let redacted = self.0.as_ref().and_then(|fields| fields.redacted_metadata.as_ref());
+        redacted.or(self.reported_metadata()).map(Metadata::pairs).unwrap_or_default()
     }
 
     /// Earlier leases of the id, newest last.
@@ -196,6 +218,12 @@ impl RareFields {
     /// The worst of [`Self::observed`] and all named checks. An obstacle is no result.
     pub fn worst_result(&self) -> Option<Observed> {
         health::worst(self.0.as_ref()?.observed, self.health().all_checks())
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        let reported = self.reported_metadata().map_or(0, Metadata::bytes);
+        let registered_by = self.registered_by().map_or(0, |by| by.as_str().len());
+        reported + size_of_val(self.superseded()) + registered_by + self.health().bytes()
     }
 
     pub(crate) fn with_reported(&self, metadata: impl Into<Option<Metadata>>) -> Self {
@@ -320,16 +348,14 @@ impl Instance {
 
     /// About what the instance takes in memory or in a row.
     pub fn bytes(&self) -> usize {
-        let reported = self.rare.reported_metadata().map_or(0, Metadata::bytes);
-        let registered_by = self.rare.registered_by().map_or(0, |by| by.as_str().len());
-        let rare = size_of_val(self.rare.superseded()) + registered_by + self.rare.health().bytes();
-        BYTES_BESIDE_TEXTS + self.registration.bytes() + reported + rare
+        BYTES_BESIDE_TEXTS + self.registration.bytes() + self.rare.bytes()
     }
 
     pub fn key(&self) -> (TenantId, InstanceId) {
         (self.tenant.clone(), InstanceId::from_checked(self.id()))
     }
 
+    /// The registration as readers get it, without secrets.
     pub fn registration(&self) -> RegistrationView<'_> {
         self.registration.view()
     }
@@ -361,7 +387,7 @@ impl Instance {
     }
 
     fn reported_value(&self, key: &str) -> Option<MetadataValue<'_>> {
-        self.rare.reported_metadata()?.pairs().get(key)
+        self.rare.shown_metadata().get(key)
     }
 
     /// How busy the instance is, in thousandths. It reports `load` in its metadata, from 0 to 1. More counts as 1.
@@ -400,8 +426,13 @@ impl Instance {
 
     /// Like [`Self::metadata`], for callers that already have the view of the registration.
     pub fn metadata_over<'a>(&'a self, registration: RegistrationView<'a>) -> impl Iterator<Item = Pair<'a>> {
+        registration.metadata.merge(self.rare.shown_metadata())
+    }
+
+    /// Like [`Self::metadata`], but with secrets.
+    pub(crate) fn stored_metadata(&self) -> impl Iterator<Item = Pair<'_>> {
         let reported = self.rare.reported_metadata().map(Metadata::pairs).unwrap_or_default();
-        registration.metadata.merge(reported)
+        self.registration.stored_view().metadata.merge(reported)
     }
 }
 

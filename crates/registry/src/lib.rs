@@ -49,6 +49,8 @@ pub mod ids;
 mod index;
 mod instance;
 mod instance_reader;
+mod instance_state;
+mod largest_first;
 mod metadata;
 mod order_filter;
 mod packed;
@@ -57,6 +59,7 @@ mod protection;
 pub mod query;
 pub mod quota;
 pub mod rank;
+mod redaction;
 pub mod registration;
 mod scopes;
 pub mod state;
@@ -64,6 +67,7 @@ mod stored;
 mod tally;
 pub mod tenant_setting;
 mod trouble;
+mod url_secrets;
 pub mod visibility;
 mod wall_clock;
 
@@ -95,7 +99,7 @@ pub use federation::{
     Peer, PeerTerms, Received, ReceivedInstance, Resync, StreamId, Sweep, TenantPair, Unreadable,
 };
 pub use health::{CheckScope, Health, Observed, Order, OrderKind, Orders, TenantChecks, Verdict};
-pub use history::{Change, ChangeKind, HistoryLimits};
+pub use history::{Change, ChangeKind, Floor, HistoryLimits, TenantHistory};
 pub use ids::{
     BindingName, ClusterTime, DefinitionName, Edition, Epoch, FEATURE_LEVEL, FEATURE_LEVEL_MIN, FeatureLevel,
     InstanceId, LeaseId, NameError, OwnerName, PREVIOUS_RELEASE, PeerName, PrincipalId, Revision, ServiceName,
@@ -107,9 +111,11 @@ pub use index::keys::{Key, KeySource};
 pub use index::texts::TextField;
 pub use instance::{Instance, Presence, RareFields};
 pub use instance_reader::InstanceReader;
+pub use instance_state::InstanceState;
 pub use metadata::{Metadata, MetadataValue, Pair, Pairs};
 pub use order_filter::{FilterOrder, OrderFilter, plain_host};
 pub use packed::{PackedList, Texts};
+pub use packed_registration::LARGE_TEXT_BYTES_MIN;
 pub use protection::{Protection, ProtectionError, ProtectionState, ProtectionStatus};
 pub use query::beginning::{Beginning, begins_in_any_case};
 pub use query::filter::{Filter, VersionRange};
@@ -123,13 +129,14 @@ pub use rank::{Location, RankWeights, RankWeightsError, Ranking, Score, Trust, T
 pub use registration::{Kind, PackedRegistration, Protocol, Registration, RegistrationView, Status, Visibility};
 pub use scopes::{AccessMode, Names, Scopes};
 pub use state::{
-    Admission, DOWN_MS_MAX, Down, DownEnd, EndedBy, JoinToken, JoinTokenCommand, JoinTokenId, JoinTokenRefusal,
-    Lookup, Machine, NODE_ADDRESS_BYTES_MAX, Options, OwnerKey, PeerChange, PinnedKey, ServiceDismissal,
-    SignatureCommand, SignatureKey, SignatureMode, SignatureRefusal, SignatureRow, Signing, State, StatusStart,
-    check_reported_size,
+    Admission, DOWN_MS_MAX, Down, DownEnd, DownsVersion, EndedBy, JoinToken, JoinTokenCommand, JoinTokenId,
+    JoinTokenRefusal, Lookup, Machine, NODE_ADDRESS_BYTES_MAX, Options, OwnerKey, PeerChange, PinnedKey,
+    ServiceDismissal, SignatureCommand, SignatureKey, SignatureMode, SignatureRefusal, SignatureRow, Signing, State,
+    StatusStart, TENANT_DEFAULT, TenancyCommand, TenantRefusal, check_reported_size,
 };
 pub use tally::{MARGIN_PARTS, Tally};
 pub use tenant_setting::{SettingChange, SettingContent, SettingKey, SettingOutcome, TenantSetting};
 pub use trouble::{Cause, marks};
+pub use url_secrets::url_without_secrets;
 pub use visibility::Viewer;
 pub use wall_clock::WallClock;

@@ -60,7 +60,7 @@ pub fn plain_host(host: &str) -> Box<str> {
 
 /// The host of an instance's URL, and the machine that `sync` names for it.
 pub(crate) fn hosts_of(instance: &Instance) -> impl Iterator<Item = Box<str>> {
-    let address = host_and_port(instance.registration().url);
+    let address = host_and_port(instance.registration.stored_view().url);
     let host = address.and_then(|address| address.split(if address.starts_with('[') { ']' } else { ':' }).next());
     host.into_iter().chain(instance.metadata_text(marks::MACHINE)).map(plain_host)
 }

@@ -65,6 +65,13 @@ text_enum! {
     /// Who may see the instance. [`visibility`](crate::visibility) has the rule.
     Visibility { Private = "private", Internal = "internal", Restricted = "restricted", Public = "public" }
 }
+
+impl Visibility {
+    /// Of every registration that names none, in every protocol: the whole tenant finds the instance, and it does not
+    /// leave the cluster.
+    pub const DEFAULT: Self = Self::Internal;
+}
+
 text_enum! {
     /// The condition of an instance.
     Status { Active = "active", Degraded = "degraded", Maintenance = "maintenance", Error = "error", Offline = "offline" }
@@ -132,14 +139,14 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// A registration with defaults: a private service over HTTP that is removed when its lease expires.
+    /// A registration with defaults: an internal service over HTTP that is removed when its lease expires.
     pub fn new(id: InstanceId, name: ServiceName, url: &str, ttl_ms: u32) -> Self {
         Self {
             id,
             name,
             kind: Kind::Service,
             protocol: Protocol::Http,
-            visibility: Visibility::Private,
+            visibility: Visibility::DEFAULT,
             weight: 1,
             ttl_ms,
             reap_after_ms: 0,
@@ -156,6 +163,10 @@ impl Registration {
     }
 
     pub fn pack(&self) -> PackedRegistration {
+        PackedRegistration::from_checked(self.packed_text().as_str())
+    }
+
+    pub(crate) fn packed_text(&self) -> Packer {
         /// Most registrations have less than this besides their metadata.
         const USUAL_FIELDS_BYTES: usize = 512;
         let texts = |texts: &[Box<str>], packer: &mut Packer| texts.iter().for_each(|text| packer.text(text));
@@ -180,7 +191,7 @@ impl Registration {
         packer.section(|packer| texts(&self.produced_events, packer));
         packer.text(self.metadata.as_packed());
         packer.section(|packer| self.extras.pack(packer));
-        PackedRegistration::from_checked(packer.as_str())
+        packer
     }
 }
 

@@ -67,6 +67,11 @@ impl Names {
         self.len() == 0
     }
 
+    /// Whether one of the patterns is `*`.
+    pub fn has_all(&self) -> bool {
+        self.prefixes.iter().any(|prefix| prefix.is_empty())
+    }
+
     pub fn contains(&self, name: &str) -> bool {
         self.exact.iter().any(|exact| **exact == *name) || begins_with_any(name, &self.prefixes)
     }

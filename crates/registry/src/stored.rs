@@ -22,7 +22,7 @@ use crate::ids::{ClusterTime, FeatureLevel, InstanceId, LeaseId, TenantId, Term}
 use crate::metadata::Metadata;
 use crate::registration::{PackedRegistration, Status};
 use crate::scopes::Names;
-use crate::state::{JoinTokenCommand, KeyFetch, SignatureCommand, SignatureMode, Signing};
+use crate::state::{JoinTokenCommand, KeyFetch, SignatureCommand, SignatureMode, Signing, TenancyCommand};
 use crate::tenant_setting::SettingChange;
 
 type StoredRegistration<'a> = (Cow<'a, PackedRegistration>, Condition);
@@ -68,6 +68,7 @@ pub(crate) enum StoredCommand<'a> {
     Unanswered(Cow<'a, TenantId>, Cow<'a, Subject>, Cow<'a, Unanswered>),
     AdoptCheckRules,
     HealthInMode(Cow<'a, TenantId>, Cow<'a, Subject>, Cow<'a, HealthChange>, Cow<'a, Option<Actor>>, SignatureMode),
+    Tenancy(Cow<'a, TenancyCommand>),
 }
 
 /// A write on behalf of an actor. New commands need no variant here, because their own form has the actor.
@@ -110,6 +111,7 @@ impl Command {
     /// earlier levels have that one too.
     pub fn feature_level(&self) -> FeatureLevel {
         match self {
+            Self::Tenancy(_) | Self::AccessToken(AccessTokenCommand::RevokeByForce { .. }) => FeatureLevel(11),
             Self::Register { .. }
             | Self::Renew { .. }
             | Self::Heartbeat { .. }
@@ -180,6 +182,7 @@ impl<'a> From<&'a Command> for StoredCommand<'a> {
                 Self::Unanswered(Borrowed(tenant), Borrowed(subject), Borrowed(finding))
             }
             Command::AdoptCheckRules => Self::AdoptCheckRules,
+            Command::Tenancy(command) => Self::Tenancy(Borrowed(command)),
             Command::HealthInMode { tenant, subject, change, by, mode } => {
                 Self::HealthInMode(Borrowed(tenant), Borrowed(subject), Borrowed(change), Borrowed(by), *mode)
             }
@@ -233,6 +236,7 @@ impl From<StoredCommand<'_>> for Command {
                 Self::Unanswered { tenant: tenant.into_owned(), subject: subject.into_owned(), finding }
             }
             StoredCommand::AdoptCheckRules => Self::AdoptCheckRules,
+            StoredCommand::Tenancy(command) => Self::Tenancy(command.into_owned()),
             StoredCommand::HealthInMode(tenant, subject, change, by, mode) => {
                 let (tenant, subject) = (tenant.into_owned(), subject.into_owned());
                 Self::HealthInMode { tenant, subject, change: change.into_owned(), by: by.into_owned(), mode }
@@ -390,6 +394,12 @@ mod tests {
                 "0901740f016d",
                 "09017410017307",
                 "090174110173",
+                "1b00",
+                "1b01",
+                "1b02",
+                "1b03017401",
+                "1b040174",
+                "070507",
             ]
         );
         for (command, stored) in commands.iter().zip(&stored) {

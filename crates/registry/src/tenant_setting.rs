@@ -62,7 +62,7 @@ pub enum SettingContent {
         order: Order,
         of: Departed,
     },
-    /// The table does not store the default.
+    /// A tenant that was created has this row.
     Access(AccessMode),
 }
 

@@ -1,5 +1,7 @@
 //! Tells the failure of an instance from its start and from its orderly stop.
 
+use serde::{Deserialize, Serialize};
+
 use crate::health::Verdict;
 use crate::history::{Change, ChangeKind, History};
 use crate::ids::WallTime;
@@ -30,8 +32,8 @@ pub(crate) const LAST_REPORT_MS: u64 = 10_000;
 /// How many versions of an instance to read in search of its start: two reports for each second of it.
 const VERSIONS_MAX: usize = 128;
 
-/// How an instance has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How an instance has failed. The position of a variant is the stored format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
     Expiry,
     Check,

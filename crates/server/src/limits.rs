@@ -1,7 +1,7 @@
 //! How much of this node requests may use at once.
 //!
-//! `rollcall_net::limits` bounds connections, and `rollcall_node` bounds watches and backups. Together these numbers
-//! bound the node's memory, whatever clients send or leave unfinished.
+//! `rollcall_net::limits` bounds connections, and `rollcall_node` bounds responses, watches and backups. Together these
+//! numbers bound the node's memory, whatever clients send or leave unfinished.
 
 use std::time::Duration;
 
@@ -22,23 +22,48 @@ pub(crate) const WRITES_MAX: usize = REQUESTS_MAX / 4 * 3;
 /// [`REQUESTS_MAX`], and just then an operator needs to see why.
 pub(crate) const STATUS_REQUESTS_MAX: usize = 8;
 
-/// All request bodies that are being read or parsed, in KiB. A parsed body takes about ten times the memory of its
-/// text.
-pub(crate) const BODIES_KIB_MAX: usize = 65_536;
+/// The text of all request bodies while it arrives, in KiB.
+pub(crate) const ARRIVING_KIB_MAX: usize = 32 << 10;
 
-/// One tenant's part of [`BODIES_KIB_MAX`], so that large or slow bodies of one tenant do not block the others.
-pub(crate) const TENANT_BODIES_KIB_MAX: usize = BODIES_KIB_MAX / 2;
+/// Memory for which one kind of request waits in a queue of its own.
+pub(crate) struct LaneLimits {
+    /// The most that one request can get.
+    pub(crate) bytes_max: usize,
+    pub(crate) kib_max: usize,
+}
 
-/// All messages from other clusters, in KiB: four batches of the maximum size. They have a budget of their own,
-/// because strangers can send them.
-pub(crate) const KLP_BODIES_KIB_MAX: usize = 16_384;
+/// The memory for one stage of all bodies. A request uses the first lane that admits it.
+pub(crate) struct StageLimits {
+    /// So much needs no permit, because [`REQUESTS_MAX`] bounds it. Most heartbeats need no more.
+    pub(crate) free_bytes: usize,
+    /// Only for requests that renew leases. It admits a batch with the most leases and reports, if these are short.
+    pub(crate) heartbeats: LaneLimits,
+    pub(crate) small: LaneLimits,
+    pub(crate) large: LaneLimits,
+}
 
-/// All large responses that clients have not read yet, in KiB: sixteen pages of the maximum size. At a usual speed, a
-/// client reads a page in moments.
-pub(crate) const RESPONSES_KIB_MAX: usize = 262_144;
+/// For the text of bodies that found [`ARRIVING_KIB_MAX`] used up.
+pub(crate) const BODY_TEXTS: StageLimits = StageLimits {
+    free_bytes: 1 << 10,
+    heartbeats: LaneLimits { bytes_max: 1 << 20, kib_max: 8 << 10 },
+    small: LaneLimits { bytes_max: BODY_BYTES_MAX, kib_max: 8 << 10 },
+    large: LaneLimits { bytes_max: DISCARDED_BYTES_MAX, kib_max: 32 << 10 },
+};
 
-/// One tenant's part of [`RESPONSES_KIB_MAX`].
-pub(crate) const TENANT_RESPONSES_KIB_MAX: usize = RESPONSES_KIB_MAX / 2;
+/// For parsed bodies, and what handlers make of them.
+pub(crate) const BODY_TREES: StageLimits = StageLimits {
+    free_bytes: 4 << 10,
+    heartbeats: LaneLimits { bytes_max: 8 << 20, kib_max: 16 << 10 },
+    small: LaneLimits { bytes_max: 1 << 20, kib_max: 16 << 10 },
+    large: LaneLimits { bytes_max: PARSED_BYTES_MAX, kib_max: MESSAGES_PARSED_BYTES_MAX >> 10 },
+};
+
+/// The memory of one parsed body. That is enough for any body of [`BODY_BYTES_MAX`], and for 80,000 members.
+pub(crate) const PARSED_BYTES_MAX: usize = 48 << 20;
+
+/// The same for the messages of another cluster, and all that large bodies have together. That is enough for any
+/// instance of [`CARD_PACKED_BYTES_MAX`]. A sender repeats a refused batch for ever, so a lower limit would stop its link.
+pub(crate) const MESSAGES_PARSED_BYTES_MAX: usize = 2 * PARSED_BYTES_MAX;
 
 /// The body of a registration, heartbeat or deregistration.
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 10;

@@ -30,7 +30,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::config::{Checks, Config, NodeRole, Signatures};
-use crate::http::{BackgroundTask, CrossOrigin, Edge, EdgeContext, EndpointTable, Handler, HttpPort, SlowLog};
+use crate::http::{
+    AllowedHosts, BackgroundTask, CrossOrigin, Edge, EdgeContext, EndpointTable, Handler, HttpPort, SlowLog,
+};
 use crate::limits::DRAIN_TIMEOUT;
 use crate::metrics::{Exposition, Metrics};
 use crate::probe::Probe;
@@ -132,6 +134,7 @@ pub struct Server {
 struct ProtocolSet {
     table: Arc<EndpointTable>,
     handlers: Vec<Handler>,
+    hosts: AllowedHosts,
     cross_origin: CrossOrigin,
     background_tasks: Vec<BackgroundTask>,
     metrics: Metrics,
@@ -160,10 +163,12 @@ impl ProtocolSet {
             assert!(fault.is_none(), "the protocol must check {} with its settings", port.name);
         }
         let ports = all.iter_mut().flat_map(|protocol| std::mem::take(&mut protocol.ports)).collect();
-        let cross_origin = CrossOrigin::new(&all);
+        let own_hosts = all.iter_mut().filter_map(|protocol| protocol.own_host.take()).collect();
+        let hosts = AllowedHosts::new(config.host_names(), own_hosts, tls.clients.clone());
+        let cross_origin = CrossOrigin::new(&config.allowed_origins, &all);
         let (table, handlers) = EndpointTable::new(all);
         let table = Arc::new(table);
-        (Self { table, handlers, cross_origin, background_tasks, metrics, exposition }, http_ports, ports)
+        (Self { table, handlers, hosts, cross_origin, background_tasks, metrics, exposition }, http_ports, ports)
     }
 }
 
@@ -282,17 +287,24 @@ impl Server {
         options.trace = self.traced.then_some(telemetry::LINK);
         let node = self.node.clone();
         let url = client_url(&self.config, &self.tls, self.client_address);
-        let ProtocolSet { table, handlers, cross_origin, background_tasks, metrics: mut all_metrics, exposition } =
-            self.protocols;
+        let ProtocolSet {
+            table,
+            handlers,
+            hosts,
+            cross_origin,
+            background_tasks,
+            metrics: mut all_metrics,
+            exposition,
+        } = self.protocols;
         let context = Arc::new(EdgeContext::new(url, self.tls.clients.is_some(), table));
         context.metrics.register(all_metrics.rollcall());
         let (connections, peer_connections) = (self.connections, Connections::new("peer", self.files.peers));
         connections.register(all_metrics.rollcall());
         peer_connections.register(all_metrics.rollcall());
-        node.register_metrics(all_metrics.rollcall(), node.requires_auth() && !self.config.metrics_open);
+        node.register_metrics(all_metrics.rollcall());
         exposition.publish(all_metrics);
         let slow_log = SlowLog::new(self.config.slow_ms);
-        let edge = Arc::new(Edge::new(handlers, node.clone(), cross_origin, context, slow_log));
+        let edge = Arc::new(Edge::new(handlers, node.clone(), hosts, cross_origin, context, slow_log));
         let running_tasks = TaskTracker::new();
         let (stop_clients, clients_gone, stop_peers) =
             (CancellationToken::new(), CancellationToken::new(), CancellationToken::new());
@@ -473,6 +485,7 @@ fn node_config(config: &Config, files: FileBudget) -> NodeConfig {
         has_client_tls: config.tls_cert.is_some(),
         tenants: config.tenants.clone(),
         auth: config.auth,
+        metrics_open: config.metrics_open,
         jwt: Some(config.jwt()).filter(JwtConfig::has_keys),
         signatures: match config.signatures {
             Signatures::Off => SignatureMode::Off,

@@ -19,26 +19,31 @@ pub struct NotCanonical {
 /// # Errors
 /// If the value holds an integer beyond ±(2⁵³ − 1).
 pub fn canonical(value: &Value) -> Result<String, NotCanonical> {
-    check(value, "")?;
+    check(value).map_err(|NotCanonical { path, number }| NotCanonical {
+        path: path.strip_prefix('.').unwrap_or(&path).to_owned(),
+        number,
+    })?;
     Ok(serde_json_canonicalizer::to_string(value).expect("a JSON value has text keys and finite numbers"))
 }
 
-fn check(value: &Value, path: &str) -> Result<(), NotCanonical> {
+/// Builds a path only for the faulty number. A path for each value would repeat a long name many thousand times.
+fn check(value: &Value) -> Result<(), NotCanonical> {
+    let within = |step: String, fault: NotCanonical| NotCanonical { path: step + fault.path.as_str(), ..fault };
     match value {
         Value::Number(number) => {
             let size = number.as_u64().or_else(|| number.as_i64().map(i64::unsigned_abs));
             match size.filter(|size| *size > INTEGER_MAX) {
-                Some(_) => Err(NotCanonical { path: path.to_owned(), number: number.to_string() }),
+                Some(_) => Err(NotCanonical { path: String::new(), number: number.to_string() }),
                 None => Ok(()),
             }
         }
-        Value::Array(items) => {
-            items.iter().enumerate().try_for_each(|(n, item)| check(item, &format!("{path}[{n}]")))
-        }
-        Value::Object(members) => members.iter().try_for_each(|(name, member)| {
-            let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-            check(member, &path)
-        }),
+        Value::Array(items) => items
+            .iter()
+            .enumerate()
+            .try_for_each(|(n, item)| check(item).map_err(|fault| within(format!("[{n}]"), fault))),
+        Value::Object(members) => members
+            .iter()
+            .try_for_each(|(name, member)| check(member).map_err(|fault| within(format!(".{name}"), fault))),
         Value::Null | Value::Bool(_) | Value::String(_) => Ok(()),
     }
 }

@@ -102,6 +102,16 @@ kinds! {
     QuarantinedIdentity = 91, 256;
     /// Where the last terms begin and end in the log.
     TermBounds = 92, 16 << 10;
+    /// A large part of a registration.
+    Text = 102, 4 << 20;
+    /// Like `Instance`, with references to its large texts.
+    InstanceWithTexts = 103, 4 << 20;
+    /// Consecutive changes of one tenant. At most one of them is large.
+    TenantHistory = 104, 8 << 20;
+    /// Where the history of tenants without stored changes begins.
+    HistoryFloor = 105, 256;
+    /// A service that went down, with its last instance.
+    Down = 106, (4 << 20) + 256;
 }
 
 impl Kind {

@@ -3,7 +3,7 @@
 //! It lists them instead of watching them. A node would compare each change with the watch of every machine.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use rollcall_client::Error::Refused;
@@ -85,6 +85,11 @@ impl<'c, F> Copies<'c, F> {
         self.check_id(id).await?;
         (registration.id, registration.ttl_ms) = (Some(id.to_owned()), Some(self.ttl_ms));
         registration.metadata.get_or_insert_default().insert(COPIED_FROM.to_owned(), self.origin.into());
+        if let Some(tags) = &mut registration.tags {
+            // A node drops repeated tags before it names the position of one with a secret.
+            let mut seen = HashSet::new();
+            tags.retain(|tag| seen.insert(tag.clone()));
+        }
         let mut lacks = Vec::from_iter(id.contains(SHORTENED).then(|| "the end of its id (too long)".to_owned()));
         let answer = loop {
             let answer = match description {

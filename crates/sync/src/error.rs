@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use rollcall_client::Error as ClientError;
 use rollcall_client::api::QuotaKind;
+use rollcall_client::{Error as ClientError, TlsTrouble};
 
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     #[error("`{url}` is not the URL of a Consul agent: {reason}")]
     Url { url: String, reason: &'static str },
-    #[error("prepare TLS for Consul")]
+    #[error("prepare TLS for Consul (name its authority by --consul-ca, or write http:// for plain text)")]
     Certificates {
         #[source]
         source: reqwest::Error,
@@ -19,7 +19,7 @@ pub enum Error {
     NoAuthority,
     #[error("the {what} for Consul contains a character that a request cannot carry")]
     Text { what: &'static str },
-    #[error("reach Consul at {url}")]
+    #[error("reach Consul at {url}{}", tls_step(source))]
     Unreachable {
         url: String,
         #[source]
@@ -70,6 +70,17 @@ pub enum Error {
     /// Another process copies, or may do so.
     #[error("this process does not have the lock `{id}`, because another one copies, or because the lock expired")]
     Locked { id: String },
+}
+
+/// A token makes an address without a scheme https. The command repeats its request, so the error itself names the step.
+fn tls_step(error: &reqwest::Error) -> &'static str {
+    match TlsTrouble::of(error) {
+        Some(TlsTrouble::NotTls) => {
+            " (it speaks no TLS; if you mean plain text, write http:// and name no authority)"
+        }
+        Some(TlsTrouble::UnknownAuthority) => " (name the authority of its certificate by --consul-ca)",
+        _ => "",
+    }
 }
 
 impl Error {

@@ -13,6 +13,7 @@
 //! `rollcall run` shares [`agent_reader`].
 
 pub mod agent_reader;
+mod answer;
 pub mod consul;
 mod copies;
 pub mod docker;

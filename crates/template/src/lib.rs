@@ -10,8 +10,8 @@
 //! - This crate installs no signal handler and prints nothing. It starts processes through a [`Host`], which also gets
 //!   the messages.
 //!
-//! Read in this order: `options`, `render` with `functions` and `instance`, `queries`, `file`, `shell`, `rounds`,
-//! `once`, `follow` with `schedule` and `control`, [`Error`].
+//! Read in this order: `options`, `render` with `functions`, `instance` and `limits`, `queries`, `file`, `shell`,
+//! `rounds`, `once`, `follow` with `schedule` and `control`, [`Error`].
 
 mod control;
 mod error;
@@ -19,6 +19,7 @@ mod file;
 mod follow;
 mod functions;
 mod instance;
+mod limits;
 mod once;
 mod options;
 mod queries;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use futures_util::future::{pending, select_all};
-use minijinja::Value;
 use rollcall_client::api::address::has_unusable_address;
 use rollcall_client::api::selection::{STATUSES, selectable};
 use rollcall_client::api::{Instance, Status};
@@ -29,7 +28,7 @@ struct Query {
     /// The instances when [`Query::update`] last returned.
     services: Services,
     /// The value for templates, and the instances that it was made of.
-    value: Option<(Services, Value)>,
+    value: Option<(Services, Found)>,
 }
 
 /// Whether the data can be used.
@@ -139,12 +138,12 @@ impl Query {
             return None;
         }
         let services = self.directory.services();
-        let value: Value = match self.value.take() {
+        let value = match self.value.take() {
             Some((shown, value)) if Arc::ptr_eq(&shown, &services) => value,
-            _ => self.select(&services).into_iter().filter_map(instance::to_value).collect(),
+            _ => Found::instances(self.select(&services).into_iter().filter_map(instance::to_value).collect()),
         };
         self.value = Some((services, value.clone()));
-        Some(Found::Instances(value))
+        Some(value)
     }
 
     /// Without a status in the query, returns the instances from which `pick` chooses.

@@ -9,6 +9,7 @@ use rollcall_client::{Filters, with_sources};
 
 use crate::error::Error;
 use crate::functions::{self, Misuse};
+use crate::limits::{self, DEPTH_MAX, Output, TEMPLATE_BYTES_MAX};
 use crate::options::TemplateFile;
 
 /// Each query is a watch. The limit protects the nodes from a template that queries every service by itself.
@@ -22,6 +23,8 @@ const SERVICES: &str = "services";
 pub(crate) struct Templates {
     environment: Environment<'static>,
     names: Vec<String>,
+    /// The size of all templates together.
+    bytes: usize,
 }
 
 /// The result of one rendering.
@@ -36,10 +39,16 @@ pub(crate) struct Rendering {
 /// What is known about a query.
 #[derive(Clone, Debug)]
 pub(crate) enum Found {
-    /// A list of instances.
-    Instances(Value),
+    /// A list of instances, and the steps that templates may take for it.
+    Instances { list: Value, steps: u64 },
     /// A node refused the query, for this reason.
     Refused(String),
+}
+
+impl Found {
+    pub(crate) fn instances(list: Value) -> Self {
+        Self::Instances { steps: limits::steps_of_query(&list), list }
+    }
 }
 
 /// The data of one rendering, and the queries that it has made so far.
@@ -64,31 +73,44 @@ impl Templates {
         environment.add_filter("word", functions::word);
         environment.add_filter("unique_word", functions::unique_word);
         let mut names = Vec::new();
+        let mut bytes = 0;
         for TemplateFile { source: path, .. } in files {
-            let text = rollcall_text_file::read(path)
+            let text = rollcall_text_file::read_within(path, TEMPLATE_BYTES_MAX)
                 .map_err(|source| Error::ReadTemplate { path: path.clone(), source })?;
             let name = path.display().to_string();
             // A failed copy leaves such a file, and a proxy would lose its whole configuration.
             if text.trim().is_empty() {
                 return Err(Error::Template { fault: format!("{name}: the template is empty"), is_permanent: true });
             }
+            if let Some(line) = limits::line_too_deep(&text, environment.syntax().clone()) {
+                let fault = format!(
+                    "{name}:{line}: an expression or a chain of `elif` is longer than the limit of {DEPTH_MAX} parts"
+                );
+                return Err(Error::Template { fault, is_permanent: true });
+            }
+            bytes += text.len();
             environment
                 .add_template_owned(name.clone(), text)
                 .map_err(|error| Error::Template { fault: describe(&error), is_permanent: true })?;
             names.push(name);
         }
-        Ok(Self { environment, names })
+        Ok(Self { environment, names, bytes })
     }
 
     /// Renders all templates. While a query has no data, only permanent errors count: others may be due to that.
-    pub(crate) fn render(&self, known: Vec<(Filters, Found)>) -> Result<Rendering, Error> {
+    pub(crate) fn render(&mut self, known: Vec<(Filters, Found)>) -> Result<Rendering, Error> {
+        let steps = known.iter().map(|(_, found)| match found {
+            Found::Instances { steps, .. } => *steps,
+            Found::Refused(_) => 0,
+        });
+        self.environment.set_fuel(Some(limits::steps_for(self.bytes, steps.sum())));
         let lookup = Arc::new(Lookup { known, queries: Mutex::default() });
         let asked = Arc::clone(&lookup);
         let services =
             Value::from_function(move |arguments: Rest<ValueOrKwargs>| asked.services(&arguments.into_values()));
         let context = Value::from_pairs([(SERVICES, services)]);
         // All of them, so that one rendering finds as many queries as possible.
-        let rendered: Vec<_> = self.names.iter().map(|name| self.render_one(name, &context)).collect();
+        let rendered: Vec<_> = self.names.iter().map(|name| self.render_one(name, &context, &lookup)).collect();
 
         let queries = std::mem::take(&mut *lookup.queries());
         let is_complete = queries.iter().all(|query| lookup.find(query).is_some());
@@ -104,10 +126,21 @@ impl Templates {
         Ok(Rendering { queries, texts: is_complete.then_some(texts) })
     }
 
-    fn render_one(&self, name: &str, context: &Value) -> Result<String, Error> {
+    fn render_one(&self, name: &str, context: &Value, lookup: &Lookup) -> Result<String, Error> {
         let template = self.environment.get_template(name).expect("all names are those of parsed templates");
-        template.render(context.clone()).map_err(|error| {
-            let fault = describe(&error);
+        let mut output = Output::default();
+        let rendered = template.render_captured_to(context.clone(), &mut output).map(drop);
+        rendered.map(|()| output.into_text()).map_err(|error| {
+            let fault = match error.kind() {
+                ErrorKind::OutOfFuel => format!(
+                    "{name}: the template takes more than its limit of {} steps; look for loops within loops",
+                    self.environment.fuel().unwrap_or_default()
+                ),
+                ErrorKind::WriteFailure => {
+                    format!("{name}: {}", std::error::Error::source(&error).unwrap_or(&error))
+                }
+                _ => describe(&error),
+            };
             let is_permanent = match (Misuse::find(&error), error.kind()) {
                 (Some(Misuse::TooFewInstances { .. }), _) => return Error::TooFewInstances { fault },
                 (Some(misuse), _) => misuse.is_permanent(),
@@ -126,6 +159,7 @@ impl Templates {
                 (None, ErrorKind::UndefinedError) => {
                     template.undeclared_variables(false).iter().any(|name| !self.is_global(name))
                 }
+                (None, ErrorKind::OutOfFuel | ErrorKind::WriteFailure) => lookup.queries().is_empty(),
                 _ => false,
             };
             Error::Template { fault, is_permanent }
@@ -159,7 +193,7 @@ impl Lookup {
         match self.find(&query) {
             None => Ok(Value::from(Vec::<Value>::new())),
             Some(Found::Refused(reason)) => Err(Misuse::RefusedQuery { reason: reason.clone() }.into()),
-            Some(Found::Instances(instances)) => match instances.len().unwrap_or_default() {
+            Some(Found::Instances { list: instances, .. }) => match instances.len().unwrap_or_default() {
                 found if found < at_least => Err(Misuse::TooFewInstances { found, at_least }.into()),
                 _ => Ok(instances.clone()),
             },
@@ -214,7 +248,7 @@ mod tests {
         };
         let services = urls.iter().enumerate().map(service);
         let services = services.map(|service| serde_json::from_value::<Instance>(service).expect("an instance"));
-        Found::Instances(services.filter_map(|service| instance::to_value(&service)).collect())
+        Found::instances(services.filter_map(|service| instance::to_value(&service)).collect())
     }
 
     fn web() -> Filters {
@@ -335,5 +369,47 @@ mod tests {
     fn queries_are_limited() {
         let (fault, is_permanent) = fault("{% for n in range(300) %}{{ services('s' ~ n) }}{% endfor %}");
         assert!(fault.contains("more than 256 queries") && is_permanent, "{fault}");
+    }
+
+    #[test]
+    fn work_output_and_depth_are_limited() {
+        let loops =
+            |body: &str| format!("{}{body}{}", "{% for n in range(9999) %}".repeat(3), "{% endfor %}".repeat(3));
+        // This uses most of the steps at once, so that the empty loops end soon.
+        let long_text = "{% set text = 'x' * 65000000 %}".repeat(2);
+        let cases = [
+            (long_text + &loops(""), "steps; look for loops within loops"),
+            (format!("{{% set text %}}{}{{% endset %}}", loops(&"x".repeat(100_000))), "steps"),
+            (loops(&"x".repeat(100_000)), "limit of 100 MiB"),
+            (format!("{{{{ {}1 }}}}", "1+".repeat(100_000)), "limit of 1000 parts"),
+            (format!("{{{{ {}1 }}}}", "not ".repeat(100_000)), "limit of 1000 parts"),
+            (format!("{{{{ {}1{} }}}}", "[".repeat(50), format!("{},1]", "|a".repeat(400)).repeat(50)), "1000 parts"),
+            (format!("{{% if 0 %}}{}{{% endif %}}", "{% elif 0 %}".repeat(50_000)), "limit of 1000 parts"),
+        ];
+        for (template, limit) in cases {
+            let (fault, is_permanent) = fault(&template);
+            assert!(fault.contains(limit) && is_permanent, "{fault}");
+        }
+    }
+
+    #[test]
+    fn long_lists_many_branches_and_many_instances_are_within_the_limits() {
+        let branches = "{% if 0 %}{% elif 0 %}{% endif %}".repeat(2_000);
+        let list = format!("{branches}{{{{ [{}] | length }}}}", "[1, 2 + 3], ".repeat(5_000));
+        assert_eq!(render(&list, &[]).expect("a text"), "5000");
+        // Together, these strings take more steps than a template without instances has.
+        let costly = "{% for s in services('web') %}{% set text = 'x' * 250000 %}x{% endfor %}";
+        assert_eq!(render(costly, &["http://a"; 600]).expect("a text").len(), 600);
+    }
+
+    #[test]
+    fn steps_grow_with_the_bytes_of_the_instances_and_of_the_template() {
+        // This leaves some 60,000 of the steps that every template has.
+        let long_text = "{% set text = 'x' * 65000000 %}".repeat(2);
+        let url = format!("http://a/{}", "x".repeat(400_000));
+        let as_json = render(&format!("{long_text}{{{{ services('web') | tojson(indent=2) }}}}"), &[&url]);
+        assert!(as_json.expect("a text").contains(&url));
+        let lines = format!("{long_text}{{% set a = 1 %}}{}", "{{a~a}}\n".repeat(20_000));
+        assert_eq!(render(&lines, &[]).expect("a text"), "11\n".repeat(20_000));
     }
 }

@@ -25,7 +25,7 @@ pub fn explain_denial(path: &Path, error: io::Error) -> io::Error {
 
 /// The number, with its name if the machine has one. Containers often have none.
 fn account(list: &str, id: u32) -> String {
-    let (list, id) = (fs::read_to_string(list).unwrap_or_default(), id.to_string());
+    let (list, id) = (crate::read(Path::new(list)).unwrap_or_default(), id.to_string());
     match list.lines().find(|line| line.split(':').nth(2) == Some(&id)).and_then(|line| line.split_once(':')) {
         Some((name, _)) => format!("{id} ({name})"),
         None => id,

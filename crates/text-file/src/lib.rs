@@ -2,27 +2,37 @@
 //!
 //! Notepad starts UTF-8 with a byte order mark, and `>` in Windows PowerShell writes UTF-16 with one. This crate reads
 //! both. It refuses other encodings and names the first invalid line. The file does not say its encoding, and a wrong
-//! guess would silently change a name or a secret.
+//! guess would silently change a name or a secret. Every reader has a limit, and its refusal names that limit.
 //!
 //! It also has the rules for the text of a setting, so that the command line and the SDK read a variable alike.
 
 #[cfg(unix)]
 mod denial;
+mod json;
+mod lines;
 
-use std::fs;
-use std::io::{self, BufRead, Cursor, Read};
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 use zeroize::Zeroizing;
 
 #[cfg(unix)]
 pub use denial::explain_denial;
+pub use json::{TooManyValues, VALUES_MAX, check_json_values};
+pub use lines::{LineNumbers, Lines};
 
 /// The SDK also compiles for systems whose files have no owner and mode to tell about.
 #[cfg(not(unix))]
 pub fn explain_denial(_: &Path, error: io::Error) -> io::Error {
     error
 }
+
+/// Settings, tokens and keys take some kilobytes. A parser's tree can take a hundred times the size of its text.
+pub const TEXT_BYTES_MAX: usize = 1 << 20;
+
+/// A bundle of all public authorities takes some hundred kilobytes.
+const PEM_BYTES_MAX: usize = 4 << 20;
 
 const UTF_8_BOM: &[u8] = b"\xef\xbb\xbf";
 const UTF_16_LE_BOM: &[u8] = b"\xff\xfe";
@@ -45,44 +55,71 @@ impl From<NotText> for io::Error {
     }
 }
 
-/// Reads a text file, without its byte order mark.
+/// Reads a text file of at most [`TEXT_BYTES_MAX`], without its byte order mark.
 ///
 /// # Errors
-/// If the file cannot be read or is not text ([`NotText`]).
+/// If the file cannot be read, is too large ([`io::ErrorKind::FileTooLarge`]), or is not text ([`NotText`]).
 pub fn read(path: &Path) -> io::Result<String> {
-    Ok(decode(fs::read(path).map_err(|error| explain_denial(path, error))?)?)
+    read_within(path, TEXT_BYTES_MAX)
+}
+
+/// Does as [`read`], with another limit.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_within(path: &Path, bytes_max: usize) -> io::Result<String> {
+    Ok(decode(read_bytes(path, bytes_max)?)?)
 }
 
 /// Reads text from a stream such as standard input, as [`read`] does.
 ///
 /// # Errors
 /// As [`read`].
-pub fn read_from(mut input: impl Read) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    input.read_to_end(&mut bytes)?;
-    Ok(decode(bytes)?)
+pub fn read_from(input: impl Read) -> io::Result<String> {
+    read_from_within(input, TEXT_BYTES_MAX)
 }
 
-/// Reads a PEM file, and allows any bytes between its sections, such as comments in an old encoding.
+/// Does as [`read_from`], with another limit.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_from_within(input: impl Read, bytes_max: usize) -> io::Result<String> {
+    Ok(decode(read_to_end(input, Vec::new(), bytes_max)?)?)
+}
+
+/// Reads a PEM file of at most 4 MiB, and allows any bytes between its sections, such as comments in an old encoding.
 ///
 /// # Errors
 /// As [`read`].
 pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
-    Ok(to_utf8(fs::read(path).map_err(|error| explain_denial(path, error))?)?)
+    Ok(to_utf8(read_bytes(path, PEM_BYTES_MAX)?)?)
 }
 
-/// Opens a stream that may be long or still growing. UTF-8 is passed on as it arrives, without a check.
+/// Reads a file that need not be text.
 ///
 /// # Errors
-/// As [`read`].
-pub fn stream<'r>(mut input: impl BufRead + 'r) -> io::Result<Box<dyn BufRead + 'r>> {
-    let begin = input.fill_buf()?;
-    if begin.starts_with(UTF_16_LE_BOM) || begin.starts_with(UTF_16_BE_BOM) {
-        return Ok(Box::new(Cursor::new(read_from(input)?)));
+/// If the file cannot be read, or is too large ([`io::ErrorKind::FileTooLarge`]).
+pub fn read_bytes(path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
+    let file = File::open(path).map_err(|error| explain_denial(path, error))?;
+    let size = file.metadata()?.len();
+    if size > bytes_max as u64 {
+        return Err(too_large(bytes_max));
     }
-    let mark = if begin.starts_with(UTF_8_BOM) { UTF_8_BOM.len() } else { 0 };
-    input.consume(mark);
-    Ok(Box::new(input))
+    // A buffer that never grows leaves no copy of a secret behind. A pipe or a device has the size 0, and may not end.
+    read_to_end(file, Vec::with_capacity(size as usize), bytes_max)
+}
+
+fn read_to_end(input: impl Read, mut bytes: Vec<u8>, bytes_max: usize) -> io::Result<Vec<u8>> {
+    input.take(bytes_max as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > bytes_max { Err(too_large(bytes_max)) } else { Ok(bytes) }
+}
+
+fn too_large(bytes_max: usize) -> io::Error {
+    let limit = match bytes_max {
+        _ if bytes_max.is_multiple_of(1 << 20) => format!("{} MiB", bytes_max >> 20),
+        _ => format!("{bytes_max} bytes"),
+    };
+    io::Error::new(io::ErrorKind::FileTooLarge, format!("it is larger than the limit of {limit}"))
 }
 
 /// Removes what often surrounds a token or secret in a file: white space, a line end, a byte order mark.
@@ -158,6 +195,8 @@ fn decode_utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Vec<u8>, NotT
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     const TEXT: &str = "{\"name\": \"übersetzer 翻訳 🙂\"}\r\n";
@@ -174,12 +213,43 @@ mod tests {
         for bytes in [TEXT.as_bytes().to_vec(), marked, little, big] {
             assert_eq!(decode(bytes.clone()).as_deref(), Ok(TEXT), "{bytes:x?}");
             assert_eq!(read_from(&bytes[..]).unwrap(), TEXT);
-            let lines: Vec<_> = stream(&bytes[..]).unwrap().lines().map(Result::unwrap).collect();
-            assert_eq!(lines, [TEXT.trim_end()], "{bytes:x?}");
+            let lines: Vec<_> = Lines::new(&bytes[..], 100).unwrap().map(Result::unwrap).collect();
+            assert_eq!(lines, [TEXT.as_bytes()], "{bytes:x?}");
         }
         for nothing in [&b""[..], UTF_8_BOM, UTF_16_LE_BOM] {
             assert_eq!(decode(nothing.to_vec()).as_deref(), Ok(""), "{nothing:x?}");
         }
+    }
+
+    #[test]
+    fn readers_stop_at_their_limit_and_name_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "a".repeat(TEXT_BYTES_MAX)).unwrap();
+        assert_eq!(read(file.path()).unwrap().len(), TEXT_BYTES_MAX);
+        file.as_file().set_len(300 << 20).unwrap();
+        for refusal in [read(file.path()), read_from(io::repeat(b'a'))] {
+            assert_eq!(refusal.unwrap_err().to_string(), "it is larger than the limit of 1 MiB");
+        }
+        assert_eq!(read_pem(file.path()).unwrap_err().to_string(), "it is larger than the limit of 4 MiB");
+    }
+
+    #[test]
+    fn lines_continue_after_one_that_is_too_long() {
+        // In UTF-16, one half of each of these two characters is the byte of a line end.
+        let text = format!("a\u{10a}\u{a00}\n{}\nb", "\u{a0a}x".repeat(50));
+        let little = encode_utf_16(&text, UTF_16_LE_BOM, u16::to_le_bytes);
+        let big = encode_utf_16(&text, UTF_16_BE_BOM, u16::to_be_bytes);
+        for bytes in [text.into_bytes(), little, big] {
+            let lines = Lines::new(&bytes[..], 10).unwrap().map(|line| line.map_err(|error| error.kind()));
+            let expected = [Ok("a\u{10a}\u{a00}\n".into()), Err(io::ErrorKind::FileTooLarge), Ok(b"b".to_vec())];
+            assert_eq!(lines.collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn line_end_belongs_to_its_line() {
+        let lines = LineNumbers::new("a\n\nb");
+        assert_eq!([0, 1, 2, 3, 9].map(|offset| lines.at(offset)), [1, 1, 2, 3, 3]);
     }
 
     #[test]

@@ -105,7 +105,7 @@ def test_environment_completes_the_settings(monkeypatch: pytest.MonkeyPatch, tmp
     # As files of variables often have them.
     for name, value in [("ENDPOINTS", "'a:1,b:2,'"), ("TENANT", " "), ("TOKEN", '"secret"\r'), ("CA", " ")]:
         monkeypatch.setenv(f"ROLLCALL_{name}", value)
-    assert repr(Client()) == "<Client of http://a:1, http://b:2>"
+    assert repr(Client()) == "<Client of https://a:1, https://b:2>"
     assert (Client()._settings.tenant, Client()._settings.token) == (None, "secret")
     monkeypatch.delenv("ROLLCALL_ENDPOINTS")
     assert repr(AsyncClient()) == "<AsyncClient of http://127.0.0.1:7900>"

@@ -65,7 +65,7 @@ def test_strategies_of_pick(faked: Cluster) -> None:
 
 def test_directories_and_nodes_agree_on_usable_addresses(cluster: Cluster) -> None:
     unusable = "0.0.0.0:80 0 [::] [::ffff:0.0.0.0] 127.0.0.1:0 224.0.0.1 255.255.255.255 a..example -a ${HOST}"
-    usable = "127.1 [::1]:80 shop_web_1 Box.example. bücher.example user:0@a"
+    usable = "127.1 [::1]:80 shop_web_1 Box.example. bücher.example user@a"
     cases = {f"http://{host}": host in usable.split() for host in f"{unusable} {usable}".split()}
     client = cluster.client()
     client.register_once("web", URL, status="degraded", ttl=600)

@@ -40,7 +40,7 @@ def project(home: Path, token: str, encoding: str = "utf-8") -> Path:
 
 
 def create(admin: Client, **members: object) -> str:
-    return str(admin.request("POST", "/api/tokens", json={"role": "agent", "tenant": "default", **members})["token"])
+    return str(admin.request("POST", "/api/tokens", json={"role": "agent", "services": ["*"], **members})["token"])
 
 
 def test_token_that_is_renewed_late_loses_no_lease_and_no_change(
@@ -76,6 +76,7 @@ def test_sdk_follows_the_file_and_keeps_its_last_token(
     monkeypatch.setenv("ROLLCALL_TOKEN_FILE", str(project(tmp_path, create(admin))))
     with Client() as client:
         assert client.whoami().tenant == "default"
+        admin.request("POST", "/api/tenants", json={"name": "shop"})
         token = create(admin, tenant="shop", services=["web-"], exact_services=["cart"])
         for content in (f"{token}\r\n", "", "two words", "a" * 70_000):
             project(tmp_path, content, "utf-16")

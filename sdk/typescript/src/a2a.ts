@@ -4,6 +4,7 @@ import { createHash } from "node:crypto";
 import { unescape as unescapeUrl } from "node:querystring";
 import type { Answer, CallRequest, Overhearer, Route } from "./exchange.js";
 import { asObject, type JsonObject, JsonScanner, parseObject } from "./json.js";
+import { type Outline, outline } from "./outline.js";
 import { Recent } from "./recent.js";
 import { prefixesOf, prefixOf } from "./routes.js";
 import type { Instance } from "./types.js";
@@ -27,12 +28,10 @@ const ID_PATH = /^(?:result\.)?(?:(?:task|message|msg|(?:status|artifact)_?updat
 
 const LOCAL_HOST = /^(localhost|.*\.localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/;
 
-type Replica = Pick<Instance, "id" | "url" | "name">;
-
 /** A context and its tasks share one, so they move together. */
 interface Conversation {
   /** One for each agent, with the latest last: a program may pass one agent's context on to another. */
-  replicas: Replica[];
+  replicas: Outline[];
 }
 
 /** What a request is about. */
@@ -46,7 +45,7 @@ interface Subject {
 export class A2a {
   readonly #conversations = new Recent<Conversation>(IDS_MAX);
   /** The instance whose card had each URL. A client keeps that URL after the instance has left. */
-  readonly #interfaces = new Recent<Instance>();
+  readonly #interfaces = new Recent<Outline>();
   readonly #instances: ReadonlyMap<string, Instance>;
 
   constructor(instances: ReadonlyMap<string, Instance>) {
@@ -83,10 +82,11 @@ export class A2a {
     const conversation = known ?? { replicas: [] };
     // The client may invent a context. But only an answer shows which replica has a task.
     if (isMessage && contextKey) this.#conversations.set(contextKey, conversation);
-    const settle = ({ id, url, name }: Instance): void => {
-      conversation.replicas = [...conversation.replicas.filter((other) => other.name !== name), { id, url, name }];
+    const settle = (instance: Outline): void => {
+      const ofOtherAgents = conversation.replicas.filter(({ name }) => name !== instance.name);
+      conversation.replicas = [...ofOtherAgents, outline(instance)];
     };
-    const noteId = (instance: Instance, path: string, id: string): void => {
+    const noteId = (instance: Outline, path: string, id: string): void => {
       const name = isJsonRpc && path === "id" ? undefined : ID_PATH.exec(path)?.[1];
       const key = name && keyOf(/^context/i.test(name) ? "context" : "task", id);
       if (!key) return;
@@ -138,7 +138,7 @@ export class A2a {
           const hasOwnPort = interfaces.some(({ hostname, port }) => hostname === named.hostname && port === url.port);
           const isBeside = named.port !== url.port && hasOwnPort;
           const isOwn = named.origin === url.origin || (LOCAL_HOST.test(named.hostname) && !isBeside);
-          if (isOwn) this.#interfaces.set(prefixOf(named), instance);
+          if (isOwn) this.#interfaces.set(prefixOf(named), outline(instance));
         }
         return undefined;
       },

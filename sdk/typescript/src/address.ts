@@ -1,5 +1,5 @@
 import { isIP } from "node:net";
-import type { Instance } from "./types.js";
+import type { Outline } from "./outline.js";
 
 export interface Address {
   protocol: string;
@@ -9,9 +9,9 @@ export interface Address {
 }
 
 /** Each call looks at all instances, so each URL is parsed once. */
-const parsed = new WeakMap<Instance, Address>();
+const parsed = new WeakMap<Outline, Address>();
 
-export function addressOf(instance: Instance): Address {
+export function addressOf(instance: Outline): Address {
   let address = parsed.get(instance);
   if (!address) {
     const url = URL.parse(instance.url);

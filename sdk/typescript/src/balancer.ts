@@ -1,6 +1,7 @@
 // Rules 14, 16 and 17: which instance gets a call. Sends nothing.
 
 import { addressOf } from "./address.js";
+import type { Outline } from "./outline.js";
 import { Recent } from "./recent.js";
 import { now } from "./time.js";
 import type { Instance } from "./types.js";
@@ -77,7 +78,7 @@ export class Balancer {
   }
 
   /** An instance that answers with errors at once must not get the turns of the others either. */
-  noteAnswer({ id }: Instance, status: number): void {
+  noteAnswer({ id }: Outline, status: number): void {
     if (status >= 500 || status === 429) this.#hasErred.set(id, true);
     else this.#hasErred.delete(id);
   }
@@ -90,7 +91,7 @@ export class Balancer {
   }
 
   /** Counts a request as unanswered, until the first call of the returned function. */
-  countRequest({ id }: Instance): () => void {
+  countRequest({ id }: Outline): () => void {
     this.#unanswered.set(id, (this.#unanswered.get(id) ?? 0) + 1);
     let isCounted = true;
     return () => {
@@ -124,7 +125,7 @@ export class Balancer {
   }
 
   /** Begins an attempt. The workers of a server fail and recover together. */
-  begin(instance: Instance): Verdict {
+  begin(instance: Outline): Verdict {
     const beganAt = now();
     const workers = this.#isOneServer ? [] : this.offered.filter(({ url }) => url === instance.url);
     const leases = [instance, ...workers].map(leaseOf);
@@ -144,7 +145,7 @@ export class Balancer {
     };
   }
 
-  #failure(instance: Instance): Failure | undefined {
+  #failure(instance: Outline): Failure | undefined {
     const failure = this.#failures.size > 0 ? this.#failures.get(leaseOf(instance)) : undefined;
     return failure && now() - failure.at <= FAILURE_MS ? failure : undefined;
   }
@@ -175,6 +176,6 @@ function anyOf(instances: Instance[]): Instance | undefined {
   return instances[Math.floor(Math.random() * instances.length)];
 }
 
-function leaseOf({ id, lease }: Instance): string {
+function leaseOf({ id, lease }: Outline): string {
   return `${lease.id} ${id}`;
 }

@@ -40,6 +40,8 @@ export function toStream(
           }
           last = observer.onEnd();
         } catch (cause) {
+          // The observer may have refused a chunk of a connection that still works.
+          message.destroy();
           if (isCancelled) return;
           last = await observer.onBreak(cause);
           if (isCancelled) return;

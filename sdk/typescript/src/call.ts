@@ -7,7 +7,9 @@ import { toStream } from "./body.js";
 import { nobodyFits, UnavailableError } from "./errors.js";
 import type { CallRequest, Overhearer, Route } from "./exchange.js";
 import { ConnectionError, type Connections } from "./http.js";
+import { TooLarge } from "./limits.js";
 import { isSubscription } from "./mcp.js";
+import type { Outline } from "./outline.js";
 import { STOPPING } from "./registration.js";
 import { now } from "./time.js";
 import type { Instance } from "./types.js";
@@ -31,7 +33,7 @@ export interface Caller {
 }
 
 interface Reached {
-  instance: Instance;
+  instance: Outline;
   url: URL;
   message: IncomingMessage;
   verdict: Verdict;
@@ -104,14 +106,14 @@ export class Call {
     const { balancer } = this.#caller;
     const offered = this.#offeredFor(route);
     const pool = route.bound ? [] : offered;
-    const tried: Instance[] = [];
+    const tried: Outline[] = [];
     const isElsewhere = (other: Instance): boolean =>
       !tried.some((each) => addressOf(each).host === addressOf(other).host);
     const reasons: string[] = [];
     let instance = route.bound ?? this.#stay(route, pool) ?? balancer.choose(pool, true) ?? route.named;
     if (!instance)
       throw nobodyFits(`no instance with ${this.#caller.filters} takes calls by ${this.#url.protocol.slice(0, -1)}`);
-    let slow: Instance | undefined;
+    let slow: Outline | undefined;
     let isLastChance = false;
     while (instance) {
       tried.push(instance);
@@ -146,7 +148,7 @@ export class Call {
   }
 
   /** The route's own instance, or the one at the URL that it names, unless its calls should go elsewhere (rule 14). */
-  #stay(route: Route, pool: Instance[]): Instance | undefined {
+  #stay(route: Route, pool: Instance[]): Outline | undefined {
     const preferred = route.preferred?.();
     if (preferred && ["https:", this.#url.protocol].includes(addressOf(preferred).protocol)) return preferred;
     const { named } = route;
@@ -157,7 +159,7 @@ export class Call {
     return sound ?? balancer.candidates(pool, true).find(isThere);
   }
 
-  async #attempt(instance: Instance, route: Route, connectMs: number): Promise<Reached> {
+  async #attempt(instance: Outline, route: Route, connectMs: number): Promise<Reached> {
     const { signal } = this.#request;
     signal.throwIfAborted();
     const { balancer, connections } = this.#caller;
@@ -192,7 +194,7 @@ export class Call {
    * A server that stops closes its idle connections, and a request that meets this moment may have run for all we know.
    * A new connection is refused instead, so the request can go elsewhere.
    */
-  #isAboutToClose({ id }: Instance): boolean {
+  #isAboutToClose({ id }: Outline): boolean {
     const current = this.#caller.instances.get(id);
     return !current || current.status === "maintenance" || !!current.metadata[STOPPING];
   }
@@ -238,7 +240,8 @@ export class Call {
         markAnswered();
         if (!signal.aborted || isAwaited) verdict.failed(false);
         signal.throwIfAborted();
-        const error = new UnavailableError(`the answer of ${instance.id} broke off`, true, { cause });
+        const fault = cause instanceof TooLarge ? `is refused: ${cause.message}` : "broke off";
+        const error = new UnavailableError(`the answer of ${instance.id} ${fault}`, true, { cause });
         const last = await overhearer?.onBreak?.(error);
         if (last === undefined) throw error;
         return last;

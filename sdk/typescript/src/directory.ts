@@ -5,6 +5,7 @@ import { asError, hasCode, nobodyFits, RefusedError, RollcallError, UnavailableE
 import { type Route, readRequest } from "./exchange.js";
 import type { Filters } from "./filters.js";
 import { Connections } from "./http.js";
+import { Known } from "./known.js";
 import { isMcp, Mcp } from "./mcp.js";
 import { STALE_MS } from "./nodes.js";
 import { Routes } from "./routes.js";
@@ -108,14 +109,16 @@ export class Directory {
     this.#caller.filters = JSON.stringify(filters);
     this.#routes.addNames([filters.name ?? []].flat());
     const watch = this.#settings.watch(filters);
+    watch.keepIn(new Known());
     watch.releaseProcessAt(this.#settings.release);
     if (onFailure) watch.runInBackground(onFailure);
     this.#watch = watch;
     for await (const event of watch) {
+      const before = event.type === "snapshot" ? undefined : this.#instances.get(event.instance.id);
       if (event.type === "snapshot") this.#instances.clear();
       else this.#instances.delete(event.instance.id);
       const present = event.type === "snapshot" ? event.instances : event.isGone ? [] : [event.instance];
-      for (const instance of present.filter(admits)) {
+      for (const instance of present.filter((each) => admits(each, before))) {
         this.#instances.set(instance.id, instance);
         this.#routes.remember(instance);
       }

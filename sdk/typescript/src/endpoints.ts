@@ -3,6 +3,7 @@
 import { lookup } from "node:dns/promises";
 import { isIP } from "node:net";
 import { hostOf } from "./http.js";
+import { urlOf } from "./scheme.js";
 import type { Settings } from "./settings.js";
 import { now, within } from "./time.js";
 
@@ -147,9 +148,9 @@ export class Endpoints {
     if (this.#settings.isFixed || cluster !== this.cluster || !Array.isArray(addresses)) return;
     if (tenant !== this.#settings.tenant || index <= (this.#index ?? -1)) return;
     this.#index = index;
-    const scheme = this.#names.some(({ url }) => url.protocol === "https:") ? "https" : "http";
+    const { memberScheme } = this.#settings;
     const known = new Map(this.members.map((member) => [member.url.href, member]));
-    const urls = addresses.map((address) => `${scheme}://${address}`).filter((text) => URL.canParse(text));
+    const urls = addresses.map((address) => urlOf(String(address), memberScheme)).filter((text) => URL.canParse(text));
     this.members = urls
       .map((text) => new URL(text))
       .map((url) => known.get(url.href) ?? new Endpoint(url, hostOf(url), false));

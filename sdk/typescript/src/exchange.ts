@@ -1,8 +1,8 @@
 // What a call, and the modules of the protocols that guide it, tell each other.
 
 import { type JsonObject, parseObject } from "./json.js";
+import type { Outline } from "./outline.js";
 import { orAbort } from "./time.js";
-import type { Instance } from "./types.js";
 
 export interface CallRequest {
   /** As the program wrote it. */
@@ -20,29 +20,29 @@ export interface CallRequest {
 
 export interface Route {
   /** The request's URL at an instance. */
-  at(instance: Instance): URL;
+  at(instance: Outline): URL;
   /** The only instance that may get the request. */
-  bound?: Instance | undefined;
+  bound?: Outline | undefined;
   /** Whether the sender turns to another instance if the bound one accepts no connection. */
   hasFallback?: boolean;
   /** The instance whose own URL the request has. */
-  named?: Instance | undefined;
+  named?: Outline | undefined;
   /** Whether the request is for any replica of the named instance. */
   spreads?: boolean;
   /** The instance to try first, whatever its status, weight and failures. */
-  preferred?(): Instance | undefined;
+  preferred?(): Outline | undefined;
   /** Gets the request only if no instance at another URL is offered. */
-  avoided?: Instance;
+  avoided?: Outline;
   /** The next URL to try at the same instance after a 404 or 405. */
   ifNotFound?(tried: URL): URL | undefined;
-  onChosen?(instance: Instance): unknown;
-  onSent?(instance: Instance): void;
+  onChosen?(instance: Outline): unknown;
+  onSent?(instance: Outline): void;
   /** Sees the response before the program does, and may change its headers. */
   overhear?(answer: Answer): Overhearer | undefined;
 }
 
 export interface Answer {
-  instance: Instance;
+  instance: Outline;
   /** Where the request went in the end. */
   url: URL;
   status: number;

@@ -1,7 +1,9 @@
 // Rule 23: keeps the answer to a lost session's question from reaching the session that has replaced it. Each session
 // numbers its questions from the start, so a user's late "yes" could confirm another call's question.
 
+import { EventSplitter } from "./event-splitter.js";
 import { asObject, type JsonObject, parseObject } from "./json.js";
+import { ANSWER_BYTES_MAX } from "./limits.js";
 
 const prefixOf = (renewals: number): string => `rollcall-${renewals}-`;
 
@@ -14,19 +16,10 @@ export function translateAnswer(answer: JsonObject, renewals: number): JsonObjec
 
 /** Gives the questions in one event stream ids that no earlier session had. Holds back only half an event. */
 export function markQuestions(renewals: number): (chunk: Buffer) => Buffer {
-  // In this encoding, each byte is one character, wherever a chunk ends.
-  let held = "";
-  let tail = "";
-  return (chunk) => {
-    const text = chunk.toString("latin1");
-    const hasEnd = /\n\r?\n/.test(tail + text);
-    tail = (tail + text).slice(-2);
-    held += text;
-    if (!hasEnd) return Buffer.alloc(0);
-    const parts = held.split(/(\r?\n\r?\n)/);
-    held = parts.pop() ?? "";
-    return Buffer.concat(parts.map((part) => mark(Buffer.from(part, "latin1"), prefixOf(renewals))));
-  };
+  const splitter = new EventSplitter(ANSWER_BYTES_MAX);
+  const prefix = prefixOf(renewals);
+  return (chunk) =>
+    Buffer.concat(splitter.split(chunk).flatMap(({ content, ending }) => [mark(content, prefix), ending]));
 }
 
 function mark(event: Buffer, prefix: string): Buffer {

@@ -6,6 +6,7 @@ import type { Answer, CallRequest, Overhearer, Route, Send } from "./exchange.js
 import { hostOf } from "./http.js";
 import { asObject, JsonScanner, parseObject } from "./json.js";
 import { markQuestions, translateAnswer } from "./mcp-questions.js";
+import { type Outline, outline } from "./outline.js";
 import { Recent } from "./recent.js";
 import { orAbort } from "./time.js";
 import type { Instance } from "./types.js";
@@ -41,7 +42,7 @@ const INITIALIZED = Buffer.from(JSON.stringify({ jsonrpc: "2.0", method: "notifi
 
 /** Where a session lives at present. */
 interface Home {
-  instance: Instance;
+  instance: Outline;
   /** The instance's own id for it. There is none if the session was renewed at a stateless server. */
   id: string | undefined;
   /** How many sessions came before this one. */
@@ -202,7 +203,7 @@ export class Mcp {
     while (isTaken(id)) id += ISSUED_BY + encodeURIComponent(instance.id);
     const isRenewable =
       this.#settings.renewsSessions && isInitialize(request) && (request.body?.length ?? 0) <= INITIALIZE_BYTES_MAX;
-    const first = { instance, id: issued, renewals: 0 };
+    const first = { instance: outline(instance), id: issued, renewals: 0 };
     this.#sessions.set(id, { home: first, initialize: isRenewable ? request.body : undefined });
     headers.set(SESSION, id);
   }
@@ -220,7 +221,7 @@ export class Mcp {
     let home = session.home;
     const overhear = (answer: Answer): undefined => {
       const id = answer.headers.get(SESSION) ?? undefined;
-      home = { instance: answer.instance, id, renewals: session.home.renewals + 1 };
+      home = { instance: outline(answer.instance), id, renewals: session.home.renewals + 1 };
     };
     try {
       // A replica that stops says that it does not know the session, perhaps before the directory hears of the stop.
@@ -255,7 +256,7 @@ export class Mcp {
         if (first !== undefined || beginning.length > FIRST_EVENT_BYTES_MAX) beginning = undefined;
         const target = first && /^event: ?endpoint$/m.test(first) ? /^data: ?(\S+)/m.exec(first)?.[1] : undefined;
         if (target && URL.canParse(target, url.href))
-          this.#messageUrls.set(new URL(target, request.url).href, fixedRoute(instance, new URL(target, url)));
+          this.#messageUrls.set(new URL(target, request.url).href, fixedRoute(outline(instance), new URL(target, url)));
         return chunk;
       },
     };
@@ -278,7 +279,7 @@ function isInitialize({ json }: CallRequest): boolean {
 }
 
 /** A function of its own, so that the route holds on to no request. */
-function fixedRoute(bound: Instance, url: URL): Route {
+function fixedRoute(bound: Outline, url: URL): Route {
   return { bound, at: () => url };
 }
 

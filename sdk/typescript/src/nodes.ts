@@ -2,11 +2,11 @@
 
 import type { IncomingMessage } from "node:http";
 import { addAbortSignal } from "node:stream";
-import { text } from "node:stream/consumers";
 import { type Endpoint, Endpoints } from "./endpoints.js";
 import { asError, type Problem, RefusedError } from "./errors.js";
 import { Hedging } from "./hedging.js";
 import { ConnectionError, Connections, type Outgoing } from "./http.js";
+import { BODY_BYTES_MAX, readAnswer, TooLarge, tooLarge, URL_BYTES_MAX } from "./limits.js";
 import type { Settings } from "./settings.js";
 import { now, Scope, sleep } from "./time.js";
 
@@ -71,10 +71,10 @@ export interface Answer extends Head {
 /** The request should go to another endpoint. */
 export class NoAnswer extends Error {
   readonly mayHaveBeenApplied: boolean;
-  /** The error of the connection, or the status of an answer that is not a node's. */
-  readonly reason: ConnectionError | number | undefined;
+  /** The error of the connection, or the size or the status of an answer that is not a node's. */
+  readonly reason: ConnectionError | TooLarge | number | undefined;
 
-  constructor(message: string, mayHaveBeenApplied = false, reason?: ConnectionError | number) {
+  constructor(message: string, mayHaveBeenApplied = false, reason?: NoAnswer["reason"]) {
     super(message);
     this.mayHaveBeenApplied = mayHaveBeenApplied;
     this.reason = reason;
@@ -249,7 +249,8 @@ export class Nodes {
       this.hasEverAnswered = true;
       return { ...head, events: response };
     }
-    const body = await text(addAbortSignal(attempt.signal, response)).then(parseObject, (error) => {
+    const body = await readAnswer(addAbortSignal(attempt.signal, response)).then(parseObject, (error) => {
+      if (error instanceof TooLarge) throw new NoAnswer(error.message, true, error);
       throw new NoAnswer(`the answer broke off: ${asError(error).message}`, true);
     });
     const isProblem = head.status >= 400 && typeof body.code === "string" && typeof body.request_id === "string";
@@ -260,6 +261,7 @@ export class Nodes {
 
   async #send({ url: base, address }: Endpoint, path: string, rest: Omit<Outgoing, "url">): Promise<IncomingMessage> {
     const url = new URL(base.href.replace(/\/+$/, "") + path);
+    checkSize(url, rest.body);
     try {
       return await this.#connections.send({ ...rest, url, address });
     } catch (error) {
@@ -274,6 +276,18 @@ export function isStale({ stalenessMs }: Head): boolean {
 
 function isCurrent(found: Head | Error | undefined): found is Head {
   return !!found && !(found instanceof Error) && found.status === 200 && !isStale(found);
+}
+
+/** Refuses a request that is too large for a node even to say so. */
+function checkSize(url: URL, body: Outgoing["body"] = ""): void {
+  if (url.href.length > URL_BYTES_MAX) {
+    const detail = tooLarge("the request's URL with its filters", URL_BYTES_MAX);
+    throw new RefusedError({ status: 414, code: "uri_too_long", detail });
+  }
+  if (Buffer.byteLength(body) > BODY_BYTES_MAX) {
+    const detail = tooLarge("the request's body", BODY_BYTES_MAX);
+    throw new RefusedError({ status: 413, code: "body_too_large", detail });
+  }
 }
 
 function readHead(endpoint: Endpoint, { statusCode, headers }: IncomingMessage): Head {
@@ -301,6 +315,11 @@ function parseObject(json: string): Record<string, unknown> {
 
 function judgeForeign(head: Head): Answer {
   const { status } = head;
+  // A node refuses these before it has read the request, so its answer has no problem document.
+  if (status === 414 || status === 431) {
+    const detail = "the request's URL and headers are too long: a node takes 64 KiB, and a proxy may take less";
+    return { ...head, refusal: new RefusedError({ status, code: "uri_too_long", detail }) };
+  }
   if (status === 413) {
     const detail = `a proxy at ${head.endpoint} refuses a request of this size`;
     return { ...head, refusal: new RefusedError({ status, code: "body_too_large", detail }) };

@@ -32,6 +32,13 @@ export function isReplica(instance: Instance, result: Instance): boolean {
   );
 }
 
+/** Looks at no tool, so that a reported load stays cheap. Equal tools are one object in a directory. */
+export function hasSameTraits(one: Instance, other: Instance | undefined): boolean {
+  const traits = (each: Instance): string =>
+    JSON.stringify([provider(each), transport(each), description(each), each.type, each.version]);
+  return one.capabilities === other?.capabilities && traits(one) === traits(other);
+}
+
 function provider({ name, owner, public_key, origin, protocol }: Instance): string {
   return JSON.stringify([name, owner, public_key, origin, protocol]);
 }

@@ -4,6 +4,7 @@ import type { Endpoint } from "./endpoints.js";
 import { UnavailableError } from "./errors.js";
 import { WAIT_MS_MIN } from "./hedging.js";
 import { ConnectionError } from "./http.js";
+import { TooLarge } from "./limits.js";
 import { type Answer, isStale, NoAnswer, type NodeRequest, type Nodes, TRUST_MS } from "./nodes.js";
 import { backoff, now, Scope, sleep } from "./time.js";
 import type { Turns } from "./turns.js";
@@ -18,6 +19,10 @@ const HEDGE_CHECK_MS = 100;
 const HUNG_MS = 60_000;
 
 const ADVICE_ON_AUTHORITY = "; if the cluster has its own certificate authority, name its file in ROLLCALL_CA";
+const ADVICE_ON_PLAIN_TEXT = "; if the node speaks no TLS and you mean plain text, write http:// and name no authority";
+
+/** What Node says if the answer to its handshake is no TLS, or if the other side hangs up. */
+const NO_TLS = /wrong version number|packet length too long|before secure TLS connection/;
 
 /** The attempts at one endpoint. */
 interface Lane {
@@ -180,11 +185,13 @@ export class Race {
     const lanes = [...this.#lanes].filter(([endpoint]) => !(isRead && hasHung(endpoint))).map(([, lane]) => lane);
     if (lanes.some((lane) => lane.isSent || !lane.failure)) return;
     const reasons = lanes.map((lane) => lane.failure?.reason);
-    const isClosed = reasons.every((reason) => reason instanceof ConnectionError && !reason.wasSent);
+    const hasNoNode = reasons.every(
+      (reason) => reason instanceof TooLarge || (reason instanceof ConnectionError && !reason.wasSent),
+    );
     const isWrong = reasons.some(
       (reason) => reason === 401 || (typeof reason === "number" && !this.#nodes.hasEverAnswered),
     );
-    if (isClosed || isWrong) this.#finish({ error: this.#unavailable("no node answers") });
+    if (hasNoNode || isWrong) this.#finish({ error: this.#unavailable("no node answers") });
   }
 
   #finish(result: { answer: Answer } | { error: unknown }): void {
@@ -198,7 +205,7 @@ export class Race {
     const wasSent = this.#mayHaveBeenApplied || lanes.some(([, lane]) => lane.isSent);
     const causes = [...reasons, ...this.#nodes.endpoints.unresolved].join("; ") || "other requests took all the time";
     const advice = /certificate/.test(causes) && !this.#nodes.settings.tls.ca ? ADVICE_ON_AUTHORITY : "";
-    const message = `${summary} (${causes})${advice}`;
+    const message = `${summary} (${causes})${advice}${NO_TLS.test(causes) ? ADVICE_ON_PLAIN_TEXT : ""}`;
     return new UnavailableError(message, wasSent && this.#request.method !== "GET");
   }
 }

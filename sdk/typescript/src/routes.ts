@@ -1,22 +1,22 @@
 // Which URLs mean the directory, and what a request's URL is at an instance.
 
 import type { Route } from "./exchange.js";
+import { type Outline, outline } from "./outline.js";
 import { Recent } from "./recent.js";
-import type { Instance } from "./types.js";
 
 export class Routes {
   readonly #hosts = new Set(["agent"]);
   /** Also those that have left: a client may keep the URL that it got from one. */
-  readonly #instances = new Recent<Instance>();
+  readonly #instances = new Recent<Outline>();
 
   /** Lets these names of services stand for any instance. */
   addNames(names: string[]): void {
     for (const name of names) this.#hosts.add(name.toLowerCase());
   }
 
-  remember(instance: Instance): void {
+  remember(instance: Outline): void {
     const url = URL.parse(instance.url);
-    if (url) this.#instances.set(prefixOf(url), instance);
+    if (url) this.#instances.set(prefixOf(url), outline(instance));
   }
 
   /** Returns nothing for a request to another host. */

@@ -1,12 +1,17 @@
-import { readFileSync, statSync } from "node:fs";
+import { statSync } from "node:fs";
 import { isIP, type ListenOptions } from "node:net";
 import { resolve } from "node:path";
 import { createSecureContext } from "node:tls";
 import { asError, SettingsError } from "./errors.js";
+import { PEM_BYTES_MAX, readFile, TOKEN_FILE_BYTES_MAX } from "./limits.js";
+import { type DefaultScheme, defaultScheme, schemeForMembers, withScheme } from "./scheme.js";
 
 /** What you leave out comes from the variable that the command line and the other SDKs read. */
 export interface ClientOptions {
-  /** The nodes, as a list or separated by commas. `ROLLCALL_ENDPOINTS`, or else `http://127.0.0.1:7900`. */
+  /**
+   * The nodes, as a list or separated by commas. `ROLLCALL_ENDPOINTS`, or else `127.0.0.1:7900`.
+   * Without a scheme, an endpoint means https with `ca`, or with a token beyond loopback.
+   */
   endpoints?: string | readonly string[] | undefined;
   /** Uses only the given endpoints, in their order. `ROLLCALL_FIXED_ENDPOINTS`. */
   fixedEndpoints?: boolean | undefined;
@@ -40,6 +45,8 @@ export interface Tls {
 
 export interface Settings {
   endpoints: URL[];
+  /** The scheme for the addresses that the cluster reports. */
+  memberScheme: DefaultScheme;
   isFixed: boolean;
   tenant: string | undefined;
   token: () => string | undefined;
@@ -61,11 +68,14 @@ export function readSettings(options: ClientOptions): Settings {
   if (texts.length === 0) throw new SettingsError("there is no endpoint");
   const { timeoutMs = 10_000, tenant = variable("TENANT") } = options;
   if (!(timeoutMs > 0)) throw new SettingsError(`timeoutMs must be more than 0, not ${timeoutMs}`);
+  const token = tokenSource(options);
+  const scheme = defaultScheme({ hasCa: tls.ca !== undefined, hasToken: token() !== undefined });
   return {
-    endpoints: texts.map((text) => parseEndpoint(text, tls.ca !== undefined)),
+    endpoints: texts.map((text) => parseEndpoint(text, scheme)),
+    memberScheme: schemeForMembers(scheme, texts),
     isFixed: options.fixedEndpoints ?? readSwitch("FIXED_ENDPOINTS"),
     tenant: tenant === undefined ? undefined : checkHeader("the tenant", tenant),
-    token: tokenSource(options),
+    token,
     tls,
     timeoutMs,
     startupPort: readStartupPort(),
@@ -97,15 +107,14 @@ function readStartupPort(): ListenOptions | undefined {
   throw new SettingsError(`ROLLCALL_STARTUP_PORT must be a port, or an IP address with a port, not "${text}"`);
 }
 
-function parseEndpoint(text: string, hasAuthority: boolean): URL {
+function parseEndpoint(text: string, scheme: DefaultScheme): URL {
   const invalid = (why: string): Error => new SettingsError(`the endpoint "${text}" is not the URL of a node: ${why}`);
   if (text.startsWith("mdns:")) throw invalid("this SDK does not search the local network");
-  const whole = text.includes("://") ? text : `${hasAuthority ? "https" : "http"}://${text}`;
-  const url = URL.parse(whole);
+  const url = URL.parse(withScheme(text, scheme));
   if (!url) throw invalid("it has no valid host and port");
   if (!/^https?:$/.test(url.protocol)) throw invalid("the scheme is neither https nor http");
   // Otherwise a missing `s` would send the token in clear text.
-  if (hasAuthority && url.protocol === "http:") throw invalid("a certificate authority is given, so use https");
+  if (scheme === "https" && url.protocol === "http:") throw invalid("a certificate authority is given, so use https");
   if (url.username || url.password || url.search || url.hash) {
     throw new SettingsError(`the endpoint at ${url.host} must have no user, query or fragment`);
   }
@@ -114,7 +123,7 @@ function parseEndpoint(text: string, hasAuthority: boolean): URL {
 
 function readTls(options: ClientOptions): Tls {
   const read = (what: string, path?: string): string | undefined => {
-    const text = path === undefined ? undefined : readText(what, path);
+    const text = path === undefined ? undefined : readText(what, path, PEM_BYTES_MAX);
     if (text?.includes("-----BEGIN ") === false) throw new SettingsError(`${what} ${path} is not a PEM file`);
     return text;
   };
@@ -141,7 +150,8 @@ function tokenSource(options: ClientOptions): () => string | undefined {
     return () => token;
   }
   const path = resolve(file);
-  const read = (): string => checkHeader(`the token in ${path}`, readText("the token file", path));
+  const read = (): string =>
+    checkHeader(`the token in ${path}`, readText("the token file", path, TOKEN_FILE_BYTES_MAX));
   let last = read();
   return () => {
     try {
@@ -161,9 +171,9 @@ function checkHeader(what: string, text: string): string {
 }
 
 /** Notepad begins UTF-8 with a byte order mark, and `>` in Windows PowerShell writes UTF-16. */
-function readText(what: string, path: string): string {
+function readText(what: string, path: string, bytesMax: number): string {
   try {
-    const bytes = readFileSync(path);
+    const bytes = readFile(path, bytesMax);
     return new TextDecoder(bytes[0] === 0xff ? "utf-16le" : bytes[0] === 0xfe ? "utf-16be" : "utf-8").decode(bytes);
   } catch (error) {
     throw new SettingsError(`cannot read ${what} ${path}: ${asError(error).message}`);

@@ -2,7 +2,7 @@
 
 import { nobodyFits } from "./errors.js";
 import { type Filters, toQuery } from "./filters.js";
-import { isReplica, servesTask } from "./provider.js";
+import { hasSameTraits, isReplica, servesTask } from "./provider.js";
 import type { Instance, Match } from "./types.js";
 
 export type Wanted = (Filters & { task?: string }) | Instance;
@@ -10,7 +10,8 @@ export type Wanted = (Filters & { task?: string }) | Instance;
 /** The filters of a directory's watch, and which of the watch's instances it takes. */
 export interface Target {
   filters: Filters;
-  admits(instance: Instance): boolean;
+  /** `admitted` is the state of the instance before a change, if the directory took that. */
+  admits(instance: Instance, admitted: Instance | undefined): boolean;
 }
 
 /** Fails with a `TypeError` if no later attempt could work either. */
@@ -35,11 +36,15 @@ export async function findTarget(
   search: (task: string, filters: Filters) => Promise<Match[]>,
 ): Promise<Target> {
   const filters = filtersOf(wanted);
-  if ("lease" in wanted) return { filters, admits: (each) => isReplica(each, wanted) };
+  if ("lease" in wanted)
+    return { filters, admits: (each, admitted) => hasSameTraits(each, admitted) || isReplica(each, wanted) };
   if (wanted.task === undefined) return { filters, admits: () => true };
   const [match] = await search(wanted.task, filters);
   if (!match || match.weak) {
     throw nobodyFits(`no instance can do "${wanted.task}"${match ? `; ${match.name} fits only weakly` : ""}`);
   }
-  return { filters: { ...filters, name: match.name }, admits: (each) => servesTask(each, match) };
+  return {
+    filters: { ...filters, name: match.name },
+    admits: (each, admitted) => hasSameTraits(each, admitted) || servesTask(each, match),
+  };
 }

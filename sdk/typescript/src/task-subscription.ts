@@ -1,6 +1,8 @@
 // A subscription to an A2A task is a call, unless the task waits for its caller. That may take days.
 
 import type { IncomingMessage, ServerResponse } from "node:http";
+import { EventSplitter } from "./event-splitter.js";
+import { ANSWER_BYTES_MAX } from "./limits.js";
 import { overhearBody, parseBody } from "./request-body.js";
 
 /** A subscription names little more than its task, so a larger body is not kept. */
@@ -25,16 +27,23 @@ export function followTask(
   if (!isSubscription && request.method !== "POST") return;
   const body = overhearBody(request, REQUEST_BYTES_MAX);
   const write = response.write.bind(response) as (...values: unknown[]) => boolean;
-  let unfinishedEvent = "";
+  const splitter = new EventSplitter(ANSWER_BYTES_MAX);
   response.write = (piece: string | Uint8Array, ...rest: unknown[]): boolean => {
     const hasRoom = write(piece, ...rest);
     isSubscription ??= METHODS.includes(parseBody<{ method: string }>(body).method ?? "");
     if (!isSubscription) return hasRoom;
-    const events = (unfinishedEvent + Buffer.from(piece).toString()).split(/\r?\n\r?\n/);
-    unfinishedEvent = events.pop() ?? "";
-    for (const state of events.map(stateIn)) if (state !== undefined) onState(WAITING_STATES.includes(state));
+    for (const state of statesIn(splitter, Buffer.from(piece))) onState(WAITING_STATES.includes(state));
     return hasRoom;
   };
+}
+
+function statesIn(splitter: EventSplitter, piece: Buffer): string[] {
+  try {
+    return splitter.split(piece).flatMap(({ content }) => stateIn(content.toString()) ?? []);
+  } catch {
+    // An event that is too large to follow must still reach its caller.
+    return [];
+  }
 }
 
 /** An artifact has no state, nor has a line that only keeps the connection alive. */

@@ -4,6 +4,9 @@ import type { IncomingMessage } from "node:http";
 import { addAbortSignal } from "node:stream";
 import type { Endpoint } from "./endpoints.js";
 import { asError, hasCode, RefusedError } from "./errors.js";
+import { EventSplitter } from "./event-splitter.js";
+import { type InstanceEvent, type Known, MissingBase } from "./known.js";
+import { EVENT_BYTES_MAX, TooLarge } from "./limits.js";
 import { type Answer, STALE_MS } from "./nodes.js";
 import type { Requests } from "./requests.js";
 import { backoff, now, Scope, sleep } from "./time.js";
@@ -40,6 +43,8 @@ export class Watch implements AsyncIterable<WatchEvent> {
   readonly #scope: Scope;
   readonly #signal: AbortSignal | undefined;
   readonly #events = this.#run();
+  /** Only a directory's watch has it. */
+  #known: Known | undefined;
   #position: Position | undefined;
   #release: AbortSignal | undefined;
   #isAwaited = true;
@@ -74,6 +79,11 @@ export class Watch implements AsyncIterable<WatchEvent> {
     this.#release = signal;
   }
 
+  /** @internal Asks for short events, and completes them from this table. An instance that is gone arrives in part. */
+  keepIn(known: Known): void {
+    this.#known = known;
+  }
+
   /** @internal No program waits for the snapshot, so the release needs none. Reports each stream that fails. */
   runInBackground(onFailure: () => void): void {
     this.#isAwaited = false;
@@ -104,7 +114,8 @@ export class Watch implements AsyncIterable<WatchEvent> {
         } catch (error) {
           if (signal.aborted) break;
           // Later, a refusal may pass: a token file gets renewed, or an operator raises a quota.
-          if (error instanceof RefusedError && !this.#position) throw error;
+          if ((error instanceof RefusedError || error instanceof TooLarge) && !this.#position) throw error;
+          if (error instanceof MissingBase) this.#canResume = false;
           this.#error = asError(error);
           this.#onFailure?.();
           if (error instanceof Silence) this.#currentAt ??= now() - SILENCE_MS;
@@ -129,7 +140,11 @@ export class Watch implements AsyncIterable<WatchEvent> {
       return await this.#requests.read({
         method: "GET",
         path: this.#path,
-        headers: { accept: "text/event-stream", ...(from && { "last-event-id": `${from.epoch}-${from.revision}` }) },
+        headers: {
+          accept: "text/event-stream",
+          ...(this.#known && { "rollcall-events": "short" }),
+          ...(from && { "last-event-id": `${from.epoch}-${from.revision}` }),
+        },
         expects: "events",
         isUrgent: true,
         cluster: from?.cluster,
@@ -154,6 +169,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
       if (to !== answer.endpoint || (cluster && cluster !== endpoints.cluster)) stream.abort();
     };
     let snapshot: Instance[] | undefined = this.#canResume ? undefined : [];
+    if (snapshot) this.#known?.clear();
     const release = (): unknown => this.#keepsProcess || answer.events?.socket?.unref();
     this.#release?.addEventListener("abort", release);
     endpoints.followers.add(follower);
@@ -162,7 +178,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
       for await (const { name, id, data } of events) {
         if (stream.signal.aborted) return;
         if (name === "members") endpoints.learn(JSON.parse(data));
-        if (name === "snapshot") snapshot?.push(JSON.parse(data).service);
+        if (name === "snapshot") snapshot?.push(this.#whole(JSON.parse(data)));
         if (!["synced", "change", "bookmark"].includes(name) || (snapshot && name !== "synced")) continue;
         const [epoch = NaN, revision = NaN] = id.split("-").map(Number);
         const last = this.#position;
@@ -176,7 +192,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
         const message = JSON.parse(data);
         this.#note({ ...answer, revision }, name, message.staleness_ms);
         if (snapshot) yield { type: "snapshot", instances: snapshot };
-        else if (name === "change" && progress > 0) yield toEvent(message.update_type, message.service);
+        else if (name === "change" && progress > 0) yield this.#toEvent(message.update_type, message);
         snapshot = undefined;
       }
     } catch (error) {
@@ -186,6 +202,17 @@ export class Watch implements AsyncIterable<WatchEvent> {
       endpoints.followers.delete(follower);
       stream.abort();
     }
+  }
+
+  #whole(event: InstanceEvent): Instance {
+    return this.#known?.put(event) ?? event.service;
+  }
+
+  #toEvent(type: Present | Absent, event: InstanceEvent): WatchEvent {
+    if (type !== "left" && type !== "deregistered" && type !== "expired")
+      return { type, instance: this.#whole(event), isGone: false };
+    this.#known?.delete(event.service.id);
+    return { type, instance: event.service, isGone: true };
   }
 
   /** The stream works. The head of its response and its bookmarks say whether the node is stale. */
@@ -199,33 +226,33 @@ export class Watch implements AsyncIterable<WatchEvent> {
   }
 }
 
-function toEvent(type: Present | Absent, instance: Instance): WatchEvent {
-  const isGone = type === "left" || type === "deregistered" || type === "expired";
-  return { type, instance, isGone } as WatchEvent;
+interface ServerEvent {
+  name: string;
+  id: string;
+  data: string;
+}
+
+function parseEvent(text: string): ServerEvent {
+  const event = { name: "", id: "", data: "" };
+  for (const line of text.split(/\r?\n/)) {
+    const [, field, value = ""] = /^(event|id|data): ?(.*)$/s.exec(line) ?? [];
+    if (field === "event") event.name = value;
+    else if (field === "id") event.id = value;
+    else if (field === "data") event.data += value;
+  }
+  return event;
 }
 
 /** Parses Server-Sent Events. The time in which the consumer is busy does not count as silence. */
-async function* readEvents(stream: IncomingMessage): AsyncGenerator<{ name: string; id: string; data: string }> {
+async function* readEvents(stream: IncomingMessage): AsyncGenerator<ServerEvent> {
   const watchdog = (): ReturnType<typeof setTimeout> =>
     setTimeout(() => stream.destroy(new Silence("the stream is silent")), SILENCE_MS).unref();
   let timer = watchdog();
-  let rest = "";
-  let event = { name: "", id: "", data: "" };
+  const splitter = new EventSplitter(EVENT_BYTES_MAX);
   try {
-    for await (const chunk of stream.setEncoding("utf8")) {
+    for await (const chunk of stream) {
       clearTimeout(timer);
-      const lines = (rest + chunk).split(/\r?\n/);
-      rest = lines.pop() ?? "";
-      for (const line of lines) {
-        const [, field, value = ""] = /^(event|id|data): ?(.*)$/s.exec(line) ?? [];
-        if (field === "event") event.name = value;
-        else if (field === "id") event.id = value;
-        else if (field === "data") event.data += value;
-        else if (line === "") {
-          yield event;
-          event = { name: "", id: "", data: "" };
-        }
-      }
+      for (const { content } of splitter.split(chunk)) yield parseEvent(content.toString());
       timer = watchdog();
     }
   } finally {

@@ -122,6 +122,38 @@ export async function serve(test, handler) {
   return server;
 }
 
+/** An instance as a node shows it. */
+export function instance(id, members) {
+  const empty = { tags: [], capabilities: [], metadata: {} };
+  return {
+    id,
+    name: "web",
+    url: "http://a",
+    status: "active",
+    weight: 1,
+    revision: 7,
+    lease: { id: 1 },
+    ...empty,
+    ...members,
+  };
+}
+
+/** The events of a watch that begins with these instances. */
+export function snapshot(instances, revision = 7) {
+  const events = instances.map((service) => `event: snapshot\ndata: ${JSON.stringify({ service })}\n\n`);
+  return `${events.join("")}event: synced\nid: 0-${revision}\ndata: {}\n\n`;
+}
+
+/** A stub that answers only watches. `begin` gets the number of earlier `requests`, and `push` continues the last. */
+export async function streamingNode(test, begin) {
+  const server = await serve(test, (request, response) => {
+    response.writeHead(200, { "content-type": "text/event-stream" }).write(begin(server.requests.length));
+    server.requests.push(request);
+    server.push = (events) => response.write(events);
+  });
+  return Object.assign(server, { requests: [] });
+}
+
 /** Returns the README's first example with this text. */
 export function example(text) {
   const blocks = readFileSync(join(HOME, "README.md"), "utf8").matchAll(/```js\n(.*?)```/gs);

@@ -58,7 +58,7 @@ class Stage:
 
     def __post_init__(self) -> None:
         self.directory.mkdir(parents=True)
-        self.token = self.cluster.create_token("--role", "agent", tenant=self.tenant)
+        self.token = self.cluster.create_token("--role", "agent", "--service", "*", tenant=self.tenant)
 
     def block(self, name: str, port: int) -> str:
         """Returns a block of the manual, for this port of loopback."""

@@ -45,7 +45,8 @@ class Suite:
 
 def run_suite(suite: Suite, chosen: Sequence[str], manual: Manual, program: Path, logs: Path) -> list[Verdict]:
     """Returns a verdict for each chosen scenario, or one that says why the cluster did not start."""
-    cluster = Cluster(suite.node_program() if suite.node_program else program, logs / "cluster", is_secure=True)
+    node_program = suite.node_program() if suite.node_program else program
+    cluster = Cluster(node_program, logs / "cluster", is_secure=True, is_previous_release=node_program != program)
 
     def judge(name: str, step: Callable[[Verdict], None]) -> Verdict:
         verdict = Verdict(suite.name, name, {})

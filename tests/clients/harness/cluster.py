@@ -111,10 +111,11 @@ class Cluster:
     tls: ssl.SSLContext
     admin_token: str
 
-    def __init__(self, program: Path, directory: Path, *, is_secure: bool) -> None:
+    def __init__(self, program: Path, directory: Path, *, is_secure: bool, is_previous_release: bool = False) -> None:
         self.program = program
         self.directory = directory
         self.is_secure = is_secure
+        self._is_previous_release = is_previous_release
         self.ca_file = directory / "prod/client-ca.pem"
         self.nodes = [Node(name, self) for name in ["n1", "n2", "n3"]]
 
@@ -133,8 +134,6 @@ class Cluster:
                 kept = [line for line in lines if not line.startswith(("tls_", "peer_tls_", "auth", "first_token"))]
                 node.configuration.write_text("".join(kept))
         self.recover()
-        if self.is_secure:
-            self.command("tenant", "access", "set", "strict")
 
     def recover(self) -> None:
         """Thaws and starts all nodes that need it, and waits until they are ready."""
@@ -165,6 +164,9 @@ class Cluster:
         """Takes the options of `rollcall token create`."""
         if not self.is_secure:
             return NO_TOKEN
+        # At nodes of the previous release, a tenant appears by its use.
+        if not self._is_previous_release:
+            self.command("tenant", "create", tenant)
         return str(self.command("token", "create", "--tenant", tenant, *options)["token"])
 
     def ask(self, method: str, path: str, body: object = None, headers: Mapping[str, str] = {}) -> Any:

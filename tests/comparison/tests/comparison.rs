@@ -204,6 +204,18 @@ fn suite_measures_fleets_and_keeps_the_other_parts_of_the_document() {
 }
 
 #[test]
+fn suite_measures_large_agents_whose_directories_get_short_events() {
+    let output = directory();
+    assert_success(&suite(&output, &["--only", "large-agents"], |_| ()));
+    let document = text(&output, "BENCHMARKS.md");
+    assert!(!document.contains("failed") && !document.contains("not measured"), "{document}");
+    assert_eq!(row(&document, "with large agents: expired leases")[2], "0");
+    let size = row(&document, "with large agents: size of a change for a directory")[2].replace(',', "");
+    // Half of the changes are those of the large agent, whose whole instance has 500 KB.
+    assert!(size.trim_end_matches(" B").parse::<u32>().is_ok_and(|bytes| bytes < 100_000), "{document}");
+}
+
+#[test]
 fn failed_measurements_are_in_the_document() {
     let output = directory();
     let missing = |command: &mut Command| {

@@ -23,6 +23,9 @@ KINDS: dict[str, Callable[[Message], bool]] = {
     "watches": lambda request: "/watch" in request.line and "name=orders" in request.line,
     "resumed watches": lambda request: KINDS["watches"](request) and "last-event-id" in request.headers,
     "new watches": lambda request: KINDS["watches"](request) and "last-event-id" not in request.headers,
+    "new directories": lambda request: (
+        "/watch" in request.line and "name=counter" in request.line and "last-event-id" not in request.headers
+    ),
 }
 """The kinds of requests that a step can name."""
 

@@ -13,7 +13,7 @@ from pathlib import Path
 DEADLINE = 60
 """Seconds for one condition. That is far longer than any takes."""
 
-DNS_NAME = "rollcall.test"
+DNS_NAME = "nodes.internal"
 
 _reservations: list[socket.socket] = []
 _hosts = (f"127.77.{number // 250}.{number % 250 + 1}" for number in itertools.count())

@@ -107,7 +107,8 @@ async fn set_up(network: Network, host_names: HostNames, directory: &Path, seed:
         idle_connections: Vec::new(),
     };
     stage.configure("/api/issuers/drill", Some(json!({"url": issuer::URL}))).await;
-    let rule = json!({"issuer": "drill", "audience": issuer::AUDIENCE, "tenant": "default", "role": "agent"});
+    let rule = json!({"issuer": "drill", "audience": issuer::AUDIENCE, "match": {"sub": "*"},
+        "tenant": "default", "role": "agent", "services": ["*"]});
     stage.configure("/api/binding-rules/drill", Some(rule)).await;
     stage
 }

@@ -77,12 +77,14 @@ impl World {
         let endpoints = match given {
             Given::AllFrom(first) => {
                 command.env("ROLLCALL_FIXED_ENDPOINTS", "true");
-                self.nodes_from(first).join(",")
+                self.nodes_from(first)
             }
-            Given::All => self.nodes.join(","),
-            Given::Only(node) => self.nodes[node % NODES].clone(),
+            Given::All => self.nodes_from(0),
+            Given::Only(node) => vec![self.nodes[node % NODES].as_str()],
         };
-        command.env("ROLLCALL_ENDPOINTS", endpoints).env("ROLLCALL_TOKEN", TOKEN);
+        // The nodes have tokens and no TLS.
+        let urls: Vec<_> = endpoints.iter().map(|address| format!("http://{address}")).collect();
+        command.env("ROLLCALL_ENDPOINTS", urls.join(",")).env("ROLLCALL_TOKEN", TOKEN);
         command.env("NO_PROXY", "*");
         command
     }

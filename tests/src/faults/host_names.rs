@@ -1,4 +1,4 @@
-//! Host names for the peer ports, which can lead to the wrong nodes.
+//! Host names for the nodes, which can lead to the wrong nodes.
 
 use std::{fs, io};
 
@@ -50,7 +50,15 @@ impl HostNames {
     /// nodes which have exchanged their addresses, and names that have not followed yet.
     pub fn shift(&self, places: usize) {
         let addresses = self.addresses.iter().cycle().skip(places).take(self.addresses.len());
-        let lines = addresses.enumerate().map(|(number, address)| format!("{address} peer-{number}.example\n"));
+        self.write(addresses.enumerate().map(|(number, address)| format!("{address} peer-{number}.example\n")));
+    }
+
+    /// Gives the nodes these names instead, in their order.
+    pub fn set(&self, names: &[&str]) {
+        self.write(self.addresses.iter().zip(names).map(|(address, name)| format!("{address} {name}\n")));
+    }
+
+    fn write(&self, lines: impl Iterator<Item = String>) {
         fs::write(&self.file, format!("127.0.0.1 localhost\n{}", lines.collect::<String>()))
             .expect("a writable file");
     }

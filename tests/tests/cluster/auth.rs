@@ -3,7 +3,8 @@
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use rollcall_tests::{Cluster, rollcall, succeeds, wait_until};
+use reqwest::Method;
+use rollcall_tests::{Cluster, Node, rollcall, succeeds, wait_for, wait_until};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -34,8 +35,10 @@ async fn cluster_with_tokens_works() {
         let arguments = [&["token", "create"], arguments].concat();
         succeeds(user(&cluster, &admin, &arguments)).trim().to_owned()
     };
-    let agent = create(&["--role", "agent", "--tenant", "acme"]);
-    let other = create(&["--role", "agent", "--tenant", "acme", "--ttl", "1h", "--description", "another"]);
+    succeeds(user(&cluster, &admin, &["tenant", "create", "acme"]));
+    let agent = create(&["--role", "agent", "--tenant", "acme", "--exact-service", "web"]);
+    let other =
+        create(&["--role", "agent", "--tenant", "acme", "--service", "*", "--ttl", "1h", "--description", "another"]);
     let reader = create(&["--role", "reader", "--tenant", "acme"]);
     let register = |id: &str| [&["register", "--id", id][..], &WEB].concat().join(" ");
     let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
@@ -90,6 +93,71 @@ async fn cluster_with_tokens_works() {
         }
     }
     node_asks_the_leader_about_an_unknown_token(cluster).await;
+}
+
+#[tokio::test]
+async fn p10_one_node_turns_auth_on_and_only_an_administrator_ends_it() {
+    let mut cluster = Cluster::start(3).await;
+    let open = cluster.nodes[2].api.clone();
+    let create =
+        async |terms| open.post("/api/tokens", &terms).await.ok()["token"].as_str().expect("a token").to_owned();
+    let admin = create(json!({ "role": "admin", "tenant": "*" })).await;
+    let reader = create(json!({ "role": "reader" })).await;
+    let agent = create(json!({ "role": "agent", "exact_services": ["web"] })).await;
+    let web = json!({ "id": "web-1", "name": "web", "url": "http://a", "ttl_ms": 600_000 });
+    open.post("/api/services/register", &web).await.ok();
+    open.clone().with_tenant("shop").register("cart-1", 600_000).await;
+    let watch = open.request(Method::GET, "/api/services/watch").timeout(DEADLINE).send().await.expect("a stream");
+    let restart = async |node: &mut Node, auth: Option<&str>| {
+        node.kill9();
+        node.set_variable("ROLLCALL_AUTH", auth);
+        node.start();
+        node.ready(DEADLINE).await;
+    };
+
+    // The second node is frozen meanwhile, and the fourth one joins with default settings.
+    cluster.nodes[1].stop();
+    restart(&mut cluster.nodes[0], Some("true")).await;
+    watch.text().await.expect("a stream that has no token ends");
+    let (frozen, report) = (&cluster.nodes[1], json!({ "status": "error" }));
+    let thaw = async {
+        // The node cannot tell a shorter time from a pause between the leader's messages.
+        wait_for(Duration::from_secs(2)).await;
+        frozen.cont();
+    };
+    let (reported, ()) = tokio::join!(frozen.api.post("/api/services/web-1/heartbeat", &report), thaw);
+    assert!([401, 503].contains(&reported.status), "{} {}", reported.status, reported.body);
+    let mut fourth = Node::new(cluster.directory(), "fourth", vec!["--node-role=learner".to_owned()]);
+    fourth.set_join(&cluster.nodes[0].peer_address());
+    fourth.start();
+    for node in cluster.nodes.iter().chain([&fourth]) {
+        wait_until("the node asks for a token", DEADLINE, || async {
+            let made = node.api.try_post("/api/tokens", &json!({ "role": "admin", "tenant": "*" })).await.ok()?;
+            assert!([401, 503].contains(&made.status), "{} {}", made.status, made.body);
+            (made.status == 401).then_some(())
+        })
+        .await;
+        node.ready(DEADLINE).await;
+        let api = |token: &str| node.api.clone().with_token(token);
+        assert_eq!(api(&reader).ids("").await.expect("a list"), ["web-1"]);
+        api(&agent).post("/api/services/web-1/heartbeat", &json!({})).await.ok();
+        assert_eq!(api(&admin).with_tenant("shop").get("/api/access").await.ok()["mode"], "strict");
+    }
+
+    let endpoint = cluster.nodes[2].client_address();
+    let end_auth = |token: &str| {
+        let mut command = rollcall();
+        command.args(["cluster", "end-auth", "--endpoint", &endpoint, "--token", token]);
+        command
+    };
+    assert!(fails(end_auth(&admin), 4).contains("has the setting `auth`"));
+    restart(&mut cluster.nodes[0], None).await;
+    assert_eq!(cluster.nodes[0].api.get("/api/services").await.refused(401), "token_missing");
+    fails(end_auth(&agent), 5);
+    // On a busy machine, a member may not answer in time.
+    wait_until("auth ends", DEADLINE, || async { end_auth(&admin).output().ok()?.status.success().then_some(()) })
+        .await;
+    assert_eq!(open.ids("").await.expect("a list"), ["web-1"]);
 }
 
 #[tokio::test]

@@ -24,7 +24,7 @@ impl Site {
         let issuer = format!("issuer set {issuer} --url {ISS} --jwks-url {}", server.url);
         let site = Self { cluster, key, _server: server };
         site.run(&issuer).await;
-        site.run("tenant access set strict --tenant shop").await;
+        site.run("tenant create shop").await;
         site
     }
 
@@ -104,7 +104,10 @@ async fn rule_for_an_agent_in_kubernetes_gives_its_card_and_skills_to_no_other_a
 #[tokio::test]
 async fn audience_is_read_only_from_the_claim_that_the_rule_names() {
     let site = Site::start("cognito").await;
-    site.run("binding-rule set a --issuer cognito --audience CLIENT_ID --bind-tenant shop --role reader").await;
+    site.run(
+        "binding-rule set a --issuer cognito --audience CLIENT_ID --match sub=s --bind-tenant shop --role reader",
+    )
+    .await;
     let token =
         |claim: &str, value: &str| site.caller(json!({"sub": "s", claim: value, "scope": "a rollcall/write"}));
     assert_eq!(register(&token("client_id", "CLIENT_ID"), "billing").await, 401);
@@ -154,24 +157,5 @@ async fn only_scope_and_scp_match_by_their_words() {
     for (scope, role) in [("read write", "agent"), ("read other", "reader")] {
         let caller = site.caller(json!({"aud": "a", "sub": "s", "scope": scope}));
         assert_eq!(caller.get("/api/whoami").await.ok()["role"], role, "{scope}");
-    }
-}
-
-#[tokio::test]
-async fn rule_without_a_condition_gets_a_warning_when_it_is_set_and_listed() {
-    let site = Site::start("i").await;
-    for (flags, warns) in [
-        ("--issuer i --audience a --bind-tenant '*'", true),
-        ("--issuer i --audience a --bind-tenant shop --service '${sub}'", true),
-        ("--issuer i --audience a --bind-tenant shop --match 'sub=*' --match 'ref=${ref}' --match aud=a", true),
-        ("--certificate --bind-tenant shop", true),
-        ("--issuer i --audience a --bind-tenant shop --match 'sub=repo:acme/*'", false),
-        ("--issuer i --audience a --bind-tenant '${/kubernetes.io/namespace}'", false),
-        ("--issuer i --audience a --bind-tenant '${environment}' --match 'repository=*/*'", true),
-    ] {
-        for command in [&format!("binding-rule set r --role admin {flags}"), "binding-rule list"] {
-            let output = site.run(command).await;
-            assert_eq!(output.contains("the rule has no condition"), warns, "{flags}: {output}");
-        }
     }
 }

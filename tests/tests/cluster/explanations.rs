@@ -113,7 +113,7 @@ async fn reader_sees_the_cause_that_decides() {
     admin.runs("maintenance on a --reason disk");
     reader.reads("get a", 0, &["an operator ordered maintenance: disk\n"]).await;
 
-    let agent = admin.runs("token create --role agent --tenant default");
+    let agent = admin.runs("token create --role agent --service *");
     let api = cluster.nodes[0].api.clone().with_token(agent.trim());
     for path in ["register", "maintenance/c?enable=true&reason=upgrade"] {
         let request = api.request(Method::PUT, &format!("/v1/agent/service/{path}"));
@@ -173,6 +173,7 @@ async fn history_says_why_an_instance_is_gone() {
 #[tokio::test]
 async fn p10_failed_pick_counts_only_what_the_caller_may_see() {
     let (_cluster, admin, reader) = User::with_tokens(&[]).await;
+    admin.runs("tenant create other");
     let states = ["error", "error", "offline", "maintenance --visibility private", "active --tenant other"];
     for (n, state) in states.iter().enumerate() {
         admin.registers(&format!("ocr-{n}"), &format!("--capability scan --status {state}"));

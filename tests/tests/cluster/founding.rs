@@ -338,14 +338,14 @@ async fn given_token_works_when_auth_comes_later_and_stays_revoked() {
         assert_eq!(refusal.refused(401), "token_missing");
         refusal.body["detail"].to_string()
     };
-    node.api.post("/api/tokens", &json!({ "role": "agent", "tenant": "default" })).await.ok();
+    node.api.post("/api/tokens", &json!({ "role": "reader" })).await.ok();
     node.add_argument("--auth");
     assert!(restart(node).await.contains("rollcall token reset"));
 
     node.set_variable("ROLLCALL_FIRST_TOKEN", Some(&token()));
     node.set_token(&token());
     assert!(!restart(node).await.contains("reset"));
-    node.api.delete(&format!("/api/tokens/{}", "1".repeat(16))).await.ok();
+    node.api.delete(&format!("/api/tokens/{}?force=true", "1".repeat(16))).await.ok();
     assert!(restart(node).await.contains("rollcall token reset"));
     assert_eq!(node.api.get("/api/tokens").await.refused(401), "token_revoked");
 }

@@ -24,7 +24,7 @@ async fn set_issuer(node: &Node, jwks_url: &str) -> Value {
 async fn start_with_issuer(server: &KeyServer) -> Cluster {
     let cluster = start(&[]).await;
     assert_eq!(set_issuer(&cluster.nodes[0], &server.url).await, json!({ "changed": true }));
-    let rule = json!({ "issuer": "i", "audience": "rollcall", "tenant": "shop", "role": "agent" });
+    let rule = json!({ "issuer": "i", "audience": "rollcall", "match": { "sub": "cart" }, "tenant": "shop", "role": "agent" });
     put(&cluster.nodes[0], "/api/binding-rules/r", rule).await;
     cluster
 }
@@ -94,7 +94,11 @@ async fn p18_keys_of_the_setting_survive_restarts_and_count_only_for_their_url()
     let (old, new) = (SigningKey::new("old"), SigningKey::new("new"));
     let server = KeyServer::start(&[&old]).await;
     let mut cluster = start(&["--snapshot-entries", "2"]).await;
-    cluster.nodes.iter_mut().for_each(|node| node.set_variable("ROLLCALL_JWT_JWKS_URL", Some(&server.url)));
+    for node in &mut cluster.nodes {
+        node.set_variable("ROLLCALL_JWT_JWKS_URL", Some(&server.url));
+        node.set_variable("ROLLCALL_JWT_ISSUER", Some(ISS));
+        node.set_variable("ROLLCALL_JWT_AUDIENCE", Some("rollcall"));
+    }
     cluster.restart_all().await;
     rotate_and_restart(&mut cluster, &server, [&old, &new]).await;
 

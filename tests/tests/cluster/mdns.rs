@@ -73,11 +73,20 @@ async fn announced_cluster() -> Cluster {
     let events = listener.browse_cache("_rollcall._tcp.local.").expect("mDNS runs");
     let cluster = Cluster::start_with(1, &["--mdns"]).await;
     let is_new = |port: u16| cluster.nodes[0].client_address().ends_with(&format!(":{port}"));
-    wait_until("the node announces itself", DEADLINE, || async {
-        events.try_iter().find(|event| matches!(event, ServiceEvent::ServiceResolved(node) if is_new(node.port)))
+    let host = wait_until("the node announces itself", DEADLINE, || async {
+        events.try_iter().find_map(|event| match event {
+            ServiceEvent::ServiceResolved(node) if is_new(node.port) => Some(node.host),
+            _ => None,
+        })
     })
     .await;
     drop(listener.shutdown());
+    let api = &cluster.nodes[0].api;
+    wait_until("the node answers to the announced name", DEADLINE, || async {
+        let answer = api.send(api.request(reqwest::Method::GET, "/api/services").header("host", &host)).await.ok()?;
+        (answer.status == 200).then_some(())
+    })
+    .await;
     cluster
 }
 

@@ -31,8 +31,9 @@ fn fails(mut command: Command, code: i32) -> String {
     error
 }
 
-fn create_token(cluster: &Cluster, line: &str) -> String {
-    succeeds(user(cluster, cluster.token(), &format!("token create {line}"))).trim().to_owned()
+fn create_token(cluster: &Cluster, tenant: &str, line: &str) -> String {
+    succeeds(user(cluster, cluster.token(), &format!("tenant create {tenant}")));
+    succeeds(user(cluster, cluster.token(), &format!("token create --tenant {tenant} {line}"))).trim().to_owned()
 }
 
 fn registration(id: &str) -> Value {
@@ -53,8 +54,8 @@ async fn quotas_hold_at_every_node() {
 
 async fn p2_a_quota_is_counted_exactly_by_all_nodes_together_and_outlives_them(mut cluster: Cluster) {
     let admin = cluster.token().to_owned();
-    let acme = create_token(&cluster, "--role agent --tenant acme");
-    let other = create_token(&cluster, "--role agent --tenant umbrella");
+    let acme = create_token(&cluster, "acme", "--role agent --service *");
+    let other = create_token(&cluster, "umbrella", "--role agent --service *");
     let quota = "--tenant acme tenant quota set --registrations 5 --requests-per-second 1000000";
     assert!(succeeds(user(&cluster, &admin, quota)).contains("registrations         5"));
     let apis: Vec<Api> = cluster.nodes.iter().map(|node| node.api.clone().with_token(&acme)).collect();
@@ -115,8 +116,8 @@ async fn p2_a_quota_is_counted_exactly_by_all_nodes_together_and_outlives_them(m
 }
 
 async fn p3_a_tenant_that_floods_every_node_keeps_its_leases_and_disturbs_nobody(cluster: &Cluster) {
-    let loud = create_token(cluster, "--role agent --tenant loud");
-    let other = create_token(cluster, "--role agent --tenant quiet");
+    let loud = create_token(cluster, "loud", "--role agent --service *");
+    let other = create_token(cluster, "quiet", "--role agent --service *");
     let quota = "--tenant loud tenant quota set --requests-per-second 5";
     succeeds(user(cluster, cluster.token(), quota));
     cluster.catch_up().await;
@@ -194,15 +195,16 @@ async fn cluster_works_with_all_security_features() {
     let mut cluster = Cluster::start_with_auth(3).await;
     let admin = cluster.token().to_owned();
     succeeds(user(&cluster, &admin, "cluster wait --ready --voters 3"));
+    succeeds(user(&cluster, &admin, "tenant create acme"));
     succeeds(user(&cluster, &admin, "--tenant acme signatures accepted"));
     succeeds(user(&cluster, &admin, "--tenant acme tenant quota set --registrations 4 --bytes 100000 --watchers 8"));
-    let agent = create_token(&cluster, "--role agent --tenant acme");
-    let other = create_token(&cluster, "--role agent --tenant acme");
-    let reader = create_token(&cluster, "--role reader --tenant acme");
-    let narrow = create_token(&cluster, "--role agent --tenant acme --service mail-");
-    let stranger = create_token(&cluster, "--role agent --tenant umbrella");
-    let short = create_token(&cluster, "--role reader --tenant acme --ttl 1s");
-    let revoked = create_token(&cluster, "--role reader --tenant acme");
+    let agent = create_token(&cluster, "acme", "--role agent --service *");
+    let other = create_token(&cluster, "acme", "--role agent --service *");
+    let reader = create_token(&cluster, "acme", "--role reader");
+    let narrow = create_token(&cluster, "acme", "--role agent --service mail-");
+    let stranger = create_token(&cluster, "umbrella", "--role agent --service *");
+    let short = create_token(&cluster, "acme", "--role reader --ttl 1s");
+    let revoked = create_token(&cluster, "acme", "--role reader");
     succeeds(user(&cluster, &admin, &format!("token revoke {}", revoked.split('-').nth(1).expect("an id"))));
 
     let key = cluster.directory().join("ann.pem").display().to_string();

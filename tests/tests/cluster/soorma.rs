@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use rollcall_tests::{Cluster, Missing, python_command, python_tool, run_program, skip, workspace};
+use serde_json::json;
 
 const SECRET: &str = "dev-identity-signing-key";
 
@@ -109,14 +110,25 @@ async fn p10_the_tokens_of_the_sdk_keep_tenants_apart() {
     if python().is_none() {
         return skip_sdk();
     }
-    let cluster = Cluster::start_with(3, &["--jwt-secret", SECRET]).await;
+    let cluster = Cluster::start_with_auth_in(&std::env::temp_dir(), 3, &["--jwt-secret", SECRET], false).await;
+    // These tokens have no scopes, so their agents can register only in open tenants.
+    for tenant in ["red", "blue", "acme"] {
+        cluster.nodes[0].api.post("/api/tenants", &json!({ "name": tenant, "mode": "open" })).await.ok();
+    }
     Scenario::start("tenants", &cluster).finish();
+    run_example(&cluster, Some(token_of_the_page())).await;
 }
 
-async fn example_runs(cluster: &Cluster) {
+/// The token that the page about Soorma gives to the example.
+fn token_of_the_page() -> &'static str {
+    let page = include_str!("../../../docs/protocols/SOORMA.md");
+    page.lines().find_map(|line| line.strip_prefix("export SOORMA_TOKEN=")).expect("the page has a token")
+}
+
+async fn run_example(cluster: &Cluster, token: Option<&str>) {
     let url = |index: usize| format!("http://{}", cluster.nodes[index].client_address());
     let mut example = python_command(&workspace().join("examples/soorma/run"));
-    example.args([url(0), url(1)]);
+    example.args([url(0), url(1)]).envs(token.map(|token| ("SOORMA_TOKEN", token)));
     let text = run_program(example).await;
     let lines: Vec<_> = text.lines().collect();
     let [registered, found, valid, invalid, left] = lines[..] else { panic!("{text}") };
@@ -124,6 +136,10 @@ async fn example_runs(cluster: &Cluster) {
     assert_eq!(found, "parts-1 (parts-inventory-worker 1.0.0) takes parts.check.requested on action-requests");
     assert!(valid.ends_with("is valid") && invalid.contains("is not valid: "), "{text}");
     assert_eq!(left, "parts-1 has left");
+}
+
+async fn example_runs(cluster: &Cluster) {
+    run_example(cluster, None).await;
     let api = &cluster.nodes[2].api;
     assert_eq!(api.get("/v1/agents").await.ok()["count"], 0);
     // The agent's definitions stay until a client removes them.

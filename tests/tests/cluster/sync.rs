@@ -109,6 +109,28 @@ pub(crate) async fn says(output: &Path, text: &str) {
 }
 
 #[tokio::test]
+async fn hidden_instances_are_copied_only_without_auth() {
+    let parent = std::env::temp_dir();
+    let closed = Cluster::start_with_auth_in(&parent, 1, &[], false);
+    let (consul, open, closed) = tokio::join!(Cluster::start(1), Cluster::start(1), closed);
+    let url = format!("http://{}", consul.nodes[0].client_address());
+    let visibilities = ["public", "internal", "restricted", "private"];
+    for (cluster, copied) in [(&open, &visibilities[..]), (&closed, &visibilities[..2])] {
+        for visibility in visibilities {
+            let web = json!({
+                "id": visibility, "name": "web", "url": "http://a", "visibility": visibility, "ttl_ms": 600_000,
+            });
+            cluster.nodes[0].api.post("/api/services/register", &web).await.ok();
+        }
+        let mut dry_run = command(&cluster.nodes[0].client_address(), &url, &["--dry-run"]);
+        dry_run.envs(cluster.credentials().1.map(|token| ("ROLLCALL_TOKEN", token)));
+        let steps = succeeds(dry_run);
+        let is_copied = |id: &&str| steps.contains(&format!("rollcall:default:{id}"));
+        assert_eq!(Vec::from_iter(visibilities.into_iter().filter(is_copied)), copied, "{steps}");
+    }
+}
+
+#[tokio::test]
 async fn copies_follow_their_originals_in_both_directions() {
     let registries = Registries::start().await;
     let (consul, rollcall) = (registries.consul(), registries.rollcall());

@@ -153,6 +153,7 @@ async fn odd_instances_are_copied_without_the_secrets_of_their_checks() {
     let cases = [
         ("long".to_owned(), json!(["a", long_tag, "two\nlines", "z"]), json!(["a", "z"]), "the tag \"rule=rrr"),
         ("many".to_owned(), json!(many), json!(many[..66]), "the tag \"t69\" (tags_max is 66)"),
+        ("secret".to_owned(), json!(["db=redis://:s3cret@db", "y"]), json!(["y"]), "the tag \"db=redis:\""),
         ("huge".to_owned(), json!(["a", "h".repeat(70_000)]), json!(["a"]), "the registration is too large"),
         (format!("{long_id}1"), json!(["one"]), json!(["one"]), "the end of its id"),
         (format!("{long_id}2"), json!(["two"]), json!(["two"]), "the end of its id"),
@@ -169,7 +170,9 @@ async fn odd_instances_are_copied_without_the_secrets_of_their_checks() {
         })
     };
     for (id, tags, ..) in &cases {
-        put(&agent, "/v1/agent/service/register", &service(id, "odd", tags)).await;
+        let mut service = service(id, "odd", tags);
+        service["Meta"]["db"] = "postgres://app:s3cret@db/x".into();
+        put(&agent, "/v1/agent/service/register", &service).await;
     }
     let (_process, output) = registries.run(0, "process", &[]);
     let copies = wait_until("each instance has a copy", DEADLINE, || async {

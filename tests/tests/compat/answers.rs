@@ -5,6 +5,8 @@ use reqwest::header::CONTENT_TYPE;
 use rollcall_tests::{Answer, Api};
 use serde_json::Value;
 
+use crate::breaks::with_jwt_claims;
+
 /// The largest allowed difference between two values in milliseconds that depend on the time. A rule in
 /// `expected.json` has the same number.
 const DIFFERENCE_MS_MAX: i64 = 600_000;
@@ -73,6 +75,8 @@ impl Rules {
                 for (name, expected) in expected.iter().filter(|(name, _)| !self.ignored.contains(name)) {
                     let at = if at.is_empty() { name.clone() } else { format!("{at}.{name}") };
                     match found.get(name) {
+                        // Nodes of 0.6 and before gave every reader the token of an instance.
+                        None if at == "auth.token" || at.ends_with(".auth.token") => {}
                         None => differences.push(format!("{at} is missing")),
                         Some(found) if is_own_card && name == "version" && found == env!("CARGO_PKG_VERSION") => {}
                         Some(found) if self.may_differ(&at, name, expected, found) => {}
@@ -161,13 +165,18 @@ fn as_recorded(value: &Value) -> String {
 async fn send(api: &Api, described: &Value) -> Answer {
     let (text, mut api) = (|name: &str| described[name].as_str(), api.clone());
     if let Some(token) = text("token") {
-        api = api.with_token(token);
+        api = api.with_token(&with_jwt_claims(token));
     }
     if let Some(tenant) = text("tenant") {
         api = api.with_tenant(tenant);
     }
     let method = text("method").map_or(Method::GET, |method| method.parse().expect("a method"));
-    let mut request = api.request(method.clone(), text("path").expect("a path"));
+    let mut path = text("path").expect("a path").to_owned();
+    // This is the upgrade step for a card, which was `public` by default until 0.6.
+    if method == Method::POST && path.starts_with("/a2a/agents?") {
+        path.push_str("&visibility=public");
+    }
+    let mut request = api.request(method.clone(), &path);
     if method != Method::GET {
         request = request.header(CONTENT_TYPE, "application/json").body(as_recorded(&described["body"]));
     }

@@ -1,10 +1,14 @@
 //! What the previous release accepted, and the current program refuses on purpose. Each error must name the successor.
 //! The other tests take the upgrade steps from here, and so show that nothing else breaks.
 
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::net::TcpListener;
 use std::process::Command;
 
-use rollcall_tests::rollcall;
+use jsonwebtoken::{DecodingKey, EncodingKey, Validation};
+use rollcall_tests::{Api, rollcall};
+use serde_json::{Value, json};
 
 use crate::command_line::configuration_directory;
 use crate::releases::LAST_RELEASE;
@@ -27,6 +31,55 @@ const VARIABLE: (&str, &str) = ("ROLLCALL_SOORMA_ORIGINS", "ROLLCALL_ALLOWED_ORI
 
 /// The removed way to run a program, and its successor.
 const WRAPPER: (&str, &str) = ("register --name web --url urn:web --keep-alive -- true", "`rollcall run`");
+
+/// The recorded configuration with public keys alone.
+const PUBLIC_KEYS_FILE: &str = "fetched-keys.toml";
+
+/// The claims that public keys now need, each with its setting, and with its value in the recorded tokens of those keys.
+const JWT_CLAIMS: [(&str, &str, &str); 2] = [("iss", "jwt_issuer", "any"), ("aud", "jwt_audience", "rollcall")];
+
+/// `jwt_secret` of the recorded clusters.
+const JWT_SECRET: &[u8] = b"a secret that signs identities";
+
+/// The lines that a recorded configuration file needs for its public keys.
+pub(crate) fn jwt_lines(file_name: &OsStr) -> String {
+    let needed = JWT_CLAIMS.iter().filter(|_| file_name == PUBLIC_KEYS_FILE);
+    needed.map(|(_, key, value)| format!("{key} = \"{value}\"\n")).collect()
+}
+
+/// Adds the flags that the public keys of a recorded node need.
+pub(crate) fn with_jwt_flags(mut flags: Vec<String>) -> Vec<String> {
+    if flags.iter().any(|flag| flag == "--jwt-jwks-url") {
+        flags.extend(JWT_CLAIMS.map(|(_, key, value)| format!("--{}={value}", key.replace('_', "-"))));
+    }
+    flags
+}
+
+/// Those settings apply to the tokens of `jwt_secret` too, so their issuer adds the claims. Other tokens stay.
+pub(crate) fn with_jwt_claims(token: &str) -> String {
+    let key = DecodingKey::from_secret(JWT_SECRET).expect("a secret");
+    let Ok(mut signed) = jsonwebtoken::decode::<Value>(token, &key, &Validation::default()) else {
+        return token.to_owned();
+    };
+    for (claim, _, value) in JWT_CLAIMS {
+        signed.claims[claim] = value.into();
+    }
+    let key = EncodingKey::from_secret(JWT_SECRET).expect("a secret");
+    jsonwebtoken::encode(&signed.header, &signed.claims, &key).expect("a token")
+}
+
+/// Once the upgrade is finished, an administrator must create the recorded tenants of which nothing is stored.
+pub(crate) async fn create_empty_tenants(api: &Api, recorded: &Value) {
+    let answers = recorded["answers"].as_array().expect("a list");
+    let tenants: BTreeSet<&str> = answers.iter().filter_map(|answer| answer["tenant"].as_str()).collect();
+    for tenant in tenants {
+        if api.clone().with_tenant(tenant).get("/api/access").await.body["code"] == "unknown_tenant" {
+            let emptied = ["-teams-open", "-signatures-default", "-ruled-no-more"];
+            assert!(emptied.iter().any(|ending| tenant.ends_with(ending)), "the upgrade has lost {tenant}");
+            api.post("/api/tenants", &json!({ "name": tenant, "mode": "open" })).await.ok();
+        }
+    }
+}
 
 /// Replaces each removed flag, key and variable in a text of the previous release by its successor.
 pub(crate) fn with_successors(text: &str) -> String {
@@ -74,6 +127,14 @@ fn removed_setting_names_its_successor() {
     let mut serve = rollcall();
     serve.current_dir(&directory).args(["serve", "--data-dir", "data", "--listen", &address]);
     assert_error_names(serve.env(VARIABLE.0, "http://localhost:3001"), VARIABLE.1);
+}
+
+#[test]
+fn public_keys_alone_name_the_settings_that_they_need() {
+    let released_file = LAST_RELEASE.path(&format!("config/{PUBLIC_KEYS_FILE}"));
+    for (_, setting, _) in JWT_CLAIMS {
+        assert_error_names(rollcall().args(["config", "check"]).arg(&released_file), setting);
+    }
 }
 
 #[test]

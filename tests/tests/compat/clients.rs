@@ -21,6 +21,7 @@ const TTL: &str = "10s";
 pub(crate) struct Clients {
     agents: Vec<Agent>,
     watchers: Vec<(Process, PathBuf)>,
+    token: String,
 }
 
 #[derive(Debug)]
@@ -63,7 +64,7 @@ impl Clients {
             let revision = wait_until("an agent is registered", DEADLINE, || revision(&api, &id)).await;
             agents.push(Agent { id, process, revision });
         }
-        Self { agents, watchers }
+        Self { agents, watchers, token: token.to_owned() }
     }
 
     /// Registers an instance, and checks that all watchers receive it.
@@ -86,7 +87,8 @@ impl Clients {
             let found = apis[0].get(&format!("/api/services/{id}?consistency=linearizable")).await;
             assert_eq!(found.status, 404, "{id} did not deregister");
         }
-        let last = apis[0].register("last", 600_000).await;
+        // The clients' token may still register.
+        let last = apis[0].clone().with_token(&self.token).register("last", 600_000).await;
         let mut received = Vec::new();
         for (_, log) in &self.watchers {
             let changes =

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::answers::Rules;
-use crate::breaks::with_successors;
+use crate::breaks::{jwt_lines, with_successors};
 use crate::releases::LAST_RELEASE;
 
 /// Commands whose JSON output programs may read.
@@ -106,7 +106,8 @@ pub(crate) fn configuration_directory() -> TempDir {
     for file in std::fs::read_dir(LAST_RELEASE.path("config")).expect("configurations") {
         let file = file.expect("a readable directory");
         let text = std::fs::read_to_string(file.path()).expect("a text file");
-        std::fs::write(directory.path().join(file.file_name()), with_successors(&text)).expect("a copy");
+        let added = jwt_lines(&file.file_name());
+        std::fs::write(directory.path().join(file.file_name()), with_successors(&text) + &added).expect("a copy");
     }
     // The certificates of the release are valid for only a year.
     run(rollcall().current_dir(&directory).args(["tls", "init", "tls", "--node", "n1,127.0.0.1"]));

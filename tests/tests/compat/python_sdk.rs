@@ -85,7 +85,8 @@ fn sdk_of_the_previous_release_works_with_current_nodes() {
     let root = sdk.directory.path();
     let version = run(sdk.python(root).args(["-c", "import rollcall_client; print(rollcall_client.__version__)"]));
     assert_eq!(version.trim(), LAST_RELEASE.version);
-    sdk.assert_tests_pass(root, "nodes");
+    // That test registers a URL with a password, which nodes now refuse.
+    sdk.assert_tests_pass(root, "nodes and not usable_addresses");
 }
 
 #[test]

@@ -11,6 +11,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
+use crate::breaks::with_jwt_flags;
 use crate::releases::LAST_RELEASE;
 
 /// Longer than all tests with the release's clusters take together.
@@ -168,7 +169,7 @@ impl ReleaseData {
 
     fn settings(&self, name: &str) -> Vec<String> {
         let settings = self.cluster(name)["settings"].as_array().expect("settings");
-        settings.iter().map(|setting| setting.as_str().expect("a text").to_owned()).collect()
+        with_jwt_flags(settings.iter().map(|setting| setting.as_str().expect("a text").to_owned()).collect())
     }
 
     /// Moves the data directory to the node, and sets the token of its cluster.

@@ -89,6 +89,10 @@ impl Requests {
         ];
         let mut body = self.object(required, optional);
         (body["id"], body["ttl_ms"]) = (id.into(), TTL_MS.into());
+        // The default of 0.6 was `private`.
+        if body["visibility"].is_null() {
+            body["visibility"] = "internal".into();
+        }
         body
     }
 

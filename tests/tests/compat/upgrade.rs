@@ -13,6 +13,7 @@ use serde_json::json;
 
 use crate::answers;
 use crate::backups;
+use crate::breaks;
 use crate::clients::{Clients, TENANT};
 use crate::command_line;
 use crate::metrics;
@@ -42,7 +43,7 @@ async fn p1_p2_p3_p4_p9_recorded_cluster_is_upgraded_node_by_node() {
     }
     command_line::assert_same_output(&cluster.nodes[1], token, old);
 
-    upgrade(&mut cluster, token, old, async |api| renew_checked_leases(api, &data).await).await;
+    upgrade(&mut cluster, token, token, old, async |api| renew_checked_leases(api, &data).await).await;
 
     command_line::assert_same_output(&cluster.nodes[0], token, old);
     let mut backup_job = clean_command(old);
@@ -53,6 +54,7 @@ async fn p1_p2_p3_p4_p9_recorded_cluster_is_upgraded_node_by_node() {
     renew_checked_leases(&cluster.nodes[0].api, &data).await;
     assert_cannot_go_back(&mut cluster.nodes[2], old).await;
     cluster.ready().await;
+    breaks::create_empty_tenants(&cluster.nodes[0].api, &data.expected["clusters"]["trio"]).await;
     for node in &cluster.nodes {
         answers::assert_unchanged(&node.api, &data.expected, "trio").await;
     }
@@ -77,8 +79,10 @@ async fn p1_p2_p3_p4_p9_cluster_that_the_previous_release_founded_is_upgraded_no
         node.set_program(Some(old));
     }
     let mut cluster = Cluster::resume(directory, nodes.into()).await;
+    let without_scopes =
+        cluster.nodes[0].api.post("/api/tokens", &json!({ "role": "agent", "tenant": TENANT })).await.ok();
 
-    upgrade(&mut cluster, &token, old, async |_| {}).await;
+    upgrade(&mut cluster, &token, without_scopes["token"].as_str().expect("a token"), old, async |_| {}).await;
 
     assert_cannot_go_back(&mut cluster.nodes[2], old).await;
     cluster.assert_equal_digests().await;
@@ -86,10 +90,16 @@ async fn p1_p2_p3_p4_p9_cluster_that_the_previous_release_founded_is_upgraded_no
 
 /// Upgrades the nodes one after the other, goes back, upgrades them again, and finishes. Clients of both versions must
 /// not be disturbed.
-async fn upgrade(cluster: &mut Cluster, token: &str, old: &Path, before_each_restart: impl AsyncFn(&Api)) {
+async fn upgrade(
+    cluster: &mut Cluster,
+    token: &str,
+    client_token: &str,
+    old: &Path,
+    before_each_restart: impl AsyncFn(&Api),
+) {
     let apis: Vec<Api> = cluster.nodes.iter().map(|node| node.api.clone().with_tenant(TENANT)).collect();
     let endpoints: Vec<String> = cluster.nodes.iter().map(Node::client_address).collect();
-    let clients = Clients::start(cluster, token, old).await;
+    let clients = Clients::start(cluster, client_token, old).await;
     let (written, stop) = (Mutex::new(Vec::new()), AtomicBool::new(false));
     let write = async |writer: usize| {
         for n in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
@@ -138,6 +148,7 @@ async fn upgrade(cluster: &mut Cluster, token: &str, old: &Path, before_each_res
         })
         .await;
         wait_for_feature_level(&apis).await;
+        assert_only_new_tenants_are_strict(&apis[0]).await;
         assert_silent_instance_expires(&apis).await;
         stop.store(true, Ordering::Relaxed);
     };
@@ -151,6 +162,15 @@ async fn upgrade(cluster: &mut Cluster, token: &str, old: &Path, before_each_res
         assert!(lost.is_none(), "{lost:?} was acknowledged and then lost");
     }
     clients.assert_undisturbed(&apis).await;
+}
+
+async fn assert_only_new_tenants_are_strict(api: &Api) {
+    let mode = async |tenant: &str| api.clone().with_tenant(tenant).get("/api/access").await;
+    assert_eq!(mode("new").await.refused(403), "unknown_tenant");
+    api.post("/api/tenants", &json!({ "name": "new" })).await.ok();
+    for (tenant, expected) in [(TENANT, "open"), ("default", "open"), ("new", "strict")] {
+        assert_eq!(mode(tenant).await.ok()["mode"], expected, "{tenant}");
+    }
 }
 
 /// Only health checks renew the published MCP servers. Each restart delays these checks, so the leases may not survive as

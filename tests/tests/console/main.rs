@@ -9,6 +9,7 @@ use rollcall_tests::{
     Cluster, Missing, Node, enter_local_network, python_command, python_tool, rollcall, run_program, skip,
     wait_until, workspace,
 };
+use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
 
 /// Debian and other distributions give the browser different names.
 fn chromium() -> Option<PathBuf> {
@@ -34,6 +35,8 @@ impl Browser {
         let trial = Command::new("unshare").args(["--net", "ip", "link", "add", "type", "veth"]).output();
         if trial.is_ok_and(|output| output.status.success()) {
             enter_local_network().expect("a network");
+            // As root, Chromium raises its own priority, and then starves the nodes of all tests.
+            remove_capability_from_bounding_set(CapabilitySet::SYS_NICE).expect("root can give up a capability");
         }
         Some(Self { python, chromium })
     }
@@ -108,6 +111,16 @@ async fn p19_console_says_when_its_node_is_stale() {
     cluster.nodes[0].start();
     wait_until("the node answers", Duration::from_secs(120), || cluster.nodes[0].api.status()).await;
     browser.run("nodes.py", &cluster).await;
+}
+
+#[tokio::test]
+async fn foreign_page_neither_reads_nor_writes_without_auth() {
+    let Some(browser) = Browser::find() else { return };
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut node = Node::new(directory.path(), "alpha", vec!["--allowed-hosts=registry.example".to_owned()]);
+    let origin = node.client_address().replace("127.0.0.1", "http://app.example");
+    node.add_argument(&format!("--allowed-origins={origin}"));
+    browser.run("foreign_pages.py", &Cluster::bootstrap(directory, vec![node]).await).await;
 }
 
 mod kubernetes {

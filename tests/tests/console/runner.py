@@ -34,12 +34,12 @@ def watch_for_errors(context: BrowserContext, errors: list[str]) -> None:
     )
 
 
-def main() -> None:
+def main(*browser_flags: str) -> None:
     expect.set_options(timeout=DEADLINE_MS)
     errors: list[str] = []
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(
-            executable_path=os.environ["CHROMIUM"], args=["--no-sandbox", "--no-proxy-server"]
+            executable_path=os.environ["CHROMIUM"], args=["--no-sandbox", "--no-proxy-server", *browser_flags]
         )
         # Without a graphics processor, moving bars cost processor time.
         context = browser.new_context(viewport={"width": 1280, "height": 800}, reduced_motion="reduce")

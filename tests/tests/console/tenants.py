@@ -26,6 +26,7 @@ def refusal(path: str, token: str) -> tuple[int, bytes]:
 
 @scenario
 def changes_name_the_service_and_its_address(page: Page) -> None:
+    call("POST", "/api/tenants", {"name": "shop"})
     for tenant, name, zone in [("default", "web", "a"), ("default", "web", "b"), ("shop", "cart", "a")]:
         fleet.run(tenant, name, zone)
     programs["stock"] = fleet.run("shop", "stock", "b")
@@ -97,6 +98,9 @@ def drained_service_is_not_healthy(page: Page) -> None:
 
 @scenario
 def mistyped_tenant_gets_a_hint(page: Page) -> None:
+    show(page, "?tenant=shpo")
+    expect(page.get_by_role("main")).to_contain_text("This cluster has no tenant `shpo`")
+    call("POST", "/api/tenants", {"name": "shpo"})
     show(page, "?tenant=shpo")
     expect(page.get_by_role("main")).to_contain_text("The tenant shpo has no instance. Is its name right?")
     fleet.stop()

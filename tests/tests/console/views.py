@@ -35,18 +35,18 @@ def access_has_issuers_rules_and_the_mode(page: Page) -> None:
     show(page, "?view=access")
     enter_token(page, TOKEN)
     expect(region(page, "Issuers")).to_contain_text("There is no issuer")
-    expect(region(page, "Access mode")).to_contain_text("Open.")
+    expect(region(page, "Access mode")).to_contain_text("Strict.")
     url = serve({"/keys": 500})
     call("PUT", "/api/issuers/sso", {"url": url, "jwks_url": f"{url}/keys"})
     rule = {"issuer": "sso", "audience": "rollcall", "tenant": "shop", "role": "agent", "services": ["cart*"]}
     call("PUT", "/api/binding-rules/teams", rule | {"match": {"sub": MARKUP}})
-    call("PUT", "/api/access", {"mode": "strict"})
+    call("PUT", "/api/access", {"mode": "open"})
     show(page, "?view=access")
     expect(rows(page, "Issuers")).to_contain_text(f"From {url}/keysnot fetched")
     expect(rows(page, "Binding rules").get_by_role("cell")).to_have_text(
         [f"Tokens of sso for rollcallsub matches {MARKUP}", "agent in the tenant shopservices: cart*"]
     )
-    expect(region(page, "Access mode")).to_contain_text("Strict.")
+    expect(region(page, "Access mode")).to_contain_text("Open.")
     check_accessibility(page)
 
 
@@ -112,7 +112,7 @@ def reader_sees_sources_but_no_rules(page: Page) -> None:
     reader = signed_out(page).new_page()
     show(reader, "?view=access")
     enter_token(reader, call("POST", "/api/tokens", {"role": "reader", "tenant": "default"})["token"])
-    expect(region(reader, "Access mode")).to_contain_text("Strict.")
+    expect(region(reader, "Access mode")).to_contain_text("Open.")
     expect(reader.get_by_text("Only administrators of all tenants see the issuers")).to_be_visible()
     open_view(reader, "Sources")
     expect(rows(reader, "Sources")).to_have_count(4)

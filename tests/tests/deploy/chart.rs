@@ -112,6 +112,38 @@ fn chart_takes_every_option_and_refuses_other_values() {
 }
 
 #[test]
+fn chart_exposes_only_nodes_that_know_their_clients() {
+    let ingress = json!({"enabled": true, "hosts": [{"host": "a.example"}]});
+    let route = json!({"enabled": true, "parentRefs": [{"name": "gateway"}], "hostnames": ["*.b.example"]});
+    let balancer = json!({"type": "LoadBalancer"});
+    let Some(rendered) = render(&json!([
+        {"ingress": ingress},
+        {"httpRoute": route},
+        {"service": balancer},
+        {"service": {"type": "NodePort"}, "tls": {"clientCertificates": true}},
+        {"podSpec": {"hostNetwork": true}},
+        {"service": balancer, "auth": true},
+        {"service": balancer, "tls": {"enabled": true, "clientCertificates": true}},
+        {"ingress": ingress, "httpRoute": route, "insecure": true, "settings": {"allowed_hosts": ["c.example"]}},
+    ])) else {
+        return;
+    };
+    let (refused, exposed) = rendered.split_at(5);
+    for case in refused {
+        assert!(
+            case["refused"].as_str().is_some_and(|text| text.contains("set auth=true, or insecure=true")),
+            "{case}"
+        );
+    }
+    assert!(exposed.iter().all(|case| case["refused"].is_null()), "{exposed:?}");
+    let node = &exposed[2]["objects"]["StatefulSet rollcall"]["spec"]["template"]["spec"]["containers"][0];
+    let services = "rollcall.$(POD_NAMESPACE),*.rollcall.$(POD_NAMESPACE),rollcall-api.$(POD_NAMESPACE)";
+    let hosts =
+        json!({"name": "ROLLCALL_ALLOWED_HOSTS", "value": format!("{services},a.example,*.b.example,c.example")});
+    assert!(node["env"].as_array().expect("variables").contains(&hosts), "{node}");
+}
+
+#[test]
 fn nodes_take_their_zone_from_the_pod_unless_it_is_set() {
     let own = json!({"name": "ROLLCALL_ZONE", "value": "a"});
     let Some(rendered) = render(&json!([{}, {"settings": {"zone": "a"}}, {"env": [own]}])) else { return };

@@ -13,6 +13,7 @@ use rollcall_tests::{
     Api, Missing, Process, binary_path, clean_command, enter_local_network, run_program, skip, wait_until, workspace,
 };
 use rustix::process::Signal;
+use serde_json::json;
 use tempfile::TempDir;
 
 const DEADLINE: Duration = Duration::from_secs(90);
@@ -257,7 +258,15 @@ async fn p17_page_sets_up_machines_that_survive_a_lost_disk() {
     let status = apis[1].status().await.expect("a status");
     assert_eq!(status["members"].as_array().map(Vec::len), Some(4), "{status}");
     assert!(machines.run("ssh 10.0.0.4 rollcall discover --consistency linearizable").await.contains("web-1"));
-    assert!(machines.run("rollcall token list").await.contains("web"));
+    // The page's token registers the MCP server of the README, and no other tool.
+    let agent = printed.lines().find(|line| line.starts_with("rctoken-")).expect("a token");
+    for (tool, status) in [("forecast", 201), ("charge", 403)] {
+        let tools = [json!({"name": tool, "inputSchema": {"type": "object"}}).to_string()];
+        let server = json!({"registration": {"name": "weather", "url": "http://10.0.0.1:8083/mcp"},
+            "mcp": {"transport": "streamable-http", "tools": tools}});
+        let registered = apis[1].clone().with_token(agent).post("/api/sources", &server).await;
+        assert_eq!(registered.status, status, "{}", registered.body);
+    }
 
     printed.extend((0..HOSTS.len()).map(|at| machines.journal(at)));
     let secret = token.rsplit('-').next().expect("a secret");
@@ -304,7 +313,9 @@ async fn p17_first_machines_wait_for_the_recovery_of_a_later_one() {
         machines.lose_disk(at).await;
         machines.start(at);
     }
-    machines.assert_waits(2, "10.0.0.4:7901").await;
+    for at in 0..3 {
+        machines.assert_waits(at, "10.0.0.4:7901").await;
+    }
     machines.run("ssh 10.0.0.4 rollcall cluster recover --yes --config /etc/rollcall/node.toml").await;
     machines.start(3);
     machines.assert_has_registry(0).await;

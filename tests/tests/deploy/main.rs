@@ -3,6 +3,7 @@
 mod chart;
 mod checkouts;
 mod compose;
+mod compose_names;
 mod debian;
 mod kubernetes;
 mod lints;

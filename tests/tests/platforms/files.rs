@@ -192,7 +192,7 @@ async fn command_says_that_copies_belong_to_an_earlier_token() {
     let registry = Registry { cluster: Cluster::start_with_auth(1).await };
     write(&registry, "web.hcl", r#"service { name = "web", port = 80 }"#);
     for text in [WEB, "belong to another token"] {
-        let created = registry.api().post("/api/tokens", &json!({"role": "agent", "tenant": "default"})).await.ok();
+        let created = registry.api().post("/api/tokens", &json!({"role": "agent", "services": ["*"]})).await.ok();
         let mut command = command(&registry, &[]);
         command.env("ROLLCALL_TOKEN", created["token"].as_str().expect("a token"));
         command.envs(registry.cluster.credentials().0.map(|ca| ("ROLLCALL_CA", ca)));

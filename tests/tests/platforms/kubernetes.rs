@@ -408,7 +408,7 @@ async fn one_changed_endpoint_among_5000_is_one_revision() {
     let values = "sync.enabled=true,sync.namespaces={shop,default},tls.enabled=true,auth=true,sync.tokenSecret=sync";
     let Some(site) = Site::start(values) else { return };
     let registry = Registry { cluster: Cluster::start_with_auth(1).await };
-    let token = registry.api().post("/api/tokens", &json!({"role": "agent", "tenant": "default"})).await.ok();
+    let token = registry.api().post("/api/tokens", &json!({"role": "agent", "services": ["*"]})).await.ok();
     site.write("token/token", text(&token["token"]));
     site.write(
         "tls/clients/ca.crt",

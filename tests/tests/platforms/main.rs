@@ -4,6 +4,7 @@
 mod docker;
 mod files;
 mod kubernetes;
+mod limits;
 mod paging;
 mod sources;
 mod syncing;

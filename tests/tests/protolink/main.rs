@@ -80,6 +80,8 @@ async fn every_authentication_of_the_sdk_works() {
     const SECRET: &str = "a secret of the tests that is long enough";
     let Some(python) = python() else { return skip_sdk("tokens") };
     let cluster = Cluster::start_with_auth_in(&std::env::temp_dir(), 1, &["--jwt-secret", SECRET], false).await;
+    // The settings for JSON Web Tokens give no scopes.
+    cluster.nodes[0].api.post("/api/tenants", &json!({ "name": "default", "mode": "open" })).await.ok();
     let mut command = scenario(&python, &cluster, "tokens");
     command.env("CLUSTER_TOKEN", cluster.token()).env("JWT_SECRET", SECRET);
     run_program(command).await;

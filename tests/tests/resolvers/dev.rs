@@ -27,7 +27,8 @@ fn reserve_ports(count: u16) -> (Vec<Port>, SocketAddr) {
 async fn start_dev(directory: &Path, nodes: &str, port: u16) -> (Process, Value) {
     let mut command = rollcall();
     command.args(["dev", "--nodes", nodes, "--port", &port.to_string(), "-o", "json", "--data-dir"]);
-    command.arg(directory.join("data"));
+    command.arg(directory.join("data")).arg("--allowed-hosts=a.example,b.example");
+    command.env("ROLLCALL_ALLOWED_ORIGINS", "http://localhost:3000");
     let cluster = start(command, directory, "dev");
     let ready = wait_until("the cluster is ready", DEADLINE, || async {
         serde_json::from_str(&std::fs::read_to_string(directory.join("dev.log")).ok()?).ok()
@@ -59,6 +60,13 @@ async fn goes_on_until_its_last_node_ends() {
         })
         .await
     };
+
+    let last = Api::new(&ports[20].address());
+    for (host, status) in [("b.example", 200), ("site.example", 403)] {
+        let request = last.request(Method::GET, "/api/cluster/status").header("host", host);
+        let answer = last.send(request.header("origin", "http://localhost:3000")).await.expect("an answer");
+        assert_eq!(answer.status, status, "{host}");
+    }
 
     kill(0);
     assert!(warning_of(0).await.contains("the others go on"));

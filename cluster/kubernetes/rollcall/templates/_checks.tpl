@@ -5,11 +5,27 @@
 {{- mulf (trimSuffix $unit .) (get $units $unit | default 1) | int64 }}
 {{- end }}
 
+{{- /* Refuses each way from outside Kubernetes to nodes that do not know their clients. */}}
+{{- define "rollcall.checkExposure" }}
+{{- if not (or .Values.auth (and .Values.tls.enabled .Values.tls.clientCertificates) .Values.insecure) }}
+{{- $type := (.Values.service).type | default "ClusterIP" }}
+{{- $ways := dict "ingress.enabled" (.Values.ingress).enabled "httpRoute.enabled" (.Values.httpRoute).enabled }}
+{{- $_ := set $ways (printf "service.type=%s" $type) (ne $type "ClusterIP") }}
+{{- $_ := set $ways "podSpec.hostNetwork" (.Values.podSpec).hostNetwork }}
+{{- range $value, $isSet := $ways }}
+{{- if $isSet }}
+{{- fail (printf "%s would let clients outside Kubernetes read and change everything without a token: set auth=true, or insecure=true if something in front of the nodes keeps strangers out" $value) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "rollcall.checkValues" }}
 {{- $name := include "rollcall.fullname" . }}
 {{- if and .Values.tls.enabled (not .Values.auth) (not .Values.tls.clientCertificates) }}
 {{- fail "with tls.enabled, set auth or tls.clientCertificates: a node must know its clients" }}
 {{- end }}
+{{- include "rollcall.checkExposure" . }}
 {{- if and .Values.firstTokenSecret (not .Values.auth) }}{{ fail "with firstTokenSecret, set auth" }}{{ end }}
 {{- if and (.Values.dns).enabled .Values.auth (not (.Values.settings).dns_tenants) (not (contains "ROLLCALL_DNS_TENANTS" (toJson .Values.env))) }}
 {{- fail "with dns.enabled and auth, name the tenants that DNS may show in settings.dns_tenants, such as `default`: DNS has no tokens" }}

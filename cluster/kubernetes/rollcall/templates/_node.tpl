@@ -22,6 +22,7 @@ spec:
         - name: POD_UID
           valueFrom: {fieldRef: {fieldPath: metadata.uid}}
         {{- $settings := mergeOverwrite (include "rollcall.nodeSettings" . | fromYaml) (.Values.settings | default dict) }}
+        {{- if not .Values.auth }}{{ $_ := set $settings "allowed_hosts" (include "rollcall.allowedHosts" .) }}{{ end }}
         {{- if not (or (hasKey $settings "zone") (contains "ROLLCALL_ZONE" (toJson .Values.env))) }}
         # For `rollcall cluster doctor`. Kubernetes copies this label from the machine to the pod since version 1.35. Without
         # the label the variable is empty, and the node has no zone.

@@ -9,6 +9,9 @@ client_key: /tls/clients/tls.key
 {{- end }}
 {{- end }}
 
+{{- /* A command sends its token without TLS only to an endpoint that says so. */}}
+{{- define "rollcall.scheme" }}{{ .Values.tls.enabled | ternary "https://" "http://" }}{{ end }}
+
 {{- /* The settings that the chart gives to each node, and to commands in its pod. */}}
 {{- define "rollcall.nodeSettings" }}
 {{- $name := include "rollcall.fullname" . }}
@@ -43,6 +46,10 @@ insecure: true
 {{- end }}
 {{- if .Values.auth }}
 auth: true
+{{- if not .Values.tls.enabled }}
+# With the scheme, commands such as `doctor` also send their token to the other pods.
+endpoints: http://127.0.0.1:7900
+{{- end }}
 {{- if .Values.firstTokenSecret }}
 first_token_file: /first-token/token
 token_file: /first-token/token
@@ -56,6 +63,19 @@ dns_listen: "{{ .Values.listenHost }}:8600"
 {{- if (.Values.backups).enabled }}
 backup_dir: /backups
 {{- end }}
+{{- end }}
+
+{{- /*
+The names to which nodes without `auth` answer, besides private ones such as NAME-api and all below `svc`. Kubernetes also resolves a
+Service as SERVICE.NAMESPACE, and a node cannot tell that from a public name.
+*/}}
+{{- define "rollcall.allowedHosts" }}
+{{- $name := include "rollcall.fullname" . }}
+{{- $hosts := list }}
+{{- range list $name (printf "*.%s" $name) (printf "%s-api" $name) }}{{ $hosts = append $hosts (printf "%s.$(POD_NAMESPACE)" .) }}{{ end }}
+{{- if (.Values.ingress).enabled }}{{ range .Values.ingress.hosts }}{{ $hosts = append $hosts .host }}{{ end }}{{ end }}
+{{- if (.Values.httpRoute).enabled }}{{ $hosts = concat $hosts (.Values.httpRoute.hostnames | default list) }}{{ end }}
+{{- append $hosts ((.Values.settings).allowed_hosts | default list | join ",") | compact | join "," }}
 {{- end }}
 
 {{- /* Turns settings into a container's variables. As JSON, because a large number would become 1e+07. */}}

@@ -69,7 +69,7 @@ spec:
             {{- end }}
           env:
             {{- $settings := include "rollcall.clientSettings" $ | fromYaml | default dict }}
-            {{- $_ := set $settings "endpoints" (include "rollcall.pods" (list $name $replicas (printf ".%s:7900" $domain))) }}
+            {{- $_ := set $settings "endpoints" (include "rollcall.pods" (list (print (include "rollcall.scheme" $) $name) $replicas (printf ".%s:7900" $domain))) }}
             {{- include "rollcall.variables" $settings | trim | nindent 12 }}
             {{- if eq $job "rollback" }}
             - name: PODS_BEFORE

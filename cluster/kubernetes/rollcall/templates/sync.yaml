@@ -99,7 +99,7 @@ spec:
             {{- $settings := include "rollcall.clientSettings" . | fromYaml | default dict }}
             {{- /* A certificate must have the names of the pods, but need not have that of the service for clients. */}}
             {{- $suffix := printf ".%s.%s.svc:7900" $nodes .Release.Namespace }}
-            {{- $_ := set $settings "endpoints" (include "rollcall.pods" (list $nodes (include "rollcall.replicas" .) $suffix)) }}
+            {{- $_ := set $settings "endpoints" (include "rollcall.pods" (list (print (include "rollcall.scheme" .) $nodes) (include "rollcall.replicas" .) $suffix)) }}
             {{- /* A file, so that a new token in the secret needs no restart. */}}
             {{- if $token }}{{ $_ := set $settings "token_file" "/token/token" }}{{ end }}
             {{- with $sync.tenant }}{{ $_ := set $settings "tenant" . }}{{ end }}

@@ -135,7 +135,7 @@ fn check_writable(path: &Path) -> io::Result<()> {
 }
 
 fn read_costs(path: &Path) -> io::Result<Costs> {
-    Ok(serde_json::from_str(&fs::read_to_string(path)?)?)
+    Ok(serde_json::from_str(&rollcall_text_file::read(path)?)?)
 }
 
 fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
@@ -219,6 +219,13 @@ mod tests {
             fleet: None,
             watcher_bytes: 19_369.0,
         }
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn file_of_costs_has_a_limit() {
+        let error = read_costs(Path::new("/dev/zero")).expect_err("a refusal");
+        assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
     }
 
     #[test]

@@ -102,8 +102,9 @@ impl Writer<'_> {
         // A stored output may lack the target. That alone must not change each failing instance.
         let text = output(plan, &finding);
         let keeps_output = check.state == state && (!has_news || *check.output == text);
-        let output = if keeps_output { check.output.clone() } else { cut_output(&(text + &target(plan, &finding))) };
-        let has_other_cause = check.state == state && check.output != output;
+        let output =
+            if keeps_output { Box::from(&*check.output) } else { cut_output(&(text + &target(plan, &finding))) };
+        let has_other_cause = check.state == state && *check.output != *output;
         (has_other_cause || self.verdict(shown).is_some()).then(|| match self.basis {
             Basis::Answer => observe(key, check, state, &output),
             Basis::Silence | Basis::Obstacle => {

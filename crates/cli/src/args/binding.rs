@@ -70,7 +70,8 @@ pub(crate) struct RuleSet {
     /// Make a rule for client certificates, with claims such as `common_name`, `dns_names` and `spiffe_id`
     #[arg(long, conflicts_with_all = ["issuer", "audience", "audience_claim"])]
     pub(crate) certificate: bool,
-    /// Condition on a claim. In the pattern, `*` skips a part, and `${NAME}` names one. Repeat it for several claims
+    /// Condition on a claim. In the pattern, `*` skips a part, and `${NAME}` names one. Repeat it for several claims.
+    /// A rule needs one; `sub=*`, or `name=*` for certificates, admits all callers
     #[arg(long = "match", value_name = "CLAIM=PATTERN")]
     pub(crate) matches: Vec<String>,
     /// Tenant that the caller gets, or `*` for all

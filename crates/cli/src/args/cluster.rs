@@ -24,6 +24,8 @@ pub(crate) enum Cluster {
     Upgrade(Upgrade),
     /// Create a token with which nodes join; list or revoke such tokens
     JoinToken(JoinToken),
+    /// Stop requiring tokens, after you have removed the setting `auth` from all nodes
+    EndAuth,
     /// Wait until the cluster is ready
     Wait(Wait),
     /// Say what should be done about the cluster, the most urgent first. Changes nothing

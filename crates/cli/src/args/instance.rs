@@ -75,8 +75,7 @@ pub(crate) struct RegistrationFields {
     /// Zone in which the instance runs
     #[arg(long)]
     pub(crate) zone: Option<String>,
-    /// Which clients see the instance: private, internal, restricted or public [default: internal with authentication,
-    /// else private]
+    /// Which clients see the instance: private, internal, restricted or public [default: internal]
     #[arg(long)]
     pub(crate) visibility: Option<String>,
     /// Repeat it or separate several by commas. A value with a comma must come from FILE

@@ -1,6 +1,7 @@
 //! `rollcall trust | ranking | checks | protection | alerts | tenant | pick`.
 
 use std::path::PathBuf;
+use std::str::FromStr;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
@@ -44,6 +45,19 @@ pub(crate) enum Ranking {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Tenant {
+    /// Create a tenant. With `auth`, you need that before you create its tokens or change its settings
+    Create {
+        /// Name of the tenant
+        name: String,
+        /// Let agents register whatever their scopes do not limit [default: the tenant is strict]
+        #[arg(long)]
+        open: bool,
+    },
+    /// Remove a tenant that has no instances, valid tokens or peers. Its settings go with it
+    Remove {
+        /// Name of the tenant
+        name: String,
+    },
     /// Manage the tenant's quota
     #[command(subcommand)]
     Quota(Quota),
@@ -73,7 +87,7 @@ fn access_modes() -> impl TypedValueParser<Value = AccessMode> {
 pub(crate) enum Quota {
     /// Show the limits, and how much the tenant uses
     Show,
-    /// Replace the limits. What you leave out is unlimited
+    /// Change the limits that you name, and keep the others. The value `none` removes a limit
     Set(Limits),
     /// Remove all limits
     Clear,
@@ -84,22 +98,49 @@ pub(crate) enum Quota {
 pub(crate) struct Limits {
     /// Maximum number of registered instances, including offline ones
     #[arg(long, value_name = "COUNT")]
-    registrations: Option<u64>,
+    registrations: Option<Limit>,
     /// Maximum size of all registrations, with the metadata from heartbeats
     #[arg(long, value_name = "BYTES")]
-    bytes: Option<u64>,
+    bytes: Option<Limit>,
     /// Maximum number of watchers at each node, instead of its setting tenant_watchers_max
     #[arg(long, value_name = "COUNT")]
-    watchers: Option<u64>,
+    watchers: Option<Limit>,
     /// Maximum number of requests per second at each node. Heartbeats count separately
     #[arg(long, value_name = "COUNT")]
-    requests_per_second: Option<u64>,
+    requests_per_second: Option<Limit>,
 }
 
-impl From<Limits> for QuotaLimits {
-    fn from(limits: Limits) -> Self {
-        let Limits { registrations, bytes, watchers, requests_per_second } = limits;
-        Self { registrations, bytes, watchers, requests_per_second }
+impl Limits {
+    /// The limits of a tenant after this change.
+    pub(crate) fn applied_to(&self, present: QuotaLimits) -> QuotaLimits {
+        let changed = |named: Option<Limit>, present: Option<u64>| match named {
+            Some(Limit::AtMost(number)) => Some(number),
+            Some(Limit::Removed) => None,
+            None => present,
+        };
+        QuotaLimits {
+            registrations: changed(self.registrations, present.registrations),
+            bytes: changed(self.bytes, present.bytes),
+            watchers: changed(self.watchers, present.watchers),
+            requests_per_second: changed(self.requests_per_second, present.requests_per_second),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Limit {
+    AtMost(u64),
+    Removed,
+}
+
+impl FromStr for Limit {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "none" => Ok(Self::Removed),
+            _ => text.parse().map(Self::AtMost).map_err(|_| "expected a whole number, or `none` to remove the limit"),
+        }
     }
 }
 
@@ -111,11 +152,11 @@ pub(crate) enum Checks {
     Set {
         /// none (instances with named checks become `error`), asked (instances whose registration asks for it) or all (instances whose URL can be checked)
         scope: CheckScope,
-        /// Interval of the checks, such as `5s`, for instances that do not set their own
+        /// Interval of the checks, such as `5s`, for instances that do not set their own [default: as it is]
         #[arg(long = "interval", value_name = "DURATION", value_parser = parse_ms::<u32>)]
         interval_ms: Option<u32>,
     },
-    /// Restore the default: check the instances whose registration asks for it
+    /// Restore the default: check the instances whose registration asks for it, without an interval of the tenant
     Reset,
 }
 
@@ -123,18 +164,18 @@ pub(crate) enum Checks {
 pub(crate) enum Protection {
     /// Show when protection begins, whether it is in force, and how many suspects it keeps
     Show,
-    /// Set when protection begins
+    /// Set when protection begins. While it is on, the values that you leave out stay
     Set {
         /// Share of the tenant's leases, 0.001 to 0.999. Protection begins if more would expire within the window
         #[arg(long)]
         share: f64,
-        /// Length of the window [default: 60s]
+        /// Length of the window [at first: 60s]
         #[arg(long = "window", value_name = "DURATION", value_parser = parse_ms::<u32>)]
         window_ms: Option<u32>,
-        /// How many suspects, which are silent instances, the registry removes in a minute [default: 60]
+        /// How many suspects, which are silent instances, the registry removes in a minute [at first: 60]
         #[arg(long)]
         release_per_minute: Option<u32>,
-        /// There is no protection with fewer leases than this [default: 10]
+        /// There is no protection with fewer leases than this [at first: 10]
         #[arg(long)]
         leases_min: Option<u32>,
     },
@@ -148,20 +189,20 @@ pub(crate) enum Protection {
 pub(crate) enum Alerts {
     /// List the targets of alerts
     List,
-    /// Add or change a target of alerts
+    /// Add or change a target of alerts. The values that you leave out stay
     Set {
         /// Name of the target
         name: String,
         /// URL to which alerts are sent by POST
         #[arg(long)]
         url: String,
-        /// Format: json, or alertmanager for its API v2 [default: json]
+        /// Format: json, or alertmanager for its API v2 [at first: json]
         #[arg(long)]
         format: Option<AlertForm>,
         /// File with the secret that signs the alerts [default: the target's secret, or a new one, which is shown]
         #[arg(long, value_name = "FILE")]
         secret_file: Option<PathBuf>,
-        /// Minimum time between two alerts about one instance [default: 60s]
+        /// Minimum time between two alerts about one instance [at first: 60s]
         #[arg(long = "interval", value_name = "DURATION", value_parser = parse_ms::<u32>)]
         interval_ms: Option<u32>,
     },

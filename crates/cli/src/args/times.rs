@@ -55,7 +55,8 @@ fn recent(text: &str, now: DateTime) -> Option<DateTime> {
 /// Reads `TZ` as the C library does. Jiff is built without its database of time zones, which nothing else needs.
 fn local_zone() -> Option<TimeZone> {
     let name = std::env::var("TZ").unwrap_or_else(|_| "/etc/localtime".to_owned());
-    match std::fs::read(Path::new("/usr/share/zoneinfo").join(name.trim_start_matches(':'))) {
+    let path = Path::new("/usr/share/zoneinfo").join(name.trim_start_matches(':'));
+    match rollcall_text_file::read_bytes(&path, rollcall_text_file::TEXT_BYTES_MAX) {
         Ok(data) => TimeZone::tzif(&name, &data).ok(),
         Err(_) => TimeZone::posix(&name).ok(),
     }

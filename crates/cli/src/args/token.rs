@@ -9,7 +9,8 @@ use super::NodeDirectory;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Token {
-    /// Create a token for the tenant that --tenant names. `--tenant '*'` means all tenants and the cluster itself
+    /// Create a token for the tenant that --tenant names, or else for your own or `default`. `--tenant '*'` means all
+    /// tenants and the cluster itself
     Create(TokenCreate),
     /// List all tokens, without their secrets
     List,
@@ -18,6 +19,9 @@ pub(crate) enum Token {
         /// Token, or its id as `list` shows it
         #[arg(value_name = "ID")]
         id: String,
+        /// Also revoke the last token that administers the whole cluster
+        #[arg(long)]
+        force: bool,
     },
     /// Give a token a new secret. It keeps the instances that it registered
     Rotate(TokenRotate),
@@ -30,15 +34,16 @@ pub(crate) struct TokenCreate {
     /// Role: reader, agent, operator or admin
     #[arg(long)]
     pub(crate) role: String,
-    /// Prefix of the service names that the token may register and change. Repeat it for several [default: register any
-    /// service unless the tenant is strict, and change only its own instances]
+    /// Prefix of the service names that the token may register and change. Repeat it for several. With `*`, an
+    /// agent registers any service, and changes only its own instances. An agent needs this or --exact-service
     #[arg(long = "service", visible_alias = "services", value_name = "PREFIX", value_delimiter = ',')]
     pub(crate) services: Vec<String>,
     /// Whole name of a service that the token may register and change. Repeat it for several
     #[arg(long = "exact-service", value_name = "NAME", value_delimiter = ',')]
     pub(crate) exact_services: Vec<String>,
-    /// Capability that its instances may offer, or a prefix followed by `*`. Repeat it for several [default: any; in a
-    /// strict tenant, those named like its services]
+    /// Capability that its instances may offer, or a prefix followed by `*`. Repeat it for several. The tools of an MCP
+    /// server and the skills of an A2A agent are capabilities [default: those named like its services; in an open tenant,
+    /// any]
     #[arg(long = "capability", value_name = "NAME", value_delimiter = ',')]
     pub(crate) capabilities: Vec<String>,
     /// Permission: read, watch, register, heartbeat, deregister, define, operate, administer or backup. Repeat it for

@@ -4,22 +4,30 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 
 use jiff::Timestamp;
-use rollcall_text_file as text_file;
+use rollcall_text_file::Lines;
 use serde_json::Value;
 
 use crate::args::{Audit, Global};
 use crate::failure::Failure;
 use crate::output::{self, Format, printable};
 
+/// A record takes some hundred bytes.
+const LINE_BYTES_MAX: usize = 1 << 20;
+
 pub(super) fn run(global: &Global, args: &Audit) -> Result<(), Failure> {
     let failed = |source| Failure::ReadFile { path: args.file.clone(), source };
-    let reader = match args.file.as_os_str().as_encoded_bytes() {
-        b"-" => text_file::stream(io::stdin().lock()),
-        _ => File::open(&args.file).and_then(|file| text_file::stream(BufReader::new(file))),
+    let input: Box<dyn BufRead> = match args.file.as_os_str().as_encoded_bytes() {
+        b"-" => Box::new(io::stdin().lock()),
+        _ => Box::new(BufReader::new(File::open(&args.file).map_err(failed)?)),
     };
-    let reader = reader.map_err(failed)?;
-    for (n, line) in reader.split(b'\n').enumerate() {
-        let line = line.map_err(failed)?;
+    for (n, line) in Lines::new(input, LINE_BYTES_MAX).map_err(failed)?.enumerate() {
+        let line = match line {
+            Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
+                output::note(&format!("line {} is not a record of the audit log: {error}; skipping it", n + 1));
+                continue;
+            }
+            line => line.map_err(failed)?,
+        };
         if line.iter().all(u8::is_ascii_whitespace) {
             continue;
         }

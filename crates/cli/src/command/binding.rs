@@ -48,10 +48,8 @@ pub(super) async fn rule(global: &Global, args: RuleCommand) -> Result<(), Failu
         }
         RuleCommand::List => {
             let list = attempt("list the rules", client.binding_rules().await)?;
-            for (name, rule) in &list.rules {
-                if let Some(warning) = rule.warning() {
-                    output::note(&format!("warning: rule {name}: {warning}"));
-                }
+            for (name, fault) in without_condition(&list) {
+                output::warn(&format!("{}; {fault}", admits_nobody(name)));
             }
             output::show(global.output, &list, rules)
         }
@@ -60,6 +58,15 @@ pub(super) async fn rule(global: &Global, args: RuleCommand) -> Result<(), Failu
             show(global, &answer, &format!("rule {name}"), ["was removed", "does not exist"])
         }
     }
+}
+
+/// The names of the rules that lack a condition, each with the step. Nodes of the previous release do not name them.
+pub(super) fn without_condition(list: &BindingRuleList) -> impl Iterator<Item = (&str, &'static str)> {
+    list.rules.iter().filter_map(|(name, rule)| Some((name.as_str(), rule.missing_condition()?)))
+}
+
+pub(super) fn admits_nobody(rule: &str) -> String {
+    format!("nodes of version {} admit nobody by the binding rule `{rule}`", env!("CARGO_PKG_VERSION"))
 }
 
 fn show(global: &Global, answer: &BindingChange, what: &str, [changed, same]: [&str; 2]) -> Result<(), Failure> {

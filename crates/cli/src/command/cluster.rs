@@ -7,7 +7,7 @@ use rollcall_client::Client;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{backup, client, cluster_status, contacts, doctor, join_token, keep, members, offline, upgrade};
+use super::{attempt, backup, client, cluster_status, contacts, doctor, join_token, keep, members, offline, upgrade};
 use crate::args::{Cluster, Global, Wait};
 use crate::failure::Failure;
 use crate::output;
@@ -30,6 +30,11 @@ pub(super) async fn run(global: &Global, command: &Cluster) -> Result<(), Failur
         Cluster::Keep(args) => keep::run(global, args).await,
         Cluster::Upgrade(args) => upgrade::run(global, args).await,
         Cluster::JoinToken(args) => join_token::run(global, &client(global)?, args).await,
+        Cluster::EndAuth => {
+            let ended = attempt("end auth", client(global)?.end_auth().await)?;
+            let text = "the cluster requires no tokens: every client that reaches a node may do everything\n";
+            output::show(global.output, &ended, |_| text.to_owned())
+        }
         Cluster::Wait(args) => {
             let client = client(global)?;
             let mut progress = members::Progress::new(global.output);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use rollcall_api::scheme::{Credentials, DefaultScheme};
 use rollcall_api::{Cluster, ConnectionsResponse, Member, PeerCause, PeerError, Role};
 use rollcall_client::{Client, Error};
 
@@ -15,8 +16,12 @@ pub(super) const NETWORK_REMEDY: &str =
 
 /// The endpoint of a member's client port.
 pub(super) fn endpoint_of(global: &Global, api_address: &str) -> String {
-    let is_secure = global.endpoints().any(|endpoint| endpoint.starts_with("https:"));
-    format!("{}{api_address}", if is_secure { "https://" } else { "" })
+    default_scheme(global).for_members(global.endpoints()).url_of(api_address)
+}
+
+/// What a given endpoint without a scheme means.
+pub(super) fn default_scheme(global: &Global) -> DefaultScheme {
+    DefaultScheme::of(Credentials { has_ca: global.ca.is_some(), has_token: global.bearer.is_some() })
 }
 
 /// Whether an endpoint is the address of a member.

@@ -60,6 +60,7 @@ struct Ready {
 }
 
 pub(super) async fn run(global: &Global, args: &Dev) -> Result<(), Failure> {
+    refuse_jwt_variables()?;
     let mut signals = Signals::of_terminal()?;
     std::fs::create_dir_all(&args.data_dir)
         .map_err(|source| Failure::Create { path: args.data_dir.clone(), source })?;
@@ -70,6 +71,18 @@ pub(super) async fn run(global: &Global, args: &Dev) -> Result<(), Failure> {
     };
     stop(nodes).await?;
     result
+}
+
+/// An operator with a key in the settings expects that the nodes check tokens, and these nodes check none.
+fn refuse_jwt_variables() -> Result<(), Failure> {
+    let given = std::env::vars_os().filter(|(_, value)| !value.is_empty());
+    let mut names = given.map(|(name, _)| name.to_string_lossy().into_owned());
+    let Some(name) = names.find(|name| name.starts_with("ROLLCALL_JWT_")) else { return Ok(()) };
+    let what = format!(
+        "{name} needs auth, and the nodes of `rollcall dev` have none: remove the variable, or run `rollcall serve \
+         --bootstrap --auth --data-dir DIR` instead"
+    );
+    Err(Failure::Usage { what })
 }
 
 /// Returns only after a failure. `nodes` then has those that still run.
@@ -137,6 +150,8 @@ fn start(args: &Dev, nodes: &mut Vec<Node>) -> Result<(), Failure> {
             .args(["--check-allow", &check_allow])
             .stdout(std::process::Stdio::null())
             .stderr(open_log(&log)?);
+        command.args(args.allowed_hosts.iter().flatten().map(|host| format!("--allowed-hosts={host}")));
+        command.args(args.allowed_origins.iter().flatten().map(|origin| format!("--allowed-origins={origin}")));
         if let Some(dns_address) = &dns_address {
             command.args(["--dns-listen", dns_address]);
         }
@@ -148,8 +163,7 @@ fn start(args: &Dev, nodes: &mut Vec<Node>) -> Result<(), Failure> {
         for (name, _) in std::env::vars_os() {
             // Most settings are for one node, and must not reach all of them.
             let is_for_one_node = name.to_str().is_some_and(|name| {
-                let is_for_all =
-                    name.starts_with("ROLLCALL_JWT_") || matches!(name, "ROLLCALL_LOG_LEVEL" | "ROLLCALL_LOG_FORMAT");
+                let is_for_all = matches!(name, "ROLLCALL_LOG_LEVEL" | "ROLLCALL_LOG_FORMAT");
                 name.starts_with("ROLLCALL_") && !is_for_all
             });
             if is_for_one_node {

@@ -8,7 +8,7 @@ use rollcall_api::{
 };
 use rollcall_client::Client;
 
-use super::{attempt, build, builder, client, format_duration, read_pem};
+use super::{attempt, build, builder, client, contacts, format_duration, read_pem};
 use crate::args::{DirectionArg, Federation, FederationAdd, Global, OfferArg};
 use crate::failure::Failure;
 use crate::output::{self, Table, printable};
@@ -68,9 +68,7 @@ async fn status_from_leader(global: &Global, client: &Client) -> Result<Federati
     let members = client.cluster_view().await?.members;
     let Some(leader) = members.into_iter().find(|member| member.node_id == leader) else { return Ok(answer) };
     let Ok(builder) = builder(global, global.tenant.as_deref()) else { return Ok(answer) };
-    let is_secure = global.endpoints().any(|endpoint| endpoint.starts_with("https:"));
-    let scheme = if is_secure { "https://" } else { "" };
-    match build(builder.only_endpoint(format!("{scheme}{}", leader.api_address))) {
+    match build(builder.only_endpoint(contacts::endpoint_of(global, &leader.api_address))) {
         Ok(client) => Ok(client.federation().await.unwrap_or(answer)),
         Err(_) => Ok(answer),
     }

@@ -312,8 +312,7 @@ async fn wait_for_learner(global: &Global, client: &Client, node: u64) -> Result
 /// Returns a client that uses the addresses of all members. The given endpoint may be that of the node that leaves.
 pub(super) async fn client_for_members(global: &Global, client: &Client) -> Option<Client> {
     let status = client.cluster_view().await.ok()?;
-    let scheme = global.endpoints().find_map(|url| Some(&url[..url.find("://")? + 3])).unwrap_or_default();
-    let mut members = status.members.iter().map(|member| format!("{scheme}{}", member.api_address));
+    let mut members = status.members.iter().map(|member| contacts::endpoint_of(global, &member.api_address));
     let builder = builder(global, global.tenant.as_deref()).ok()?;
     builder.only_endpoint(members.next()?).endpoints(members).build().ok()
 }

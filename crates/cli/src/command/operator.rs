@@ -2,13 +2,13 @@
 
 use rollcall_api::{
     AccessMode, AlertTargetInfo, AlertTargetRequest, AlertTargetsResponse, CheckScope, ChecksRequest, ChecksSetting,
-    PickedInstance, ProtectionRequest, ProtectionResponse, QuotaResponse, RankInfo, RankingResponse,
+    PickedInstance, ProtectionRequest, ProtectionResponse, QuotaLimits, QuotaResponse, RankInfo, RankingResponse,
     RemoveAlertTargetResponse, SetAlertTargetResponse, TestAlertResponse, TrustsResponse,
 };
 use rollcall_client::PickQuery;
 use rollcall_text_file as text_file;
 
-use super::{attempt, client, get, read_text, search};
+use super::{attempt, client, get, read_text, search, tenants};
 use crate::args::{Access, Alerts, Checks, Global, Pick, Protection, Quota, Ranking, Tenant, Trust};
 use crate::failure::Failure;
 use crate::output::{self, Table};
@@ -65,6 +65,8 @@ pub(super) async fn ranking(global: &Global, args: Ranking) -> Result<(), Failur
 
 pub(super) async fn tenant(global: &Global, args: Tenant) -> Result<(), Failure> {
     match args {
+        Tenant::Create { name, open } => tenants::create(global, name, open).await,
+        Tenant::Remove { name } => tenants::remove(global, &name).await,
         Tenant::Quota(args) => quota(global, args).await,
         Tenant::Access(args) => access(global, args).await,
     }
@@ -90,7 +92,12 @@ async fn quota(global: &Global, args: Quota) -> Result<(), Failure> {
     let client = client(global)?;
     let quota = match args {
         Quota::Show => attempt("show the quota", client.quota().await)?,
-        Quota::Set(limits) => attempt("set the quota", client.set_quota(Some(limits.into())).await)?,
+        Quota::Set(limits) => {
+            // A node replaces the whole quota, and refuses one without any limit.
+            let present = attempt("read the quota", client.quota().await)?.limits;
+            let wanted = Some(limits.applied_to(present)).filter(|wanted| *wanted != QuotaLimits::default());
+            attempt("set the quota", client.set_quota(wanted).await)?
+        }
         Quota::Clear => attempt("clear the quota", client.set_quota(None).await)?,
     };
     output::show(global.output, &quota, |QuotaResponse { tenant, limits, used }| {
@@ -113,7 +120,8 @@ pub(super) async fn checks(global: &Global, args: Checks) -> Result<(), Failure>
     let checks = match args {
         Checks::Show => attempt("show which instances are checked", client.checks_setting().await)?,
         Checks::Set { scope, interval_ms } => {
-            let wanted = ChecksRequest { scope, interval_ms };
+            let present = attempt("read which instances are checked", client.checks_setting().await)?;
+            let wanted = ChecksRequest { scope, interval_ms: interval_ms.or(present.interval_ms) };
             attempt("set which instances are checked", client.set_checks_setting(Some(wanted)).await)?
         }
         Checks::Reset => attempt("reset which instances are checked", client.set_checks_setting(None).await)?,
@@ -152,7 +160,13 @@ pub(super) async fn protection(global: &Global, args: Protection) -> Result<(), 
     let protection = match args {
         Protection::Show => attempt("show the protection", client.protection().await)?,
         Protection::Set { share, window_ms, release_per_minute, leases_min } => {
-            let rule = ProtectionRequest { share, window_ms, release_per_minute, leases_min };
+            let present = attempt("read the protection", client.protection().await)?.protection;
+            let rule = ProtectionRequest {
+                share,
+                window_ms: window_ms.or(present.map(|rule| rule.window_ms)),
+                release_per_minute: release_per_minute.or(present.map(|rule| rule.release_per_minute)),
+                leases_min: leases_min.or(present.map(|rule| rule.leases_min)),
+            };
             attempt("set the protection", client.set_protection(Some(rule)).await)?
         }
         Protection::Off => attempt("switch the protection off", client.set_protection(None).await)?,
@@ -194,6 +208,10 @@ pub(super) async fn alerts(global: &Global, args: Alerts) -> Result<(), Failure>
         Alerts::Set { name, url, format, secret_file, interval_ms } => {
             let secret = secret_file.as_deref().map(read_text).transpose()?;
             let secret = secret.map(|secret| text_file::trim_secret(&secret).to_owned());
+            let targets = attempt("list the targets of alerts", client.alert_targets().await)?.targets;
+            let present = targets.iter().find(|target| target.name == name);
+            let format = format.or(present.map(|target| target.format));
+            let interval_ms = interval_ms.or(present.map(|target| target.interval_ms));
             let request = AlertTargetRequest { url, format, secret, interval_ms };
             let answer = client.set_alert_target(&name, &request).await;
             let answer = attempt(format!("send alerts to `{name}`"), answer)?;

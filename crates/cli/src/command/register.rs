@@ -191,7 +191,9 @@ pub(super) fn parse_headers(flags: &[String]) -> Result<Map<String, Value>, Fail
 }
 
 pub(super) fn read_document(path: &Path) -> Result<Map<String, Value>, Failure> {
-    let text = read(path).map_err(|source| Failure::ReadRegistration { path: path.to_owned(), source })?;
+    let unread = |source| Failure::ReadRegistration { path: path.to_owned(), source };
+    let text = read(path).map_err(unread)?;
+    text_file::check_json_values(&text).map_err(|fault| unread(std::io::Error::other(fault)))?;
     match rollcall_api::json::from_str(&text) {
         Ok(Value::Object(document)) => Ok(document),
         Ok(_) => Err(Failure::RegistrationForm { path: path.to_owned() }),
@@ -211,7 +213,12 @@ fn excerpt(text: &str, line: usize, column: usize) -> String {
 }
 
 fn read(path: &Path) -> std::io::Result<String> {
-    if path == Path::new("-") { text_file::read_from(std::io::stdin()) } else { text_file::read(path) }
+    /// A node takes 4 MiB, and a file may be indented.
+    const FILE_BYTES_MAX: usize = 16 << 20;
+    match path == Path::new("-") {
+        true => text_file::read_from_within(std::io::stdin(), FILE_BYTES_MAX),
+        false => text_file::read_within(path, FILE_BYTES_MAX),
+    }
 }
 
 #[cfg(test)]

@@ -129,8 +129,13 @@ impl Process {
     }
 }
 
+/// A freed block of this size goes back to the system at once. The allocator would keep it for seconds, in which large
+/// responses and bodies take new blocks, so the node would hold much more than their budgets. Smaller blocks are reused.
+const PURGED_KIB_MIN: std::ffi::c_long = 2_048;
+
 pub(super) fn run(settings: Settings) -> Result<(), Failure> {
     process::keep_private();
+    mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_immediate_size, PURGED_KIB_MIN);
     let watchdog = Watchdog::start().map_err(|source| Failure::Runtime { source })?;
     let config = settings.resolve().map_err(|source| Failure::Settings { source })?;
     let runtime = |threads: &mut Builder| threads.enable_all().build().map_err(|source| Failure::Runtime { source });

@@ -1,11 +1,13 @@
-//! `rollcall tenants`: all tenants with their trouble, the worst first. Also the hint that a tenant has nothing.
+//! `rollcall tenants`: all tenants with their trouble, the worst first. Also their creation and removal,
+//! and the hint that a tenant has nothing.
 
 use std::collections::BTreeMap;
 
-use rollcall_api::{DownService, StatusCounts, TenantInfo, TenantTrouble};
+use rollcall_api::{AccessMode, DownService, StatusCounts, TenantInfo, TenantRequest, TenantTrouble, build};
 use rollcall_client::{Client, Consistency, Error, Filters, GroupsQuery};
 use serde::Serialize;
 
+use super::token::word;
 use super::{attempt, client_for_tenant, get};
 use crate::args::Global;
 use crate::failure::Failure;
@@ -45,6 +47,25 @@ pub(super) async fn run(global: &Global) -> Result<(), Failure> {
     output::show(global.output, &Overview { tenants }, describe)
 }
 
+pub(super) async fn create(global: &Global, name: String, is_open: bool) -> Result<(), Failure> {
+    let request = build!(TenantRequest { name, mode: is_open.then_some(AccessMode::Open) });
+    let created = client_for_tenant(global, None)?.create_tenant(&request).await;
+    let created = attempt(format!("create the tenant `{}`", request.name), created)?;
+    output::show(global.output, &created, |created| {
+        let exists = if created.changed { "exists now" } else { "exists already" };
+        format!("tenant {} {exists}, and is {}\n", created.name, word(&created.mode))
+    })
+}
+
+pub(super) async fn remove(global: &Global, name: &str) -> Result<(), Failure> {
+    let removed = client_for_tenant(global, None)?.remove_tenant(name).await;
+    let removed = attempt(format!("remove the tenant `{name}`"), removed)?;
+    output::show(global.output, &removed, |removed| match removed.changed {
+        true => format!("tenant {name} was removed\n"),
+        false => format!("there is no tenant {name}\n"),
+    })
+}
+
 pub(super) async fn list(client: &Client) -> Result<Vec<TenantInfo>, Error> {
     let (mut all, mut after) = (Vec::new(), None);
     loop {
@@ -79,16 +100,19 @@ pub(super) fn name_down(down: &[DownService], count: u64) -> String {
     if names.is_empty() { "0".to_owned() } else { format!("{count}: {}{further}", names.join(", ")) }
 }
 
-/// For a command that has found nothing. A tenant exists as soon as a request names it, so a typing error is no error.
+/// For a command that has found nothing. Without `auth`, a tenant exists as soon as a request names it, so a typing
+/// error is no error.
 pub(super) async fn note_if_empty(global: &Global) {
     let Some(tenant) = global.tenant.as_deref().filter(|tenant| *tenant != "default") else { return };
     let Ok(client) = client_for_tenant(global, Some(tenant)).map(|client| get::for_details(&client)) else { return };
+    if client.caller_rights().await.is_ok_and(|caller| caller.auth) {
+        return;
+    }
     let (any, all) = (GroupsQuery { limit: Some(1), ..GroupsQuery::default() }, Filters::default());
     let (groups, down) = tokio::join!(client.groups(&any), client.down_services(&all, Consistency::default()));
     if groups.is_ok_and(|page| page.groups.is_empty()) && !down.is_ok_and(|down| !down.services.is_empty()) {
         output::warn(&format!(
-            "the tenant {} has nothing that this client may see; is its name right? With a token for all tenants, \
-             `rollcall tenants` lists them",
+            "the tenant {} has nothing; is its name right? `rollcall tenants` lists them",
             shell_word(tenant)
         ));
     }

@@ -20,9 +20,13 @@ pub(super) async fn run(global: &Global, args: Token) -> Result<(), Failure> {
             let tokens = attempt("list the tokens", client()?.access_tokens().await)?;
             output::show(global.output, &tokens, describe)
         }
-        Token::Revoke { id } => {
+        Token::Revoke { id, force } => {
             let id = token_id(&id);
-            let revoked = attempt(format!("revoke token `{id}`"), client()?.revoke_token(id).await)?;
+            let revoked = match force {
+                true => client()?.revoke_token_by_force(id).await,
+                false => client()?.revoke_token(id).await,
+            };
+            let revoked = attempt(format!("revoke token `{id}`"), revoked)?;
             output::show(global.output, &revoked, |revoked| format!("token {} was revoked\n", revoked.id))
         }
         Token::Rotate(TokenRotate { id, overlap }) => {
@@ -49,6 +53,10 @@ fn ms(duration: Duration) -> u64 {
 
 async fn create(global: &Global, client: &Client, args: TokenCreate) -> Result<(), Failure> {
     let TokenCreate { role, services, exact_services, capabilities, verbs, ttl, description } = args;
+    let tenant = match &global.tenant {
+        Some(named) => named.clone(),
+        None => own_tenant(client).await?,
+    };
     // The node validates the values, and reports all errors at once.
     let mut request = Map::from_iter([("role".to_owned(), Value::from(role))]);
     let mut add = |name: &str, value: Option<Value>| {
@@ -56,7 +64,7 @@ async fn create(global: &Global, client: &Client, args: TokenCreate) -> Result<(
             request.insert(name.to_owned(), value);
         }
     };
-    add("tenant", global.tenant.clone().map(Value::from));
+    add("tenant", Some(tenant.into()));
     add("services", (!services.is_empty()).then(|| json!(services)));
     add("exact_services", (!exact_services.is_empty()).then(|| json!(exact_services)));
     add("capabilities", (!capabilities.is_empty()).then(|| json!(capabilities)));
@@ -75,6 +83,12 @@ async fn create(global: &Global, client: &Client, args: TokenCreate) -> Result<(
         &created,
         &format!("token {} has role {role} for {reach}, {life}; it is shown only once", info.id),
     )
+}
+
+/// The request always names a tenant, because a node of the previous release would otherwise give the caller's `*`.
+async fn own_tenant(client: &Client) -> Result<String, Failure> {
+    let caller = attempt("ask for the tenant of this client", client.caller_rights().await)?;
+    Ok(if caller.tenant == "*" { "default".to_owned() } else { caller.tenant })
 }
 
 /// Prints only the token on standard output, so that scripts can store it in a variable.

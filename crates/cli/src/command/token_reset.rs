@@ -62,7 +62,7 @@ pub(super) async fn run(global: &Global, args: &TokenReset) -> Result<(), Failur
 }
 
 fn take_token(path: &Path) -> io::Result<String> {
-    let token = fs::read_to_string(path)?;
+    let token = rollcall_text_file::read(path)?;
     fs::remove_file(path)?;
     Ok(token)
 }

@@ -79,6 +79,9 @@ pub(super) fn client_next_step(error: &ClientError) -> Option<String> {
             }
             "tls_required" => "use https:// instead of http://, and name the authority with --ca or ROLLCALL_CA",
             "too_many_watchers" => "name another node with --endpoint, or try again later",
+            "last_administrator" => {
+                "create one first, by `rollcall token create --role admin --tenant '*'`, or add --force"
+            }
             "last_instances" => "nothing was changed; if callers can do without these services, add --force",
             _ if is_unknown_to_node(error) => {
                 "this node is too old for that; `rollcall cluster upgrade` says which nodes to replace"

@@ -35,6 +35,7 @@ fn audit_log_has_each_change_with_its_caller() {
         let (code, out, err) = run(command.args(arguments).env("ROLLCALL_TOKEN", &token));
         assert_eq!(code, Some(0), "{arguments:?}: {out}{err}");
     };
+    ask(&["tenant", "create", "acme"]);
     let register = ["register", "--id", "web-1", "--name", "web", "--url", "http://a"];
     ask(&register);
     // A registration with the same content only renews the lease.
@@ -43,14 +44,18 @@ fn audit_log_has_each_change_with_its_caller() {
     ask(&["heartbeat", "web-1", "--status", "active"]);
     ask(&["heartbeat", "web-1", "--status", "degraded"]);
     ask(&["deregister", "web-1"]);
-    ask(&["token", "create", "--role", "agent"]);
+    ask(&["token", "create", "--role", "reader"]);
 
     let records = read(&audit, &[]);
     let actions: Vec<_> = records.iter().map(|record| record["action"].as_str().expect("an action")).collect();
-    assert_eq!(actions, ["token.create", "register", "update", "deregister", "token.create"], "{records:?}");
-    // The node made the first change itself.
-    assert!(records[0].get("principal").is_none() && records[0]["tenant"] == "*", "{}", records[0]);
-    let register = &records[1];
+    assert_eq!(
+        actions,
+        ["auth.begin", "token.create", "tenant.create", "register", "update", "deregister", "token.create"],
+        "{records:?}"
+    );
+    // The node made the first token itself.
+    assert!(records[1].get("principal").is_none() && records[1]["tenant"] == "*", "{}", records[1]);
+    let register = &records[3];
     assert_eq!(register["principal"], format!("token:{id}"));
     assert_eq!(
         (&register["role"], &register["tenant"], &register["id"]),
@@ -58,7 +63,7 @@ fn audit_log_has_each_change_with_its_caller() {
     );
     assert_eq!((&register["revision"], &register["result"]), (&1.into(), &"applied".into()));
     assert!(!register["request_id"].as_str().expect("a request id").is_empty());
-    assert_eq!([&records[2]["revision"], &records[3]["revision"]], [&Value::from(2), &Value::from(3)]);
+    assert_eq!([&records[4]["revision"], &records[5]["revision"]], [&Value::from(2), &Value::from(3)]);
     let text = std::fs::read_to_string(&audit).expect("the file");
     assert!(!text.contains(token.rsplit('-').next().expect("a secret")), "the file contains a secret");
 
@@ -66,8 +71,8 @@ fn audit_log_has_each_change_with_its_caller() {
     assert_eq!(read(&audit, &["--action", "deregister,update"]).len(), 2);
     assert_eq!(read(&audit, &["--action", "token"]).len(), 2);
     assert_eq!(read(&audit, &["--action", "regis"]).len(), 0);
-    assert_eq!(read(&audit, &["--tenant", "acme"]).len(), 4);
-    assert_eq!(read(&audit, &["--tenant", "acme", "--principal", &format!("token:{id}"), "--since", "1h"]).len(), 4);
+    assert_eq!(read(&audit, &["--tenant", "acme"]).len(), 5);
+    assert_eq!(read(&audit, &["--tenant", "acme", "--principal", &format!("token:{id}"), "--since", "1h"]).len(), 5);
     assert_eq!(read(&audit, &["--since", "2999-01-01T00:00:00Z"]).len(), 0);
 }
 

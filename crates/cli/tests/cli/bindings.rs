@@ -26,6 +26,7 @@ fn issuers_and_rules_are_set_listed_removed_and_audited() {
         ("issuer list", 0, "https://issuer.invalid"),
         (rule, 2, "--audience"),
         (&format!("{rule} --audience a --match sub=b"), 2, "one pattern for each claim"),
+        ("binding-rule set all --issuer k8s --audience a --bind-tenant * --role admin", 1, "--match 'sub=*'"),
         (&format!("{rule} --audience a"), 0, "rule pods was set"),
         (&format!("{rule} --audience a"), 0, "rule pods is unchanged"),
         ("binding-rule list", 0, "sub=a:${ns}"),

@@ -220,15 +220,19 @@ fn connections() -> Value {
 #[test]
 fn upgrade_check_says_what_becomes_of_a_cluster_below_the_lowest_level() {
     let (lowest, below) = (FEATURE_LEVEL_MIN.0, FEATURE_LEVEL_MIN.0 - 1);
+    // The check asks the members of the previous release for their settings, and none answers here.
+    let (silent_address, _port) = crate::support::reserve_address();
     let upgrade = |cluster_level: u64, program_levels: [u64; 3], flags: &[&str]| {
         let mut status = members(&[(1, "voter", "a:1"), (2, "voter", "a:2"), (3, "voter", "a:3")]);
         status["feature_level"] = cluster_level.into();
         for (index, level) in program_levels.into_iter().enumerate() {
             status["members"][index]["feature_level"] = level.into();
+            status["members"][index]["api_address"] = silent_address.as_str().into();
         }
         let stub = Stub::start(move |line: &str| match line {
             "GET /api/cluster/status" => (200, status.clone()),
             "GET /api/cluster/connections" if !program_levels.contains(&below) => (200, connections()),
+            "GET /api/binding-rules" => (200, json!({"rules": {}})),
             _ => (404, problem(404, "no_such_route")),
         });
         run(rollcall(&["cluster", "upgrade", "--endpoint", &stub.endpoint]).args(flags))

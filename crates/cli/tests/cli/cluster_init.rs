@@ -204,6 +204,7 @@ fn init_refuses_what_could_not_run_and_writes_nothing() {
         ("new --node a --set dns_listen=10.0.0.1:53", 2, "every machine has"),
         ("new --node a --set zone=a", 2, "belongs to one machine"),
         ("new --node a --set jwt_secret=hush", 2, "is a secret"),
+        ("new --node a --set jwt_jwks=keys.json --set jwt_issuer=i", 2, "jwt_jwks: needs jwt_audience"),
         ("new --node a --set tags_max=1 --set tags-max=2", 2, "twice"),
         ("new --node client.toml", 1, "write new/client.toml"),
         ("new", 2, "name one by --node"),

@@ -1,8 +1,8 @@
-//! Text files in the encodings of Notepad, PowerShell and old editors.
+//! Text files in the encodings of Notepad, PowerShell and old editors, and the limits of their size.
 
 use std::path::Path;
 
-use crate::support::{rollcall, run};
+use crate::support::{reserve_address, rollcall, run};
 
 const REGISTRATION: &str =
     "{\"id\": \"web-1\", \"name\": \"übersetzer\", \"url\": \"http://a\", \"owner\": \"ann\"}\n";
@@ -52,5 +52,26 @@ fn audit_log_may_be_utf_16() {
         std::fs::write(&file, saved).expect("a file");
         let (code, out, err) = run(rollcall(&["audit"]).arg(&file));
         assert_eq!((code, err.as_str(), out.lines().count()), (Some(0), "", 2), "{out}");
+    }
+}
+
+#[test]
+fn large_file_is_refused_by_its_limit() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    file.as_file().set_len(300 << 20).expect("a file with a hole");
+    let path = file.path().to_str().expect("UTF-8");
+    let (endpoint, _reserved) = reserve_address();
+    for (line, limit) in [
+        ("--token-file FILE status", "1 MiB"),
+        ("--client-config FILE status", "1 MiB"),
+        ("--ca FILE status", "4 MiB"),
+        ("config check FILE", "1 MiB"),
+        ("register FILE", "16 MiB"),
+        ("template --once FILE:FILE.out", "4 MiB"),
+        ("audit FILE", "1 MiB"),
+    ] {
+        let line = line.replace("FILE", path);
+        let (_, out, err) = run(rollcall(&["--endpoint", &endpoint]).args(line.split(' ')));
+        assert!((out + &err).contains(&format!("larger than the limit of {limit}")), "{line}: {err}");
     }
 }

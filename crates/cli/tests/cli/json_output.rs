@@ -57,7 +57,7 @@ fn json_output_is_the_whole_response() {
         ("maintenance list", json!({"orders": [orders], "revision": 3}), ""),
         ("drain web-1", with(orders, json!({"changed": true, "revision": 3})), ""),
         ("checks show", json!({"scope": "none", "default": false, "enabled": true, "taken_out": 2}), ""),
-        ("token create --role admin", issued.clone(), ""),
+        ("token create --role admin --tenant default", issued.clone(), ""),
         ("token rotate 1", issued, ""),
         ("token list", json!({"tokens": [token]}), ""),
         ("whoami", with(rights, json!({"auth": true, "principal": "cert:a", "rule": "r"})), ""),

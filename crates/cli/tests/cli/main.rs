@@ -15,6 +15,8 @@ mod get;
 mod json_output;
 mod keep_alive;
 mod operator;
+mod partial_changes;
+mod plain_text;
 mod removed;
 mod rotation;
 mod services;

@@ -100,7 +100,8 @@ fn quotas_are_set_shown_and_cleared() {
     let shown: Value = serde_json::from_str(&out).expect("JSON");
     assert_eq!((code, &shown["limits"]), (Some(0), &json!({"registrations": 3})));
     let asked: Vec<_> = stub.requests.try_iter().collect();
-    assert_eq!(asked, ["PUT /api/quota", "GET /api/quota", "DELETE /api/quota", "GET /api/quota"]);
+    let read = "GET /api/quota";
+    assert_eq!(asked, [read, "PUT /api/quota", read, "DELETE /api/quota", read]);
     assert_eq!(say(&["set"]).0, Some(2), "no limit is named");
 }
 
@@ -156,7 +157,7 @@ fn checks_are_set_and_their_results_shown() {
         assert!(shown.contains(part), "{part} in {shown}");
     }
     let asked: Vec<_> = stub.requests.try_iter().collect();
-    assert_eq!(asked[..3], ["GET /api/checks", "PUT /api/checks", "DELETE /api/checks"]);
+    assert_eq!(asked[..4], ["GET /api/checks", "GET /api/checks", "PUT /api/checks", "DELETE /api/checks"]);
     let (code, _, err) = run(&mut rollcall(&["checks", "set", "some"]));
     assert_eq!(code, Some(2), "{err}");
     let register = ["register", "--name", "n", "--url", "http://a", "--health-check", "[]"];
@@ -261,7 +262,8 @@ fn protection_is_set_and_shown() {
     assert!(say(&["protection", "off"]).starts_with("begins    never: protection is off\n"));
     let asked: Vec<_> = stub.requests.try_iter().collect();
     let release = "POST /api/protection/release";
-    assert_eq!(asked, ["PUT /api/protection", "GET /api/protection", release, "DELETE /api/protection"]);
+    let read = "GET /api/protection";
+    assert_eq!(asked, [read, "PUT /api/protection", read, release, "DELETE /api/protection"]);
     let (code, _, err) = run(&mut rollcall(&["protection", "set"]));
     assert_eq!(code, Some(2), "{err}");
 }
@@ -297,6 +299,6 @@ fn alert_targets_are_set_listed_tested_and_removed() {
     assert_eq!(say(&["alerts", "remove", "pager"]).1, "pager was removed\n");
     let asked: Vec<_> = stub.requests.try_iter().collect();
     let tests = ["POST /api/alerts/pager/test", "POST /api/alerts/bad/test"];
-    assert_eq!(asked[..2], ["PUT /api/alerts/pager", "GET /api/alerts"]);
-    assert_eq!((&asked[2..4], &*asked[4]), (&tests.map(str::to_owned)[..], "DELETE /api/alerts/pager"));
+    assert_eq!(asked[..3], ["GET /api/alerts", "PUT /api/alerts/pager", "GET /api/alerts"]);
+    assert_eq!((&asked[3..5], &*asked[5]), (&tests.map(str::to_owned)[..], "DELETE /api/alerts/pager"));
 }

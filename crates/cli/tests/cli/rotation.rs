@@ -27,6 +27,7 @@ impl Site {
         let site = Self { _node: Running(serve.spawn().expect("the program starts")), dir, address };
         site.until("admin", "rctoken-");
         site.ok("admin", "cluster wait --ready");
+        site.ok("admin", "tenant create shop --open");
         site
     }
 
@@ -72,7 +73,7 @@ impl Site {
 #[test]
 fn token_that_is_renewed_late_loses_no_lease_and_no_change() {
     let site = Site::start();
-    let first = site.ok("admin", "token create --role agent --tenant default");
+    let first = site.ok("admin", "token create --role agent --service *");
     site.project(&first);
     fs::write(site.path("list.j2"), "{% for s in services('web') %}{{ s.id }} {% endfor %}.").expect("a file");
     let _commands = [
@@ -136,13 +137,16 @@ fn whoami_shows_what_role_scopes_and_mode_allow() {
         let text = site.ok("current/token", "whoami").split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(parts.iter().all(|part| text.contains(part)), "{flags}: {text}");
     };
-    shown("agent", &["principal token:", "rule none", "tenant shop role agent", "services any", "expires never"]);
+    shown(
+        "operator",
+        &["principal token:", "rule none", "tenant shop role operator", "services any", "expires never"],
+    );
     shown(
         "agent --exact-service cart --service web- --capability add --ttl 1h",
         &[" cart", "web-*", "capabilities add expires in"],
     );
     site.ok("admin", "--tenant shop tenant access set strict");
-    shown("agent", &["verbs read, watch, heartbeat, deregister services it registers none", "access mode strict"]);
+    shown("reader", &["verbs read, watch services it registers none", "access mode strict"]);
 }
 
 #[test]

@@ -139,10 +139,19 @@ fn operator_of_all_tenants_hears_of_each_one() {
 fn token_in_use_is_announced_before_it_ends_and_blamed_afterwards() {
     let node = Node::start(&["--auth", "--admin-token-file", TOKEN_FILE, "--metrics-open"]);
     wait_until("the node writes the first token", || node.file(TOKEN_FILE).len() > 80);
-    let (_, created, _) = run(&mut node.command("-o json token create --role agent --tenant default --ttl 1h"));
+    let (_, created, _) = run(&mut node.command("-o json token create --role agent --exact-service web --ttl 1h"));
     let created: Value = serde_json::from_str(&created).expect("JSON");
     let token = created["token"].as_str().expect("a token");
     assert!(!node.output("doctor").contains("ends in"), "no client uses it");
+
+    // A job has finished, and its token is meant to end.
+    run(node.command("run --name web --no-wait -- true").env("ROLLCALL_TOKEN", token));
+    wait_until("the node has noted the use", || {
+        let list: Value = serde_json::from_str(&run(&mut node.command("-o json token list")).1).expect("JSON");
+        list["tokens"].as_array().expect("tokens").iter().all(|token| token["last_used_at"].is_string())
+    });
+    assert!(!node.output("doctor").contains("ends in"));
+    assert!(!node.metrics().contains("\nrollcall_token_expiry_timestamp_seconds"));
 
     let mut program = node.command("run --name web --no-wait --ttl 2s -- sleep infinity");
     let _program = Running(program.env("ROLLCALL_TOKEN", token).stderr(Stdio::null()).spawn().expect("it starts"));
@@ -153,6 +162,22 @@ fn token_in_use_is_announced_before_it_ends_and_blamed_afterwards() {
     node.says(&format!("token revoke {}", token.split('-').nth(1).expect("an id")), "revoked");
     node.comes_to_say("get web", "its last instance expired: its token has ended, or was revoked");
     assert!(!node.metrics().contains("\nrollcall_token_expiry_timestamp_seconds"));
+}
+
+#[test]
+fn doctor_with_the_token_of_a_tenant_says_what_it_needs_and_fails() {
+    let node = Node::start(&["--auth", "--admin-token-file", TOKEN_FILE]);
+    wait_until("the node writes the first token", || node.file(TOKEN_FILE).len() > 80);
+    let (_, created, _) = run(&mut node.command("-o json token create --role admin --tenant default"));
+    let created: Value = serde_json::from_str(&created).expect("JSON");
+    let token = created["token"].as_str().expect("a token");
+
+    let (code, out, err) = run(node.command("doctor").env("ROLLCALL_TOKEN", token));
+    assert_eq!(code, Some(9), "{out}{err}");
+    assert!(out.contains("token for all tenants") && !out.contains("nothing to do"), "{out}");
+    let (code, out, _) = run(node.command("doctor -o json").env("ROLLCALL_TOKEN", token));
+    assert!(code == Some(9) && out.contains(r#""name": "not_checked""#), "{code:?} {out}");
+    assert!(!node.output("doctor").contains("incomplete"), "the first token may read everything");
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use reqwest::Url;
 use reqwest::header::HeaderValue;
+use rollcall_api::scheme::{Credentials, DefaultScheme};
 use rollcall_names::Resolver;
 use rollcall_signature::{SigningKey, SigningKeyError};
 
@@ -79,7 +80,8 @@ impl Builder {
     }
 
     /// Adds the client port of a node, as `https://10.0.0.1:7900`, `http://10.0.0.1:7900` or
-    /// `10.0.0.1:7900`. Without a scheme it is `https` if a [`ca`](Self::ca) is set, else `http`. Give a DNS name
+    /// `10.0.0.1:7900`. Without a scheme it is `https` if a [`ca`](Self::ca) is set, or if the client has a token and
+    /// the host is not loopback. So a token crosses a network in plain text only if you write `http://`. Give a DNS name
     /// for all nodes, or else each node, so that the program can start while one is down. Once a node has answered,
     /// the client knows the other members, and uses them while no given endpoint serves it.
     ///
@@ -232,6 +234,7 @@ impl Builder {
 
     fn build_as_given(self) -> Result<Client, BuildError> {
         let secure = self.ca.is_some();
+        let scheme = DefaultScheme::of(Credentials { has_ca: secure, has_token: self.token.is_some() });
         let search = NodeSearch::parse(&self.endpoints, secure)?;
         if search.is_some() && self.token.is_some() && !secure {
             return Err(BuildError::TokenWithoutAuthority);
@@ -240,14 +243,25 @@ impl Builder {
         let urls: Vec<_> = match search {
             Some(_) => vec![Url::parse(node_search::ENDPOINT).expect("this is a URL")],
             None if self.endpoints.is_empty() => return Err(BuildError::NoEndpoint),
-            None => self.endpoints.iter().map(|text| parse_url(text, secure)).collect::<Result<_, _>>()?,
+            None => self.endpoints.iter().map(|text| parse_url(text, scheme)).collect::<Result<_, _>>()?,
         };
         if self.tenant.as_ref().is_some_and(|tenant| HeaderValue::from_str(tenant).is_err()) {
             return Err(BuildError::Header { what: "tenant", header: "X-Tenant-ID" });
         }
-        let tls = Tls::new(self.ca, self.identity, &urls)?;
-        let endpoints = Arc::new(Mutex::new(Endpoints::new(urls, self.has_fixed_endpoints.unwrap_or_default())));
-        let pools = Pools::new(tls, resolver, &endpoints).map_err(|source| BuildError::Http { source })?;
+        let mut tls = Tls::new(self.ca, self.identity)?;
+        if search.is_some() {
+            tls.distrust_machine();
+        }
+        let is_fixed = self.has_fixed_endpoints.unwrap_or_default();
+        let endpoints = Endpoints::new(urls.clone(), scheme.for_members(&self.endpoints), is_fixed);
+        let endpoints = Arc::new(Mutex::new(endpoints));
+        let pools = Pools::new(tls, resolver, &endpoints);
+        for url in &urls {
+            pools.common(url).map_err(|source| match url.scheme() == "https" && !secure {
+                true => BuildError::MachineAuthorities { source },
+                false => BuildError::Http { source },
+            })?;
+        }
         let watch_silence_max = self.watch_silence_max.unwrap_or(WATCH_SILENCE_MAX_DEFAULT);
         let signing_key = self.signing_key.transpose().map_err(|source| BuildError::SigningKey { source })?;
         let shared = Shared {
@@ -276,6 +290,8 @@ impl Builder {
 
 #[cfg(test)]
 mod tests {
+    use rollcall_api::{MemberList, build};
+
     use super::*;
 
     #[test]
@@ -290,6 +306,21 @@ mod tests {
             assert!(matches!(build(endpoint), Err(BuildError::Endpoint { .. })), "{endpoint}");
         }
         assert!(matches!(Client::builder().build(), Err(BuildError::NoEndpoint)));
+    }
+
+    #[test]
+    fn token_goes_to_a_member_beyond_loopback_in_plain_text_only_if_http_is_written() {
+        let addresses = vec!["10.0.0.2:7900".to_owned()];
+        let list = build!(MemberList { cluster: "a".to_owned(), addresses });
+        for (given, member) in
+            [("127.0.0.1:7900", "https://10.0.0.2:7900/"), ("http://127.0.0.1:7900", "http://10.0.0.2:7900/")]
+        {
+            let client = Client::builder().endpoint(given).token("secret").build().expect("a client");
+            let mut endpoints = client.endpoints();
+            let first = endpoints.given().remove(0);
+            endpoints.learn(&first, &list);
+            assert_eq!(endpoints.in_order()[1].to_string(), member);
+        }
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! The file in which a directory keeps its last state: a line of JSON that describes it, and one with the instances.
 
+use std::collections::HashMap;
+use std::fmt;
 use std::fs::{self, OpenOptions};
+use std::hash::BuildHasher;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,22 +13,29 @@ use std::time::{Duration, SystemTime};
 use aws_lc_rs::digest::{self, SHA256};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use rollcall_api::Instance;
-use serde::{Deserialize, Serialize};
+use rollcall_api::{Instance, SharedList};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::follow::State;
 use super::replicas::BestMatch;
 use crate::client::Client;
 
 /// Between two writes.
-const PAUSE: Duration = Duration::from_millis(250);
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+
+/// So a large directory that changes all the time spends at most a tenth of the time on its file.
+const PAUSE_PER_WRITE_TIME: u32 = 9;
 
 /// The file is written so often even without a change. Otherwise that of a quiet registry would look old.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Enough for 500 instances of the largest size, or for 250,000 usual ones.
+const FILE_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Serialize, Deserialize)]
 struct Header {
@@ -109,11 +119,13 @@ impl CacheFile {
 
     fn read(&self) -> io::Result<(Header, Vec<Instance>)> {
         refuse_special_file(&self.path)?;
-        let (text, damaged) = (fs::read_to_string(&self.path)?, || io::Error::other("it is damaged"));
+        let text = rollcall_text_file::read_within(&self.path, FILE_BYTES_MAX)?;
+        let damaged = || io::Error::other("it is damaged");
         let (header, services) = text.split_once('\n').ok_or_else(damaged)?;
         let header: Header = serde_json::from_str(header).map_err(|_| damaged())?;
         let is_whole = header.instances_sha256 == sha256(services);
-        let services = serde_json::from_str(services).ok().filter(|_| is_whole).ok_or_else(damaged)?;
+        let services = serde_json::Deserializer::from_str(services).deserialize_seq(SharingTools);
+        let services = services.ok().filter(|_| is_whole).ok_or_else(damaged)?;
         let fault = if header.filters_sha256 != self.filters_sha256 {
             "it is of other filters"
         } else if header.tenant.as_deref() != self.client.tenant() {
@@ -137,8 +149,9 @@ impl CacheFile {
                 && state.is_denied == saved.is_denied;
             if !is_saved {
                 saved = state.clone();
+                let began = Instant::now();
                 Arc::clone(&self).save(state).await;
-                sleep(PAUSE).await;
+                sleep(PAUSE_MIN.max(began.elapsed() * PAUSE_PER_WRITE_TIME)).await;
             }
         }
     }
@@ -173,7 +186,37 @@ impl CacheFile {
             current_at,
             best_match: self.best_match.get().cloned(),
         })?;
-        replace(&self.path, &format!("{header}\n{services}"))
+        let text = format!("{header}\n{services}");
+        if text.len() > FILE_BYTES_MAX {
+            let limit_mib = FILE_BYTES_MAX >> 20;
+            return Err(io::Error::other(format!("it would be larger than the limit of {limit_mib} MiB")));
+        }
+        replace(&self.path, &text)
+    }
+}
+
+/// Reads a list of instances. Equal tools are shared at once, so that the copies of all replicas never exist together.
+struct SharingTools;
+
+impl<'de> Visitor<'de> for SharingTools {
+    type Value = Vec<Instance>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a list of instances")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Vec<Instance>, A::Error> {
+        let mut instances = Vec::new();
+        let mut tools_by_hash = HashMap::<u64, SharedList>::new();
+        while let Some(mut instance) = list.next_element::<Instance>()? {
+            let hash = tools_by_hash.hasher().hash_one(instance.capabilities.as_slice());
+            let known = tools_by_hash.entry(hash).or_insert_with(|| instance.capabilities.clone());
+            if *known == instance.capabilities {
+                instance.capabilities = known.clone();
+            }
+            instances.push(instance);
+        }
+        Ok(instances)
     }
 }
 
@@ -201,6 +244,22 @@ mod tests {
     use super::super::view::tests::service;
     use super::super::view::{Entry, View};
     use super::*;
+
+    #[tokio::test]
+    async fn replicas_from_the_file_share_equal_tools() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let client = Client::builder().endpoint("127.0.0.1:1").build().expect("a client");
+        let file = CacheFile::new(folder.path().join("web.json"), client, &Value::Null);
+        let written = [("a", "add"), ("b", "subtract"), ("c", "add")].map(|(id, tool)| {
+            let mut instance = service(id, 1, 1);
+            instance.capabilities.push(tool.into());
+            Arc::new(instance)
+        });
+        file.write(&written, SystemTime::now()).expect("it is written");
+        let (_, read) = file.read().expect("it is read");
+        assert!(read.iter().eq(written.iter().map(|instance| &**instance)));
+        assert_eq!(read[0].capabilities.as_ptr(), read[2].capabilities.as_ptr());
+    }
 
     /// All that a stale node sends was current at the same time.
     #[tokio::test]

@@ -71,7 +71,7 @@ pub(super) async fn update_state(
         (Arc::new(view), Age::new(current_at.elapsed().unwrap_or(Duration::MAX)))
     });
     loop {
-        let mut watch = InstanceWatch::unopened(client.clone(), &query, builder.age.clone());
+        let mut watch = InstanceWatch::for_directory(client.clone(), &query, builder.age.clone());
         while let Some(event) = watch.next().await {
             builder.handle(event);
             for _ in 1..EVENTS_PER_VIEW_MAX {

@@ -2,8 +2,9 @@
 //!
 //! [`InstanceWatch`] is the public type. `session` follows the registry over many connections, `better_node` leaves a
 //! stale node, `progress` knows how new the delivered state is, `federated` compares the instances of other clusters,
-//! and `sse` parses Server-Sent Events.
+//! `bases` completes short events, and `sse` parses Server-Sent Events.
 
+mod bases;
 mod better_node;
 mod federated;
 mod progress;
@@ -102,9 +103,10 @@ impl InstanceWatch {
         Ok(Self::new(session))
     }
 
-    /// Creates a watch that connects when it is first polled.
-    pub(crate) fn unopened(client: Client, query: &WatchQuery, age: DataAge) -> Self {
-        Self::new(Session::new(client, query, age))
+    /// Creates a watch that connects when it is first polled. It asks for short events, so the query must start with a
+    /// snapshot.
+    pub(crate) fn for_directory(client: Client, query: &WatchQuery, age: DataAge) -> Self {
+        Self::new(Session::new(client, query, age).with_short_events())
     }
 
     fn new(session: Session) -> Self {

@@ -6,12 +6,13 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, OptionFuture};
 use reqwest::header::{ACCEPT, HeaderName, HeaderValue};
 use reqwest::{Method, Response};
-use rollcall_api::header::CLUSTER;
-use rollcall_api::watch::{Bookmark, InstanceSnapshot};
-use rollcall_api::{InstanceUpdate, ResumePoint};
+use rollcall_api::header::{CLUSTER, EVENTS, SHORT_EVENTS};
+use rollcall_api::watch::{Bookmark, EventBase, InstanceSnapshot};
+use rollcall_api::{Instance, InstanceUpdate, ResumePoint};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use super::bases::Bases;
 use super::better_node::{Better, Search};
 use super::federated::FederatedInstances;
 use super::progress::{DataAge, Floor};
@@ -41,6 +42,8 @@ pub(super) struct Session {
     parameters: Vec<(&'static str, String)>,
     /// The delivered instances of other clusters. None unless the query asks for them.
     federated: Option<FederatedInstances>,
+    /// None unless the watch asks for short events.
+    bases: Option<Bases>,
     /// Where the next connection starts: after the last delivered change. `Snapshot` until one snapshot is complete.
     start: WatchStart,
     /// The reason for the next snapshot.
@@ -88,6 +91,7 @@ impl Session {
         Self {
             parameters: query.parameters(),
             federated: query.federated.then(FederatedInstances::default),
+            bases: None,
             start: query.start,
             init_cause: InitCause::Start,
             endpoint,
@@ -106,6 +110,10 @@ impl Session {
             queued: VecDeque::new(),
             ended: false,
         }
+    }
+
+    pub(super) fn with_short_events(self) -> Self {
+        Self { bases: Some(Bases::default()), ..self }
     }
 
     pub(super) fn resume_point(&self) -> Option<ResumePoint> {
@@ -217,6 +225,7 @@ impl Session {
         if self.start == WatchStart::Snapshot {
             let cause = std::mem::replace(&mut self.init_cause, InitCause::Incomplete);
             self.queued.push_back(InstanceEvent::Init { cause });
+            self.bases.iter_mut().for_each(Bases::clear);
         }
         if let Some(federated) = &mut self.federated {
             match self.start {
@@ -327,7 +336,8 @@ impl Session {
         let in_snapshot = self.start == WatchStart::Snapshot;
         match frame.event.as_str() {
             "snapshot" if in_snapshot || self.federated.is_some() => {
-                let InstanceSnapshot { service, .. } = self.parse(frame)?;
+                let InstanceSnapshot { mut service, base, .. } = self.parse(frame)?;
+                self.complete(&mut service, base)?;
                 let federated = self.federated.as_mut().filter(|_| service.origin.is_some());
                 match (federated.map(|federated| federated.present(&service)), in_snapshot) {
                     (_, true) => Ok(Some(InstanceEvent::Present(Box::new(service)))),
@@ -337,7 +347,8 @@ impl Session {
             }
             "synced" if in_snapshot || self.federated.is_some() => {
                 let point = self.point(frame)?;
-                let gone = self.federated.as_mut().map(FederatedInstances::synced).unwrap_or_default();
+                let mut gone = self.federated.as_mut().map(FederatedInstances::synced).unwrap_or_default();
+                gone.iter_mut().try_for_each(|update| self.complete_update(update))?;
                 if in_snapshot {
                     // A proxy may have dropped the headers, or the old stream has gone on since the request.
                     if self.delivered.as_ref().is_some_and(|delivered| self.shown(point).is_behind(delivered)) {
@@ -352,14 +363,16 @@ impl Session {
                 Ok(None)
             }
             "change" if !in_snapshot => {
-                let update = self.parse::<InstanceUpdate>(frame)?;
-                if let Some(federated) = self.federated.as_mut().filter(|_| update.service.origin.is_some()) {
-                    return Ok(federated.changed(update).map(changed));
+                let mut update = self.parse::<InstanceUpdate>(frame)?;
+                if self.federated.is_some() && update.service.origin.is_some() {
+                    self.complete_update(&mut update)?;
+                    return Ok(self.federated.as_mut().and_then(|federated| federated.changed(update)).map(changed));
                 }
                 let point = self.point(frame)?;
                 if Some(point.revision) <= self.last_revision() {
                     return Ok(None);
                 }
+                self.complete_update(&mut update)?;
                 self.start = WatchStart::After(point);
                 Ok(Some(changed(update)))
             }
@@ -379,6 +392,26 @@ impl Session {
             // Later versions may add messages.
             _ => Ok(None),
         }
+    }
+
+    /// Adds what a short event has left out. If the base is missing, the watch starts again with a snapshot.
+    fn complete(&mut self, service: &mut Instance, base: Option<EventBase>) -> Result<(), Error> {
+        if self.bases.as_mut().is_some_and(|bases| bases.put(service, base).is_none()) {
+            self.start_over();
+            return Err(self.fault(WatchFault::NoBase));
+        }
+        Ok(())
+    }
+
+    fn complete_update(&mut self, update: &mut InstanceUpdate) -> Result<(), Error> {
+        let base = update.base.take();
+        if !update.update_type.is_gone() {
+            return self.complete(&mut update.service, base);
+        }
+        if let Some(bases) = &mut self.bases {
+            bases.remove(&mut update.service, base);
+        }
+        Ok(())
     }
 
     /// Handles the message that everything up to a point was sent.
@@ -422,9 +455,12 @@ impl Session {
 
     /// A resumed stream is not compared before it is read, because its changes are news at any node.
     fn request(&self, start: WatchStart) -> Request {
-        let request = Request::new(Method::GET, &["api", "services", "watch"], Repeat::Safe)
+        let mut request = Request::new(Method::GET, &["api", "services", "watch"], Repeat::Safe)
             .query(self.parameters.clone())
             .header(ACCEPT, HeaderValue::from_static(EVENT_STREAM));
+        if self.bases.is_some() {
+            request.headers.insert(EVENTS, HeaderValue::from_static(SHORT_EVENTS));
+        }
         match start {
             WatchStart::Snapshot => request.after_own_writes(Consistency::default()).not_behind(self.floor.get()),
             WatchStart::AfterRevision(revision) => {

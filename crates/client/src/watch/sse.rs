@@ -3,9 +3,9 @@
 //! The decoder supports everything that nodes send: event names, ids, data of several lines, comments, and lines that
 //! end in LF, CR or CRLF. It ignores `retry`, because this client has its own rules for reconnecting.
 
-/// A change contains one service object. A registration takes at most 512 KiB, and metadata from heartbeats another
-/// 64 KiB. In JSON, one byte may become six.
-pub(crate) const EVENT_SIZE_MAX: usize = 4 << 20;
+/// A change contains one service object. A registration takes at most 512 KiB, metadata from heartbeats 64 KiB, and
+/// named checks with their outputs 224 KiB. In JSON, one byte may become six.
+pub(crate) const EVENT_SIZE_MAX: usize = 8 << 20;
 
 /// One event.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn decoder_accepts_the_largest_event_that_a_node_sends() {
-        let object = r"\u0001".repeat((512 + 64) << 10);
+        let object = r"\u0001".repeat((512 + 64 + 224) << 10);
         assert_eq!(decode([format!("data: {object}\n\n").as_bytes()]).len(), 1);
     }
 

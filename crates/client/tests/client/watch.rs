@@ -329,7 +329,7 @@ async fn watch_ends_with_the_first_refusal() {
 
 #[tokio::test]
 async fn watch_ends_if_it_cannot_parse_an_event() {
-    let large = format!("event: change\nid: 0-8\ndata: {}\n\n", "x".repeat(5 << 20));
+    let large = format!("event: change\nid: 0-8\ndata: {}\n\n", "x".repeat(9 << 20));
     let pointless = format!("event: bookmark\ndata: {}\n\n", json!({"revision": 8}));
     let garbled = "event: change\nid: 0-8\ndata: {\n\n".to_owned();
     for wrong in [large, pointless, garbled, snapshot("a", 8), reached("synced", "0-8")] {
@@ -342,7 +342,7 @@ async fn watch_ends_if_it_cannot_parse_an_event() {
         let error = next(&mut watch).await.expect("an item").expect_err("a parse error");
         let is_expected = match &error {
             Error::Answer { status: 200, .. } => wrong.contains("{\n"),
-            Error::Watch { source: WatchFault::TooLarge { .. }, .. } => wrong.len() > 4 << 20,
+            Error::Watch { source: WatchFault::TooLarge { .. }, .. } => wrong.len() > 8 << 20,
             Error::Watch { source: WatchFault::NoResumePoint { event }, .. } => event == "bookmark",
             Error::Watch { source: WatchFault::OutOfPlace { event }, .. } => wrong.contains(event),
             _ => false,

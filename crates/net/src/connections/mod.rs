@@ -11,6 +11,7 @@
 //!
 //! Read in this order: `slot`, `table`.
 
+mod pace;
 mod slot;
 mod table;
 #[cfg(test)]

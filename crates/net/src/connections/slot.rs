@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::pace::Pace;
 use super::table::{Activity, Entry, State};
 use super::{CHAIN_LENGTH, IDLE_GRACE, REQUEST_GRACE, REQUEST_GRACE_MIN, Shared};
 
@@ -18,10 +19,27 @@ pub struct ConnectionId(pub(super) u64);
 #[derive(Clone, Debug)]
 pub struct ClientConnection {
     pub id: ConnectionId,
-    pub(crate) stop: CancellationToken,
+    stop: CancellationToken,
+    abort: CancellationToken,
+    pace: Arc<Pace>,
 }
 
 impl ClientConnection {
+    pub(crate) fn new(slot: &Slot, stop: CancellationToken, abort: CancellationToken) -> Self {
+        Self { id: slot.id(), stop, abort, pace: slot.0.pace.clone() }
+    }
+
+    /// Whether the client has lately read its long responses at less than a usual speed.
+    pub fn is_slow(&self) -> bool {
+        self.pace.is_slow()
+    }
+
+    /// Closes the connection at once, and drops the responses in progress.
+    pub fn cut_off(&self) {
+        self.abort.cancel();
+        self.stop.cancel();
+    }
+
     /// Closes the connection after the responses in progress.
     pub fn close(&self) {
         self.stop.cancel();
@@ -38,6 +56,7 @@ struct Inner {
     entry: Arc<Entry>,
     came_at_limit: bool,
     gives_place_back: AtomicBool,
+    pace: Arc<Pace>,
 }
 
 /// A request in progress. Its connection is not idle until this is dropped.
@@ -47,11 +66,16 @@ pub struct Busy(Slot);
 impl Slot {
     pub(super) fn new(all: Arc<Shared>, entry: Arc<Entry>, came_at_limit: bool) -> Self {
         all.open.inc();
-        Self(Arc::new(Inner { all, entry, came_at_limit, gives_place_back: false.into() }))
+        Self(Arc::new(Inner { all, entry, came_at_limit, gives_place_back: false.into(), pace: Arc::default() }))
     }
 
     pub(crate) fn id(&self) -> ConnectionId {
         self.0.entry.id
+    }
+
+    /// Reports that the client has taken bytes of a long response.
+    pub(crate) fn sent(&self, bytes: usize) {
+        self.0.pace.note(bytes);
     }
 
     /// Whether the connection is beyond the limit. It is evicted as soon as it is idle.
@@ -139,6 +163,12 @@ impl Slot {
         if entry.change(change) {
             all.table.lock().refile(entry);
         }
+    }
+}
+
+impl Busy {
+    pub(crate) fn slot(&self) -> &Slot {
+        &self.0
     }
 }
 

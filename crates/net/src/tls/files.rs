@@ -1,6 +1,5 @@
 //! The certificate files of one port: checks them, and builds the TLS configuration.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,11 +13,9 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use x509_parser::extensions::GeneralName;
 
 use rollcall_text_file as text_file;
-
-/// A certificate chain with its key takes some kilobytes, a bundle of authorities some hundred.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The application protocols of the client port.
 const CLIENT_ALPN: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -87,8 +84,6 @@ pub enum FileFault {
         #[source]
         source: io::Error,
     },
-    #[error("{path} is larger than {FILE_BYTES_MAX} bytes")]
-    TooLarge { kind: FileKind, path: PathBuf },
     #[error("{path} holds no PEM {what}")]
     Missing { kind: FileKind, path: PathBuf, what: &'static str },
     #[error("{path} holds a PEM {what} that cannot be read: {reason}")]
@@ -115,10 +110,7 @@ impl FileFault {
 
     fn kind(&self) -> FileKind {
         match self {
-            Self::Read { kind, .. }
-            | Self::TooLarge { kind, .. }
-            | Self::Missing { kind, .. }
-            | Self::Malformed { kind, .. } => *kind,
+            Self::Read { kind, .. } | Self::Missing { kind, .. } | Self::Malformed { kind, .. } => *kind,
             Self::KeyMismatch { .. } => FileKind::Key,
             Self::WrongAuthority { .. } | Self::WrongName { .. } | Self::Unusable { .. } => FileKind::Cert,
         }
@@ -131,6 +123,8 @@ pub(crate) struct TlsConfigs {
     /// For calls to peers. Only on the peer port.
     pub(crate) dial: Option<Arc<ClientConfig>>,
     pub(crate) validity: Validity,
+    /// The DNS names of the node's certificate, in lower case.
+    pub(crate) names: Vec<String>,
 }
 
 /// The time in which all certificates of a chain are valid, in seconds since the Unix epoch.
@@ -202,6 +196,7 @@ impl Files {
         roots: Option<Arc<RootCertStore>>,
     ) -> Result<TlsConfigs, FileFault> {
         let validity = self.validity(&chain)?;
+        let names = chain.first().and_then(dns_names).unwrap_or_default();
         let provider = Arc::new(aws_lc_rs::default_provider());
         if let Some((roots, host)) = roots.as_ref().zip(self.host.as_ref()) {
             self.check_for_peers(&chain, roots, host, &provider)?;
@@ -259,7 +254,7 @@ impl Files {
                 Some(Arc::new(dial))
             }
         };
-        Ok(TlsConfigs { accept: Arc::new(accept), dial, validity })
+        Ok(TlsConfigs { accept: Arc::new(accept), dial, validity, names })
     }
 
     fn unusable(&self, error: impl std::fmt::Display) -> FileFault {
@@ -327,16 +322,22 @@ impl Files {
     }
 }
 
+fn dns_names(certificate: &CertificateDer<'_>) -> Option<Vec<String>> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let alternatives = parsed.subject_alternative_name().ok()??;
+    let names = alternatives.value.general_names.iter().filter_map(|name| match name {
+        GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+        _ => None,
+    });
+    Some(names.collect())
+}
+
 fn collect_fault<T>(read: Result<T, FileFault>, faults: &mut Vec<FileFault>) -> Option<T> {
     read.map_err(|fault| faults.push(fault)).ok()
 }
 
 fn read(kind: FileKind, path: &Path) -> Result<Vec<u8>, FileFault> {
-    let fault = |source| FileFault::Read { kind, path: path.to_owned(), source };
-    if fs::metadata(path).is_ok_and(|file| file.len() > FILE_BYTES_MAX) {
-        return Err(FileFault::TooLarge { kind, path: path.to_owned() });
-    }
-    text_file::read_pem(path).map_err(fault)
+    text_file::read_pem(path).map_err(|source| FileFault::Read { kind, path: path.to_owned(), source })
 }
 
 fn certificates(kind: FileKind, path: &Path) -> Result<Vec<CertificateDer<'static>>, FileFault> {

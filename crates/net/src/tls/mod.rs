@@ -182,6 +182,13 @@ impl PortTls {
         self.current().validity
     }
 
+    /// Whether the certificate in use has this host name, which is in lower case. A wildcard stands for one label.
+    pub fn is_valid_for(&self, host: &str) -> bool {
+        let parent = host.split_once('.').map(|(_, parent)| parent);
+        let fits = |name: &String| name.strip_prefix("*.").map_or(name == host, |domain| Some(domain) == parent);
+        self.current.read().names.iter().any(fits)
+    }
+
     fn current(&self) -> Arc<TlsConfigs> {
         self.current.read().clone()
     }

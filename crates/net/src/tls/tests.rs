@@ -180,7 +180,7 @@ fn every_fault_in_the_files_is_reported_with_its_setting() {
     let broken = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     assert_only_fault(&Files { cert: text(broken), ..good.clone() }, "peer_tls_cert", "cannot be read");
     assert_only_fault(&Files { ca: Some(text(broken)), ..good.clone() }, "peer_tls_ca", "cannot be read");
-    assert_only_fault(&Files { cert: text(&" ".repeat(2 << 20)), ..good.clone() }, "peer_tls_cert", "larger than");
+    assert_only_fault(&Files { cert: text(&" ".repeat(5 << 20)), ..good.clone() }, "peer_tls_cert", "larger than");
     let key = others.nodes[0].peer_tls_key.clone();
     assert_only_fault(&Files { key, ..good.clone() }, "peer_tls_key", "is not the key of the certificate");
     let ca = Some(others.peer_ca.clone());

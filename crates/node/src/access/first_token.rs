@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::TOKEN_PREFIX;
+use super::enforcement::lacks_stored_auth;
 use super::token_tasks::{CHECK_INTERVAL, COMMAND_TIMEOUT, administrator, blocking, submit, ticks};
 
 /// Hands a generated token to the operator. It may block. After an error, the node calls it again.
@@ -98,6 +99,10 @@ impl FirstToken {
             ticks.tick().await;
             let current = Consistency { linearizable: true, ..Consistency::default() };
             if replica.barrier(current, Instant::now() + COMMAND_TIMEOUT).await.is_err() {
+                continue;
+            }
+            // So a new cluster is not ready before all its nodes require tokens.
+            if lacks_stored_auth(replica) {
                 continue;
             }
             let (is_needed, exists, first) = replica.registry().read(|state| {

@@ -8,7 +8,6 @@ use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use parking_lot::Mutex;
 use rollcall_net::tls::ClientCertificate;
-use rollcall_registry::access::ACCESS_TOKEN_USE_INTERVAL_MS;
 use rollcall_registry::{AccessDenied, AccessRole, AccessTokenId, ClusterTime, Scopes, State};
 use rollcall_replica::{BarrierError, Consistency, Replica, TokenSecret};
 use tokio::sync::Semaphore;
@@ -19,6 +18,7 @@ use super::first_token::administers_all;
 use super::jwt::{Jwt, JwtError};
 use super::need::Need;
 use super::principal::{Credential, Identity, IdentityKind, Principal};
+use super::token_use::is_record_due;
 use super::{Auth, TOKEN_PREFIX, refusal, unauthorized};
 use crate::error::Error;
 
@@ -34,6 +34,8 @@ pub(crate) struct Gate(Arc<Inner>);
 
 struct Inner {
     auth: Auth,
+    /// Whether this node has the setting `auth`. Without that, it can have no `jwt_*` settings.
+    has_setting: bool,
     replica: Replica,
     rechecks: Semaphore,
     bindings: BindingsCache,
@@ -50,10 +52,11 @@ enum Outside<'a> {
 }
 
 impl Gate {
-    pub(crate) fn new(auth: Auth, replica: Replica) -> Self {
+    pub(crate) fn new(auth: Auth, has_setting: bool, replica: Replica) -> Self {
         let rechecks = Semaphore::new(RECHECKS_MAX);
         Self(Arc::new(Inner {
             auth,
+            has_setting,
             replica,
             rechecks,
             bindings: BindingsCache::default(),
@@ -96,22 +99,25 @@ impl Gate {
 
     fn lacks_administrator(&self) -> bool {
         let Inner { auth, replica, .. } = &*self.0;
+        let now = replica.cluster_time();
         // Administrators may have JSON Web Tokens, and a node that is not ready may not know all tokens.
         auth.0.verifier.is_none()
-            && !replica.registry().read(|state| self.has_administrator(state))
+            && !replica.registry().read(|state| self.has_administrator(state, now.max(state.now())))
             && replica.can_work()
     }
 
     /// Searches the tokens only after they have changed, because anyone can cause a refusal (P15).
-    fn has_administrator(&self, state: &State) -> bool {
+    fn has_administrator(&self, state: &State, now: ClusterTime) -> bool {
         let (fingerprint, mut known) = (state.access_tokens_fingerprint(), self.0.administered_until.lock());
         known.take_if(|(seen, _)| *seen != fingerprint);
         let (_, until) = known.get_or_insert_with(|| {
             let tokens = state.access_tokens().filter(|token| administers_all(token) && token.revoked_at.is_none());
             (fingerprint, tokens.map(|token| token.expires_at.unwrap_or(ClusterTime(u64::MAX))).max())
         });
-        until.is_some_and(|until| state.now() < until)
-            || state.binding_rules().any(|(_, rule)| rule.role == AccessRole::Admin && rule.tenant == "*")
+        until.is_some_and(|until| now < until)
+            || state.binding_rules().any(|(_, rule)| {
+                rule.role == AccessRole::Admin && rule.tenant == "*" && super::rule::missing_condition(rule).is_none()
+            })
     }
 
     async fn principal(&self, token: &str, headers: &HeaderMap) -> Result<Principal, Error> {
@@ -171,6 +177,12 @@ impl Gate {
                 verified => return verified.map_err(refusal),
             }
         }
+        // While an operator turns on `auth` node by node, other nodes may have the keys. Clients give up after 401.
+        if !self.0.has_setting && !bindings.has_issuer_of(jwt) {
+            let detail =
+                "this node lacks the setting `auth`, and so has no `jwt_*` keys for this token: try another node";
+            return Err(Error::NotReady(vec![("issuer", detail.to_owned())]));
+        }
         bindings.by_jwt(jwt).await
     }
 
@@ -180,7 +192,6 @@ impl Gate {
         let now = self.0.replica.cluster_time();
         let checked: Result<_, AccessDenied> = self.0.replica.registry().read(|state| {
             let token = state.check_access(id, &digest, now.max(state.now()))?;
-            let recorded_at = token.use_noted_at;
             let principal = Principal {
                 id: token.principal(),
                 reach: token.reach.clone(),
@@ -192,7 +203,7 @@ impl Gate {
                 rule: None,
                 credential: Credential::Token { id, secret: digest },
             };
-            Ok((principal, recorded_at.is_none_or(|at| at.ms_until(now) >= ACCESS_TOKEN_USE_INTERVAL_MS)))
+            Ok((principal, is_record_due(token, now)))
         });
         let (principal, is_use_due) = checked?;
         if is_use_due {
@@ -208,7 +219,7 @@ impl Gate {
         self.check(secret).map_err(denied)
     }
 
-    async fn catch_up(&self) -> Result<(), Error> {
+    pub(crate) async fn catch_up(&self) -> Result<(), Error> {
         let Ok(_permit) = self.0.rechecks.try_acquire() else { return Err(Error::NotReady(Vec::new())) };
         let current = Consistency { linearizable: true, ..Consistency::default() };
         match self.0.replica.barrier(current, Instant::now() + RECHECK_TIMEOUT).await {

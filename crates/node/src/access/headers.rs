@@ -3,16 +3,11 @@
 use http::{HeaderMap, header};
 use zeroize::Zeroizing;
 
-/// The bearer token of a request.
+/// The bearer token of a request. None if the request has more than one `Authorization` header.
 pub fn bearer(headers: &HeaderMap) -> Option<Zeroizing<String>> {
-    bearer_text(headers).map(|token| Zeroizing::new(token.to_owned()))
-}
-
-/// None if the request has more than one `Authorization` header.
-pub(super) fn bearer_text(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = single_header(headers, header::AUTHORIZATION.as_str())??.split_once(' ')?;
     let token = token.trim();
-    (scheme.eq_ignore_ascii_case("bearer") && !token.is_empty()).then_some(token)
+    (scheme.eq_ignore_ascii_case("bearer") && !token.is_empty()).then(|| Zeroizing::new(token.to_owned()))
 }
 
 /// A header's value, or `Some(None)` if the request has no such header. None if it is repeated or not text.

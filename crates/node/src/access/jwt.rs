@@ -2,7 +2,8 @@
 //!
 //! - The configuration determines the algorithms of each key. The algorithm in a token only selects among
 //!   these keys. So a public key never serves as a secret, and `none` is refused.
-//! - `exp` is required. `iss` and `aud` are required if the configuration names an issuer or audience.
+//! - `exp` is required. `iss` and `aud` are required if the configuration names an issuer or audience, as it must
+//!   with public keys.
 //! - `exp` and `nbf` have a leeway, because clocks differ ([`LEEWAY_S`]).
 //! - A claim of an unexpected type is ignored (RFC 7519, section 4).
 //! - The tenant is in the claim that the operator configured; by default in `tenant_id`, else `platform_tenant_id`.
@@ -19,10 +20,12 @@ use http::HeaderMap;
 use jsonwebtoken::Algorithm::{ES256, ES384, HS256, PS256, PS384, PS512, RS256, RS384, RS512};
 use jsonwebtoken::crypto::verify;
 use jsonwebtoken::{Algorithm, DecodingKey};
+use reqwest::Url;
 use rollcall_registry::{AccessRole, PrincipalId, Reach, Scopes, TenantId};
 use serde_json::Value;
 
 use super::claims::{Claims, check_claim};
+use super::key_server::is_protected;
 use super::keys::{self, JwtConfigError, KeySet, Keys, WantedKey};
 use super::remote_keys::Later;
 use super::{Credential, Principal, PrincipalKind};
@@ -42,6 +45,14 @@ const ALGORITHM_CHARS_MAX: usize = 32;
 
 /// Shorter secrets can be found by trial.
 const SECRET_BYTES_MIN: usize = 16;
+
+/// At these issuers, anybody can get a token with any audience. Nothing in a token says that its issuer is of this kind.
+const SHARED_ISSUERS: [&str; 4] = [
+    "https://token.actions.githubusercontent.com",
+    "https://gitlab.com",
+    "https://accounts.google.com",
+    "accounts.google.com",
+];
 
 /// The keys for JSON Web Tokens, and what their claims must say.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -68,7 +79,43 @@ pub struct JwtConfig {
 
 impl JwtConfig {
     pub fn has_keys(&self) -> bool {
-        self.secret.is_some() || self.public_key_file.is_some() || self.jwks.is_some() || self.jwks_url.is_some()
+        self.key_settings().next().is_some()
+    }
+
+    /// The names of the given settings that have keys.
+    fn key_settings(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let settings = [
+            ("jwt_secret", self.secret.is_some()),
+            ("jwt_public_key_file", self.public_key_file.is_some()),
+            ("jwt_jwks", self.jwks.is_some()),
+            ("jwt_jwks_url", self.jwks_url.is_some()),
+        ];
+        settings.into_iter().filter_map(|(key, is_given)| is_given.then_some(key))
+    }
+
+    /// Names each setting that would let strangers in, with the step that keeps them out. Opens no file.
+    pub fn gaps(&self, has_auth: bool) -> Vec<(&'static str, String)> {
+        let mut gaps = Vec::new();
+        if !has_auth && let Some(key) = self.key_settings().next() {
+            gaps.push((key, "protects nothing while requests need no token: set auth, or remove it".to_owned()));
+        }
+        // A secret belongs to one application, but an issuer signs the tokens of all applications with the same keys.
+        if let Some(key) = self.key_settings().find(|key| *key != "jwt_secret") {
+            if self.issuer.is_none() {
+                gaps.push((key, "needs jwt_issuer: set it to the claim `iss` of your callers' tokens".to_owned()));
+            }
+            if self.audience.is_none() {
+                let gap = "needs jwt_audience, or tokens for other applications pass: set it to the claim `aud` of \
+                           your callers' tokens";
+                gaps.push((key, gap.to_owned()));
+            }
+        }
+        if self.tenant.is_some() && self.issuer.as_deref().is_some_and(|issuer| SHARED_ISSUERS.contains(&issuer)) {
+            let gap = "admits every customer of this issuer: replace the `jwt_*` settings by `rollcall issuer set` \
+                       and `rollcall binding-rule set` with `--match`";
+            gaps.push(("jwt_tenant", gap.to_owned()));
+        }
+        gaps
     }
 
     /// Names each faulty setting with its fault.
@@ -85,10 +132,10 @@ impl JwtConfig {
         if self.jwks.is_some() && self.jwks_url.is_some() {
             faults.push(("jwt_jwks_url", "cannot be combined with jwt_jwks".to_owned()));
         }
-        let is_url =
-            |url: &String| reqwest::Url::parse(url).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
-        if self.jwks_url.as_ref().is_some_and(|url| !is_url(url)) {
-            faults.push(("jwt_jwks_url", "must be an http or https URL".to_owned()));
+        if self.jwks_url.as_ref().is_some_and(|url| !Url::parse(url).is_ok_and(|url| is_protected(&url))) {
+            let detail = "must be an https URL, or an http URL on loopback: without TLS, others on the network can add \
+                          a key";
+            faults.push(("jwt_jwks_url", detail.to_owned()));
         }
         if let Some(Err(error)) = self.tenant.as_deref().map(TenantId::parse) {
             faults.push(("jwt_tenant", error.to_string()));

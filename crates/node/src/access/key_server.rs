@@ -69,7 +69,8 @@ fn client_for(url: &str) -> ClientBuilder {
 
 impl KeyServer {
     pub(super) fn at(url: String) -> Result<Self, reqwest::Error> {
-        let client = client_for(&url).tls_certs_only(machine_authorities()).build()?;
+        let client =
+            client_for(&url).tls_certs_only(machine_authorities()).redirect(protected_redirects()).build()?;
         Ok(Self { url, discovers: None, token: None, client })
     }
 
@@ -153,10 +154,21 @@ fn without_login(text: &str) -> String {
     url.into()
 }
 
-/// Without TLS, an attacker on the network path could add a key.
+/// Whether keys may come from this URL. Without TLS, an attacker on the network path could add a key.
+pub(super) fn is_protected(url: &Url) -> bool {
+    url.scheme() == "https" || url.scheme() == "http" && is_local_url(url)
+}
+
+/// The client of an https URL stays with https by itself, but a server on loopback could redirect to any host.
+fn protected_redirects() -> redirect::Policy {
+    redirect::Policy::custom(|attempt| match is_protected(attempt.url()) {
+        true => redirect::Policy::default().redirect(attempt),
+        false => attempt.error("the server redirects to plain HTTP beyond loopback"),
+    })
+}
+
 fn check_url(text: &str) -> Result<(), &'static str> {
-    let is_safe = |url: &Url| url.scheme() == "https" || url.scheme() == "http" && is_local_url(url);
-    let url = Url::parse(text).ok().filter(is_safe).ok_or("must be an https URL, or an http URL on loopback")?;
+    let url = Url::parse(text).ok().filter(is_protected).ok_or("must be an https URL, or an http URL on loopback")?;
     if url.username().is_empty() && url.password().is_none() { Ok(()) } else { Err("must have no user or password") }
 }
 

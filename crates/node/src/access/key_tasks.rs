@@ -19,24 +19,21 @@ const FOLLOW_INTERVAL_MIN: Duration = Duration::from_millis(50);
 impl Node {
     /// Without authentication the node asks no issuer of the registry, because any client could name one.
     pub(super) fn remote_key_sets(&self) -> Vec<Arc<RemoteKeySet>> {
-        let bindings = self.try_running().ok().and_then(|running| {
-            let gate = running.gate.as_ref()?;
-            Some(running.replica.registry().read(|state| gate.bindings(state)))
-        });
+        let running = self.try_running().ok().filter(|_| self.requires_auth());
+        let bindings = running.map(|running| running.replica.registry().read(|state| running.gate.bindings(state)));
         let of_issuers = bindings.iter().flat_map(|bindings| bindings.remote_key_sets());
         self.auth().remote_key_set().into_iter().chain(of_issuers).cloned().collect()
     }
 
     /// Runs until the node shuts down.
     pub(crate) async fn keep_key_sets(self, replica: Replica) {
-        if self.requires_auth() || self.auth().remote_key_set().is_some() {
-            let mut tasks = JoinSet::new();
-            self.draining().run_until_cancelled(self.follow_key_sets(&replica, &mut tasks)).await;
-            tasks.shutdown().await;
-        }
+        let mut tasks = JoinSet::new();
+        self.draining().run_until_cancelled(self.follow_key_sets(&replica, &mut tasks)).await;
+        tasks.shutdown().await;
     }
 
     async fn follow_key_sets(&self, replica: &Replica, tasks: &mut JoinSet<((), ())>) {
+        self.wait_for_auth().await;
         let (mut applied, mut kept) = (replica.registry().subscribe(), Vec::<(_, AbortHandle)>::new());
         loop {
             let sets = self.remote_key_sets();

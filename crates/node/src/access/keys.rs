@@ -9,8 +9,6 @@ use std::sync::Arc;
 use aws_lc_rs::digest::{SHA256, digest};
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyAlgorithm, KeyOperations, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey};
-use reqwest::Url;
-use rollcall_net::outbound::is_local_url;
 use rollcall_registry::BindingName;
 use rollcall_registry::binding::Issuer;
 use rollcall_registry::state::KeyOrigin;
@@ -127,12 +125,6 @@ impl Keys {
             }
         });
         let remote = config.jwks_url.clone().map(|url| {
-            if Url::parse(&url).is_ok_and(|url| url.scheme() == "http" && !is_local_url(&url)) {
-                tracing::warn!(
-                    url,
-                    "the key set for tokens is fetched without TLS: an attacker on the network path can add a key; use https"
-                );
-            }
             let digest = digest(&SHA256, url.as_bytes()).as_ref().try_into().expect("SHA-256 has 32 bytes");
             Ok(RemoteKeySet::new(KeyOrigin::Setting(digest), KeyServer::at(url).map_err(JwtConfigError::Client)?))
         });

@@ -4,16 +4,16 @@
 //! declares which rights it [needs](Need). A node checks tokens against the state that it has applied, without asking
 //! another node. So a revocation works as soon as the node has applied it, for open streams too.
 //!
-//! If authentication is off, callers are anonymous and the request names the tenant. A protocol can still [read a
-//! JSON Web Token](crate::Node::identify_by_jwt) if the node has keys for them. Soorma's own server does so too.
+//! If authentication is off, callers are anonymous and the request names the tenant.
 //!
-//! Read in this order: `need`, `principal`, `rights`, `headers`, `gate`, `admission`, `claims`, `jwt`, `keys`,
-//! `key_server` and `remote_keys`. Then `pattern`, `rule`, `bindings` and `manage_bindings` for binding rules;
-//! `stream_guard`, `token_tasks`, `key_tasks`.
+//! Read in this order: `need`, `principal`, `rights`, `headers`, `gate`, `enforcement`, `admission`, `claims`, `jwt`,
+//! `keys`, `key_server` and `remote_keys`. Then `pattern`, `rule`, `bindings` and `manage_bindings` for binding rules;
+//! `manage_tokens`, `stream_guard`, `token_tasks`, `key_tasks`.
 
 mod admission;
 mod bindings;
 mod claims;
+mod enforcement;
 mod first_token;
 mod gate;
 mod headers;
@@ -22,6 +22,7 @@ mod key_server;
 mod key_tasks;
 mod keys;
 mod manage_bindings;
+mod manage_tokens;
 mod need;
 mod pattern;
 mod principal;
@@ -32,20 +33,17 @@ mod stream_guard;
 #[cfg(test)]
 mod tests;
 mod token_tasks;
+mod token_use;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
-use futures_util::future::BoxFuture;
-use http::HeaderMap;
 
 pub use first_token::{FirstToken, ShowToken, generate_token};
 pub(crate) use gate::Gate;
-use headers::bearer_text;
 pub use headers::{bearer, single_header};
 pub use jwt::JwtConfig;
 pub use key_server::issuer_faults;
 pub use keys::{JwtConfigError, SetError};
+pub use manage_tokens::TokenTerms;
 pub use need::{Load, Need, RequiredReach};
 pub use principal::Identity;
 pub(crate) use principal::{Credential, Principal, PrincipalKind, forbidden};
@@ -55,9 +53,10 @@ pub use stream_guard::StreamEnd;
 pub(crate) use stream_guard::{StreamGuard, StreamGuards};
 pub use token_tasks::{ADMIN_TOKEN, RESET_REQUEST};
 pub(crate) use token_tasks::{TokenTasks, run_token_tasks};
+pub(crate) use token_use::tokens_in_use;
 
 use crate::error::Error;
-use jwt::{Jwt, JwtError, Verifier};
+use jwt::{JwtError, Verifier};
 use remote_keys::RemoteKeySet;
 
 /// The beginning of every access token.
@@ -69,52 +68,17 @@ pub(crate) struct Auth(Arc<Inner>);
 
 struct Inner {
     verifier: Option<Verifier>,
-    /// Whether requests need a token.
-    is_enforced: bool,
-    /// Whether the node has logged that it ignores tokens.
-    has_warned: AtomicBool,
 }
 
 impl Auth {
-    pub(crate) fn new(config: Option<&JwtConfig>, is_enforced: bool) -> Result<Self, JwtConfigError> {
+    pub(crate) fn new(config: Option<&JwtConfig>) -> Result<Self, JwtConfigError> {
         let verifier = config.map(Verifier::new).transpose()?;
-        Ok(Self(Arc::new(Inner { verifier, is_enforced, has_warned: AtomicBool::new(false) })))
-    }
-
-    pub(crate) fn is_enforced(&self) -> bool {
-        self.0.is_enforced
+        Ok(Self(Arc::new(Inner { verifier })))
     }
 
     /// That of `jwt_jwks_url`.
     fn remote_key_set(&self) -> Option<&Arc<RemoteKeySet>> {
         self.0.verifier.as_ref()?.keys.remote()
-    }
-
-    /// The principal of a request's JSON Web Token. None if this node has no keys for them.
-    pub(crate) async fn principal(&self, headers: &HeaderMap) -> Result<Option<Principal>, Error> {
-        let token = bearer_text(headers);
-        let Some(verifier) = &self.0.verifier else {
-            if token.is_some() && !self.0.has_warned.swap(true, Ordering::Relaxed) {
-                tracing::warn!(
-                    "a request has a bearer token, but this node has no key to check it: the node ignores tokens, and \
-                     the tenant is X-Tenant-ID or `default`; set auth, or jwt_secret, jwt_public_key_file, jwt_jwks or \
-                     jwt_jwks_url"
-                );
-            }
-            return Ok(None);
-        };
-        let token = token.ok_or_else(|| unauthorized("token_missing", "Missing bearer token"))?;
-        self.verify(verifier, token, headers).await.map(Some)
-    }
-
-    /// Boxed, because the compiler would otherwise generate the code for keys again in the crates of the callers.
-    fn verify<'a>(
-        &self,
-        verifier: &'a Verifier,
-        token: &'a str,
-        headers: &'a HeaderMap,
-    ) -> BoxFuture<'a, Result<Principal, Error>> {
-        Box::pin(async move { verifier.verify(&Jwt::parse(token).map_err(refusal)?, headers).await.map_err(refusal) })
     }
 }
 

@@ -16,12 +16,11 @@ pub struct Identity(pub(super) IdentityKind);
 
 #[derive(Clone, Debug)]
 pub(super) enum IdentityKind {
-    /// Authentication is off, or the endpoint needs no token.
+    /// The endpoint needs no token.
     Anonymous,
+    /// Authentication was off when the node admitted the caller, so it may do everything.
+    Unchecked,
     Authenticated(Arc<Principal>),
-    /// Authentication is off, but a JSON Web Token determines the tenant and what the caller sees. What the caller
-    /// registers has no registrant.
-    OptionalJwt(Arc<Principal>),
 }
 
 impl Identity {
@@ -29,46 +28,36 @@ impl Identity {
         Self(IdentityKind::Anonymous)
     }
 
-    pub(crate) fn from_optional_jwt(principal: Principal) -> Self {
-        Self(IdentityKind::OptionalJwt(Arc::new(principal)))
-    }
-
     /// The principal that owns the caller's writes. None if authentication is off.
     pub(crate) fn principal(&self) -> Option<&Arc<Principal>> {
         match &self.0 {
             IdentityKind::Authenticated(principal) => Some(principal),
-            IdentityKind::Anonymous | IdentityKind::OptionalJwt(_) => None,
+            IdentityKind::Anonymous | IdentityKind::Unchecked => None,
         }
+    }
+
+    pub(crate) fn is_unchecked(&self) -> bool {
+        matches!(self.0, IdentityKind::Unchecked)
     }
 
     pub(crate) fn reaches_all_tenants(&self) -> bool {
         self.principal().is_none_or(|principal| principal.reach == Reach::All)
     }
 
-    /// Whether the token determines the tenant, whatever tenant the request names.
-    pub fn determines_tenant(&self) -> bool {
-        matches!(&self.0, IdentityKind::OptionalJwt(principal) if principal.reach != Reach::All)
-    }
-
     /// The tenant of a request that names `named`. Fails if the token is for another tenant.
     pub(crate) fn tenant(&self, named: Option<TenantId>) -> Result<Option<TenantId>, Error> {
         match &self.0 {
             IdentityKind::Authenticated(principal) => principal.tenant(named),
-            IdentityKind::OptionalJwt(principal) => match &principal.reach {
-                Reach::Tenant(own_tenant) => Ok(Some(own_tenant.clone())),
-                Reach::All => Ok(named),
-            },
-            IdentityKind::Anonymous => Ok(named),
+            IdentityKind::Anonymous | IdentityKind::Unchecked => Ok(named),
         }
     }
 
-    /// Which instances the caller sees. If authentication is on (`is_enforced`), an anonymous caller sees only public
-    /// ones.
-    pub(crate) fn viewer(&self, is_enforced: bool) -> Viewer {
+    /// Which instances the caller sees.
+    pub(crate) fn viewer(&self) -> Viewer {
         match &self.0 {
-            IdentityKind::Authenticated(principal) | IdentityKind::OptionalJwt(principal) => principal.viewer(),
-            IdentityKind::Anonymous if is_enforced => Viewer::Anonymous,
-            IdentityKind::Anonymous => Viewer::All,
+            IdentityKind::Authenticated(principal) => principal.viewer(),
+            IdentityKind::Anonymous => Viewer::Anonymous,
+            IdentityKind::Unchecked => Viewer::All,
         }
     }
 }

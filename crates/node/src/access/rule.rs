@@ -19,19 +19,35 @@ pub(super) struct Rule {
     tenant: Pattern,
     services: Vec<Pattern>,
     capabilities: Vec<Pattern>,
+    /// An earlier release may have stored such a rule. It still takes its callers, and refuses them. Otherwise they
+    /// would get the rights of a later rule, or of the `jwt_*` settings.
+    missing_condition: Option<&'static str>,
 }
 
 /// Why a rule gives a caller no rights.
 pub(super) enum Miss {
     /// The rule is for other callers, and a later one may apply.
     Other(String),
-    /// The rule is for this caller, but a claim is no valid name.
+    /// The rule is for this caller, but a claim is no valid name, or the rule has no condition.
     Unusable(String),
 }
 
 /// Names each faulty field of a rule with its fault.
 pub fn rule_faults(rule: &BindingRule) -> Vec<(&'static str, String)> {
-    Rule::parse(rule).err().unwrap_or_default()
+    match Rule::parse(rule) {
+        Ok(rule) => Vec::from_iter(rule.missing_condition.map(|fault| ("match", fault.to_owned()))),
+        Err(faults) => faults,
+    }
+}
+
+/// Commands must also judge the rules of a cluster that runs an earlier release, so the API's type has the definition.
+pub(super) fn missing_condition(stored: &BindingRule) -> Option<&'static str> {
+    let mut rule = rollcall_api::BindingRule::default();
+    rule.certificate = stored.source == IdentitySource::Certificate;
+    rule.audience_claim = stored.audience_claim().map(str::to_owned);
+    rule.matches = stored.matches.iter().cloned().collect();
+    rule.tenant.clone_from(&stored.tenant);
+    rule.missing_condition()
 }
 
 impl Rule {
@@ -75,7 +91,14 @@ impl Rule {
         let services = templates("services", &stored.services, check_scope);
         let capabilities = templates("capabilities", &stored.capabilities, check_scope);
         let tenant = tenant.filter(|_| faults.is_empty()).ok_or(faults)?;
-        Ok(Self { stored: stored.clone(), matches, tenant, services, capabilities })
+        Ok(Self {
+            stored: stored.clone(),
+            matches,
+            tenant,
+            services,
+            capabilities,
+            missing_condition: missing_condition(stored),
+        })
     }
 
     pub(super) fn audience_claim(&self) -> &str {
@@ -116,6 +139,9 @@ impl Rule {
         };
         let services = values.names(&self.services, SCOPE_SERVICES_MAX)?;
         let capabilities = values.names(&self.capabilities, SCOPE_CAPABILITIES_MAX)?;
+        if let Some(fault) = self.missing_condition {
+            return Err(Miss::Unusable(fault.to_owned()));
+        }
         Ok((reach, Scopes { services, capabilities, verbs: self.stored.verbs.as_slice().into() }))
     }
 }

@@ -1,15 +1,16 @@
 //! Knows the open streams, and ends them. Many last longer than their token, or than the node has a leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use rollcall_net::connections::ClientConnection;
-use rollcall_registry::{ClusterTime, State};
+use rollcall_registry::{AccessTokenId, ClusterTime, State};
 use tokio_util::sync::CancellationToken;
 
 use super::bindings::Bindings;
+use super::enforcement::auth_has_begun;
 use super::jwt::LEEWAY_S;
 use super::principal::Credential;
 use super::unauthorized;
@@ -25,6 +26,8 @@ pub enum StreamEnd {
     Revoked,
     /// Another node may have newer changes.
     NoLeader,
+    /// The stream was opened while the cluster required no token.
+    AuthBegan,
 }
 
 impl From<StreamEnd> for Error {
@@ -32,6 +35,7 @@ impl From<StreamEnd> for Error {
         match end {
             StreamEnd::Shutdown => shutting_down(),
             StreamEnd::Revoked => unauthorized("token_invalid", "the token has expired or was revoked"),
+            StreamEnd::AuthBegan => auth_has_begun(),
             StreamEnd::NoLeader => Self::NotReady(vec![("leader", "no leader is known".to_owned())]),
         }
     }
@@ -49,6 +53,7 @@ struct Streams {
 
 struct Stream {
     credential: Option<Credential>,
+    is_unchecked: bool,
     connection: Option<ClientConnection>,
     stop: CancellationToken,
     /// Not set if the node shuts down.
@@ -74,6 +79,7 @@ impl StreamGuards {
     pub(crate) fn guard(&self, by: &Caller, shutdown: &CancellationToken) -> StreamGuard {
         let stream = Arc::new(Stream {
             credential: by.identity.principal().map(|principal| principal.credential),
+            is_unchecked: by.identity.is_unchecked(),
             connection: by.connection().cloned(),
             stop: shutdown.child_token(),
             end: OnceLock::new(),
@@ -89,6 +95,15 @@ impl StreamGuards {
         self.0.lock().by_id.is_empty()
     }
 
+    /// The tokens that have an open stream.
+    pub(super) fn tokens(&self) -> BTreeSet<AccessTokenId> {
+        let token = |stream: &Arc<Stream>| match stream.credential? {
+            Credential::Token { id, .. } => Some(id),
+            Credential::Jwt { .. } | Credential::Bound { .. } => None,
+        };
+        self.0.lock().by_id.values().filter_map(token).collect()
+    }
+
     pub(crate) fn ids(&self) -> Vec<u64> {
         self.0.lock().by_id.keys().copied().collect()
     }
@@ -102,10 +117,13 @@ impl StreamGuards {
         }
     }
 
-    /// Ends the streams whose credentials are no longer valid.
+    /// Ends the streams whose credentials are no longer valid, or that now need some.
     pub(super) fn revoke(&self, state: &State, bindings: &Bindings, now: ClusterTime) {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         for stream in self.0.lock().by_id.values() {
+            if stream.is_unchecked && state.requires_auth() {
+                stream.end(StreamEnd::AuthBegan);
+            }
             let Some(credential) = &stream.credential else { continue };
             let is_valid = match credential {
                 Credential::Token { id, secret } => state.check_access(*id, secret, now.max(state.now())).is_ok(),

@@ -59,9 +59,14 @@ fn headers(token: &str, more: &[(&'static str, &'static str)]) -> HeaderMap {
     headers
 }
 
+/// Checks the bearer token as the gate does if no binding rule is for it.
+async fn verify(verifier: &Verifier, headers: &HeaderMap) -> Result<Principal, Error> {
+    let token = bearer(headers).expect("the request has a token");
+    verifier.verify(&jwt::Jwt::parse(&token).map_err(refusal)?, headers).await.map_err(refusal)
+}
+
 async fn principal(config: &JwtConfig, headers: &HeaderMap) -> Result<Principal, String> {
-    let principal = Auth::new(Some(config), false).unwrap().principal(headers).await;
-    principal.map(|principal| principal.expect("tokens are checked")).map_err(|error| {
+    verify(&Verifier::new(config).unwrap(), headers).await.map_err(|error| {
         assert!(matches!(error, Error::Unauthenticated { .. }), "{error:?}");
         // The reason follows the colon.
         error.to_string().split(':').next().unwrap().to_owned()
@@ -269,19 +274,6 @@ async fn headers_must_match_jwt() {
         let error = principal(&by_secret(), &with(&[(name, value)])).await.unwrap_err();
         assert!(error.contains("contradicts the token"), "{error}");
     }
-    // Only the token determines the tenant.
-    assert_eq!(principal(&by_secret(), &with(&[("x-tenant-id", "other")])).await.unwrap().reach.to_string(), "acme");
-}
-
-#[tokio::test]
-async fn missing_jwt_is_refused_if_keys_are_configured() {
-    let error = principal(&by_secret(), &HeaderMap::new()).await.unwrap_err();
-    assert_eq!(error, "Missing bearer token");
-    let basic = HeaderMap::from_iter([(header::AUTHORIZATION, HeaderValue::from_static("Basic eDp5"))]);
-    assert_eq!(principal(&by_secret(), &basic).await.unwrap_err(), "Missing bearer token");
-    // Without keys, the node ignores tokens.
-    let open = Auth::new(None, false).unwrap();
-    assert_eq!(open.principal(&headers(&hs256(&claims(json!({}))), &[])).await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -317,7 +309,7 @@ async fn key_set_finds_keys_by_kid() {
 struct Issuer {
     set: Arc<Mutex<Option<Value>>>,
     requests: Arc<AtomicUsize>,
-    auth: Auth,
+    verifier: Verifier,
 }
 
 impl Issuer {
@@ -340,10 +332,10 @@ impl Issuer {
                 drop(stream.write_all((head + &body).as_bytes()).await);
             }
         });
-        let auth = Auth::new(Some(&JwtConfig { jwks_url: Some(url), ..JwtConfig::default() }), false).unwrap();
-        let remote = auth.remote_key_set().unwrap().clone();
+        let verifier = Verifier::new(&JwtConfig { jwks_url: Some(url), ..JwtConfig::default() }).unwrap();
+        let remote = verifier.keys.remote().unwrap().clone();
         tokio::spawn(async move { remote.keep_fetching().await });
-        Self { set, requests, auth }
+        Self { set, requests, verifier }
     }
 
     fn set_keys(&self, set: Value) {
@@ -352,7 +344,7 @@ impl Issuer {
 
     /// The HTTP status for a token that was signed by the key of [`key_set`].
     async fn status(&self, kid: Option<&str>) -> u16 {
-        let answer = self.auth.principal(&headers(&rs256(&claims(json!({})), kid), &[])).await;
+        let answer = verify(&self.verifier, &headers(&rs256(&claims(json!({})), kid), &[])).await;
         match answer {
             Ok(_) => 200,
             Err(Error::NotReady(_)) => 503,
@@ -425,7 +417,7 @@ async fn keys_removed_by_issuer_become_invalid() {
         issuer.set_keys(withdrawn);
         advance_time(301).await;
         let since = std::time::Instant::now();
-        while issuer.auth.remote_key_set().unwrap().failure().is_none() {
+        while issuer.verifier.keys.remote().unwrap().failure().is_none() {
             assert!(since.elapsed().as_secs() < 60, "the node fetches the keys again");
             tokio::task::yield_now().await;
         }
@@ -460,14 +452,24 @@ fn jwt_config_faults_name_their_settings() {
         keys(JwtConfig { role_default: Some(AccessRole::Agent), ..JwtConfig::default() }),
         ["jwt_role_default"]
     );
-    assert_eq!(keys(JwtConfig { jwks_url: Some("ftp://x".to_owned()), ..JwtConfig::default() }), ["jwt_jwks_url"]);
-    assert_eq!(keys(JwtConfig { jwks: Some("/no/such/file".to_owned()), ..JwtConfig::default() }), ["jwt_jwks"]);
-    assert_eq!(keys(JwtConfig { jwks: Some("{}".to_owned()), ..JwtConfig::default() }), ["jwt_jwks"]);
+    let named =
+        || JwtConfig { issuer: Some("me".to_owned()), audience: Some("roll".to_owned()), ..JwtConfig::default() };
+    let at = |url: &str| keys(JwtConfig { jwks_url: Some(url.to_owned()), ..named() });
+    for url in ["ftp://x", "http://issuer.example/keys", "HTTP://10.0.0.1/keys", "http://localhost.example/keys"] {
+        assert_eq!(at(url), ["jwt_jwks_url"], "{url}");
+    }
+    for url in
+        ["https://issuer.example/keys", "http://127.0.0.1:1/keys", "http://localhost/keys", "http://[::1]/keys"]
+    {
+        assert_eq!(at(url), [""; 0], "{url}");
+    }
+    assert_eq!(keys(JwtConfig { jwks: Some("/no/such/file".to_owned()), ..named() }), ["jwt_jwks"]);
+    assert_eq!(keys(JwtConfig { jwks: Some("{}".to_owned()), ..named() }), ["jwt_jwks"]);
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("jwks.json");
     let messages = |text: &str| {
         std::fs::write(&file, text).unwrap();
-        let faults = JwtConfig { jwks: Some(file.display().to_string()), ..JwtConfig::default() }.faults();
+        let faults = JwtConfig { jwks: Some(file.display().to_string()), ..named() }.faults();
         faults.into_iter().map(|(_, fault)| fault.replace(&*file.to_string_lossy(), "FILE")).collect::<Vec<_>>()
     };
     let mut set = key_set();

@@ -5,7 +5,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,11 +18,13 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use super::TOKEN_PREFIX;
+use super::enforcement::store_auth;
 use super::first_token::FirstToken;
 use super::gate::Gate;
 use super::stream_guard::StreamGuards;
+use super::token_use::is_record_due;
 use crate::audit::AuditRecord;
-use crate::environment;
+use crate::node::Node;
 
 /// A file in a node's directory. It asks the node to revoke the administrators of all tenants and to create a new
 /// one. The node then removes it.
@@ -44,24 +46,26 @@ const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct TokenTasks {
+    pub(crate) node: Node,
     pub(crate) replica: Replica,
-    pub(crate) stream_guards: StreamGuards,
-    /// None if requests need no token.
-    pub(crate) gate: Option<Gate>,
+    pub(crate) gate: Gate,
     /// Set if this node must create the first token.
     pub(crate) first: Option<Arc<FirstToken>>,
-    pub(crate) data_dir: PathBuf,
 }
 
 /// Runs until `stop`.
 pub(crate) async fn run_token_tasks(tasks: TokenTasks, stop: CancellationToken) {
-    let TokenTasks { replica, stream_guards, gate, first, data_dir } = tasks;
+    let TokenTasks { node, replica, gate, first } = tasks;
     let gate_tasks = async {
-        match gate {
-            Some(gate) => {
-                tokio::join!(revoke_streams(&replica, &gate, &stream_guards), record_uses(&replica, &gate));
-            }
-            None => warn_if_auth_is_off(&replica).await,
+        node.wait_for_auth().await;
+        tokio::join!(
+            revoke_streams(&replica, &gate, node.stream_guards()),
+            record_uses(&replica, &gate, node.stream_guards())
+        );
+    };
+    let stored_auth = async {
+        if node.config().auth {
+            store_auth(&replica).await;
         }
     };
     let first = async {
@@ -69,9 +73,10 @@ pub(crate) async fn run_token_tasks(tasks: TokenTasks, stop: CancellationToken) 
             first.provide(&replica).await;
         }
     };
+    let data_dir = &node.config().data_dir;
     tokio::select! {
         () = stop.cancelled() => {}
-        _ = async { tokio::join!(gate_tasks, first, handle_reset_requests(&replica, &data_dir)) } => {}
+        _ = async { tokio::join!(gate_tasks, stored_auth, first, handle_reset_requests(&replica, data_dir)) } => {}
     }
 }
 
@@ -105,24 +110,19 @@ async fn revoke_streams(replica: &Replica, gate: &Gate, stream_guards: &StreamGu
     }
 }
 
-/// Logs once that the cluster has tokens but this node does not ask for them.
-async fn warn_if_auth_is_off(replica: &Replica) {
-    let mut ticks = ticks(CHECK_INTERVAL);
-    loop {
-        ticks.tick().await;
-        if let Some(warning) = replica.registry().read(|state| environment::auth_off(state, false)) {
-            tracing::warn!("{}", warning.detail);
-            return;
-        }
-    }
-}
-
 /// If this fails, the next use of the token is recorded instead.
-async fn record_uses(replica: &Replica, gate: &Gate) {
+async fn record_uses(replica: &Replica, gate: &Gate, stream_guards: &StreamGuards) {
     let mut ticks = ticks(RECORD_INTERVAL);
     loop {
         ticks.tick().await;
-        let used: Vec<AccessTokenId> = gate.take_used().into_iter().collect();
+        // A directory may send no request for weeks, so an open stream counts as a use.
+        let mut used = stream_guards.tokens();
+        let now = replica.cluster_time();
+        replica.registry().read(|state| {
+            used.retain(|id| state.access_token(*id).is_some_and(|token| is_record_due(token, now)));
+        });
+        used.append(&mut gate.take_used());
+        let used = Vec::from_iter(used);
         for ids in used.chunks(ACCESS_TOKENS_USED_MAX) {
             let note = Command::AccessToken(AccessTokenCommand::Used { ids: ids.to_vec() });
             if let Err(error) = replica.submit(note, Instant::now() + COMMAND_TIMEOUT).await {

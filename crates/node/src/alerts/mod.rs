@@ -4,12 +4,15 @@
 //! derives from the history which alerts were sent up to there. So a change of leader drops no alert that the history
 //! still has. It repeats the alerts since the last record.
 //!
-//! Read in this order: [`condition`], [`tracker`], [`successors`], [`services`], [`log_limit`], [`source`], [`message`],
-//! [`alertmanager`], [`webhook_client`], [`webhook_sender`], [`target_queue`], [`deliveries`], [`problems`].
+//! Read in this order: [`condition`], [`tracker`], [`successors`], [`downs`], [`services`], [`log_limit`], [`source`],
+//! [`message`], [`alertmanager`], [`webhook_client`], [`webhook_sender`], [`target_queue`], [`batch`],
+//! [`deliveries`], [`problems`].
 
 mod alertmanager;
+mod batch;
 mod condition;
 mod deliveries;
+mod downs;
 mod log;
 mod log_limit;
 pub(crate) mod message;
@@ -36,10 +39,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use batch::{Batch, replay_older};
 use condition::ConditionChange;
 pub(crate) use condition::InstanceCondition;
 pub(crate) use deliveries::Deliveries;
 pub use deliveries::Delivery;
+use downs::Downs;
 use log::{log, log_unnamed};
 use log_limit::LogLimit;
 use message::Notice;
@@ -52,7 +57,6 @@ pub(crate) use webhook_client::WebhookClient;
 pub use webhook_client::{AlertUrlError, WebhookError};
 use webhook_sender::NamedTarget;
 
-use crate::history::{HistoryCursor, Progress};
 use crate::metrics::AlertMetrics;
 use crate::node::NodeConfig;
 use crate::time::wall;
@@ -181,6 +185,7 @@ struct Dispatcher {
     queues: BTreeMap<Key, TargetQueue>,
     log_tracker: Tracker,
     log_services: BTreeMap<TenantId, ServiceAlerts>,
+    downs: BTreeMap<TenantId, Downs>,
     /// How far earlier leaders have logged.
     logged_before: Revision,
     log_limit: LogLimit,
@@ -219,6 +224,7 @@ impl Dispatcher {
             queues: BTreeMap::new(),
             log_tracker: Tracker::new(LOG_INTERVAL_MS, EXPIRED_MEMORY_MS),
             log_services: BTreeMap::new(),
+            downs: BTreeMap::new(),
             logged_before: logged,
             log_limit: LogLimit::default(),
             logged,
@@ -281,8 +287,13 @@ impl Dispatcher {
             return;
         }
         let mut at = replica.registry().read(State::oldest_known);
+        for key in added {
+            if let Some(queue) = self.queues.get_mut(key) {
+                replay_older(replica, &key.0, queue, at).await;
+            }
+        }
         loop {
-            let Some((changes, next, end)) = replica.registry().read(|state| read_changes(state, at)) else {
+            let Some(Batch { changes, next, end }) = Batch::read(replica, None, at) else {
                 // The history has dropped its oldest changes meanwhile.
                 at = replica.registry().read(State::oldest_known);
                 continue;
@@ -354,7 +365,7 @@ impl Dispatcher {
             protections.collect()
         });
         for ((tenant, _), queue) in &mut self.queues {
-            push_due(replica, tenant, queue, now);
+            push_due(replica, tenant, queue, &mut self.downs, now);
             queue.update_protection(protections.get(tenant).unwrap_or(&ProtectionStatus::default()), now);
         }
         for tenant in self.protection.keys().chain(protections.keys()).cloned().collect::<Vec<_>>() {
@@ -379,24 +390,44 @@ impl Dispatcher {
             self.log_services.entry(tenant).or_insert_with(new);
         }
         self.log_services.retain(|tenant, alerts| {
-            let downs = downs_of(replica, tenant, now);
-            for alert in alerts.take_due(&downs, self.logged, now, usize::MAX) {
+            let downs = current_downs(replica, tenant, &mut self.downs, now);
+            for alert in alerts.take_due(downs, self.logged, now, usize::MAX) {
                 log(tenant, &Notice::Service(alert));
             }
-            !(downs.is_empty() && alerts.is_empty())
+            !(downs.list.is_empty() && alerts.is_empty())
         });
+        self.downs.retain(|_, downs| !downs.list.is_empty());
     }
 
     /// Processes the next changes. Returns whether there are more.
     fn process_changes(&mut self, replica: &Replica) -> bool {
-        // Targets that are up to date share one read. Others continue from their own position.
-        let first = self.queues.values().filter(|queue| queue.has_room()).map(|queue| queue.processed);
-        let from = first.min().map_or(self.logged, |first| first.min(self.logged));
-        let Some((changes, next, end)) = replica.registry().read(|state| read_changes(state, from)) else {
-            self.skip_lost_changes(replica, from);
+        let from = self.logged;
+        let Some(shared) = Batch::read(replica, None, from) else {
+            self.logged = replica.registry().read(|state| after_loss(state, state.oldest_known(), from));
             return true;
         };
-        for change in changes.iter().filter(|change| change.revision > self.logged) {
+        self.log_changes(&shared);
+        let mut slowest = shared.next;
+        for ((tenant, _), queue) in self.queues.iter_mut().filter(|(_, queue)| queue.has_room()) {
+            // Targets that are up to date share one read. Others continue from their own position.
+            if queue.processed == from {
+                shared.pass_to(tenant, queue);
+            } else if let Some(own) = Batch::read(replica, Some(tenant), queue.processed) {
+                own.pass_to(tenant, queue);
+            } else {
+                let next =
+                    |state: &State| after_loss(state, state.history_of(tenant).oldest_known(), queue.processed);
+                queue.skip_lost_changes(replica.registry().read(next), wall());
+            }
+            if queue.has_room() {
+                slowest = slowest.min(queue.processed);
+            }
+        }
+        slowest < shared.end
+    }
+
+    fn log_changes(&mut self, batch: &Batch) {
+        for change in &batch.changes {
             let (tenant, has_alert) = (&change.instance.tenant, || self.log_tracker.knows(&change.instance.key()));
             if let Some(condition) = change.mass_condition()
                 && !self.log_limit.allows(tenant, condition, has_alert)
@@ -407,45 +438,14 @@ impl Dispatcher {
                 log(tenant, &Notice::Instance(alert));
             }
         }
-        self.logged = self.logged.max(next);
-        for ((tenant, _), queue) in &mut self.queues {
-            if queue.processed < from || queue.processed >= next {
-                continue;
-            }
-            let mut has_room = true;
-            let processed = queue.processed;
-            for change in
-                changes.iter().filter(|change| change.revision > processed && change.instance.tenant == *tenant)
-            {
-                if !queue.has_room() {
-                    has_room = false;
-                    break;
-                }
-                queue.process(change);
-            }
-            if has_room {
-                queue.processed = next;
-            }
-        }
-        next < end
-    }
-
-    /// The history no longer has the changes after `from`. Informs the targets that have not received them.
-    fn skip_lost_changes(&mut self, replica: &Replica, from: Revision) {
-        let (oldest, revision) = replica.registry().read(|state| (state.oldest_known(), state.revision()));
-        // Either the history has dropped old changes, or the registry was replaced by an older one.
-        let to = if from < oldest { oldest } else { revision };
-        self.logged = if self.logged < oldest { oldest } else { self.logged.min(revision) };
-        for queue in self.queues.values_mut().filter(|queue| queue.processed < oldest || queue.processed > revision) {
-            queue.skip_lost_changes(to, wall());
-        }
+        self.logged = batch.next;
     }
 
     /// Saves how far each target has received alerts.
     async fn save_positions(&mut self, replica: &Replica, ends: bool) {
         let (now, deadline) = (self.clock.now(replica), Instant::now() + SAVE_TIMEOUT);
         for ((tenant, name), queue) in &mut self.queues {
-            push_due(replica, tenant, queue, now);
+            push_due(replica, tenant, queue, &mut self.downs, now);
             let Some((position, deliveries)) = queue.unsaved_position(SAVE_CHANGES) else { continue };
             let change = SettingChange::AlertProgress { name: name.clone(), told: position };
             let command = Command::ChangeSetting { tenant: tenant.clone(), change, by: None };
@@ -460,13 +460,26 @@ impl Dispatcher {
     }
 }
 
-fn downs_of(replica: &Replica, tenant: &TenantId, now: WallTime) -> Vec<Down> {
-    replica.registry().read(|state| state.downs_of(tenant, now))
+fn current_downs<'a>(
+    replica: &Replica,
+    tenant: &TenantId,
+    copies: &'a mut BTreeMap<TenantId, Downs>,
+    now: WallTime,
+) -> &'a Downs {
+    let downs = copies.entry(tenant.clone()).or_default();
+    replica.registry().read(|state| downs.update(state, tenant, now));
+    downs
 }
 
-fn push_due(replica: &Replica, tenant: &TenantId, queue: &mut TargetQueue, now: u64) {
-    let downs = downs_of(replica, tenant, WallTime(now));
-    queue.push_due(&downs, replica.registry().read(|state| dismissals_of(state, tenant, &downs)), now);
+fn push_due(
+    replica: &Replica,
+    tenant: &TenantId,
+    queue: &mut TargetQueue,
+    copies: &mut BTreeMap<TenantId, Downs>,
+    now: u64,
+) {
+    let downs = current_downs(replica, tenant, copies, WallTime(now));
+    queue.push_due(downs, replica.registry().read(|state| dismissals_of(state, tenant, &downs.list)), now);
 }
 
 /// The last dismissal of each service. Below feature level 10, only a service's failure shows that it was dismissed.
@@ -486,13 +499,8 @@ fn replay(tracker: &mut Tracker, change: &ConditionChange) {
     tracker.apply(change);
 }
 
-/// Reads the next changes after a revision. Returns those that may cause an alert, the last revision that was read,
-/// and the latest revision. None if the history no longer has some of them, or if the registry has not reached
-/// `after`.
-fn read_changes(state: &State, after: Revision) -> Option<(Vec<ConditionChange>, Revision, Revision)> {
-    // The registry stores the targets' positions, so they continue in a later epoch.
-    let (mut cursor, mut changes) = (HistoryCursor::at(state, after), Vec::new());
-    let progress = cursor
-        .advance(state, READ_CHANGES_MAX, |change| changes.extend(ConditionChange::from_registry(state, change)));
-    (progress != Progress::Lost).then_some((changes, cursor.revision, state.revision()))
+/// Where a reader goes on whose changes after `position` are lost. Either the history has dropped them, or the registry
+/// was replaced by an older one.
+fn after_loss(state: &State, oldest_known: Revision, position: Revision) -> Revision {
+    position.clamp(oldest_known, state.revision())
 }

@@ -82,8 +82,8 @@ impl<'s> Gone<'s> {
     fn new(view: &View<'_>, service: Option<&'s str>, memory_ms: u64) -> Self {
         let since = WallTime(view.wall_now().0.saturating_sub(memory_ms));
         // A successor can come a TTL before the expiry.
-        let start = view.state.revision_at(WallTime(since.0.saturating_sub(EXPIRED_MEMORY_MS)));
-        let cursor = HistoryCursor::at(view.state, start.unwrap_or_else(|| view.state.oldest_known()));
+        let start = view.history().revision_at(WallTime(since.0.saturating_sub(EXPIRED_MEMORY_MS)));
+        let cursor = HistoryCursor::at(view.state, start.unwrap_or_default());
         let tracker = Tracker::new(0, memory_ms);
         Self { service, since, cursor, tracker, dismissals: Vec::new(), found: HashMap::new() }
     }
@@ -128,8 +128,8 @@ impl<'s> Gone<'s> {
             }
         };
         // The history drops its oldest changes meanwhile.
-        self.cursor.revision = self.cursor.revision.max(view.state.oldest_known());
-        self.cursor.advance(view.state, READ_CHANGES_MAX, each) == Progress::More
+        self.cursor.revision = self.cursor.revision.max(view.history().oldest_known());
+        self.cursor.advance_for(view.state, &view.by.tenant, READ_CHANGES_MAX, each) == Progress::More
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use rollcall_api::AlertKind;
 use rollcall_registry::{Cause, Down, DownEnd, EndedBy, Revision, WallTime};
 
+use super::downs::{Downs, DownsStamp};
 use crate::down::{describe_failure, shown_address};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,11 +62,13 @@ pub(super) struct ServiceAlerts {
     /// Whether the receiver must hear again of all that lasts.
     repeats_all: bool,
     told: BTreeMap<Box<str>, Told>,
+    /// With the same failures, no alert is due before this time.
+    quiet: Option<(DownsStamp, u64)>,
 }
 
 impl ServiceAlerts {
     pub(super) fn new(interval_ms: u64, resumes_at: Revision, repeats_all: bool) -> Self {
-        Self { interval_ms, resumes_at: Some(resumes_at), repeats_all, told: BTreeMap::new() }
+        Self { interval_ms, resumes_at: Some(resumes_at), repeats_all, told: BTreeMap::new(), quiet: None }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -86,15 +89,35 @@ impl ServiceAlerts {
         }
     }
 
-    /// Returns up to `count_max` alerts. `downs` are sorted by name. Changes after `processed` wait, so that the alert
-    /// of the instance comes first.
+    /// Returns up to `count_max` alerts. Changes after `processed` wait, so that the alert of the instance comes first.
     pub(super) fn take_due(
         &mut self,
-        downs: &[Down],
+        downs: &Downs,
         processed: Revision,
         now: WallTime,
         count_max: usize,
     ) -> Vec<ServiceAlert> {
+        if self.quiet.is_some_and(|(stamp, until)| stamp == downs.stamp && now.0 < until) {
+            return Vec::new();
+        }
+        let alerts = self.compare(&downs.list, processed, now, count_max);
+        let is_processed = |down: &Down| {
+            down.revision <= processed && down.end.is_none_or(|end| !end.is_change() || end.revision <= processed)
+        };
+        let is_complete = alerts.len() < count_max && downs.list.iter().all(is_processed);
+        self.quiet = is_complete.then(|| (downs.stamp, self.next_interval_end(&downs.list, now)));
+        alerts
+    }
+
+    /// When the next interval ends for which an alert or a recovery may wait.
+    fn next_interval_end(&self, downs: &[Down], now: WallTime) -> u64 {
+        let after_ends = downs.iter().filter_map(|down| Some(down.end?.at.0 + self.interval_ms));
+        let after_alerts = self.told.values().map(|told| told.next_at);
+        after_ends.chain(after_alerts).filter(|end| *end > now.0).min().unwrap_or(u64::MAX)
+    }
+
+    /// `downs` are sorted by name.
+    fn compare(&mut self, downs: &[Down], processed: Revision, now: WallTime, count_max: usize) -> Vec<ServiceAlert> {
         if let Some(sent) = self.resumes_at.take() {
             self.resume(downs, sent, now);
         }
@@ -167,7 +190,7 @@ mod tests {
     }
 
     fn due(alerts: &mut ServiceAlerts, state: &State, now: u64) -> Vec<AlertKind> {
-        let downs = state.downs_of(&tenant(), WallTime(now));
+        let downs = Downs::read(state, &tenant(), WallTime(now));
         alerts.take_due(&downs, state.revision(), WallTime(now), usize::MAX).iter().map(ServiceAlert::kind).collect()
     }
 
@@ -233,7 +256,7 @@ mod tests {
         let (mut state, mut alerts) =
             (State::for_test(Options::default()), ServiceAlerts::new(60_000, Revision(0), false));
         (0..2).for_each(|second| toggle(&mut state, second * 1_000));
-        let downs = state.downs_of(&tenant(), WallTime(1_000));
+        let downs = Downs::read(&state, &tenant(), WallTime(1_000));
         assert_eq!(alerts.take_due(&downs, Revision(0), WallTime(1_000), usize::MAX), []);
         toggle(&mut state, 2_000);
         assert_eq!(due(&mut alerts, &state, 2_000), [Recovered]);

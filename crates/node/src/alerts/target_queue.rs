@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use rollcall_registry::{
-    AlertForm, AlertProgress, AlertTarget, Down, Instance, ProtectionStatus, Revision, ServiceDismissal, TenantId,
-    WallTime,
+    AlertForm, AlertProgress, AlertTarget, Instance, ProtectionStatus, Revision, ServiceDismissal, TenantId, WallTime,
 };
 
 use super::alertmanager::{AlertmanagerState, EXPIRED_ACTIVE_MS};
 use super::condition::{ConditionChange, InstanceCondition};
+use super::downs::Downs;
 use super::message::{Notice, encode_list};
 use super::services::ServiceAlerts;
 use super::source::AlertSource;
@@ -181,7 +181,7 @@ impl TargetQueue {
     ///
     /// The next leader assumes that every alert was sent that was due at the saved position. So while an alert is
     /// overdue or waits, that position stays before all changes that came after the alert was due.
-    pub(super) fn push_due(&mut self, downs: &[Down], mut dismissals: Vec<ServiceDismissal>, now: u64) {
+    pub(super) fn push_due(&mut self, downs: &Downs, mut dismissals: Vec<ServiceDismissal>, now: u64) {
         dismissals.retain(|dismissal| dismissal.revision <= self.processed);
         self.tracker.dismiss(&dismissals);
         for alert in self.tracker.take_due(now, self.sender.room()) {

@@ -48,7 +48,7 @@ async fn next_leader_sends_alerts_that_were_due_but_unsent() {
         let (stamp, wall) = (ClusterTime(at), WallTime(at));
         state.apply(Term(1), &Proposal { stamp, wall, commands: vec![command], once: Vec::new() });
     }
-    let (changes, ..) = read_changes(&state, Revision(0)).unwrap();
+    let Batch { changes, .. } = Batch::read(&state, None, Revision(0)).unwrap();
 
     let receiver = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let target = AlertTarget {
@@ -70,10 +70,10 @@ async fn next_leader_sends_alerts_that_were_due_but_unsent() {
     for change in &changes[2..] {
         queue.process(change);
         if change.revision == Revision(3) {
-            queue.push_due(&[], Vec::new(), 150_000);
+            queue.push_due(&Downs::default(), Vec::new(), 150_000);
         }
     }
-    queue.push_due(&[], Vec::new(), 162_000);
+    queue.push_due(&Downs::default(), Vec::new(), 162_000);
 
     let saved = queue.unsaved_position(0).unwrap().0.revision;
     let mut next = Tracker::new(INTERVAL_MS.into(), EXPIRED_MEMORY_MS);
@@ -103,4 +103,26 @@ fn protection_phases_are_sent_in_order() {
     assert_eq!(steps((2, true), (0, false)), [((0, false), false)]);
     assert_eq!(steps((2, false), (0, false)), []);
     assert_eq!(steps((2, false), (1, true)), [((1, true), true)]);
+}
+
+#[test]
+fn p10_target_that_is_behind_keeps_its_changes_beside_a_busy_tenant() {
+    let history = rollcall_registry::HistoryLimits { changes_max: 10, ..Default::default() };
+    let mut state = State::for_test(Options { history, ..Options::default() });
+    let [shop, ci] = ["shop", "ci"].map(|name| TenantId::parse(name).unwrap());
+    let register = |tenant: &TenantId, id: &str| {
+        let (id, name) = (InstanceId::parse(id).unwrap(), ServiceName::parse("n").unwrap());
+        Command::register(tenant.clone(), Registration::new(id, name, "http://a", 600_000).pack(), Condition::None)
+    };
+    let (id, status) = (InstanceId::parse("a").unwrap(), Some(Status::Error));
+    let failure = Command::Heartbeat { tenant: shop.clone(), id, lease: None, status, metadata: None, by: None };
+    let mut commands = vec![Command::Tenancy(rollcall_registry::TenancyCommand::AdoptRules), register(&shop, "a")];
+    commands.push(failure);
+    commands.extend((0..50).map(|n| register(&ci, &n.to_string())));
+    state.apply(Term(1), &Proposal { stamp: ClusterTime(0), wall: WallTime(0), commands, once: Vec::new() });
+
+    assert!(Batch::read(&state, None, Revision(1)).is_none());
+    let batch = Batch::read(&state, Some(&shop), Revision(1)).unwrap();
+    let revisions: Vec<_> = batch.changes.iter().map(|change| change.revision).collect();
+    assert_eq!((revisions, batch.next), (vec![Revision(2)], state.revision()));
 }

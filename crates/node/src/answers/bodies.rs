@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
+#[derive(Default)]
 pub(super) struct SharedBodies {
     bytes: Arc<AtomicUsize>,
-    bytes_max: usize,
 }
 
 /// A body with its part of the memory.
@@ -30,15 +30,20 @@ impl Drop for SharedBody {
 }
 
 impl SharedBodies {
-    pub(super) fn new(bytes_max: usize) -> Self {
-        Self { bytes: Arc::default(), bytes_max }
+    /// Returns the same text as a body that counts with `own_bytes`. None if all would exceed `bytes_max`.
+    pub(super) fn share(&self, text: &Bytes, own_bytes: usize, bytes_max: usize) -> Option<Bytes> {
+        self.count(own_bytes, bytes_max, || text.clone())
     }
 
-    /// Returns the same text as a body that counts with `own_bytes`. None if there is no room for it.
-    pub(super) fn share(&self, text: &Bytes, own_bytes: usize) -> Option<Bytes> {
-        let add = |bytes: usize| bytes.checked_add(own_bytes).filter(|bytes| *bytes <= self.bytes_max);
+    /// Like [`Self::share`], but returns a copy, which has no spare capacity and counts with its length.
+    pub(super) fn share_copy(&self, text: &[u8], bytes_max: usize) -> Option<Bytes> {
+        self.count(text.len(), bytes_max, || Bytes::copy_from_slice(text))
+    }
+
+    fn count(&self, own_bytes: usize, bytes_max: usize, text: impl FnOnce() -> Bytes) -> Option<Bytes> {
+        let add = |bytes: usize| bytes.checked_add(own_bytes).filter(|bytes| *bytes <= bytes_max);
         self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
-        Some(Bytes::from_owner(SharedBody { text: text.clone(), own_bytes, all_bytes: self.bytes.clone() }))
+        Some(Bytes::from_owner(SharedBody { text: text(), own_bytes, all_bytes: self.bytes.clone() }))
     }
 
     #[cfg(test)]

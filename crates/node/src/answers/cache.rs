@@ -8,13 +8,15 @@ use rollcall_replica::Replica;
 
 use super::bodies::SharedBodies;
 use super::key::{AnswerKey, Fingerprint};
+use super::large_pages::Lines;
+use super::memory::ResponseMemory;
 use super::pages::RecentPages;
 use super::prepared::PreparedAnswers;
 use super::question::{Question, Unchanged};
 use super::shared::{Encoded, SharedAnswer};
 use super::tally::{COUNTED_MAX, SharedTally};
 use crate::cache::BoundedCache;
-use crate::limits::{ANSWERS_BYTES_MAX, ANSWERS_MAX, QUESTIONS_MAX};
+use crate::limits::{ANSWERS_BYTES_MAX, ANSWERS_BYTES_PER_INSTANCE, ANSWERS_MAX, QUESTIONS_MAX};
 
 /// The fingerprints of a question and of an [`AnswerKey`].
 type Key = (Fingerprint, Fingerprint);
@@ -26,6 +28,8 @@ pub(crate) struct AnswerCache {
     bodies: SharedBodies,
     pub(super) prepared: PreparedAnswers,
     pub(super) pages: RecentPages,
+    pub(super) lines: Lines,
+    pub(super) memory: ResponseMemory,
 }
 
 impl Default for AnswerCache {
@@ -34,9 +38,11 @@ impl Default for AnswerCache {
             questions: BoundedCache::new(QUESTIONS_MAX),
             answers: BoundedCache::new(ANSWERS_MAX),
             tallies: BoundedCache::with_weight_max(QUESTIONS_MAX, COUNTED_MAX),
-            bodies: SharedBodies::new(ANSWERS_BYTES_MAX),
+            bodies: SharedBodies::default(),
             prepared: PreparedAnswers::default(),
             pages: RecentPages::default(),
+            lines: Lines::default(),
+            memory: ResponseMemory::default(),
         }
     }
 }
@@ -61,14 +67,15 @@ impl AnswerCache {
     }
 
     /// Makes the body of an answer one that many clients share. None if there is no room for it, because clients have
-    /// not read enough earlier ones yet.
-    pub(super) fn share(&self, encoded: &Encoded) -> Option<Encoded> {
+    /// not read enough earlier ones yet. `instances` counts those of the whole registry.
+    pub(super) fn share(&self, encoded: &Encoded, instances: usize) -> Option<Encoded> {
         let Some(text) = &encoded.body else { return Some(encoded.clone()) };
-        if text.len() > ANSWERS_BYTES_MAX {
+        let bytes_max = ANSWERS_BYTES_MAX.max(instances * ANSWERS_BYTES_PER_INSTANCE);
+        if text.len() > bytes_max {
             return None;
         }
         loop {
-            if let Some(body) = self.bodies.share(text, text.len()) {
+            if let Some(body) = self.bodies.share_copy(text, bytes_max) {
                 return Some(Encoded { body: Some(body), ..encoded.clone() });
             }
             if !self.answers.evict_oldest() {
@@ -133,19 +140,28 @@ mod tests {
     }
 
     #[test]
+    fn p11_shared_list_does_not_keep_the_buffer_in_which_it_grew() {
+        let grown = encoded(100);
+        let shared = AnswerCache::default().share(&grown, 0).unwrap();
+        assert_eq!(shared.body, grown.body);
+        assert!(grown.body.is_some_and(|body| body.is_unique()));
+    }
+
+    #[test]
     fn p11_shared_bodies_are_bounded_until_clients_have_read_them() {
         let (cache, web) = (AnswerCache::default(), question("web"));
         let answer = Arc::downgrade(&cache.answer(&web, AnswerKey::new(&"list")));
         let half = ANSWERS_BYTES_MAX / 2;
-        let being_read = [cache.share(&encoded(half)), cache.share(&encoded(half))];
+        let being_read = [cache.share(&encoded(half), 0), cache.share(&encoded(half), 0)];
         assert!(being_read.iter().all(Option::is_some) && answer.upgrade().is_some());
         let alone = encoded(1);
-        assert!(cache.share(&alone).is_none(), "clients still read the others");
-        assert!(alone.body.is_some_and(|body| body.is_unique()), "the protocol counts this body itself");
+        assert!(cache.share(&alone, 0).is_none(), "clients still read the others");
+        assert!(alone.body.is_some_and(|body| body.is_unique()), "the budget for responses counts this body");
         assert!(answer.upgrade().is_none(), "the node made as much room as it could");
         drop(being_read);
         assert_eq!(cache.bodies.bytes(), 0);
-        assert!(cache.share(&encoded(ANSWERS_BYTES_MAX)).is_some());
-        assert!(cache.share(&encoded(ANSWERS_BYTES_MAX + 1)).is_none());
+        assert!(cache.share(&encoded(ANSWERS_BYTES_MAX), 0).is_some());
+        assert!(cache.share(&encoded(ANSWERS_BYTES_MAX + 1), 0).is_none());
+        assert!(cache.share(&encoded(ANSWERS_BYTES_MAX + 1), 100_000).is_some());
     }
 }

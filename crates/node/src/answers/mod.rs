@@ -13,12 +13,17 @@
 //! Short answers, such as those of DNS, are not worth an encoding. For them, `prepared` keeps what a protocol read from
 //! the instances. Answers that show deadlines are right only for a moment, and `pages` shares them for so long.
 //!
-//! Read in this order: `key`, `question`, `shared`, `cache`, `bodies`, `tally`, `prepared`, `pages`.
+//! Every response, shared or not, takes its `memory` from a budget before it is built.
+//!
+//! Read in this order: `memory`, `unread`, `key`, `question`, `shared`, `cache`, `bodies`, `tally`, `prepared`,
+//! `pages`, `large_pages`.
 //! [`Node::wait_for_change`] is in `watch`, and uses `question` and `cache` too.
 
 mod bodies;
 mod cache;
 mod key;
+mod large_pages;
+mod memory;
 mod pages;
 mod prepared;
 mod question;
@@ -26,14 +31,18 @@ mod shared;
 mod tally;
 #[cfg(test)]
 mod tests;
+mod unread;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rollcall_registry::{Change, Filter, Instance, InstanceView, Revision, Sort, Viewer, Visibility, WallTime};
+use rollcall_registry::{
+    Change, Filter, Instance, InstanceView, Revision, Sort, State, Viewer, Visibility, WallTime,
+};
 
 use crate::caller::Caller;
+use crate::error::Error;
 use crate::history::{HistoryCursor, Progress, READ_CHANGES_MAX};
 use crate::node::Node;
 use crate::readers::{behind_others, pause};
@@ -41,12 +50,17 @@ use crate::service_names::ServiceNames;
 use crate::view::Search;
 pub(crate) use cache::AnswerCache;
 pub use key::AnswerKey;
+pub(crate) use memory::Reservation;
+pub use memory::{NO_MEMORY, claim_room, end_entry, is_large, make_room};
 pub use pages::SharedPage;
 pub use prepared::Prepared;
 pub(crate) use question::Question;
 use question::Unchanged;
 use shared::{Encoded, Next, SharedAnswer};
 pub use tally::Counted;
+
+/// What a list claims for each instance before its encoding begins: about one entry of a compact format.
+const ENTRY_BYTES: usize = 128;
 
 #[derive(Clone, Debug)]
 pub struct Answer {
@@ -76,6 +90,8 @@ impl Node {
     /// again only after a match has changed, which a renewal does not do. `key` describes `fits` and `encode`. Call
     /// [`Self::wait_for`] first. None if there are more than `count_max`, or if `encode` returned none.
     ///
+    /// `encode` calls [`end_entry`] after each instance. This fails if there is no memory until the caller's deadline.
+    ///
     /// Other clusters' instances change without a revision of this cluster. So the node encodes them for each caller.
     pub async fn answer<F: Future<Output = Option<Bytes>>>(
         &self,
@@ -85,31 +101,35 @@ impl Node {
         count_max: usize,
         fits: impl Fn(&Instance) -> bool,
         encode: impl Fn(Vec<InstanceView>, Revision) -> F,
-    ) -> Option<Answer> {
+    ) -> Result<Option<Answer>, Error> {
         let (search, key, fits, encode) = (search.sorted(Sort::Id), key.and(count_max), &fits, &encode);
         let make = |search: Search, asked_at: HistoryCursor| async move {
             let Some((found, at)) = self.find_all(by, search, count_max, fits).await else {
                 return Encoded::none(asked_at);
             };
+            claim_room(found.len() * ENTRY_BYTES).await;
             self.counters().answers.encoded.inc();
             let is_open = is_open(&found).await;
             Encoded { epoch: asked_at.epoch, at, body: encode(found, at).await, is_open }
         };
         if search.is_federated() {
-            let Encoded { at, body, .. } = Box::pin(make(search, HistoryCursor::default())).await;
-            return Some(Answer { revision: at, encoded_at: at, body: body? });
+            let building = self.answers().memory.build(by, || make(search.clone(), HistoryCursor::default()));
+            let (encoded, reservation) = Box::pin(building).await?;
+            let at = encoded.at;
+            return Ok(Answer::new(self.for_one_caller(by, encoded, reservation)?, at));
         }
         if matches!(search.filter().viewer, Viewer::One { .. }) {
             let mut of_all = search.clone();
             of_all.query.filter.viewer = Viewer::All;
             let (encoded, revision) =
-                self.shared_answer(by, &Question::of(&of_all), key, |at| make(of_all, at)).await;
+                self.shared_answer(by, &Question::of(&of_all), key, |at| make(of_all.clone(), at)).await?;
             if encoded.is_open {
-                return Answer::new(encoded, revision);
+                return Ok(Answer::new(encoded, revision));
             }
         }
-        let (encoded, revision) = self.shared_answer(by, &Question::of(&search), key, |at| make(search, at)).await;
-        Answer::new(encoded, revision)
+        let (encoded, revision) =
+            self.shared_answer(by, &Question::of(&search), key, |at| make(search.clone(), at)).await?;
+        Ok(Answer::new(encoded, revision))
     }
 
     /// Like [`Self::answer`], for any answer that stays right until an instance changes that matches `filter`. `make`
@@ -121,7 +141,7 @@ impl Node {
         filter: Filter,
         key: AnswerKey,
         make: impl Fn(Caller) -> F,
-    ) -> Option<Answer> {
+    ) -> Result<Option<Answer>, Error> {
         let (question, make) = (Question::of(&by.search(filter)), &make);
         let make_as = |viewer: Viewer, asked_at: HistoryCursor| async move {
             self.counters().answers.encoded.inc();
@@ -140,13 +160,13 @@ impl Node {
                 // One may have appeared meanwhile.
                 Encoded { is_open: !self.has_hidden(by, of_all.filter(), asked_at, None).await, ..encoded }
             };
-            let (encoded, revision) = self.shared_answer(by, of_all, key.and("unnamed"), make_open).await;
+            let (encoded, revision) = self.shared_answer(by, of_all, key.and("unnamed"), make_open).await?;
             if encoded.is_open {
-                return Answer::new(encoded, revision);
+                return Ok(Answer::new(encoded, revision));
             }
         }
-        let (encoded, revision) = self.shared_answer(by, &question, key, |at| make_as(by.viewer.clone(), at)).await;
-        Answer::new(encoded, revision)
+        let (encoded, revision) = self.shared_answer(by, &question, key, |at| make_as(by.viewer.clone(), at)).await?;
+        Ok(Answer::new(encoded, revision))
     }
 
     /// Returns [`Self::service_names`], encoded. The node encodes them again only after a name or a tag has changed.
@@ -155,18 +175,19 @@ impl Node {
         by: &Caller,
         key: AnswerKey,
         encode: impl Fn(Arc<ServiceNames>) -> F,
-    ) -> Option<Answer> {
+    ) -> Result<Option<Answer>, Error> {
         let (epoch, asked_at) = self.read(by, |view| (view.epoch(), view.revision()));
         let names = self.service_names(by).await;
         let at = names.changed;
         let present = Unchanged { epoch, since: at, up_to: at.max(asked_at), changed_after: None };
         let shared = self.answers().answer(&Question::of(&by.search(Filter::default())), key.and("names"));
+        let (names, encode) = (&names, &encode);
         let make = |_| async move {
             self.counters().answers.encoded.inc();
-            Encoded { epoch, at, body: encode(names).await, is_open: false }
+            Encoded { epoch, at, body: encode(names.clone()).await, is_open: false }
         };
-        let (encoded, revision) = self.take_or_make(&shared, &Mutex::new(present), present, make).await;
-        Answer::new(encoded, revision.max(asked_at))
+        let (encoded, revision) = self.take_or_make(by, &shared, &Mutex::new(present), present, make).await?;
+        Ok(Answer::new(encoded, revision.max(asked_at)))
     }
 
     /// Returns an answer, and the last revision at which it is known to be right.
@@ -175,39 +196,50 @@ impl Node {
         by: &Caller,
         question: &Question,
         key: AnswerKey,
-        make: impl FnOnce(HistoryCursor) -> F,
-    ) -> (Encoded, Revision) {
+        make: impl Fn(HistoryCursor) -> F,
+    ) -> Result<(Encoded, Revision), Error> {
         let known = self.answers().open(question);
         let present = known.update(&self.running(by).replica, question);
-        self.take_or_make(&self.answers().answer(question, key), &known.unchanged, present, make).await
+        self.take_or_make(by, &self.answers().answer(question, key), &known.unchanged, present, make).await
     }
 
     async fn take_or_make<F: Future<Output = Encoded>>(
         &self,
+        by: &Caller,
         shared: &SharedAnswer,
         unchanged: &Mutex<Unchanged>,
         present: Unchanged,
-        make: impl FnOnce(HistoryCursor) -> F,
-    ) -> (Encoded, Revision) {
-        let turn = match behind_others(shared.next(unchanged, present)).await {
+        make: impl Fn(HistoryCursor) -> F,
+    ) -> Result<(Encoded, Revision), Error> {
+        let turn = match behind_others(shared.next_by(by.deadline, unchanged, present)).await? {
             Next::Ready(encoded, revision) => {
                 self.counters().answers.shared.inc();
-                return (encoded, revision);
+                return Ok((encoded, revision));
             }
             Next::Encode(turn) => turn,
         };
+        let asked_at = HistoryCursor { epoch: present.epoch, revision: present.up_to };
         // Boxed, because most callers never get here, and thousands of them may wait.
-        let encoded = Box::pin(make(HistoryCursor { epoch: present.epoch, revision: present.up_to })).await;
+        let (encoded, reservation) = Box::pin(self.answers().memory.build(by, || make(asked_at))).await?;
         let at = encoded.at;
         turn.drop_outdated();
-        match self.answers().share(&encoded) {
+        let instances = self.running(by).replica.registry().read(State::len);
+        match self.answers().share(&encoded, instances) {
             Some(cached) => {
                 turn.finish(cached.clone());
-                (cached, at)
+                Ok((cached, at))
             }
-            // There is no room for it, so only this caller gets it.
-            None => (encoded, at),
+            // There is no room among the shared answers.
+            None => Ok((self.for_one_caller(by, encoded, reservation)?, at)),
         }
+    }
+
+    /// An answer that is not shared keeps the memory in which it was built.
+    fn for_one_caller(&self, by: &Caller, encoded: Encoded, reservation: Reservation) -> Result<Encoded, Error> {
+        let memory = &self.answers().memory;
+        let held = encoded.body.map(|body| memory.hold(reservation, Some(by.tenant()), body));
+        let held = held.transpose().map_err(|_| Error::Overloaded(NO_MEMORY))?;
+        Ok(Encoded { body: held.map(|body| memory.for_client(&by.context.request, body)), ..encoded })
     }
 
     /// Whether an instance that only some named clients may see has matched since a position, or since an earlier
@@ -228,7 +260,8 @@ impl Node {
         let registry = self.running(by).replica.registry();
         let (mut is_found, end) = registry.read(|state| {
             if let Some(since) = since {
-                cursor.revision = cursor.revision.min(state.revision_at(since).unwrap_or(state.oldest_known()));
+                let history = state.history_of(&by.tenant);
+                cursor.revision = cursor.revision.min(history.revision_at(since).unwrap_or(history.oldest_known()));
             }
             (state.count(&hidden.query) > 0, state.revision())
         });

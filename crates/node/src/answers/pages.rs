@@ -40,6 +40,7 @@ pub(super) struct RecentPages {
     slots: Box<[Mutex<Slot>]>,
     hasher: RandomState,
     bodies: SharedBodies,
+    bytes_max: usize,
 }
 
 #[derive(Default)]
@@ -97,7 +98,7 @@ impl KeptPage {
 impl RecentPages {
     pub(super) fn new(bytes_max: usize) -> Self {
         let slots = (0..SLOTS).map(|_| Mutex::default()).collect();
-        Self { slots, hasher: RandomState::new(), bodies: SharedBodies::new(bytes_max) }
+        Self { slots, hasher: RandomState::new(), bodies: SharedBodies::default(), bytes_max }
     }
 
     fn slot(&self, question: &PageQuestion<'_>) -> (u64, &Mutex<Slot>) {
@@ -152,11 +153,11 @@ impl RecentPages {
 
     /// None if there is no room, even without the pages that are out of date.
     fn share(&self, text: &Bytes, bytes: usize, now: ClusterTime) -> Option<Bytes> {
-        self.bodies.share(text, bytes).or_else(|| {
+        self.bodies.share(text, bytes, self.bytes_max).or_else(|| {
             for slot in &self.slots {
                 slot.lock().kept.take_if(|kept| !is_recent(kept.written_at, now));
             }
-            self.bodies.share(text, bytes)
+            self.bodies.share(text, bytes, self.bytes_max)
         })
     }
 }

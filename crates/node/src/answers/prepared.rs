@@ -16,6 +16,7 @@ use quick_cache::sync::Cache;
 use rollcall_registry::{ClusterTime, Epoch, Filter, Revision, State, TenantId, Viewer};
 use rollcall_replica::Replica;
 
+use crate::access::Identity;
 use crate::caller::Caller;
 use crate::error::Error;
 use crate::history::{HistoryCursor, Progress};
@@ -137,7 +138,9 @@ impl Node {
         let Some(kept) = prepared.by_question.get(question) else { return Ok(None) };
         let Running { replica, quotas, .. } = self.try_running()?;
         let is_in_time = prepared.latest_time(replica).is_some_and(|latest| latest <= kept.until);
-        if !is_in_time || !replica.registry().read(|state| kept.is_unchanged(state)) {
+        // An answer from the time before `auth` may show more than such a client may see now.
+        let is_for_such_clients = kept.allowance == self.allowance(&Identity::anonymous());
+        if !is_in_time || !is_for_such_clients || !replica.registry().read(|state| kept.is_unchanged(state)) {
             prepared.by_question.remove(question);
             return Ok(None);
         }

@@ -6,9 +6,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rollcall_registry::{Epoch, Revision};
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
+use super::memory::NO_MEMORY;
 use super::question::Unchanged;
+use crate::error::Error;
 
 /// An answer as it was encoded.
 #[derive(Clone, Debug)]
@@ -71,9 +73,19 @@ impl SharedAnswer {
         Self { age_max, ..Self::default() }
     }
 
+    /// Like [`Self::next`], but fails at the deadline, because the caller that encodes may wait longer for memory.
+    pub(super) async fn next_by(
+        &self,
+        deadline: Instant,
+        unchanged: &Mutex<Unchanged>,
+        present: Unchanged,
+    ) -> Result<Next<'_>, Error> {
+        timeout_at(deadline, self.next(unchanged, present)).await.map_err(|_| Error::Overloaded(NO_MEMORY))
+    }
+
     /// Waits until there is an answer, or until it is the caller's turn to encode one. `present` ends when the caller
     /// asked, and the answer is never older.
-    pub(super) async fn next(&self, unchanged: &Mutex<Unchanged>, present: Unchanged) -> Next<'_> {
+    async fn next(&self, unchanged: &Mutex<Unchanged>, present: Unchanged) -> Next<'_> {
         let made_since = self.age_max.and_then(|age_max| Instant::now().checked_sub(age_max));
         loop {
             // This begins before the check, so that the caller misses no end.
@@ -149,6 +161,14 @@ mod tests {
         assert!((&mut third).now_or_never().is_none());
         second.finish(at(7));
         assert_eq!(revisions((&mut third).now_or_never()), Some((7, 7)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn p11_caller_waits_for_another_one_only_until_its_own_deadline() {
+        let (shared, unchanged) = (SharedAnswer::new(None), Mutex::new(present(7)));
+        let next = || shared.next_by(Instant::now() + Duration::from_secs(1), &unchanged, present(7));
+        let _first = turn(next().await.ok()).expect("it is the first caller");
+        assert!(matches!(next().await, Err(Error::Overloaded(_))));
     }
 
     #[tokio::test(start_paused = true)]

@@ -138,7 +138,7 @@ impl Member {
 
     async fn answer_to(&self, by: &Caller, filter: Filter) -> Answer {
         let (search, key) = (by.search(filter), AnswerKey::new(&"urls"));
-        self.node.answer(by, search, key, 1_000, |_| true, |found, _| urls(found, usize::MAX)).await.unwrap()
+        self.node.answer(by, search, key, 1_000, |_| true, |found, _| urls(found, usize::MAX)).await.unwrap().unwrap()
     }
 
     /// The revisions of all changes of `web`, as a shared answer. None if there are more than five.
@@ -150,7 +150,7 @@ impl Member {
             Some((revisions.join(" ").into(), revision))
         };
         let key = AnswerKey::new(&"delta").with_changes_since(WallTime(0));
-        Some(self.node.answer_with(by, named("web"), key, make).await?.body)
+        Some(self.node.answer_with(by, named("web"), key, make).await.unwrap()?.body)
     }
 
     async fn report(&self, id: &str, status: Status, load: &str) -> Revision {
@@ -247,7 +247,7 @@ async fn too_large_answers_are_refused_without_another_encoding() {
     }
     let answer = async |count_max, bytes_max: usize| {
         let (search, key) = (by.search(named("web")), AnswerKey::new(&("urls", bytes_max)));
-        member.node.answer(by, search, key, count_max, |_| true, |found, _| urls(found, bytes_max)).await
+        member.node.answer(by, search, key, count_max, |_| true, |found, _| urls(found, bytes_max)).await.unwrap()
     };
     for _ in 0..2 {
         assert!(answer(2, 99).await.is_none());
@@ -372,7 +372,7 @@ async fn callers_share_an_answer_if_their_own_filters_are_equal() {
     for id in ["a", "b", "a", "b"] {
         let (search, key) = (member.by.search(named("web")), AnswerKey::new(&("urls", id)));
         let answer = member.node.answer(&member.by, search, key, 1, |one| one.id() == id, |found, _| urls(found, 99));
-        assert_eq!(answer.await.unwrap().body, format!("http://{id}"));
+        assert_eq!(answer.await.unwrap().unwrap().body, format!("http://{id}"));
     }
     assert_eq!(member.encoded(), 2);
 }
@@ -439,7 +439,7 @@ async fn names_are_encoded_again_only_after_one_changed() {
     let encode = |names: Arc<ServiceNames>| async move { Some(Bytes::from(names.services.len().to_string())) };
     for (id, name, count) in [("a", "web", 1), ("b", "web", 1), ("c", "db", 2)] {
         let revision = member.register(id, name, "http://a", None).await;
-        let answer = member.node.names_answer(&member.by, AnswerKey::new(&"count"), encode).await.unwrap();
+        let answer = member.node.names_answer(&member.by, AnswerKey::new(&"count"), encode).await.unwrap().unwrap();
         assert_eq!((answer.revision, member.encoded()), (revision, count));
         assert_eq!(answer.body, count.to_string());
     }

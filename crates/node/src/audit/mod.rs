@@ -7,7 +7,7 @@ pub mod backlog;
 use rollcall_registry::binding::{Binding, BindingCommand, BindingKey};
 use rollcall_registry::{
     AccessTokenCommand, Command, DefinitionChange, DefinitionKey, FederationCommand, HealthChange, JoinTokenCommand,
-    OrderKind, Outcome, Reach, Refusal, Revision, SettingChange, SignatureCommand, Subject, TenantId,
+    OrderKind, Outcome, Reach, Refusal, Revision, SettingChange, SignatureCommand, Subject, TenancyCommand, TenantId,
 };
 use rollcall_replica::{Applied, Operation, SubmitError};
 
@@ -76,7 +76,15 @@ impl AuditRecord {
                 ("token.create", tenant_of(&token.reach), token.id.to_string())
             }
             Command::AccessToken(AccessTokenCommand::Rotate { id, .. }) => ("token.rotate", None, id.to_string()),
-            Command::AccessToken(AccessTokenCommand::Revoke { id, .. }) => ("token.revoke", None, id.to_string()),
+            Command::AccessToken(
+                AccessTokenCommand::Revoke { id, .. } | AccessTokenCommand::RevokeByForce { id },
+            ) => ("token.revoke", None, id.to_string()),
+            Command::Tenancy(TenancyCommand::CreateTenant(tenant, mode)) => {
+                ("tenant.create", Some(tenant), mode.to_string())
+            }
+            Command::Tenancy(TenancyCommand::RemoveTenant(tenant)) => ("tenant.remove", Some(tenant), String::new()),
+            Command::Tenancy(TenancyCommand::RequireAuth) => ("auth.begin", None, String::new()),
+            Command::Tenancy(TenancyCommand::EndAuth) => ("auth.end", None, String::new()),
             Command::AccessToken(AccessTokenCommand::Reset { token }) => ("token.reset", None, token.id.to_string()),
             Command::Federation(FederationCommand::CreateKey(_)) => ("federation.key", None, String::new()),
             Command::Federation(FederationCommand::Add(terms)) => ("peer.add", None, terms.name.to_string()),
@@ -90,6 +98,7 @@ impl AuditRecord {
             | Command::Expire { .. }
             | Command::EndOutage
             | Command::AdoptCheckRules
+            | Command::Tenancy(TenancyCommand::AdoptRules)
             | Command::Unanswered { .. }
             | Command::StoreKeys(_)
             | Command::Observe { .. }

@@ -31,8 +31,10 @@ impl TimesFile {
     /// Reads the file. Without a readable file, no backup is known.
     pub(super) async fn open(data_dir: &Path, cluster: String) -> Self {
         let path = data_dir.join(FILE);
-        let text = tokio::fs::read(&path).await.unwrap_or_default();
-        let times = serde_json::from_slice::<SavedTimes>(&text).ok().filter(|times| times.cluster == cluster);
+        let file = path.clone();
+        let text = tokio::task::spawn_blocking(move || rollcall_text_file::read(&file)).await;
+        let text = text.ok().and_then(Result::ok).unwrap_or_default();
+        let times = serde_json::from_str::<SavedTimes>(&text).ok().filter(|times| times.cluster == cluster);
         let now = wall().0;
         // A time in the future is due to a wrong clock.
         let age = |at_ms: Option<u64>| now.checked_sub(at_ms?);

@@ -95,10 +95,15 @@ impl Index {
             return Progress::Lost;
         }
         let mut cursor = self.cursor;
-        cursor.revision = cursor.revision.max(state.oldest_known().min(self.scanned_at));
-        let progress = cursor.advance(state, READ_MAX, |change| self.note(state, change));
+        cursor.revision = cursor.revision.max(self.oldest_known(state).min(self.scanned_at));
+        let tenant = self.query.tenant.clone();
+        let progress = cursor.advance_for(state, &tenant, READ_MAX, |change| self.note(state, change));
         self.cursor = cursor;
         progress
+    }
+
+    pub(super) fn oldest_known(&self, state: &State) -> Revision {
+        state.history_of(&self.query.tenant).oldest_known()
     }
 
     /// Whether the members are those of the cursor's revision, which is at least this one.

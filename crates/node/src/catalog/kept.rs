@@ -97,7 +97,7 @@ async fn update(kept: &mut Option<Index>, replica: &Replica) -> Option<Revision>
     let needed = registry.read(State::revision);
     while registry.read(|state| index.advance(state)) != Progress::Lost {
         if index.has_reached(needed) {
-            index.prune(registry.read(State::oldest_known));
+            index.prune(registry.read(|state| index.oldest_known(state)));
             return Some(index.cursor.revision);
         }
         pause().await;

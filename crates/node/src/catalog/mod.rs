@@ -64,7 +64,7 @@ impl Node {
         at: Option<Revision>,
     ) -> Result<Catalog<'a>, Forgotten> {
         let (index, latest) = self.current_index(by, source).await;
-        let known = self.read(by, |view| view.state.oldest_known())..=latest;
+        let known = self.read(by, |view| view.history().oldest_known())..=latest;
         match at {
             Some(at) if !known.contains(&at) => Err(Forgotten(at)),
             _ => Ok(Catalog { node: self, by, index, revision: at.unwrap_or(latest) }),
@@ -140,7 +140,7 @@ impl Catalog<'_> {
 
     fn changed(&self, revision: Revision, side: Side) -> Option<(WallTime, Arc<Instance>)> {
         self.read(|state| {
-            let change = state.changes_after(Revision(revision.0 - 1))?.next()?;
+            let change = state.history_of(&self.by.tenant).change(revision)?;
             let instance = side.of(&change).filter(|_| state.epoch() == self.index().cursor.epoch)?;
             Some((change.wall, instance.clone()))
         })

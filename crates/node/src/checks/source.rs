@@ -254,6 +254,10 @@ impl Shared {
         plan: &Plan,
         follower: &Follower,
     ) -> Result<(), Failure> {
+        // An instance that an earlier release has accepted with such a URL goes on following its source.
+        if new.field_with_secret().is_some() && instance.registration.field_with_secret().is_none() {
+            return Err(Fault::NotAllowed.into());
+        }
         let (tenant, url) = (&instance.tenant, new.view().url);
         if !is_same_server(&plan.target, url) {
             // A registration renews the lease, and a card at another server does not show that its agent runs (P16).

@@ -146,7 +146,7 @@ impl Client {
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(unsent)? {
             if body.len() + chunk.len() > count * ANSWER_BYTES_MAX {
-                return Err(EmbedError::Invalid("is too large"));
+                return Err(EmbedError::Invalid("is larger than the limit of 512 KiB for each text"));
             }
             body.extend_from_slice(&chunk);
         }

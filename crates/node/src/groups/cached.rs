@@ -108,7 +108,7 @@ impl Cached {
                 }
             }
         };
-        let progress = reader.read(|state| cursor.advance(state, READ_CHANGES_MAX, count));
+        let progress = reader.read(|state| cursor.advance_for(state, search.tenant(), READ_CHANGES_MAX, count));
         *revision = cursor.revision;
         if progress == Progress::More && *revision >= needed { Progress::CaughtUp } else { progress }
     }
@@ -281,20 +281,21 @@ async fn read_removals(reader: &impl Reader, search: &Search, services: &mut Ser
             services.note_removal(change);
         }
     };
-    read_history(reader, Revision(0), end, note).await;
+    read_history(reader, search.tenant(), Revision(0), end, note).await;
 }
 
-/// Reads the changes in the history after `position` and up to `end`. Writes can go on between its steps.
+/// Reads the changes in a tenant's history after `position` and up to `end`. Writes can go on between its steps.
 pub(super) async fn read_history(
     reader: &impl Reader,
+    tenant: &TenantId,
     mut position: Revision,
     end: Revision,
     mut each: impl FnMut(&Change<'_>),
 ) {
     while position < end {
         let progress = reader.read(|state| {
-            let mut cursor = HistoryCursor::at(state, position.max(state.oldest_known()));
-            let progress = cursor.advance(state, READ_CHANGES_MAX, |change| {
+            let mut cursor = HistoryCursor::at(state, position.max(state.history_of(tenant).oldest_known()));
+            let progress = cursor.advance_for(state, tenant, READ_CHANGES_MAX, |change| {
                 if change.revision <= end {
                     each(change);
                 }

@@ -73,7 +73,8 @@ impl ChangeMinutes {
 pub(super) async fn count_minutes(reader: &impl Reader, search: &Search, end: Revision) -> ChangeMinutes {
     let (known_since, position) = reader.read(|state| {
         let an_hour_ago = WallTime(state.wall().0.saturating_sub(MINUTES * MINUTE_MS));
-        (state.changes_known_since(), state.revision_at(an_hour_ago).unwrap_or(state.oldest_known()))
+        let history = state.history_of(search.tenant());
+        (history.known_since(), history.revision_at(an_hour_ago).unwrap_or_default())
     });
     let mut minutes = ChangeMinutes { counted: VecDeque::new(), known_since };
     let count = |change: &Change<'_>| {
@@ -83,7 +84,7 @@ pub(super) async fn count_minutes(reader: &impl Reader, search: &Search, end: Re
             minutes.count(change, &sides);
         }
     };
-    read_history(reader, position, end, count).await;
+    read_history(reader, search.tenant(), position, end, count).await;
     minutes
 }
 

@@ -10,7 +10,7 @@ mod minutes;
 use std::cmp::Reverse;
 
 use rollcall_registry::query::Forgotten;
-use rollcall_registry::{Filter, Revision, State, Status, Viewer, Visibility, WallTime, begins_in_any_case};
+use rollcall_registry::{Filter, Revision, Status, TenantHistory, Viewer, Visibility, WallTime, begins_in_any_case};
 use serde::{Deserialize, Serialize};
 
 use crate::caller::Caller;
@@ -146,10 +146,9 @@ impl GroupPage {
     }
 
     /// Takes exact times from the history, where it has them.
-    fn date_changes(&mut self, state: &State) {
+    fn date_changes(&mut self, history: TenantHistory<'_>) {
         for group in &mut self.groups {
-            let before = group.changed.0.checked_sub(1).map(Revision);
-            let change = before.and_then(|before| state.changes_after(before)?.next());
+            let change = history.change(group.changed);
             group.changed_at = change.map_or(group.changed_at, |change| change.wall);
         }
     }
@@ -183,8 +182,10 @@ async fn find(
     search: &GroupSearch,
     at: Option<Revision>,
 ) -> Result<GroupPage, Forgotten> {
+    let tenant = instances.tenant().clone();
     let cached = questions.open(&share(reader, questions, instances));
-    let (epoch, present, oldest) = reader.read(|state| (state.epoch(), state.revision(), state.oldest_known()));
+    let (epoch, present, oldest) =
+        reader.read(|state| (state.epoch(), state.revision(), state.history_of(&tenant).oldest_known()));
     // Another node could not answer this either.
     if let Some(at) = at.filter(|at| *at < oldest) {
         return Err(Forgotten(at));
@@ -205,7 +206,7 @@ async fn find(
     if page.next.is_some() {
         cached.keep(epoch, counted).await;
     }
-    reader.read(|state| page.date_changes(state));
+    reader.read(|state| page.date_changes(state.history_of(&tenant)));
     Ok(page)
 }
 

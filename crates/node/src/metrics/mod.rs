@@ -106,9 +106,9 @@ pub(crate) struct EmbeddingMetrics {
 }
 
 impl Node {
-    /// Registers all metrics of the node. `with_tenants` adds those that name tenants, for readers that may know all
-    /// tenants.
-    pub fn register_metrics(&self, registry: &mut Registry, with_tenants: bool) {
+    /// Registers all metrics of the node. Those that name other tenants than `default` appear only while their readers
+    /// need a token.
+    pub fn register_metrics(&self, registry: &mut Registry) {
         let Counters { watch, answers, readers, checks, alerts, backups, embeddings, search } =
             self.counters().clone();
         let WatchMetrics { watchers, feeds, events, refused, resyncs } = watch;
@@ -193,12 +193,8 @@ impl Node {
         let SearchMetrics { bytes, dropped } = search;
         registry.register_with_unit("search_index", "Memory of all tenants' search indexes", Unit::Bytes, bytes);
         registry.register("search_indexes_dropped", "Search indexes dropped because all were too large", dropped);
-        if with_tenants || !self.requires_auth() {
-            registry.register_collector(Box::new(services::Collected(self.clone())));
-        }
-        if with_tenants {
-            registry.register_collector(Box::new(tenants::Collected(self.clone())));
-        }
+        registry.register_collector(Box::new(services::Collected(self.clone())));
+        registry.register_collector(Box::new(tenants::Collected(self.clone())));
         registry.register_collector(Box::new(tokens::Collected(self.clone())));
         registry.register_collector(Box::new(member::Collected(self.clone())));
     }

@@ -26,11 +26,11 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rollcall_registry::TenantId;
+use rollcall_registry::{TENANT_DEFAULT, TenantId};
 use tokio::runtime::Handle;
 
 use crate::access::Identity;
-use crate::caller::{Caller, TENANT_DEFAULT};
+use crate::caller::Caller;
 use crate::error::Error;
 use crate::node::Node;
 pub(crate) use pool::Pool;

@@ -7,7 +7,7 @@ use rollcall_registry::{Filter, Instance, InstanceId, PeerName, Revision, State,
 
 use super::index::Index;
 use crate::error::Compacted;
-use crate::history::{HistoryCursor, Progress, READ_CHANGES_MAX};
+use crate::history::{HistoryCursor, READ_CHANGES_MAX};
 use crate::read::Reader;
 use crate::readers::{pause, step_aside};
 
@@ -66,7 +66,7 @@ impl Follower {
             let HistoryCursor { epoch, revision } = self.cursor;
             let is_there = epoch == needed.epoch && at.map_or(revision >= needed.revision, |at| revision == at);
             let is_done = is_there && matches!(self.scan, Scan::Done) && self.foreign_sequence >= needed_sequence;
-            let is_lost = registry.read(|state| match (at, state.oldest_known()) {
+            let is_lost = registry.read(|state| match (at, state.history_of(&self.tenant).oldest_known()) {
                 (Some(at), oldest_known) if at < oldest_known || at > state.revision() => {
                     Err(Compacted::Forgotten { oldest_known })
                 }
@@ -103,19 +103,21 @@ impl Follower {
             self.note(Some(change.peer), change.instance(), change.after);
             self.foreign_sequence = change.sequence;
         }
-        let mut cursor = self.cursor;
+        let mut cursor = Some(self.cursor).filter(|cursor| cursor.belongs_to(state))?;
         let target = at.filter(|_| matches!(self.scan, Scan::Done)).unwrap_or(state.revision());
-        let count = target.0.abs_diff(cursor.revision.0).min(READ_CHANGES_MAX as u64);
-        if target < cursor.revision && cursor.belongs_to(state) {
-            cursor.revision.0 -= count;
-            let undone: Vec<_> = cursor.peek(state)?.take(count as usize).collect();
+        if target < cursor.revision {
+            let end = cursor.revision;
+            cursor.revision = state.history_of(&self.tenant).step_back(end, READ_CHANGES_MAX).max(target);
+            let undone: Vec<_> = cursor.peek_for(state, &self.tenant)?.take_while(|it| it.revision <= end).collect();
             undone.iter().rev().for_each(|change| self.note(None, change.instance(), change.before));
         } else {
-            match cursor.advance(state, count as usize, |change| self.note(None, change.instance(), change.after)) {
-                Progress::Lost => return None,
-                // Only now, so that the scan reads nothing that is newer than the cursor.
-                Progress::CaughtUp if self.foreign_sequence == state.foreign_sequence() => self.scan_next(state),
-                Progress::CaughtUp | Progress::More => {}
+            let changes = cursor.peek_for(state, &self.tenant)?.take_while(|change| change.revision <= target);
+            let changes: Vec<_> = changes.take(READ_CHANGES_MAX).collect();
+            changes.iter().for_each(|change| self.note(None, change.instance(), change.after));
+            cursor.revision = changes.get(READ_CHANGES_MAX - 1).map_or(target, |last| last.revision);
+            // Only now, so that the scan reads nothing that is newer than the cursor.
+            if cursor.revision == state.revision() && self.foreign_sequence == state.foreign_sequence() {
+                self.scan_next(state);
             }
         }
         self.cursor = cursor;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rollcall_api::UpdateType;
-use rollcall_registry::{ChangeKind, ForeignOrigin as Origin, InstanceView, Revision, WallTime};
+use rollcall_registry::{ChangeKind, ForeignOrigin as Origin, Instance, InstanceView, Revision, WallTime};
 
 use crate::time::Moment;
 
@@ -22,13 +22,15 @@ pub struct Change<'a> {
     pub view: Cow<'a, InstanceView>,
     /// Set if the instance belongs to another cluster.
     pub origin: Option<Cow<'a, Origin>>,
+    /// An instance of the same cluster that the watcher has. Set only if the encoding [takes one](Encoding::takes_bases).
+    pub base: Option<Arc<Instance>>,
 }
 
 impl Change<'_> {
     pub(super) fn into_owned(self) -> Change<'static> {
-        let Self { update, revision, wall, view, origin } = self;
+        let Self { update, revision, wall, view, origin, base } = self;
         let (view, origin) = (Cow::Owned(view.into_owned()), origin.map(|origin| Cow::Owned(origin.into_owned())));
-        Change { update, revision, wall, view, origin }
+        Change { update, revision, wall, view, origin, base }
     }
 }
 
@@ -36,6 +38,11 @@ impl Change<'_> {
 pub trait Encoding: Send + Sync {
     /// Encodes a change completely. `moment` converts its times.
     fn encode(&self, change: &Change<'_>, moment: &Moment) -> Bytes;
+
+    /// Whether its watchers keep all their instances, so that a change can refer to a [base](Change::base).
+    fn takes_bases(&self) -> bool {
+        false
+    }
 }
 
 /// Compares encodings by their address, as part of a [`FeedQuery`](super::FeedQuery). None for watchers that want the
@@ -44,6 +51,10 @@ pub trait Encoding: Send + Sync {
 pub(super) struct SharedEncoding(pub(super) Option<Arc<dyn Encoding>>);
 
 impl SharedEncoding {
+    pub(super) fn takes_bases(&self) -> bool {
+        self.0.as_ref().is_some_and(|encoding| encoding.takes_bases())
+    }
+
     pub(super) fn address(&self) -> *const () {
         self.0.as_ref().map_or(std::ptr::null(), |encoding| Arc::as_ptr(encoding).cast())
     }

@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use tokio::sync::watch;
 
 use super::FeedQuery;
+use super::bases::Bases;
 use super::feed::Changes;
 use super::hub::{ChangeRecord, Hub, READ_BYTES_MAX, READ_CHANGES_MAX};
 use super::watcher::{EVENT_BYTES_MAX, SNAPSHOT_PAGE, WatchEvent};
@@ -26,6 +27,10 @@ pub(super) struct ForeignWatcher {
     position: u64,
     /// The pages of the snapshot, while the registry may have changes that they already contain.
     ranges: Vec<SnapshotRange>,
+    /// Changes up to this number may be in the snapshot and come again. The watcher then has a later state of the
+    /// instance than the change has replaced, so their events must be whole.
+    repeats_up_to: u64,
+    bases: Bases,
 }
 
 enum Stage {
@@ -52,6 +57,8 @@ impl ForeignWatcher {
             stage: Stage::Snapshot { after: None },
             position: 0,
             ranges: Vec::new(),
+            repeats_up_to: 0,
+            bases: Bases::default(),
         }
     }
 
@@ -99,8 +106,12 @@ impl ForeignWatcher {
         if after.is_none() {
             self.position = page.sequence;
             self.ranges.clear();
+            self.bases = Bases::default();
         }
         let is_full = self.ranges.len() == RANGES_MAX;
+        if is_full {
+            self.repeats_up_to = page.sequence;
+        }
         match self.ranges.last_mut() {
             // A longer range with an older number repeats some changes, but skips none.
             Some(last) if is_full || last.sequence == page.sequence => last.up_to = page.end.clone(),
@@ -122,14 +133,16 @@ impl ForeignWatcher {
             self.stage = Stage::Snapshot { after: None };
             return None;
         };
+        let may_repeat = self.position < self.repeats_up_to;
         self.position = position;
         if self.ranges.last().is_some_and(|last| last.sequence <= position) {
             self.ranges = Vec::new();
         }
-        let events: Vec<_> = changes
-            .iter()
-            .filter_map(|changed| Some(changed.event(&query.encoding, &moment, changed.update_for(query)?)))
-            .collect();
+        let events = changes.iter().filter_map(|changed| {
+            let news = changed.news_for(query, (!may_repeat).then_some(&mut self.bases))?;
+            Some(changed.event(&query.encoding, &moment, news))
+        });
+        let events: Vec<_> = events.collect();
         Changes::from_events(&events).map(|changes| WatchEvent::Changes(SmallVec::from([changes])))
     }
 

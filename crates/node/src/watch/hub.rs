@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::FeedQuery;
+use super::bases::Bases;
 use super::change::{Change, Event, SharedEncoding, classify};
 use super::feed::{Changes, Feed, FeedReader};
 use super::group::WatcherGroup;
@@ -87,27 +88,65 @@ pub(super) struct ChangeRecord {
     is_load_only: bool,
 }
 
+/// A change as the watchers of one query see it.
+#[derive(Clone)]
+pub(super) struct News {
+    update: UpdateType,
+    base: Option<Arc<Instance>>,
+}
+
+impl News {
+    /// Whether an encoding makes the same event of both.
+    fn is_same(&self, other: &Self) -> bool {
+        self.update == other.update && self.base.as_ref().map(Arc::as_ptr) == other.base.as_ref().map(Arc::as_ptr)
+    }
+}
+
 impl ChangeRecord {
     /// The next changes after a position. None if they are lost.
-    pub(super) fn after(state: &State, cursor: HistoryCursor) -> Option<Vec<Self>> {
-        let mut bytes = 0;
-        let batch = cursor.peek(state)?.take(READ_CHANGES_MAX).take_while(|change| {
-            let fits = bytes < READ_BYTES_MAX;
+    fn after(state: &State, cursor: HistoryCursor) -> Option<Vec<Self>> {
+        Some(Self::batch(state, cursor.peek(state)?, |_| true).0)
+    }
+
+    /// The next changes of one tenant, and the revision up to which it has no others. None if they are lost.
+    pub(super) fn of_tenant(
+        state: &State,
+        tenant: &TenantId,
+        cursor: HistoryCursor,
+    ) -> Option<(Vec<Self>, Revision)> {
+        let (records, last) = Self::batch(state, cursor.peek_for(state, tenant)?, |own| own.tenant == *tenant);
+        Some((records, last.unwrap_or(state.revision())))
+    }
+
+    /// Also returns the last revision that it has read.
+    fn batch<'s>(
+        state: &State,
+        changes: impl Iterator<Item = rollcall_registry::Change<'s>>,
+        is_wanted: impl Fn(&Instance) -> bool,
+    ) -> (Vec<Self>, Option<Revision>) {
+        let (mut records, mut bytes, mut last) = (Vec::new(), 0, None);
+        for change in changes.take(READ_CHANGES_MAX) {
+            last = Some(change.revision);
+            if !is_wanted(change.instance()) {
+                continue;
+            }
+            records.push(Self {
+                revision: change.revision,
+                kind: change.kind,
+                wall: change.wall,
+                before: change.before.cloned(),
+                view: state.view_of_past(change.instance()),
+                origin: None,
+                is_gone: change.after.is_none(),
+                is_load_only: change.is_load_only(),
+            });
             // A watcher for which the instance no longer matches gets its previous state.
             bytes += change.instance().bytes().max(change.before.map_or(0, |before| before.bytes()));
-            fits
-        });
-        let changed = batch.map(|change| Self {
-            revision: change.revision,
-            kind: change.kind,
-            wall: change.wall,
-            before: change.before.cloned(),
-            view: state.view_of_past(change.instance()),
-            origin: None,
-            is_gone: change.after.is_none(),
-            is_load_only: change.is_load_only(),
-        });
-        Some(changed.collect())
+            if bytes >= READ_BYTES_MAX {
+                break;
+            }
+        }
+        (records, last)
     }
 
     /// The revision is that of the other cluster.
@@ -129,17 +168,23 @@ impl ChangeRecord {
         &self.view.instance.tenant
     }
 
-    /// The type of the change for a query. None if the change does not concern it.
-    pub(super) fn update_for(&self, query: &FeedQuery) -> Option<UpdateType> {
+    /// What the change means for a query. None if the change does not concern it. `bases` must have seen the query's
+    /// earlier events, or none of them. Without `bases`, the event is whole.
+    pub(super) fn news_for(&self, query: &FeedQuery, bases: Option<&mut Bases>) -> Option<News> {
         if self.is_load_only && !query.with_loads {
             return None;
         }
-        let matched = self.before.as_ref().is_some_and(|before| query.matches(before));
+        let known = self.before.as_ref().filter(|before| query.matches(before));
         let matches = !self.is_gone && query.matches(&self.view.instance);
-        classify(self.kind, matched, matches)
+        let update = classify(self.kind, known.is_some(), matches)?;
+        let base = bases.filter(|_| query.encoding.takes_bases()).and_then(|bases| match matches {
+            true => bases.of_present(&self.view.instance, self.origin.as_ref(), known),
+            false => bases.of_gone(known?, self.origin.as_ref()),
+        });
+        Some(News { update, base })
     }
 
-    pub(super) fn event(&self, encoding: &SharedEncoding, moment: &Moment, update: UpdateType) -> Event {
+    pub(super) fn event(&self, encoding: &SharedEncoding, moment: &Moment, News { update, base }: News) -> Event {
         let view = match (&self.before, update) {
             // The watcher may not be allowed to see the new state.
             (Some(before), UpdateType::Left) => {
@@ -148,7 +193,7 @@ impl ChangeRecord {
             _ => Cow::Borrowed(&self.view),
         };
         let origin = self.origin.as_ref().map(Cow::Borrowed);
-        let change = Change { update, revision: self.revision, wall: self.wall, view, origin };
+        let change = Change { update, revision: self.revision, wall: self.wall, view, origin, base };
         Event::new(encoding, change, moment)
     }
 }
@@ -165,6 +210,7 @@ struct Slot {
     feed: Arc<Feed>,
     /// The events of the current commit.
     pending: Vec<Event>,
+    bases: Bases,
 }
 
 impl Feeds {
@@ -257,7 +303,7 @@ impl Hub {
             Entry::Occupied(entry) => *entry.get(),
             Entry::Vacant(entry) => {
                 let feed = Arc::new(Feed::new(query.clone(), published, self.shared.bytes.clone()));
-                let id = feeds.slots.insert(Slot { feed, pending: Vec::new() });
+                let id = feeds.slots.insert(Slot { feed, pending: Vec::new(), bases: Bases::default() });
                 let tenant = query.tenant.clone();
                 let interests = feeds.interests.entry(tenant).or_insert_with(|| FilterIndex::new(self.shared.seed));
                 query.filters.iter().for_each(|filter| interests.insert(filter, id));
@@ -384,19 +430,20 @@ impl Shared {
     ) {
         let mut changed_feeds: Vec<FeedId> = Vec::new();
         for changed in changes {
-            let mut events: SmallVec<(UpdateType, *const (), Event), 2> = SmallVec::new();
+            let mut events: SmallVec<(News, *const (), Event), 2> = SmallVec::new();
             for id in feeds.concerned(changed) {
                 let slot = &mut feeds.slots[id];
-                let Some(update) = changed.update_for(&slot.feed.query) else { continue };
+                let Some(news) = changed.news_for(&slot.feed.query, Some(&mut slot.bases)) else { continue };
                 let encoding = &slot.feed.query.encoding;
-                let event = match events.iter().find(|(known, by, _)| *known == update && *by == encoding.address()) {
-                    Some((.., event)) => event.clone(),
-                    None => {
-                        let event = changed.event(encoding, &moment, update);
-                        events.push((update, encoding.address(), event.clone()));
-                        event
-                    }
-                };
+                let event =
+                    match events.iter().find(|(known, by, _)| known.is_same(&news) && *by == encoding.address()) {
+                        Some((.., event)) => event.clone(),
+                        None => {
+                            let event = changed.event(encoding, &moment, news.clone());
+                            events.push((news, encoding.address(), event.clone()));
+                            event
+                        }
+                    };
                 if slot.pending.is_empty() {
                     changed_feeds.push(id);
                 }

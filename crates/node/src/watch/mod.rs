@@ -17,9 +17,12 @@
 //! changes (`foreign`). These have no revision in this registry, so they arrive between its changes. The feeds do not
 //! contain them, so watchers with and without them share feeds.
 //!
-//! Read in this order: `change`, `feed`, `group`, `hub`, `watcher`, `foreign`, then `start`, `wait`, `limiter` and
-//! `leaderless`.
+//! An [`Encoding`] can ask for a base with each change, so that its events leave out what the watcher has (`bases`).
+//!
+//! Read in this order: `change`, `feed`, `group`, `hub`, `watcher`, `foreign`, then `bases`, `start`, `wait`, `limiter`
+//! and `leaderless`.
 
+mod bases;
 mod change;
 mod feed;
 mod foreign;
@@ -36,6 +39,7 @@ use std::sync::Arc;
 use rollcall_registry::{Filter, Instance, TenantId};
 
 pub use crate::access::StreamEnd;
+pub use bases::{Bases, is_same_text};
 use change::SharedEncoding;
 pub(crate) use change::classify;
 pub use change::{Change, Encoding};

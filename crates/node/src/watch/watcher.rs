@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
+use super::bases::Bases;
 use super::feed::{Changes, Fetched};
 use super::foreign::ForeignWatcher;
 use super::hub::{ChangeRecord, Hub, READ_BYTES_MAX, Subscription};
@@ -81,6 +82,7 @@ enum Phase {
     CatchUp {
         /// Whether the watcher gets a bookmark at the end of this phase.
         resumed: bool,
+        bases: Bases,
     },
     Live(Subscription),
     Ended,
@@ -109,12 +111,11 @@ impl Hub {
         let first = page_query(&query, 0, None);
         let cluster_time = replica.cluster_time();
         let (page, epoch) = replica.registry().read(|state| {
+            let oldest_known = state.history_of(&query.tenant).oldest_known();
             let page = match start {
                 // Reads the first page at once, because a query at a past revision is slower.
                 StartPoint::Now => Ok(Some((state.query(&first), Moment::new(state, cluster_time)))),
-                StartPoint::After(known) if known < state.oldest_known() => {
-                    Err(Compacted::Forgotten { oldest_known: state.oldest_known() })
-                }
+                StartPoint::After(known) if known < oldest_known => Err(Compacted::Forgotten { oldest_known }),
                 StartPoint::After(_) => Ok(None),
             };
             (page, state.epoch())
@@ -125,7 +126,7 @@ impl Hub {
                 let page = Some((page, moment));
                 (Phase::Snapshot(Box::new(Snapshot { revision, filter: 0, page, after: None })), Revision(0))
             }
-            (None, StartPoint::After(known)) => (Phase::CatchUp { resumed: true }, known),
+            (None, StartPoint::After(known)) => (Phase::CatchUp { resumed: true, bases: Bases::default() }, known),
             (None, StartPoint::Now) => unreachable!("a page was read"),
         };
         Ok(Watcher {
@@ -190,11 +191,10 @@ impl Watcher {
             }
             let event = match &mut self.phase {
                 Phase::Snapshot(_) => self.read_snapshot(),
-                Phase::CatchUp { resumed } => {
-                    let resumed = *resumed;
+                Phase::CatchUp { .. } => {
                     let hub = self.hub.clone();
                     let _permit = hub.shared().catching_up.acquire().await;
-                    self.catch_up(resumed)
+                    self.catch_up()
                 }
                 Phase::Live(_) => return self.follow_feed().await,
                 Phase::Ended => return None,
@@ -226,7 +226,8 @@ impl Watcher {
                 None => Some(WatchEvent::Synced(revision)),
             };
             if let Some(WatchEvent::Synced(_)) = event {
-                (self.position, self.phase) = (revision, Phase::CatchUp { resumed: false });
+                self.position = revision;
+                self.phase = Phase::CatchUp { resumed: false, bases: Bases::default() };
             }
             return event;
         }
@@ -259,7 +260,10 @@ impl Watcher {
     }
 
     /// Reads one batch of the history.
-    fn catch_up(&mut self, resumed: bool) -> Option<WatchEvent> {
+    fn catch_up(&mut self) -> Option<WatchEvent> {
+        let Phase::CatchUp { resumed, ref mut bases } = self.phase else {
+            unreachable!("this is the phase of the history")
+        };
         // Subscribes first, so that later changes wait in the feed during the read.
         let is_far = self.hub.published().0.saturating_sub(self.position.0) > FAR_BEHIND;
         let joined = (!is_far).then(|| self.hub.join(&self.query, self.position));
@@ -268,15 +272,15 @@ impl Watcher {
             let shared = self.hub.shared();
             let cluster_time = shared.replica.cluster_time();
             let cursor = HistoryCursor { epoch: self.epoch, revision: self.position };
-            let read = |state: &State| (ChangeRecord::after(state, cursor), Moment::new(state, cluster_time));
-            let (changes, moment) = shared.replica.registry().read(read);
-            let Some(changes) = changes else { return Some(self.resync()) };
-            let of_tenant = changes.iter().filter(|changed| *changed.tenant() == self.query.tenant);
-            events.extend(of_tenant.filter_map(|changed| {
-                let update = changed.update_for(&self.query)?;
-                Some(changed.event(&self.query.encoding, &moment, update))
+            let (changes, moment) = shared.replica.registry().read(|state| {
+                (ChangeRecord::of_tenant(state, &self.query.tenant, cursor), Moment::new(state, cluster_time))
+            });
+            let Some((changes, reached)) = changes else { return Some(self.resync()) };
+            events.extend(changes.iter().filter_map(|changed| {
+                let news = changed.news_for(&self.query, Some(bases))?;
+                Some(changed.event(&self.query.encoding, &moment, news))
             }));
-            self.position = changes.last().map_or(self.position, |changed| changed.revision);
+            self.position = reached;
         }
         let event = Changes::from_events(&events).map(|changes| WatchEvent::Changes(SmallVec::from([changes])));
         let Some((subscription, _)) = joined.filter(|(_, start)| self.position >= *start) else { return event };

@@ -129,7 +129,7 @@ impl State {
 
         let (mut contested, mut removed) = (slots.clone(), BTreeMap::new());
         contested.intersect(&[Posting::List(foreign.contested())]);
-        for own in history.removed_after(revision).filter(|own| own.tenant == *tenant) {
+        for own in history.of(tenant).removed_after(revision).filter(|own| own.tenant == *tenant) {
             for slot in foreign.slots_with_id(tenant, own.id()).filter(|slot| slots.contains(*slot)) {
                 contested.insert(slot);
                 removed.extend(history.version_at(own, revision).map(|then| (own.id(), then)));

@@ -118,6 +118,7 @@ mod tests {
         let usual = changed("a", |_| {});
         let shared = changed("b", |_| {}).registration.sharing(&usual.registration).unwrap();
         let by = RareFields::new(None, Vec::new(), PrincipalId::parse("token:1").ok());
+        let private = changed("a", |it| it.visibility = Visibility::Private);
         let all = [
             (1, usual.clone()),
             (1, Instance { registration: shared, lease: LeaseId(9), ..usual.clone() }),
@@ -127,7 +128,9 @@ mod tests {
             (3, changed("a", |it| it.visibility = Visibility::Public)),
             (4, changed("a", |it| it.extras.region = Some("eu".into()))),
             (5, Instance { presence: Presence::Suspect, ..usual.clone() }),
-            (6, Instance { rare: by, ..usual }),
+            (5, Instance { rare: by.clone(), ..usual }),
+            (6, private.clone()),
+            (7, Instance { rare: by, ..private }),
         ];
         let mut index = Index::new(7);
         for (slot, (groups, instance)) in (0..).zip(&all) {

@@ -18,7 +18,7 @@ impl State {
     /// Answers from the state at `revision`, by undoing the changes since then. The ranking uses the current tenant
     /// settings. So between pages, the caller must check that [`Self::ranking_fingerprint`] is still the same.
     pub fn query_at(&self, query: &Query, revision: Revision) -> Result<Page, Forgotten> {
-        if revision < self.oldest_known() || revision > self.revision() {
+        if revision < self.history_of(&query.tenant).oldest_known() || revision > self.revision() {
             return Err(Forgotten(revision));
         }
         if revision == self.revision() {
@@ -62,7 +62,7 @@ impl<'a> Sorter<'a, State> {
         let mut matches: Vec<_> = present.take(query.limit + 1).collect();
         // Instances after the end of a full page do not matter.
         let last = matches.get(query.limit).copied().map(|instance| instance.id());
-        let removed = history.removed_after(revision).filter(|removed| {
+        let removed = history.of(&query.tenant).removed_after(revision).filter(|removed| {
             removed.tenant == query.tenant && removed.id() > after && last.is_none_or(|last| removed.id() < last)
         });
         let removed = removed.filter_map(|removed| history.version_at(removed, revision));
@@ -78,7 +78,7 @@ impl<'a> Sorter<'a, State> {
         let unchanged = slots.filter(|slot| state.last_change_of(slot, loads) <= revision);
         let (first, unchanged) = self.first(&found.within(unchanged));
         let marks = query.filter.mark_filter(state.index_seed());
-        let replaced = history.replaced_after(revision, loads, &marks);
+        let replaced = history.of(&query.tenant).replaced_after(revision, loads, &marks);
         let mut matches: Vec<_> =
             replaced.filter(|then| then.tenant == query.tenant && query.filter.matches(then)).collect();
         let total = unchanged + matches.len() as u64;

@@ -211,11 +211,13 @@ impl State {
                 self.rotate_access_token(*id, *secret, *overlap_ms, within)?
             }
             AccessTokenCommand::Revoke { id, within } => {
-                let row = self.tables.access_tokens.rows.get(id).filter(|row| within.covers(&row.reach));
-                let row = row.ok_or(AccessTokenRefusal::Unknown)?;
-                // A repeated request returns the time of the first revocation.
-                AccessToken { revoked_at: row.revoked_at.or(Some(self.wall)), former: None, ..row.clone() }
+                let revoked = self.revoked_access_token(*id, within)?;
+                if self.requires_auth() && self.is_last_administrator(*id) {
+                    return Err(AccessTokenRefusal::LastAdministrator.into());
+                }
+                revoked
             }
+            AccessTokenCommand::RevokeByForce { id } => self.revoked_access_token(*id, &Reach::All)?,
             AccessTokenCommand::Used { ids } => {
                 ids.iter().take(ACCESS_TOKENS_USED_MAX).for_each(|id| self.record_use(*id));
                 return Ok(Outcome::TokenUseRecorded);
@@ -300,6 +302,20 @@ impl State {
         let until = self.now.plus_ms(overlap_ms);
         let former = Some(FormerSecret { secret: row.secret, until });
         Ok(AccessToken { secret, former, rotated_at: Some(self.wall), ..row.clone() })
+    }
+
+    fn revoked_access_token(&self, id: AccessTokenId, within: &Reach) -> Result<AccessToken, AccessTokenRefusal> {
+        let row = self.access_token(id).filter(|row| within.covers(&row.reach)).ok_or(AccessTokenRefusal::Unknown)?;
+        // A repeated request returns the time of the first revocation.
+        Ok(AccessToken { revoked_at: row.revoked_at.or(Some(self.wall)), former: None, ..row.clone() })
+    }
+
+    /// A token that expires earlier does not replace this one: the cluster would have no administrator after that.
+    fn is_last_administrator(&self, id: AccessTokenId) -> bool {
+        let administers = |token: &&AccessToken| token.is_full_administrator() && !token.is_over(self.now);
+        let end_of = |token: &AccessToken| token.expires_at.unwrap_or(ClusterTime(u64::MAX));
+        let Some(token) = self.access_token(id).filter(administers) else { return false };
+        !self.access_tokens().filter(administers).any(|other| other.id != id && end_of(other) >= end_of(token))
     }
 
     /// Several nodes can report the same use, so uses within a short time count as one.

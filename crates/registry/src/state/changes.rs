@@ -2,11 +2,16 @@
 
 use super::State;
 use crate::command::Command;
-use crate::history::{Change, Loads};
-use crate::ids::{LeaseId, PrincipalId, Revision, WallTime};
+use crate::history::{Change, Loads, TenantHistory};
+use crate::ids::{LeaseId, PrincipalId, Revision, TenantId};
 
 impl State {
-    /// The visible changes after `revision`, in order. None if the history no longer holds all of them.
+    /// The history as far back as it reaches for a tenant. That may be much further than for all tenants together.
+    pub fn history_of(&self, tenant: &TenantId) -> TenantHistory<'_> {
+        self.history.of(tenant)
+    }
+
+    /// The visible changes of all tenants after `revision`, in order. None if the history no longer holds all of them.
     pub fn changes_after(&self, revision: Revision) -> Option<impl DoubleEndedIterator<Item = Change<'_>>> {
         self.history.after(revision, Loads::Included)
     }
@@ -14,29 +19,6 @@ impl State {
     /// The earliest revision for which [`Self::changes_after`] still returns changes.
     pub fn oldest_known(&self) -> Revision {
         self.history.floor()
-    }
-
-    /// Like [`Self::changes_after`], without the changes of the load alone. Those cost nothing to skip.
-    pub fn changes_except_loads_after(
-        &self,
-        revision: Revision,
-    ) -> Option<impl DoubleEndedIterator<Item = Change<'_>>> {
-        self.history.after(revision, Loads::Skipped)
-    }
-
-    /// No change after this time was dropped. None if the history has all changes since the registry began.
-    pub fn changes_known_since(&self) -> Option<WallTime> {
-        (self.history.floor() > Revision(0)).then_some(self.history.floor_wall())
-    }
-
-    /// The revision up to which no change is later than a time. So [`Self::changes_after`] returns the changes after
-    /// this time. None if some of them may have been dropped.
-    ///
-    /// The time is that of the leader's clock, as in [`Self::wall_clock`]. If that clock steps back, the next changes
-    /// get the time from before the step, until the clock has passed it. A caller then gets more changes, and misses
-    /// none.
-    pub fn revision_at(&self, time: WallTime) -> Option<Revision> {
-        self.history.revision_at(time)
     }
 
     /// The principal that made a change. None if the request had no identity, or if the state machine made the
@@ -49,13 +31,13 @@ impl State {
             let registered = change.after.filter(|after| after.lease == LeaseId(change.revision.0))?;
             registered.rare.registered_by()
         };
-        self.history.principal(change.revision).or_else(registered_by)
+        self.history.principal(change).or_else(registered_by)
     }
 
     /// Why an operator ended maintenance or a drain by this change. None if the operator gave no reason. No checkpoint
     /// stores it, so it is also unknown after this node has started again or got its state from another node.
     pub fn lift_reason_of(&self, change: &Change<'_>) -> Option<&str> {
-        self.history.lift_reason(change.revision)
+        self.history.lift_reason(change)
     }
 
     /// Remembers the principal of the changes that a command has just made, and its reason.
@@ -80,7 +62,7 @@ mod tests {
     use super::*;
     use crate::{
         Actor, ClusterTime, Condition, HistoryLimits, InstanceId, OrderKind, Proposal, Registration, ServiceName,
-        SettingChange, Status, TenantId, Term, WriteScope,
+        SettingChange, Status, Term, WallTime, WriteScope,
     };
 
     fn principals(state: &State) -> Vec<&str> {
@@ -118,21 +100,30 @@ mod tests {
             state.apply(Term(1), &Proposal { stamp, wall, commands: vec![command], once: Vec::new() });
         }
         assert_eq!(principals(&state), ["token:1", "token:2", "-", "token:3"]);
-        assert_eq!((state.changes_known_since(), state.revision_at(WallTime(0))), (None, Some(Revision(0))));
+        assert_eq!(
+            (state.history_of(&tenant).known_since(), state.history_of(&tenant).revision_at(WallTime(0))),
+            (None, Some(Revision(0)))
+        );
         kept.write(state.take_delta());
         let restored = kept.restore(Options { history, ..Options::default() }).unwrap();
         assert_eq!(principals(&restored), ["token:1", "-", "-", "token:3"]);
-        assert_eq!(restored.revision_at(WallTime(20)), Some(Revision(2)));
+        assert_eq!(restored.history_of(&tenant).revision_at(WallTime(20)), Some(Revision(2)));
 
         // A checkpoint of a longer history than the node keeps now.
         let history = HistoryLimits { changes_max: 2, ..history };
         let shorter = kept.restore(Options { history, ..Options::default() }).unwrap();
-        assert_eq!(shorter.changes_known_since(), Some(WallTime(20)));
-        assert_eq!([19, 20].map(|time| shorter.revision_at(WallTime(time))), [None, Some(Revision(2))]);
+        assert_eq!(shorter.history_of(&tenant).known_since(), Some(WallTime(20)));
+        assert_eq!(
+            [19, 20].map(|time| shorter.history_of(&tenant).revision_at(WallTime(time))),
+            [None, Some(Revision(2))]
+        );
         kept.history.clear();
         let without = kept.restore(Options::default()).unwrap();
-        assert_eq!(without.changes_known_since(), Some(WallTime(50)));
-        assert_eq!([49, 50].map(|time| without.revision_at(WallTime(time))), [None, Some(Revision(4))]);
+        assert_eq!(without.history_of(&tenant).known_since(), Some(WallTime(50)));
+        assert_eq!(
+            [49, 50].map(|time| without.history_of(&tenant).revision_at(WallTime(time))),
+            [None, Some(Revision(4))]
+        );
     }
 
     #[test]

@@ -6,11 +6,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::loaded_instances::{LoadedInstance, LoadedInstances, check_order};
-use super::stored_history::StoredChange;
+use super::stored_downs::DownFacts;
+use super::stored_history::{LoadedHistory, StoredChange, TenantChanges};
 use super::tables::{ListedRow, Row};
 use super::tenants_loader::TenantsLoader;
 use super::{ById, Options, Session, State};
 use crate::digest::{self, Digest};
+use crate::history::Floor;
 use crate::ids::{ClusterTime, Edition, Epoch, InstanceId, LeaseId, Revision, TenantId, WallTime};
 use crate::instance::{Instance, SUPERSEDED_MAX};
 use crate::wall_clock::WallClock;
@@ -88,6 +90,9 @@ pub struct StateLoader {
     history: Vec<StoredChange>,
     /// The revision of the last change in `history`.
     history_end: Revision,
+    /// The history by tenant. It counts instead of `history` if the checkpoint has a [`super::PastDelta`].
+    past: LoadedHistory,
+    downs: Vec<(Instance, DownFacts)>,
     tenants: TenantsLoader,
 }
 
@@ -108,6 +113,8 @@ impl StateLoader {
             deadlines: Vec::new(),
             history: Vec::new(),
             history_end: Revision(0),
+            past: LoadedHistory::default(),
+            downs: Vec::new(),
             tenants: TenantsLoader::new(options),
         }
     }
@@ -232,6 +239,23 @@ impl StateLoader {
         self.history.extend(changes);
     }
 
+    /// Adds the next changes of a tenant. Only the floor of its first ones counts.
+    pub fn tenant_history(&mut self, tenant: TenantId, TenantChanges { floor, changes }: TenantChanges) {
+        self.past.floors.entry(tenant).or_insert(floor);
+        self.past.changes.extend(changes);
+    }
+
+    /// Each checkpoint with a [`super::PastDelta`] has this.
+    pub fn floor_of_others(&mut self, floor: Floor) {
+        self.past.floor_of_others = floor;
+        self.state.dirty.has_saved_past = true;
+    }
+
+    /// Adds a service that went down, with its last instance.
+    pub fn down(&mut self, instance: Instance, facts: DownFacts) {
+        self.downs.push((instance, facts));
+    }
+
     pub fn row<R: ListedRow>(&mut self, row: R) -> Result<(), StateLoadError> {
         self.state.restore_row(row)
     }
@@ -256,9 +280,14 @@ impl StateLoader {
             // A history that ends before the current revision is useless, because the later changes are missing.
             self.history.clear();
         }
-        self.state.restore_history(self.history)?;
+        let has_past = self.state.dirty.has_saved_past;
+        let history = if has_past { self.past } else { self.state.number_changes(self.history)? };
+        self.state.restore_history(history)?;
         self.state.restore_status_starts();
-        self.state.restore_down_services();
+        self.state.derive_down_services();
+        if has_past {
+            self.state.down.restore(self.downs);
+        }
         self.state.restore_contested();
         Ok(self.state)
     }

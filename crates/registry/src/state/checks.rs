@@ -189,7 +189,7 @@ impl State {
                 if checks.len() >= CHECKS_MAX {
                     return Err(Refusal::TooManySettings { max: CHECKS_MAX as u32 });
                 }
-                let (definition, output) = (Arc::new(definition.clone()), output.clone());
+                let (definition, output) = (Arc::new(definition.clone()), Arc::from(&**output));
                 checks.push(Check { definition, version: self.now.0, state: *first, output, since: self.wall });
                 continue;
             };
@@ -277,7 +277,7 @@ impl State {
         checks: &mut Vec<Check>,
         put: &mut Vec<NewCheck>,
     ) {
-        let urls = [before.registration().url, url];
+        let urls = [before.registration.stored_view().url, url];
         if urls[0] == urls[1] {
             return;
         }

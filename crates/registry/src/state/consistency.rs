@@ -22,7 +22,7 @@ impl State {
             };
             let (slot, instance) = (slot as u32, &entry.instance);
             taken += 1;
-            let (numbers, floor) = (self.numbers[slot as usize], self.history.floor());
+            let (numbers, floor) = (self.numbers[slot as usize], self.history.of(&instance.tenant).oldest_known());
             let expected = Numbers { changed: numbers.changed, ..Numbers::new(self.options.seed, instance) };
             assert_eq!(numbers, expected, "a slot has the numbers of another instance");
             let changed = self.history.before_loads(instance, floor).revision;
@@ -77,6 +77,7 @@ impl State {
                 assert_eq!(group, tenant.index.group_of(instance), "tenant {name}: a slot names another group");
             }
         }
+        self.history.assert_consistent();
         let mut newest = None;
         for change in self.changes_after(self.oldest_known()).into_iter().flatten() {
             assert!(newest < Some(change.revision), "history is out of order");

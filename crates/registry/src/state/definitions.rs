@@ -87,6 +87,12 @@ impl Row for Arc<Definition> {
     }
 }
 
+impl Definitions {
+    pub(super) fn tenants(&self) -> impl Iterator<Item = &TenantId> {
+        self.tenants.keys()
+    }
+}
+
 impl Table for Definitions {
     type Row = Arc<Definition>;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use roaring::RoaringBitmap;
 
 use super::checkpoint::{Header, InstanceKey};
-use super::stored_history::HistoryDelta;
+use super::stored_history::{HistoryDelta, PastDelta};
 use super::tables::TablesDelta;
 use super::{State, push_for_instance};
 use crate::ids::{ClusterTime, LeaseId, Revision};
@@ -25,7 +25,10 @@ pub struct Delta {
     pub removed_leases: Vec<LeaseId>,
     pub instances: Vec<Arc<Instance>>,
     pub deadlines: Vec<(LeaseId, ClusterTime)>,
+    /// With `past`, it has no changes, and forgets all.
     pub history: HistoryDelta,
+    /// None before the rules for tenants, because the previous release must be able to read the checkpoint.
+    pub past: Option<PastDelta>,
     pub tables: TablesDelta,
 }
 
@@ -60,6 +63,10 @@ impl UnsortedDelta {
 pub(super) struct Dirty {
     /// The revision of the last checkpoint.
     pub(super) saved_revision: Revision,
+    /// Whether the last checkpoint had a [`PastDelta`].
+    pub(super) has_saved_past: bool,
+    /// The size of the large registrations since then, in units of [`crate::LARGE_TEXT_BYTES_MIN`].
+    pub(super) large_text_blocks: u64,
     /// A slot stays in the set if its instance is removed.
     instances: RoaringBitmap,
     /// Each lease is in the list at most once, and stays there if it ends.
@@ -80,9 +87,10 @@ impl Dirty {
 }
 
 impl State {
-    /// The number of visible changes since the last delta was taken.
+    /// The number of visible changes since the last delta was taken. A large registration counts as many, because a
+    /// checkpoint needs the memory for all that it writes.
     pub fn unsaved(&self) -> u64 {
-        self.revision.0 - self.dirty.saved_revision.0
+        self.revision.0 - self.dirty.saved_revision.0 + self.dirty.large_text_blocks
     }
 
     /// Returns the changes since the last delta was taken. The caller must store them or stop, because the next delta
@@ -93,8 +101,9 @@ impl State {
 
     /// Like [`Self::take_delta`], for callers that hold a lock. Its time does not depend on the number of renewals.
     pub fn take_unsorted_delta(&mut self) -> UnsortedDelta {
-        let clean = Dirty { saved_revision: self.revision, ..Dirty::default() };
-        let Dirty { saved_revision, instances, deadlines, removed, removed_leases } =
+        let past = self.take_past_delta();
+        let clean = Dirty { saved_revision: self.revision, has_saved_past: past.is_some(), ..Dirty::default() };
+        let Dirty { saved_revision, instances, deadlines, removed, removed_leases, .. } =
             std::mem::replace(&mut self.dirty, clean);
         let entries = instances.iter().filter_map(|slot| self.entries[slot as usize].as_ref());
         let delta = Delta {
@@ -104,6 +113,7 @@ impl State {
             instances: entries.map(|entry| entry.instance.clone()).collect(),
             deadlines,
             history: self.history_delta(saved_revision),
+            past,
             tables: self.tables.take_delta(),
         };
         UnsortedDelta { delta, saved_revision }

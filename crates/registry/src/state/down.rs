@@ -4,15 +4,18 @@
 //! were stopped in order or have an order, and none is trying to start. A failure of its last instance counts at once.
 //! Any other instance that does not work gets some time first, above all the minute for its start.
 //!
-//! This follows from the changes and the time, so no digest and no checkpoint has it, and no outcome depends on it. A
-//! node that starts derives it from the history. Only [dismissals](super::dismissals) are stored.
+//! This follows from the changes and the time, so no digest has it, and no outcome depends on it. Checkpoints
+//! [store it](super::stored_downs) all the same, because an outage can last longer than the history reaches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::State;
-use super::census::{Census, ServiceHash};
+use super::census::Census;
 use super::down_table::DownTable;
+use super::served::Served;
 use crate::history::{Change, ChangeKind, History, Loads};
 use crate::ids::{Revision, TenantId, WallTime};
 use crate::index::property::Property;
@@ -26,8 +29,11 @@ use crate::visibility::Viewer;
 /// A service may never return. After a day, an operator should have seen it.
 pub const DOWN_MS_MAX: u64 = 86_400_000;
 
-/// How many services that have lost an instance are remembered at least. A restart follows its stop closely.
-const SERVED_MAX: usize = 10_000;
+/// A failure that has ended stays for another day, so that a new leader can end its alert.
+const REMEMBERED_MS: u64 = 2 * DOWN_MS_MAX;
+
+/// How often old failures are forgotten.
+const FORGET_INTERVAL_MS: u64 = 3_600_000;
 
 /// A start that follows the stop of the last one within this time continues it. So a supervisor that stops each start
 /// before its minute is over cannot hide an outage, and a rollback does not page twice.
@@ -55,9 +61,9 @@ pub struct Down {
     /// Whether the token that registered the instance is no longer valid.
     pub has_lost_token: bool,
     /// Whether an instance has failed that served, or was lost. Then no later stop is an orderly end of the service.
-    has_failure: bool,
+    pub(super) has_failure: bool,
     /// Until when a reported error may turn out to be a part of a start or a stop. None for the other causes.
-    grace_ends_at: Option<WallTime>,
+    pub(super) grace_ends_at: Option<WallTime>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +74,8 @@ pub struct DownEnd {
     pub at: WallTime,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The position of a variant is the stored format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EndedBy {
     Serving,
     /// The reported error was a part of an orderly stop.
@@ -110,6 +117,13 @@ impl Down {
         self.end.is_some_and(|end| end.by != EndedBy::NoRestart || end.at <= now)
     }
 
+    /// The times at which an answer about it changes without a change of the registry.
+    fn turning_points(&self) -> impl Iterator<Item = WallTime> {
+        let grace_is_over = self.grace_ends_at.map(|end| later(end, 1));
+        let end = self.end.map(|end| end.at);
+        [Some(self.since), grace_is_over, end, Some(later(self.since, DOWN_MS_MAX))].into_iter().flatten()
+    }
+
     /// For one that is foreseen.
     fn has_begun(&self, now: WallTime) -> bool {
         self.end.is_none() && self.since <= now
@@ -136,21 +150,26 @@ impl Down {
     }
 }
 
+/// See [`State::downs_version`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DownsVersion([u64; 2], [u128; 2]);
+
 #[derive(Debug)]
 pub(super) struct DownServices {
     census: Census,
     /// Those that have ended stay too, so that a new leader can end their alerts.
-    begun: DownTable,
+    pub(super) begun: DownTable,
     /// Those that begin at their time, unless a change prevents that. They move at the next change of their service.
-    foreseen: DownTable,
-    /// The services in which an instance has ceased to serve. Once the first set is full, it replaces the second.
-    served: [BTreeSet<ServiceHash>; 2],
+    pub(super) foreseen: DownTable,
+    pub(super) served: Served,
+    /// The number of the interval in which old failures were last forgotten.
+    forgotten_in: u64,
 }
 
 impl DownServices {
     pub(super) fn new(seed: u64) -> Self {
         let (begun, foreseen) = Default::default();
-        Self { census: Census::new(seed, []), begun, foreseen, served: Default::default() }
+        Self { census: Census::new(seed, []), begun, foreseen, served: Served::default(), forgotten_in: 0 }
     }
 
     pub(super) fn census(&self) -> &Census {
@@ -179,13 +198,13 @@ impl DownServices {
         let (instance, now) = (change.instance(), change.wall);
         let service = self.census.service_of(instance);
         if was == Some(Duty::Serving) && !history.fails_first_check(change) {
-            self.note_served(service);
+            self.served.note(&instance.tenant, service, change.revision);
         }
         let mut foreseen = self.foreseen.take(instance);
         if let Some(down) = foreseen.take_if(|down| down.has_begun(now)) {
             self.begun.put(down);
         }
-        let has_served = self.served.iter().any(|set| set.contains(&service));
+        let has_served = self.served.contains(&instance.tenant, service);
         let (last, failing) = (self.begun.get_mut(instance), self.census.newest_failing(service));
         if self.census.count_serving(service) > 0 {
             if let Some(down) = last.filter(|down| !down.has_ended(now)) {
@@ -235,11 +254,13 @@ impl DownServices {
         }
     }
 
-    fn note_served(&mut self, service: ServiceHash) {
-        if self.served[0].len() >= SERVED_MAX {
-            self.served = [BTreeSet::new(), std::mem::take(&mut self.served[0])];
+    fn forget_old(&mut self, now: WallTime) {
+        let interval = now.0 / FORGET_INTERVAL_MS;
+        if std::mem::replace(&mut self.forgotten_in, interval) != interval {
+            let is_old = |down: &Down| later(down.since, REMEMBERED_MS).0 < interval * FORGET_INTERVAL_MS;
+            self.begun.forget(is_old);
+            self.foreseen.forget(is_old);
         }
-        self.served[0].insert(service);
     }
 }
 
@@ -271,10 +292,23 @@ impl State {
         by_name.into_values().map(complete).collect()
     }
 
+    /// While this is the same, only time changes [`Self::downs_of`], apart from the tokens of their instances.
+    pub fn downs_version(&self, tenant: &TenantId) -> DownsVersion {
+        let dismissals = [self.tables.dismissals.fingerprint(), self.tables.service_dismissals.fingerprint()];
+        DownsVersion([self.down.begun.version(tenant), self.down.foreseen.version(tenant)], dismissals)
+    }
+
+    /// The next time at which one of a tenant's failures begins, counts or ends, unless the registry changes.
+    pub fn downs_change_at(&self, tenant: &TenantId, now: WallTime) -> Option<WallTime> {
+        let all = self.down.begun.of_tenant(tenant).chain(self.down.foreseen.of_tenant(tenant));
+        all.flat_map(Down::turning_points).filter(|time| *time > now).min()
+    }
+
     fn end_of(&self, down: &Down, now: WallTime) -> Option<DownEnd> {
         let mut own = down.end.filter(|_| down.has_ended(now));
         if let Some(end) = own.as_mut().filter(|end| !end.is_change()) {
-            end.revision = Revision(self.history.revision_at(end.at).unwrap_or(end.revision).0 + 1);
+            end.revision =
+                Revision(self.history.of(&down.instance.tenant).revision_at(end.at).unwrap_or(end.revision).0 + 1);
         }
         own.into_iter().chain(self.dismissal_of(down)).min_by_key(|end| end.at)
     }
@@ -305,15 +339,15 @@ impl State {
         for change in self.history.after(after, Loads::Skipped).into_iter().flatten() {
             self.down.follow(&self.history, &change);
         }
+        self.down.forget_old(self.wall);
     }
 
     /// Follows the whole history, after the instances were loaded.
-    pub(super) fn restore_down_services(&mut self) {
+    pub(super) fn derive_down_services(&mut self) {
         let instances = self.entries.iter().flatten().map(|entry| &entry.instance);
         self.down.census = Census::new(self.options.seed, instances);
-        for change in self.history.after(self.history.floor(), Loads::Skipped).into_iter().flatten().rev() {
-            self.down.census.replace(change.after, change.before);
-        }
-        self.note_down_services(self.history.floor());
+        let changes = || self.history.all_after(Revision(0)).filter(|change| !change.is_load_only());
+        changes().rev().for_each(|change| self.down.census.replace(change.after, change.before));
+        changes().for_each(|change| self.down.follow(&self.history, &change));
     }
 }

@@ -112,6 +112,12 @@ pub struct FilterOrders {
     sweeping: BTreeSet<OrderKey>,
 }
 
+impl FilterOrders {
+    pub(super) fn tenants(&self) -> impl Iterator<Item = &TenantId> {
+        self.tenants.keys()
+    }
+}
+
 impl Table for FilterOrders {
     type Row = OrderRow;
 

@@ -189,6 +189,12 @@ impl Machines {
     }
 }
 
+impl Machines {
+    pub(super) fn tenants(&self) -> impl Iterator<Item = &TenantId> {
+        self.tenants.keys()
+    }
+}
+
 impl Table for Machines {
     type Row = Machine;
 

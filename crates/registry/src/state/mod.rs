@@ -43,13 +43,16 @@ mod protection;
 mod quotas;
 mod rules;
 mod schedule;
+mod served;
 mod sessions;
 mod shared_texts;
 mod signatures;
 mod silence;
 mod status_starts;
+mod stored_downs;
 mod stored_history;
 mod tables;
+mod tenancy;
 mod tenant_settings;
 mod tenants_loader;
 mod write;
@@ -63,7 +66,7 @@ pub use checkpoint::{Header, InstanceKey, StateLoadError, StateLoader};
 pub use definitions::Definitions;
 pub use delta::{Delta, UnsortedDelta};
 pub use dismissals::ServiceDismissal;
-pub use down::{DOWN_MS_MAX, Down, DownEnd, EndedBy};
+pub use down::{DOWN_MS_MAX, Down, DownEnd, DownsVersion, EndedBy};
 pub use join_tokens::{
     Admission, JOIN_TOKEN_TTL_MS_MAX, JOIN_TOKEN_USES_MAX, JOIN_TOKENS_MAX, JoinToken, JoinTokenCommand, JoinTokenId,
     JoinTokenRefusal, NODE_ADDRESS_BYTES_MAX,
@@ -81,16 +84,18 @@ pub use signatures::{
     SignatureMode, SignatureRefusal, SignatureRow, Signing, TENANT_OWNER_KEYS_MAX,
 };
 pub use status_starts::StatusStart;
-pub use stored_history::{HistoryDelta, StoredChange, WholeChange};
+pub use stored_downs::{DownFacts, DownKey};
+pub use stored_history::{HistoryDelta, PastDelta, StoredChange, TenantChanges, WholeChange};
 pub use tables::{
     ListedRow, ROW_FORMATS, Row, RowFormat, StoredTables, TableDelta, TableVisitor, TablesDelta, visit_table,
 };
+pub use tenancy::{ClusterSwitch, TENANT_DEFAULT, TENANTS_MAX, TenancyCommand, TenantRefusal};
 pub use tenant_settings::SettingsTable;
 pub use write::check_reported_size;
 
 use crate::command::{Command, Outcome, Proposal};
 use crate::digest::{self, Digest, RowSum};
-use crate::history::{ChangeKind, History, HistoryLimits, Record};
+use crate::history::{ChangeKind, Floor, Form, History, HistoryLimits, Record};
 use crate::ids::{ClusterTime, Edition, Epoch, InstanceId, LeaseId, Revision, TenantId, Term, WallTime};
 use crate::index::keys::{KeyIndex, KeySource, key_hashes};
 use crate::index::numbers::Numbers;
@@ -198,7 +203,7 @@ impl State {
             edition: Edition(0),
             tables,
             rows: RowSum::default(),
-            history: History::new(options.history, Revision(0), WallTime(0)),
+            history: History::new(options.history, Form::Whole, BTreeMap::new(), Floor::default()),
             status_starts: status_starts::StatusStarts::default(),
             down: down::DownServices::new(options.seed),
             dirty: delta::Dirty::default(),
@@ -237,6 +242,7 @@ impl State {
         let answer = match command {
             Command::Register { tenant, registration, condition, by, signing, status, checks } => self
                 .register(tenant, registration, *condition, by.as_ref(), *signing, (*status, checks.as_deref()))
+                .inspect(|_| self.keep_tenant(tenant))
                 .map(Outcome::Registered),
             Command::Renew { tenant, leases, by } => Ok(self.renew(tenant, leases, by.as_ref())),
             Command::Heartbeat { tenant, id, lease, status, metadata, by } => {
@@ -272,6 +278,7 @@ impl State {
                 self.set_maintenance(tenant, id, maintenance.as_ref(), by.as_ref()).map(Outcome::TenantSetting)
             }
             Command::AdoptCheckRules => Ok(Outcome::TenantSetting(self.adopt_check_rules())),
+            Command::Tenancy(command) => self.change_tenancy(command).map(Outcome::TenantSetting),
             Command::HealthInMode { tenant, subject, change, by, mode } => self
                 .change_health(tenant, subject, change, by.as_ref(), *mode)
                 .map(|revision| Outcome::Observed { revision }),

@@ -33,11 +33,10 @@ impl State {
         tenants.map(|(tenant, own)| (tenant, own.ids.len()))
     }
 
-    /// The tenants with instances or quotas after a name, in order.
+    /// The tenants with instances, a quota or a stored access mode after a name, in order.
     pub fn tenants_after(&self, after: Option<&TenantId>) -> impl Iterator<Item = &TenantId> {
-        let is_later = move |tenant: &&TenantId| after.is_none_or(|after| *tenant > after);
         let mut present = self.tenant_lens_after(after).map(|(tenant, _)| tenant).peekable();
-        let mut limited = self.tables.settings.quotas().map(|(tenant, _)| tenant).filter(is_later).peekable();
+        let mut limited = self.tables.settings.listed_after(after).peekable();
         std::iter::from_fn(move || match (present.peek(), limited.peek()) {
             (Some(first), Some(second)) if first == second => {
                 limited.next();
@@ -49,10 +48,10 @@ impl State {
         })
     }
 
-    /// The number of tenants with instances or quotas.
+    /// The number of tenants that [`Self::tenants_after`] lists.
     pub fn tenants_len(&self) -> u64 {
-        let quotas = self.tables.settings.quotas();
-        (self.tenants.len() + quotas.filter(|(tenant, _)| !self.tenants.contains_key(*tenant)).count()) as u64
+        let listed = self.tables.settings.listed_after(None);
+        (self.tenants.len() + listed.filter(|tenant| !self.tenants.contains_key(*tenant)).count()) as u64
     }
 
     /// The number of a tenant's instances with a status.

@@ -1,10 +1,10 @@
-//! The rules that only old log entries reach, and the row that ends most of them.
+//! The rules that only old log entries reach, and the rows that end most of them.
 //!
 //! A node may replay entries of any release, or get them from its leader. Each must keep its effect, or replicas with
 //! different checkpoints would differ. So these rules stay, although no new write meets them. This is their only list.
 //! Each rule names the functions that apply it, and its script in `testscripts/old_entries`.
 //!
-//! # Entries before the adoption
+//! # Entries before the rules for checks
 //!
 //! Feature level 8 changed the rules for checks. A leader puts [`crate::Command::AdoptCheckRules`] at the start of
 //! its next entry if the state lacks the row [`AdoptedRules`]. That is also so in a new cluster, so [`State::new`] must
@@ -35,6 +35,19 @@
 //!   `change_machine`; script `machines_and_secrets_take_no_quota`.
 //! - The digest lacks the row. Script `digest_is_that_of_the_first_release`.
 //!
+//! # Entries before the rules for tenants
+//!
+//! Feature level 11 made new tenants strict. A leader at that level puts [`crate::TenancyCommand::AdoptRules`] at the
+//! start of its next entry in the same way. While [`State::has_tenant_rules`] is false, which lasts until an operator
+//! finishes the upgrade:
+//!
+//! - A tenant without a stored mode is open, and the mode `open` is not stored. In `access_mode` and `change_setting`;
+//!   script `tenants_keep_their_mode`.
+//!
+//! Until then, checkpoints also keep the form that the previous release reads. They have no [`super::PastDelta`], so
+//! each change counts towards the history with its whole instance, and all tenants share one sequence. That changes no
+//! outcome.
+//!
 //! # Forms that nodes no longer write
 //!
 //! These apply whether or not the rules are adopted. The rows that they leave can outlast any upgrade.
@@ -64,6 +77,8 @@ use crate::tenant_setting::SettingOutcome;
 
 const CHECK_RULES: FeatureLevel = FeatureLevel(8);
 
+const TENANT_RULES: FeatureLevel = FeatureLevel(11);
+
 /// The rules that came with this level are in force.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdoptedRules(pub FeatureLevel);
@@ -89,7 +104,7 @@ impl Row for AdoptedRules {
     }
 
     fn fault(&self, _: &State) -> Option<&'static str> {
-        (self.0 != CHECK_RULES).then_some("this program does not know these rules")
+        (![CHECK_RULES, TENANT_RULES].contains(&self.0)).then_some("this program does not know these rules")
     }
 }
 
@@ -116,5 +131,20 @@ impl State {
             }
         }
         SettingOutcome { changed, revision: self.revision }
+    }
+
+    /// Whether [`crate::TenancyCommand::AdoptRules`] was applied.
+    pub fn has_tenant_rules(&self) -> bool {
+        self.tables.rules.contains_key(&TENANT_RULES)
+    }
+
+    pub(super) fn adopt_tenant_rules(&mut self) -> bool {
+        if self.has_tenant_rules() {
+            return false;
+        }
+        self.store_access_modes(self.tenants_in_use());
+        self.tables.rules.put(AdoptedRules(TENANT_RULES));
+        self.history.divide_by_tenant();
+        true
     }
 }

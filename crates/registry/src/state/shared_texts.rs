@@ -14,10 +14,15 @@ use super::{Options, State};
 use crate::ids::TenantId;
 use crate::index::Slot;
 use crate::instance::Instance;
-use crate::packed_registration::{PARTLY_SHARED_BYTES_MIN, PackedRegistration};
+use crate::packed_registration::{LARGE_TEXT_BYTES_MIN, PARTLY_SHARED_BYTES_MIN, PackedRegistration};
+use crate::query::filter::Filter;
+use crate::visibility::Viewer;
 
 /// After so many different texts, all are forgotten. So the table takes about a megabyte.
 const TEXTS_MAX: usize = 50_000;
+
+/// Comparing so many of the largest registrations takes less than a millisecond.
+const REPLICAS_COMPARED_MAX: usize = 16;
 
 /// The last instance with each text, by the hash of the text. Its slot may have another instance by now, so callers
 /// compare the texts.
@@ -80,7 +85,19 @@ impl State {
             let last = self.replace_last_with_text(hash, slot).filter(|last| last.tenant == *tenant)?;
             registration.sharing(&last.registration)
         });
-        shares.unwrap_or(registration)
+        shares.or_else(|| self.share_with_replica(tenant, &registration)).unwrap_or(registration)
+    }
+
+    /// The last instance with a text may have left, as in a loop of crashes. A large text is worth a search among the
+    /// other instances of the service. If none has it, it is set apart for the next ones.
+    fn share_with_replica(&self, tenant: &TenantId, registration: &PackedRegistration) -> Option<PackedRegistration> {
+        if registration.bytes() < LARGE_TEXT_BYTES_MIN {
+            return None;
+        }
+        let names = vec![registration.view().name.into()];
+        let replicas = self.find(tenant, &Filter { names, viewer: Viewer::All, ..Filter::default() }).slots();
+        let others = replicas.iter().take(REPLICAS_COMPARED_MAX).map(|slot| &self.instance(slot).registration);
+        others.filter(|other| other.is_sharing()).chain([registration]).find_map(|other| registration.sharing(other))
     }
 
     /// Notes that `slot` is about to get an instance with this hash of its text. Returns the last one that had it. The

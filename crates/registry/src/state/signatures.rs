@@ -225,6 +225,12 @@ pub struct Signatures {
     count: usize,
 }
 
+impl Signatures {
+    pub(super) fn tenants(&self) -> impl Iterator<Item = &TenantId> {
+        self.modes.keys().chain(self.keys.keys())
+    }
+}
+
 impl Table for Signatures {
     type Row = SignatureRow;
 
@@ -423,7 +429,7 @@ impl State {
     /// one retires nothing.
     pub(super) fn retire_registration(&mut self, slot: Slot, by: Option<&str>) {
         let instance = self.instance(slot).clone();
-        let registration = instance.registration();
+        let registration = instance.registration.stored_view();
         let Some((document, owner)) = registration.signed_document().zip(registration.owner) else { return };
         let Some(pinned) = self.owner_key(&instance.tenant, owner).filter(|_| by != Some(document)) else { return };
         let mut pinned = PinnedKey::clone(pinned);

@@ -74,7 +74,7 @@ impl State {
                 return true;
             }
             // If the present status began before that revision, the instance had no other since.
-            let then = self.history.time_of(instance.revision);
+            let then = self.history.origin_of(instance).map(|(began, _)| began);
             present.status() == instance.status() && then.is_some_and(|then| self.status_start(*slot).at < then)
         };
         let slot = self.lease_slot(instance.lease).filter(lasts);
@@ -89,7 +89,7 @@ impl State {
                 return match version.revision == version.created_revision {
                     true => StatusStart::exactly(version.registered_at),
                     // No change that the history has dropped is later than this.
-                    false => StatusStart { at: self.history.floor_wall(), or_earlier: true },
+                    false => StatusStart { at: self.history.of(&version.tenant).floor().wall, or_earlier: true },
                 };
             };
             match before {

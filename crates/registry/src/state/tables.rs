@@ -28,6 +28,7 @@ use super::outages::Outages;
 use super::rules::Rules;
 use super::signatures::Signatures;
 use super::silence::Silences;
+use super::tenancy::ClusterSwitches;
 use super::tenant_settings::SettingsTable;
 use super::{State, StateLoadError, StateLoader};
 use crate::binding::{Binding, BindingKey};
@@ -344,4 +345,5 @@ tables! {
     dismissals: Dismissals,
     filter_orders: FilterOrders,
     service_dismissals: ServiceDismissals,
+    cluster_switches: ClusterSwitches,
 }

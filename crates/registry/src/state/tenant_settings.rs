@@ -1,6 +1,7 @@
 //! The table of tenant settings. It also holds the maintenance orders of instances that have left.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use super::State;
 use super::checkpoint::StateLoadError;
@@ -31,6 +32,8 @@ pub struct SettingsTable {
     with_protection_state: BTreeSet<TenantId>,
     /// The tenants with alert targets.
     with_targets: BTreeSet<TenantId>,
+    /// How many tenants have a stored access mode.
+    access_modes: usize,
     /// How many tenants have a quota.
     quotas: usize,
     /// The sum over the hashes of all quotas.
@@ -134,8 +137,31 @@ impl SettingsTable {
         self.tenants.get(tenant)?.ranking
     }
 
-    pub fn access_mode(&self, tenant: &TenantId) -> AccessMode {
-        self.tenants.get(tenant).and_then(|own| own.access).unwrap_or(AccessMode::Open)
+    pub(super) fn access_mode(&self, tenant: &TenantId) -> Option<AccessMode> {
+        self.tenants.get(tenant)?.access
+    }
+
+    pub(super) fn access_modes_len(&self) -> usize {
+        self.access_modes
+    }
+
+    pub(super) fn has_any(&self, tenant: &TenantId) -> bool {
+        self.tenants.contains_key(tenant)
+    }
+
+    pub(super) fn tenants(&self) -> impl Iterator<Item = &TenantId> {
+        self.tenants.keys()
+    }
+
+    /// The tenants with a quota or a stored access mode after a name, in order.
+    pub(super) fn listed_after(&self, after: Option<&TenantId>) -> impl Iterator<Item = &TenantId> + use<'_> {
+        let later =
+            self.tenants.range::<TenantId, _>((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        later.filter(|(_, own)| own.quota.is_some() || own.access.is_some()).map(|(tenant, _)| tenant)
+    }
+
+    pub(super) fn contents_of(&self, tenant: &TenantId) -> Vec<SettingContent> {
+        self.tenants.get(tenant).into_iter().flat_map(TenantSettings::contents).collect()
     }
 
     pub fn quota(&self, tenant: &TenantId) -> Option<Quota> {
@@ -267,7 +293,10 @@ impl Table for SettingsTable {
         match row.content {
             SettingContent::Order { id, order } => drop(own.absent.insert(id, (order, None))),
             SettingContent::OperatorOrder { id, order, of } => drop(own.absent.insert(id, (order, Some(of)))),
-            SettingContent::Access(mode) => own.access = Some(mode),
+            SettingContent::Access(mode) => {
+                own.access = Some(mode);
+                self.access_modes += 1;
+            }
             SettingContent::Trust { owner, trust } => drop(own.trust.insert(owner, trust)),
             SettingContent::Ranking(weights) => own.ranking = Some(weights),
             SettingContent::Quota(quota) => {
@@ -298,7 +327,10 @@ impl Table for SettingsTable {
                 own.trust.remove(owner);
             }
             SettingKey::Ranking => own.ranking = None,
-            SettingKey::Access => own.access = None,
+            SettingKey::Access => {
+                own.access = None;
+                self.access_modes -= 1;
+            }
             SettingKey::Quota => {
                 own.quota = None;
                 self.quotas -= 1;
@@ -361,6 +393,11 @@ impl Table for SettingsTable {
         assert_eq!(self.quotas_sum, quotas_sum, "the sum of quotas is wrong");
         assert_eq!(self.quotas, self.quotas().count(), "the number of quotas is wrong");
         let with = |has: fn(&TenantSettings) -> bool| self.tenants.iter().filter(move |(_, own)| has(own));
+        assert_eq!(
+            self.access_modes,
+            with(|own| own.access.is_some()).count(),
+            "the number of access modes is wrong"
+        );
         let with_protection_state = with(|own| own.protection_state.is_some()).map(|(tenant, _)| tenant);
         assert!(with_protection_state.eq(&self.with_protection_state), "a protection state is not listed");
         let with_targets = with(|own| !own.targets.is_empty()).map(|(tenant, _)| tenant);
@@ -444,7 +481,9 @@ impl State {
                 Ok(self.set(tenant, SettingContent::Trust { owner: owner.clone(), trust: *trust }))
             }
             SettingChange::Trust { owner, trust: None } => Ok(self.unset(tenant, &SettingKey::Trust(owner.clone()))),
-            SettingChange::Access(AccessMode::Open) => Ok(self.unset(tenant, &SettingKey::Access)),
+            SettingChange::Access(AccessMode::Open) if !self.has_tenant_rules() => {
+                Ok(self.unset(tenant, &SettingKey::Access))
+            }
             SettingChange::Access(mode) => Ok(self.set(tenant, SettingContent::Access(*mode))),
             SettingChange::Ranking(Some(weights)) => Ok(self.set(tenant, SettingContent::Ranking(*weights))),
             SettingChange::Ranking(None) => Ok(self.unset(tenant, &SettingKey::Ranking)),

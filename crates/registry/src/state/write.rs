@@ -18,6 +18,7 @@ use crate::ids::{ClusterTime, InstanceId, LeaseId, PrincipalId, Revision, Tenant
 use crate::index::Slot;
 use crate::instance::{Instance, Presence, RareFields};
 use crate::metadata::Metadata;
+use crate::packed_registration::LARGE_TEXT_BYTES_MIN;
 use crate::quota::registration_bytes;
 use crate::registration::{PackedRegistration, Status};
 use crate::tenant_setting::SettingOutcome;
@@ -43,7 +44,7 @@ pub fn check_reported_size(metadata: &Metadata) -> Result<(), Refusal> {
 
 /// Whether a patch changes the instance's metadata. Both are sorted, so one pass suffices.
 fn changes(before: &Instance, patch: &Metadata) -> bool {
-    let mut own = before.metadata().peekable();
+    let mut own = before.stored_metadata().peekable();
     { patch.pairs() }.any(|pair| {
         while own.next_if(|(key, _)| *key < pair.0).is_some() {}
         own.peek() != Some(&pair)
@@ -70,9 +71,10 @@ impl State {
         (status, checks): (Option<RegisteredStatus>, Option<&RegisteredChecks>),
     ) -> Result<Registered, Refusal> {
         let slot = self.slot(tenant, registration.id());
-        let view = registration.view();
+        let view = registration.stored_view();
         self.check_signed_registration(tenant, &view, slot, signing)?;
         self.check_condition(slot, condition)?;
+        self.dirty.large_text_blocks += (registration.bytes() / LARGE_TEXT_BYTES_MIN) as u64;
         let registered_by = by.map(|actor| actor.principal.clone());
         let Some(slot) = slot else {
             let health = self.registered_health(tenant, None, &view, checks, Registrant { by, signs_anew: false })?;
@@ -114,7 +116,7 @@ impl State {
         signing: Option<Signing>,
     ) -> Result<(), Refusal> {
         let slot = self.slot(tenant, registration.id()).ok_or(Refusal::NotRegistered)?;
-        self.check_signed_registration(tenant, &registration.view(), Some(slot), signing)?;
+        self.check_signed_registration(tenant, &registration.stored_view(), Some(slot), signing)?;
         let bytes = registration_bytes(registration, None) + self.instance(slot).rare.health().quota_bytes();
         self.check_quota(tenant, Some(slot), bytes)
     }
@@ -165,7 +167,8 @@ impl State {
         self.end_silence(&CheckKey::of(self.instance(slot), OWN_CHECK));
         let revision = self.next_revision();
         let tenant = self.instance(slot).tenant.clone();
-        let shared = self.share_text(&tenant, registration.clone(), slot);
+        let same = Some(&self.instance(slot).registration).filter(|before| *before == registration).cloned();
+        let shared = same.unwrap_or_else(|| self.share_text(&tenant, registration.clone(), slot));
         let before = self.instance(slot);
         let instance = Instance {
             tenant,

@@ -12,13 +12,18 @@ use crate::{
 /// A command in each stored form.
 pub fn commands() -> Vec<Command> {
     let released = [writes(), others(), health(), bindings(), scopes(), outages(), check_rules(), service_orders()];
-    released.into_iter().flatten().chain([service_dismissal()]).collect()
+    released.into_iter().flatten().chain([service_dismissal()]).chain(tenancy()).collect()
+}
+
+fn registration(id: &InstanceId) -> PackedRegistration {
+    let plain = crate::Registration::new(id.clone(), ServiceName::parse("n").expect("a name"), "u", 9);
+    crate::Registration { visibility: crate::Visibility::Private, ..plain }.pack()
 }
 
 /// All forms of writes: plain, signed and with a status, each with and without an actor.
 fn writes() -> Vec<Command> {
     let (tenant, id) = (TenantId::parse("t").expect("a name"), InstanceId::parse("i").expect("a name"));
-    let registration = crate::Registration::new(id.clone(), ServiceName::parse("n").expect("a name"), "u", 9).pack();
+    let registration = registration(&id);
     let (condition, leases) = (Condition::Unchanged(Revision(9)), LeaseSet::new(vec![LeaseId(300), LeaseId(302)]));
     let (status, metadata) = (Some(Status::Degraded), Some(Metadata::new([("k", MetadataValue::Text("v"))])));
     let signing = Signing { mode: SignatureMode::Required, key: Some(OwnerKey([3; 32])) };
@@ -69,7 +74,7 @@ fn others() -> Vec<Command> {
 /// Named checks, machines, and orders with an author.
 pub(super) fn health() -> Vec<Command> {
     let (tenant, id) = (TenantId::parse("t").expect("a name"), InstanceId::parse("i").expect("a name"));
-    let registration = crate::Registration::new(id.clone(), ServiceName::parse("n").expect("a name"), "u", 9).pack();
+    let registration = registration(&id);
     let actor = Actor { principal: PrincipalId::parse("jwt:p").expect("a name"), scope: WriteScope::Own };
     let check = |source| {
         let definition =
@@ -178,4 +183,17 @@ pub(super) fn service_orders() -> Vec<Command> {
 pub(super) fn service_dismissal() -> Command {
     let change = SettingChange::DismissService(crate::ServiceName::parse("s").expect("a name"));
     Command::ChangeSetting { tenant: TenantId::parse("t").expect("a name"), change, by: None }
+}
+
+fn tenancy() -> Vec<Command> {
+    let tenant = TenantId::parse("t").expect("a name");
+    let commands = [
+        TenancyCommand::AdoptRules,
+        TenancyCommand::RequireAuth,
+        TenancyCommand::EndAuth,
+        TenancyCommand::CreateTenant(tenant.clone(), crate::AccessMode::Strict),
+        TenancyCommand::RemoveTenant(tenant),
+    ];
+    let revocation = Command::AccessToken(AccessTokenCommand::RevokeByForce { id: AccessTokenId(7) });
+    commands.map(Command::Tenancy).into_iter().chain([revocation]).collect()
 }

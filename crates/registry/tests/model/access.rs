@@ -22,6 +22,7 @@ pub(crate) fn apply(
             return Err(AccessTokenRefusal::NotFirst);
         }
         AccessTokenCommand::Create { token, .. } => made(model, token)?,
+        AccessTokenCommand::RevokeByForce { .. } => unreachable!("only a cluster with `auth` needs force"),
         AccessTokenCommand::Reset { token } => {
             let token = made(model, token)?;
             for other in model.access_tokens.values_mut() {

@@ -167,7 +167,7 @@ fn p9_load_alone_has_a_revision_and_can_be_skipped() {
         state.assert_consistent();
         let loads = state.changes_after(Revision(0)).unwrap().filter(|change| change.is_load_only());
         assert_eq!(Vec::from_iter(loads.map(|change| change.revision.0)), [2, 4, 7]);
-        let others = state.changes_except_loads_after(Revision(1)).unwrap();
+        let others = state.history_of(&tenant()).changes_except_loads_after(Revision(1)).unwrap();
         assert_eq!(Vec::from_iter(others.map(|change| change.revision.0)), [3, 5, 6]);
         for known in (0..7).map(Revision) {
             let last = filters().map(|filter| state.last_match_change_except_loads(&tenant(), &filter, known).0);

@@ -11,6 +11,7 @@ mod model;
 mod protection;
 mod random;
 mod services;
+mod shares;
 mod signatures;
 mod silence;
 mod tenant_settings;

@@ -138,6 +138,7 @@ impl Model {
             | Command::Health { .. }
             | Command::HealthInMode { .. }
             | Command::Unanswered { .. } => unreachable!("`health` and `silence` cover named checks"),
+            Command::Tenancy(_) => unreachable!("the scripts for tenants cover these commands"),
             Command::AdoptCheckRules | Command::SetMaintenance { .. } => {
                 unreachable!("the scripts for old entries cover these commands")
             }

@@ -8,6 +8,7 @@ mod health;
 mod old_entries;
 mod refusals;
 mod signatures;
+mod tenancy;
 mod tenant_settings;
 mod tokens;
 
@@ -44,13 +45,14 @@ use rollcall_registry::{
 ///   `set_compatibility NAME mode=`, `undefine event|schema|compatibility name=NAME [version=]`. The server compared
 ///   the schema with `mode` and `latest`. `document=filler:N` is a document of N bytes.
 /// - `grant ID secret= [reach= role= services= verbs= ttl_ms= description= by= first=]`, `rotate ID secret=
-///   [overlap_ms= within= services= verbs=]`, `withdraw ID [within=]`, `use tokens=1,2` and `reset ID secret=` are
+///   [overlap_ms= within= services= verbs=]`, `withdraw ID [within= | force=]`, `use tokens=1,2` and `reset ID secret=` are
 ///   for access tokens. `within` is the reach of the administrator.
 /// - `by=PRINCIPAL [power=own|tenant|PREFIX,…]` sets the actor of a write to instances. With prefixes, `viewer=NAME`
 ///   limits the actor to the instances that this name can see.
 /// - `order ID kind= [reason=]`, `lift ID kind=`, `dismiss SERVICE`, `trust OWNER [hundredths=]`, `ranking [weights=]`,
 ///   `quota [registrations= bytes= watchers= requests=]`, `protect [share= window_ms= rate= min=]`, `release`, `target
 ///   NAME [url= form= secret= interval_ms=]` and `told NAME up_to=rN [begun= in_force=]` are an operator's settings.
+/// - [`tenancy`] has the commands for tenants and `auth`.
 /// - `observe ID lease= verdict=` is the result of a health check. [`health`] has the commands for named checks.
 /// - `signatures MODE|default`, `put-key OWNER key=`, `remove-key OWNER`. `register … [mode= key= document=
 ///   signature=]` and `deregister … [mode= key=]` are signed with that key.
@@ -167,6 +169,7 @@ impl Session {
             "protection" => vec![tenant_settings::protecting(&self.state, &arguments.tenant()?)],
             "down" => tenant_settings::down_services(&self.state, &arguments.tenant()?),
             "rulings" => tenant_settings::list(&self.state, &arguments.tenant()?),
+            "tenants" => tenancy::list(&self.state),
             "usage" => tenant_settings::usage(&self.state, &arguments.tenant()?),
             "count" => {
                 let tenant = arguments.tenant()?;
@@ -232,6 +235,9 @@ impl Session {
         }
         if let Some(command) = access::command(verb, arguments)? {
             return Ok(Command::AccessToken(command));
+        }
+        if let Some(command) = tenancy::command(verb, arguments)? {
+            return Ok(command);
         }
         if let Some(command) = tenant_settings::command(verb, arguments)? {
             return Ok(command);
@@ -324,6 +330,11 @@ impl Session {
         output.extend(delta.deadlines.iter().map(|(lease, deadline)| format!("+ deadline {lease} = {deadline}")));
         if !delta.history.changes.is_empty() {
             output.push(format!("+ history from r{}, {} changes", delta.history.first, delta.history.changes.len()));
+        }
+        for (tenant, own) in delta.past.iter().flat_map(|past| &past.tenants) {
+            if let Some((first, _)) = own.changes.first() {
+                output.push(format!("+ history of {tenant} from r{first}, {} changes", own.changes.len()));
+            }
         }
         let tables = &delta.tables;
         output.extend(written(&tables.join_tokens, |id| format!("token {}", id.0), tokens::line));

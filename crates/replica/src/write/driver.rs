@@ -10,13 +10,14 @@ use futures_util::future::FusedFuture;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::AppendEntriesRequest;
-use rollcall_registry::{BatchId, Command, Proposal, State};
+use rollcall_registry::{BatchId, Command, Proposal, TenancyCommand};
 use rollcall_storage::{LogId, NodeId, NodeLog, Payload, StoreFailure, Stores, Vote};
 use tokio::time::Instant;
 use tracing::Instrument;
 
 use crate::core::{Core, LeaderTime, wall_time};
 use crate::membership::migration;
+use crate::membership::upgrade::cluster_feature_level;
 use crate::observe::trace;
 use crate::peer::message::{ProposeRequest, ProposeResponse};
 use crate::peer::{PeerRoute, SentFlag};
@@ -133,16 +134,26 @@ fn count_commands((commands, once): &Commands) -> usize {
     commands.iter().chain(once.iter().flat_map(|once| &once.commands)).map(count_merged).sum()
 }
 
+/// The commands that switch to the rules of the cluster's feature level, if the state lacks those rules.
+fn due_adoptions(core: &Core) -> Vec<Command> {
+    let (has_check_rules, has_tenant_rules) =
+        core.registry.read(|state| (state.has_check_rules(), state.has_tenant_rules()));
+    let adopts_check_rules = !has_check_rules && !migration::is_pending(core);
+    let of_tenants = Command::Tenancy(TenancyCommand::AdoptRules);
+    let adopts_tenant_rules = !has_tenant_rules && of_tenants.feature_level() <= cluster_feature_level(core);
+    let of_checks = adopts_check_rules.then_some(Command::AdoptCheckRules);
+    of_checks.into_iter().chain(adopts_tenant_rules.then_some(of_tenants)).collect()
+}
+
 async fn propose(core: &Core, time: LeaderTime, commands: Commands, started: BatchStart) -> AttemptResult {
     let (meters, proposed_at) = (&core.meters, Instant::now());
     let size = count_commands(&commands);
     core.network.set_busy(size >= GROUP_COMMIT_MIN);
     let (mut commands, once) = commands;
-    // It goes first in the same entry, so no new write meets the former rules.
-    let adopts = !core.registry.read(State::has_check_rules) && !migration::is_pending(core);
-    if adopts {
-        commands.insert(0, Command::AdoptCheckRules);
-    }
+    // They go first in the same entry, so no new write meets the former rules.
+    let adoptions = due_adoptions(core);
+    let adoptions_len = adoptions.len();
+    commands.splice(0..0, adoptions);
     let payload = Payload::new(Proposal { stamp: time.now, wall: wall_time(), commands, once });
     let (responder, answer) = ProgressResponder::complete_only();
     // The entry has a timestamp of this leader's clock, so it must not enter the log under another leader.
@@ -158,7 +169,7 @@ async fn propose(core: &Core, time: LeaderTime, commands: Commands, started: Bat
             meters.entry_commands.observe(size as u64);
             meters.commit.observe_duration(timings.committed_at - proposed_at);
             AttemptResult::Done(Answer {
-                outcomes: applied.response().outcomes[usize::from(adopts)..].to_vec(),
+                outcomes: applied.response().outcomes[adoptions_len..].to_vec(),
                 revision: applied.response().revision,
                 log_id,
                 timings,

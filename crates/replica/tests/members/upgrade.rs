@@ -1,5 +1,6 @@
 //! Members with different feature levels.
 
+use rollcall_registry::{AccessMode, State, TenancyCommand};
 use rollcall_replica::{Objection, OperateError, Operation, OperationOptions, StartError, UnfinishedUpgrade};
 
 use super::operate::{objection, operate};
@@ -7,7 +8,7 @@ use super::*;
 
 /// A command that the older programs of this test cannot read.
 fn newer() -> Command {
-    register("x", "http://x")
+    Command::Tenancy(TenancyCommand::CreateTenant(tenant(), AccessMode::Strict))
 }
 
 pub(super) async fn try_start(network: &Network, dir: &TempDir, name: &str, start: StartMode) -> StartError {
@@ -42,6 +43,8 @@ async fn p13_no_member_writes_what_another_cannot_read() {
         assert_eq!(refused, SubmitError::FeatureLevel { needed: new, cluster: old });
         assert!(!refused.may_have_been_applied(), "{refused}");
         assert!(refused.to_string().contains("`rollcall cluster upgrade --finish`"), "{refused}");
+        member.submit(register("x", "http://x"), soon()).await.expect("all members know this command");
+        assert!(!member.registry().read(State::has_tenant_rules), "the leader wrote what a member cannot read");
     }
     let old_member = format!("node {} runs version test, which supports feature level {old}", c.node_id());
     // On a busy machine, a member may not answer in time. That is another refusal.
@@ -75,6 +78,7 @@ async fn p13_no_member_writes_what_another_cannot_read() {
     for member in [&a, &b, &c] {
         until("the cluster to have the level", || async { member.status().await.feature_level == new }).await;
         member.submit(newer(), soon()).await.unwrap();
+        assert!(member.registry().read(State::has_tenant_rules));
     }
     // To finish it again changes nothing.
     let before = a.status().await.membership_index;

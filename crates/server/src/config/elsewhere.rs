@@ -19,16 +19,23 @@ impl Settings {
                 Ok(Some(Ok(_))) => {}
             }
         }
-        settings.check(&mut fault);
         // This stands for the certificates.
         settings.insecure = Some(true);
-        settings.into_config().check_rules(&mut |key: &str, message: &str| {
+        settings.check_without_files(&mut fault);
+        faults
+    }
+
+    /// Applies all rules, except for those about the files and directories that settings name.
+    pub(super) fn check_without_files(self, fault: &mut impl FnMut(&str, &str)) {
+        self.check(fault);
+        let config = self.into_config();
+        config.check_rules(&mut |key: &str, message: &str| {
             let form = Self::all().iter().find(|setting| setting.key == key).map(|setting| setting.form);
             if !matches!(form, Some("FILE" | "JSON|FILE" | "DIR")) {
                 fault(key, message);
             }
         });
-        faults
+        config.check_strangers(fault);
     }
 
     /// Whether two values of a key have the same effect, as `60m` and `1h` do. None is the default.

@@ -17,7 +17,7 @@ use rollcall_node::{BackupConfig, EmbeddingsConfig, JwtConfig};
 
 use crate::protocols::{CommonSettings, OPEN_TO_CLIENTS};
 use crate::registration::RegistrationLimits;
-use crate::settings::SettingGroup;
+use crate::settings::{HostPattern, SettingGroup, Value};
 
 pub use offline::{Location, Risk};
 pub use read::ConfigError;
@@ -36,7 +36,16 @@ impl Config {
         settings.check(&mut fault);
         let config = settings.into_config();
         config.check_rules(&mut fault);
+        config.check_strangers(&mut fault);
         if faults.is_empty() { Ok(config) } else { Err(faults) }
+    }
+
+    /// Checks that the keys for JSON Web Tokens admit no strangers. Unlike the other faults of settings that name files,
+    /// these do not depend on the machine.
+    fn check_strangers(&self, fault: &mut impl FnMut(&str, &str)) {
+        for (key, message) in self.jwt().gaps(self.auth) {
+            fault(key, &message);
+        }
     }
 
     /// Checks the rules that involve several settings, and the files that settings name.
@@ -108,7 +117,6 @@ impl Config {
             ("first_token", "auth", !self.auth),
             ("first_token_file", "auth", !self.auth),
             ("replace_lost", "join", self.join.is_empty() && self.replace_lost),
-            ("metrics_open", "auth", !self.auth && self.metrics_open),
             ("join_token", "join", self.join.is_empty()),
             ("voters_min", "dead_node_removal_ms", self.dead_node_removal_ms == 0),
             ("check_allow", "checks", self.checks == Checks::Off),
@@ -119,7 +127,7 @@ impl Config {
             ("backups_kept", "backup_dir", self.backup_dir.is_none()),
         ];
         let unused = rules.into_iter().filter(|(.., is_unused)| *is_unused).map(|(key, needed, _)| (key, needed));
-        let unused = unused.chain(self.protocols.unused(&self.common()));
+        let unused = unused.chain(self.protocols.unused());
         let given = unused.filter(|(key, _)| self.sources.by_key.contains_key(*key));
         given.map(|(key, needed)| self.sources.message(key, &format!("has no effect without {needed}"))).collect()
     }
@@ -171,6 +179,15 @@ impl Config {
             }
             name_of_host(rustix::system::uname().nodename().to_str().ok()?).map(str::to_owned)
         })
+    }
+
+    /// The host names that the settings give this node.
+    pub(crate) fn host_names(&self) -> Vec<HostPattern> {
+        let addresses = [&self.advertise, &self.peer_advertise].into_iter().flatten().chain([&self.listen]);
+        let hosts = addresses.filter_map(|address| split_address(address)).map(|(host, _)| host);
+        // Clients of ARD fetch the manifest from the publisher's domain.
+        let hosts = hosts.chain([self.ard_publisher.as_str()]);
+        hosts.filter_map(|host| HostPattern::parse(host).ok()).chain(self.allowed_hosts.iter().cloned()).collect()
     }
 
     /// How the node makes backups by itself. None if it makes none.
@@ -327,6 +344,25 @@ mod tests {
     }
 
     #[test]
+    fn jwt_settings_that_admit_strangers_are_refused() {
+        let keys = "jwt_jwks_url = 'https://sso.example/keys'";
+        let named = "jwt_issuer = 'https://sso.example'\njwt_audience = 'rollcall'";
+        let github = "jwt_issuer = 'https://token.actions.githubusercontent.com'\njwt_audience = 'rollcall'";
+        for (text, fault) in [
+            ("jwt_secret = 'a secret of sixteen bytes'".to_owned(), "jwt_secret: protects nothing"),
+            (format!("{keys}\n{named}"), "jwt_jwks_url: protects nothing"),
+            (format!("auth = true\n{keys}\njwt_issuer = 'i'"), "jwt_jwks_url: needs jwt_audience"),
+            (format!("auth = true\n{keys}\njwt_audience = 'a'"), "jwt_jwks_url: needs jwt_issuer"),
+            (format!("auth = true\n{}\n{named}", keys.replace("https", "http")), "jwt_jwks_url: must be an https"),
+            (format!("auth = true\n{keys}\n{github}\njwt_tenant = 'shop'"), "jwt_tenant: admits every customer"),
+        ] {
+            let faults = faults(&format!("data_dir = 'd'\n{text}"));
+            assert!(faults.len() == 1 && faults[0].starts_with(fault), "{text}: {faults:?}");
+        }
+        assert_eq!(faults(&format!("data_dir = 'd'\nauth = true\n{keys}\n{named}\njwt_tenant = 'shop'")), [""; 0]);
+    }
+
+    #[test]
     fn backups_lie_outside_the_data_directory() {
         let backup = |dir: &str| faults(&format!("data_dir = \"d/node\"\nbackup_dir = \"{dir}\""));
         for dir in ["d/node", "./d/node/backups"] {
@@ -476,7 +512,6 @@ mod tests {
         assert_eq!(
             unused,
             [
-                "metrics_open: has no effect without auth (line 2)",
                 "voters_min: has no effect without dead_node_removal_ms (line 5)",
                 "dns_ttl_s: has no effect without dns_listen (line 3)",
             ]

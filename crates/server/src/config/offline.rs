@@ -39,6 +39,17 @@ impl Settings {
         settings
     }
 
+    /// The faults with which this program would not start in place of a node that runs with these settings. That node has
+    /// read the files that they name, and this process may lack its rights or its directory, so it opens none of them.
+    pub fn faults_at_restart(self) -> Result<Vec<String>, ConfigError> {
+        let file = self.config.as_deref().map(Self::read).transpose()?.unwrap_or_default();
+        let settings = self.over(file);
+        let sources = settings.sources.clone();
+        let mut faults = sources.faults.clone();
+        settings.check_without_files(&mut |key: &str, message: &str| faults.push(sources.message(key, message)));
+        Ok(faults)
+    }
+
     /// Unlike [`Self::resolve`], opens none of the files that settings name: after a disaster, the data may be back
     /// before the certificates are.
     pub fn locate(self) -> Result<Location, ConfigError> {

@@ -74,9 +74,10 @@ impl Settings {
         let table = toml::from_str::<toml::Table>(text)?;
         let is_relative =
             table.get(RELATIVE_PATHS).map_or(Ok(None), |value| bool::read(&flag_values(value.clone())?));
+        let lines = text_file::LineNumbers::new(text);
         for (key, value) in table {
             let start = spans.get_ref().get_key_value(&*key).map_or(0, |(key, _)| key.span().start);
-            let source = Source::Line(1 + text[..start].matches('\n').count());
+            let source = Source::Line(lines.at(start));
             match flag_values(value) {
                 // A file cannot name another file.
                 Ok(_) if key == "config" => settings.sources.faults.push(source.message(&key, "unknown key")),

@@ -12,7 +12,8 @@ use crate::limits::{CARD_BYTES_MAX, DISCARDED_BYTES_MAX};
 use crate::protocols;
 use crate::registration::{CAPABILITIES_SETTING_MAX, RegistrationLimits, TAGS_SETTING_MAX};
 use crate::settings::{
-    Sources, address, addresses, domain, minute_or_longer, node_name, reachable, settings, zero_or,
+    HostPattern, Origin, Sources, address, addresses, domain, minute_or_longer, node_name, reachable, settings,
+    zero_or,
 };
 
 const LIMITS: RegistrationLimits = RegistrationLimits::DEFAULT;
@@ -130,7 +131,8 @@ settings! {
         peer_tls_key: PathBuf, "FILE", usual;
         /// The authority (PEM) of all nodes' peer certificates. It should sign nothing else.
         peer_tls_ca: PathBuf, "FILE", usual;
-        /// Every request needs a token, except for probes and pages.
+        /// Every request needs a token, except for probes and pages. One node with this setting turns that on for the
+        /// whole cluster, until an administrator runs `rollcall cluster end-auth`.
         auth: bool = false, "BOOL", usual, shared;
         /// With auth: a file with the first administrator's token. It takes effect only if the cluster has never had
         /// an administrator.
@@ -144,6 +146,12 @@ settings! {
         metrics_open: bool = false, "BOOL", shared;
         /// Listen beyond loopback without TLS or tokens.
         insecure: bool = false, "BOOL", usual;
+        /// Without auth: further host names by which clients reach the node, such as `registry.example.org` or
+        /// `*.example.org`. IP addresses, private names such as `node1`, and the nodes' own names need no entry.
+        allowed_hosts: Vec<HostPattern> = "", "HOST,…" ("none");
+        /// Web pages of these origins may use the node from a browser, by every protocol, such as
+        /// `http://localhost:3000`.
+        allowed_origins: Vec<Origin> = "", "ORIGIN,…" ("none");
         /// How long the node still answers after it was told to stop, or before its removal, while `/readyz` sends new
         /// clients elsewhere. If no client has been connected for this long, it stops at once.
         // A proxy that probes a few times a second notices within the default. Supervisors kill a node soon after the
@@ -153,7 +161,7 @@ settings! {
         /// request on a connection that the node closes first.
         // Twice as long as most clients keep a connection: AWS load balancers and nginx 60 s, Go's HTTP client 90 s.
         idle_timeout_ms: u64 = 180_000, "MS" in 1_000..=86_400_000;
-        /// Accept only these tenants.
+        /// Accept only these tenants, which then need not be created.
         tenants: Vec<TenantId> = "", "TENANT,…" ("any"), shared;
         /// Whether registrations need signatures, for tenants without a mode of their own.
         signatures: Signatures = "accepted", "MODE", shared;
@@ -164,18 +172,18 @@ settings! {
         /// Authorities (PEM) that health checks trust, besides those of this machine.
         check_ca: PathBuf, "FILE";
         /// The secret of JSON Web Tokens signed with HS256. The node accepts them besides the cluster's own tokens.
-        /// Without auth, only the Soorma protocol asks for them.
+        /// It needs auth.
         jwt_secret: Secret, "SECRET";
         /// As jwt_secret, for RSA, P-256 and P-384: a file with a public key in PEM.
         jwt_public_key_file: PathBuf, "FILE";
         /// As jwt_secret, for RSA, P-256 and P-384: a JSON Web Key Set, or a file with one.
         jwt_jwks: String, "JSON|FILE";
-        /// As jwt_jwks: the URL of a JSON Web Key Set. The node fetches it again when a key is missing.
+        /// As jwt_jwks: the https URL of a JSON Web Key Set. The node fetches it again when a key is missing.
         jwt_jwks_url: String, "URL";
-        /// Tokens must have this issuer.
-        jwt_issuer: String, "ISSUER" ("any");
-        /// Tokens must be for this audience.
-        jwt_audience: String, "AUDIENCE" ("any");
+        /// Tokens must have this issuer. Public keys need this setting.
+        jwt_issuer: String, "ISSUER" ("any, with jwt_secret");
+        /// Tokens must be for this audience. Public keys need this setting.
+        jwt_audience: String, "AUDIENCE" ("any, with jwt_secret");
         /// The tenant of all tokens, whatever they claim.
         jwt_tenant: String, "TENANT" ("that of the claim");
         /// The claim that names the tenant, `*` for all. Or a JSON pointer to a claim, which must name one tenant.

@@ -8,14 +8,14 @@ use rollcall_node::{Load, Need, RequestTrace, RequiredReach};
 use rollcall_registry::TenantId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::byte_budget::ByteBudget;
+use super::body_budget::{BodyAccount, BodyBudget, Permit, TextShare};
 use super::endpoint::Access;
 use super::endpoint_table::{EndpointMatch, EndpointTable, Route};
 use super::metrics::EdgeMetrics;
 use super::path_params::ParamSpans;
 use super::refused_registrations::RecentRefusals;
 use super::reply::Failure;
-use crate::limits::{BODIES_KIB_MAX, READS_MAX, REQUESTS_MAX, STATUS_REQUESTS_MAX, TENANT_BODIES_KIB_MAX};
+use crate::limits::{READS_MAX, REQUESTS_MAX, STATUS_REQUESTS_MAX};
 
 /// What all requests share.
 pub(crate) struct EdgeContext {
@@ -29,7 +29,7 @@ pub(crate) struct EdgeContext {
     pub(super) requests: Arc<Semaphore>,
     /// For [`Load::Diagnostics`] when `requests` has no permit left.
     pub(super) status_requests: Arc<Semaphore>,
-    body_budget: ByteBudget,
+    body_budget: Arc<BodyBudget>,
 }
 
 impl EdgeContext {
@@ -42,7 +42,7 @@ impl EdgeContext {
             table,
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             status_requests: Arc::new(Semaphore::new(STATUS_REQUESTS_MAX)),
-            body_budget: ByteBudget::new(BODIES_KIB_MAX, TENANT_BODIES_KIB_MAX),
+            body_budget: Arc::default(),
         }
     }
 }
@@ -65,6 +65,7 @@ struct Inner {
 #[derive(Default)]
 pub(super) struct RequestState {
     slot: Option<Slot>,
+    _body_memory: Option<Box<(TextShare, Option<Permit>)>>,
     /// Whether the request waited because the client asked for it.
     pub(super) has_waited: bool,
     pub(super) tenant: Option<TenantId>,
@@ -87,7 +88,7 @@ impl ActiveRequest {
     }
 
     /// The request as the node sees it.
-    pub(super) fn request(&self) -> RequestTrace {
+    pub(crate) fn request(&self) -> RequestTrace {
         self.0.request.clone()
     }
 
@@ -114,8 +115,15 @@ impl ActiveRequest {
         &self.0.context
     }
 
-    pub(super) fn body_budget(&self) -> &ByteBudget {
-        &self.0.context.body_budget
+    /// The memory for bodies of the request's tenant, as far as that is known by now.
+    pub(crate) fn body_account(&self) -> BodyAccount {
+        BodyAccount { budget: self.0.context.body_budget.clone(), tenant: self.tenant(), load: self.0.load }
+    }
+
+    pub(super) fn keep_until_end(&self, text: TextShare, tree: Option<Permit>) {
+        if !matches!((&text, &tree), (TextShare::Free, None)) {
+            self.0.state.lock()._body_memory = Some(Box::new((text, tree)));
+        }
     }
 
     /// Takes a slot if fewer than `max` requests are active. A status request may use a slot of its own.

@@ -16,7 +16,8 @@ use axum::response::Response;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use rollcall_node::pause;
+use rollcall_node::{claim_room, end_entry};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use zstd::bulk::Compressor;
 
 use super::reply::USUAL_HEADERS;
@@ -26,6 +27,16 @@ const TEXT_BYTES_MIN: usize = 1_024;
 
 /// So much of a list is compressed at a time, which takes about a tenth of a millisecond.
 const CHUNK_BYTES: usize = 32 << 10;
+
+/// The tables and buffers of gzip's encoder.
+const ENCODER_BYTES: usize = 384 << 10;
+
+/// What a writer with one of the [`WORKSPACES`] has for its encoder and its chunk.
+const WORKSPACE_BYTES: usize = 512 << 10;
+
+/// Slow readers hold none of these, so a list that is short after gzip does not wait for them. Further writers take that
+/// memory from the budget for responses.
+static WORKSPACES: Semaphore = Semaphore::const_new(16);
 
 /// For a shorter page, compressing takes more processor time than it saves, even if clients share the page.
 const ZSTD_BYTES_MIN: usize = 16 << 10;
@@ -61,13 +72,13 @@ impl<S: Sync> FromRequestParts<S> for PageCoding {
 }
 
 impl PageCoding {
-    /// The body for [`text_response`].
+    /// The body for [`text_response`]. It needs no memory of the budget, because each thread encodes one at a time.
     pub(crate) fn encode(self, text: Vec<u8>) -> Vec<u8> {
         if self == Self::Identity || !(ZSTD_BYTES_MIN..=ZSTD_BYTES_MAX).contains(&text.len()) {
             return text;
         }
         let body = ZSTD.with_borrow_mut(|zstd| zstd.compress(&text)).expect("there is room for the worst case");
-        // The budget for responses counts only the length. A copy, because the allocator may not shrink a block.
+        // A copy, because the allocator may not shrink a block.
         body.as_slice().to_vec()
     }
 }
@@ -109,13 +120,14 @@ pub(crate) struct ListWriter {
     text: Vec<u8>,
     /// None until the first chunk, because an encoder allocates large tables.
     encoder: Option<Box<GzEncoder<Vec<u8>>>>,
+    workspace: Option<SemaphorePermit<'static>>,
     accepts_gzip: bool,
     bytes_max: usize,
 }
 
 impl ListWriter {
     pub(crate) fn new(accepts_gzip: bool, bytes_max: usize) -> Self {
-        Self { text: Vec::new(), encoder: None, accepts_gzip, bytes_max }
+        Self { text: Vec::new(), encoder: None, workspace: None, accepts_gzip, bytes_max }
     }
 
     /// The end of the text, to append to. It has at least the last byte, so that a trailing comma can be removed.
@@ -126,12 +138,21 @@ impl ListWriter {
     /// Call this after each entry. None if the body is too large.
     pub(crate) async fn end_entry(&mut self) -> Option<()> {
         if self.accepts_gzip && self.text.len() > CHUNK_BYTES {
+            self.workspace = self.workspace.take().or_else(|| WORKSPACES.try_acquire().ok());
             let encoder =
                 self.encoder.get_or_insert_with(|| Box::new(GzEncoder::new(Vec::new(), Compression::fast())));
             let chunk = self.text.drain(..self.text.len() - 1);
             encoder.write_all(chunk.as_slice()).expect("a vector takes all bytes");
         }
-        pause().await;
+        match &mut self.encoder {
+            Some(encoder) => {
+                let own_bytes = if self.workspace.is_some() { WORKSPACE_BYTES } else { 0 };
+                let working_bytes = (ENCODER_BYTES + self.text.capacity()).saturating_sub(own_bytes);
+                claim_room(working_bytes + encoder.get_ref().capacity()).await;
+                end_entry(encoder.get_mut()).await;
+            }
+            None => end_entry(&mut self.text).await,
+        }
         let compressed = self.encoder.as_ref().map_or(0, |encoder| encoder.get_ref().len());
         let bytes = if self.accepts_gzip { compressed } else { self.text.len() };
         (bytes <= self.bytes_max).then_some(())

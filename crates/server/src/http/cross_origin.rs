@@ -4,14 +4,16 @@
 use std::convert::Infallible;
 
 use axum::body::Body;
-use axum::http::{HeaderMap, HeaderValue, Request, StatusCode, header};
+use axum::http::{HeaderValue, Method, Request, StatusCode, header};
 use axum::response::Response;
 use tower::{Layer, ServiceExt, service_fn};
 use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer, ExposeHeaders};
 
-use super::endpoint::Protocol;
+use super::endpoint::{Access, Protocol};
 use super::endpoint_table::{EndpointTable, Route};
+use super::header_names as names;
 use super::reply::Failure;
+use crate::settings::Origin;
 
 /// The response headers that a page may read, besides those that protocols add.
 const EXPOSED: [&str; 10] = [
@@ -34,8 +36,10 @@ pub(crate) struct CrossOrigin {
 }
 
 impl CrossOrigin {
-    pub(crate) fn new(protocols: &[Protocol]) -> Self {
-        let allowed: Vec<_> = protocols.iter().flat_map(|protocol| &protocol.origins).cloned().collect();
+    pub(crate) fn new(origins: &[Origin], protocols: &[Protocol]) -> Self {
+        let as_header =
+            |origin: &Origin| HeaderValue::try_from(origin.to_string()).expect("an origin is visible ASCII");
+        let allowed: Vec<_> = origins.iter().map(as_header).collect();
         let exposed = EXPOSED.iter().chain(protocols.iter().flat_map(|protocol| protocol.exposed_headers));
         let layer = CorsLayer::new()
             .allow_origin(AllowOrigin::list(allowed.iter().cloned()))
@@ -66,32 +70,46 @@ impl CrossOrigin {
         }
     }
 
-    /// Refuses writes and WebSockets from pages of other origins. A browser sends them without asking, but names the
-    /// origin.
-    pub(crate) fn check(&self, request: &Request<Body>, is_write: bool) -> Result<(), Failure> {
+    /// Refuses the requests of pages of other origins. A browser sends many of them without asking, and hides only the
+    /// response. By then the node would have applied a write, opened a stream or made a backup.
+    pub(crate) fn check(&self, request: &Request<Body>, access: Access) -> Result<(), Failure> {
+        let is_get = matches!(*request.method(), Method::GET | Method::HEAD);
+        // Browsers name an origin for the console's own scripts too. The console must load behind a proxy that changes
+        // `Host`, so that it can say what is wrong.
+        if is_get && !matches!(access, Access::Token(_)) {
+            return Ok(());
+        }
         let headers = request.headers();
-        if !is_write && !asks_for_websocket(headers) {
-            return Ok(());
-        }
-        let Some(origin) = headers.get(header::ORIGIN) else { return Ok(()) };
-        // HTTP/2 has no `Host`.
-        let authority = request.uri().authority().map(|authority| authority.as_str());
-        let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).or(authority);
-        let origin_host = origin.to_str().ok().and_then(|origin| origin.split_once("://")).map(|(_, host)| host);
-        if (origin_host.is_some() && origin_host == host) || self.allowed.contains(origin) {
-            return Ok(());
-        }
-        let detail = format!("web pages of {origin:?} may not write to this node or open WebSockets to it");
+        let detail = match headers.get(header::ORIGIN) {
+            Some(origin) if is_own(origin, request) || self.allowed.contains(origin) => return Ok(()),
+            Some(origin) => format!(
+                "web pages of {origin:?} may not use this node: if the page is yours, add its origin to the setting \
+                 allowed_origins of all nodes"
+            ),
+            None => {
+                // For an image, a script, a frame or a link, a browser names no origin. It only says that it is another.
+                let is_foreign =
+                    headers.get(&names::FETCH_SITE).is_some_and(|site| site != "same-origin" && site != "none");
+                let is_link = || is_get && headers.get(&names::FETCH_DEST).is_some_and(|place| place == "document");
+                if !is_foreign || (is_link() && access != Access::BACKUP) {
+                    return Ok(());
+                }
+                "a web page of another origin may not load this URL: open it yourself, or fetch it from a page of \
+                 allowed_origins"
+                    .to_owned()
+            }
+        };
         Err(Failure::new(StatusCode::FORBIDDEN, "foreign_origin", detail))
     }
 }
 
-/// Whether the client asks to switch to WebSocket. The node ignores offers of other protocols (RFC 9110, 7.8).
-fn asks_for_websocket(headers: &HeaderMap) -> bool {
-    let offers =
-        headers.get_all(header::UPGRADE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
-    let mut names = offers.filter_map(|offer| offer.trim_ascii().split(|byte| *byte == b'/').next());
-    names.any(|name| name.eq_ignore_ascii_case(b"websocket"))
+/// Whether the page has the host and port to which it sent the request.
+fn is_own(origin: &HeaderValue, request: &Request<Body>) -> bool {
+    // HTTP/2 has no `Host`.
+    let authority = request.uri().authority().map(|authority| authority.as_str());
+    let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).or(authority);
+    let origin_host = origin.to_str().ok().and_then(|origin| origin.split_once("://")).map(|(_, host)| host);
+    origin_host.is_some() && origin_host == host
 }
 
 /// The response to `OPTIONS`, if it is not a preflight request (RFC 9110, 9.3.7).

@@ -6,11 +6,10 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use axum::body::{Body, HttpBody, to_bytes};
+use axum::body::{Body, HttpBody};
 use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
 use futures_util::FutureExt;
 use percent_encoding::percent_decode_str;
 use rollcall_net::listener::ConnectionStatus;
@@ -24,24 +23,23 @@ use tracing::field::Empty;
 use zeroize::Zeroizing;
 
 use super::active_request::{ActiveRequest, EdgeContext, RequestState};
-use super::byte_budget::{ByteBudget, Permit};
 use super::cross_origin::{self, CrossOrigin};
 use super::endpoint::Access;
 use super::endpoint_table::{EndpointMatch, EndpointTable, Namespace, Route};
 use super::event_source::{is_event_source, retry_response};
 use super::grpc;
 use super::header_names as names;
+use super::hosts::AllowedHosts;
 use super::member_news::MemberNews;
 use super::metrics::{QuotaLabel, RefusalLabel};
 use super::refused_registrations::{Attempt, is_refusal};
 use super::reply::{self, Failure};
 use super::request;
+use super::response_memory;
 use super::routes::Handler;
 use super::slow_log::SlowLog;
 use super::uri::{remove_params, replace_path, trim_trailing_slashes};
-use crate::limits::{
-    ANSWER_SMALL_BYTES_MAX, READS_MAX, REQUESTS_MAX, RESPONSES_KIB_MAX, TENANT_RESPONSES_KIB_MAX, WRITES_MAX,
-};
+use crate::limits::{READS_MAX, REQUESTS_MAX, WRITES_MAX};
 use crate::telemetry;
 
 /// The header in which clients of some protocols send their token.
@@ -56,6 +54,7 @@ const LOGGED_CHARS_MAX: usize = 256;
 
 /// Handles the requests of clients. Until the node is a member of a cluster, only probes get an answer.
 pub(crate) struct Edge {
+    hosts: AllowedHosts,
     cross_origin: CrossOrigin,
     node: Node,
     /// The headers that name the node and its cluster, once it is a member.
@@ -64,35 +63,22 @@ pub(crate) struct Edge {
     epoch: OnceLock<HeaderValue>,
     handlers: Vec<(Handler, WorkKind)>,
     context: Arc<EdgeContext>,
-    response_budget: ByteBudget,
     slow_log: SlowLog,
     error_log: LogLimiter,
-}
-
-/// A large response body with its part of the memory budget.
-struct LargeBody {
-    text: Bytes,
-    _permit: Permit,
-}
-
-impl AsRef<[u8]> for LargeBody {
-    fn as_ref(&self) -> &[u8] {
-        &self.text
-    }
 }
 
 impl Edge {
     pub(crate) fn new(
         handlers: Vec<Handler>,
         node: Node,
+        hosts: AllowedHosts,
         cross_origin: CrossOrigin,
         context: Arc<EdgeContext>,
         slow_log: SlowLog,
     ) -> Self {
-        let response_budget = ByteBudget::new(RESPONSES_KIB_MAX, TENANT_RESPONSES_KIB_MAX);
         let (member, epoch, error_log) = (OnceLock::new(), OnceLock::new(), LogLimiter::default());
         let handlers = handlers.into_iter().map(|handler| (handler, WorkKind::new())).collect();
-        Self { cross_origin, node, member, epoch, handlers, context, response_budget, slow_log, error_log }
+        Self { hosts, cross_origin, node, member, epoch, handlers, context, slow_log, error_log }
     }
 
     /// Opens all endpoints. Call this once, when the node is a member.
@@ -116,7 +102,7 @@ impl Edge {
         let table = &*self.context.table;
         let endpoint = table.find(request.method(), request.uri().path());
         let EndpointMatch { protocol, .. } = endpoint;
-        let token = self.need(&endpoint).and_then(|_| (protocol.credential)(request.headers(), request.uri()));
+        let token = need(&endpoint).and_then(|_| (protocol.credential)(request.headers(), request.uri()));
         remove_params(request.uri_mut(), protocol.secret_params);
         let (route, method) = (table.template(endpoint.route), EndpointTable::method(endpoint.route));
         let trace =
@@ -161,7 +147,7 @@ impl Edge {
                 let dispatch = |request| self.dispatch(request, token, &endpoint, connection, &active);
                 self.cross_origin.handle(request, dispatch).await
             };
-            let mut response = self.reserve_memory(response, write, &active).await;
+            let mut response = response_memory::hold(&self.node, response, write, &active).await;
             let mut refused_registration = None;
             if let Some(failure) = reply::failure_of(&mut response) {
                 let attempt = registration.take_if(|_| is_refusal(&failure));
@@ -291,26 +277,6 @@ impl Edge {
         }
     }
 
-    /// Counts a large response against the memory budget until the client has read it, however slowly it reads.
-    async fn reserve_memory(&self, response: Response, write: bool, active: &ActiveRequest) -> Response {
-        // A body without a length is a stream, which has its own limits.
-        if response.body().size_hint().exact().is_none_or(|bytes| bytes <= ANSWER_SMALL_BYTES_MAX) {
-            return response;
-        }
-        let (head, body) = response.into_parts();
-        let text = to_bytes(body, usize::MAX).await.expect("a body with a length is in memory");
-        // The node keeps some bodies anyway, such as the API document. They take no further memory.
-        if !text.is_unique() {
-            return Response::from_parts(head, text.into());
-        }
-        match self.response_budget.take(text.len(), active.tenant()) {
-            Some(permit) => Response::from_parts(head, Bytes::from_owner(LargeBody { text, _permit: permit }).into()),
-            // The write was applied, and its response is hardly larger than its request.
-            None if write => Response::from_parts(head, text.into()),
-            None => Failure::overloaded("large responses that clients read slowly").into_response(),
-        }
-    }
-
     /// Counts a response in the metrics, and logs it if it was slow.
     fn record(
         &self,
@@ -346,14 +312,6 @@ impl Edge {
         );
     }
 
-    /// What the caller of an endpoint must be allowed to do. `None` if the endpoint needs no token.
-    fn need(&self, endpoint: &EndpointMatch<'_>) -> Option<Need> {
-        match endpoint.access {
-            Access::Token(need) if self.node.requires_auth() => Some(need),
-            Access::Probe | Access::Open | Access::Token(_) => None,
-        }
-    }
-
     /// Adds the caller's identity to the request. Without it, no handler runs.
     async fn identify(
         &self,
@@ -361,11 +319,11 @@ impl Edge {
         token: Option<Zeroizing<String>>,
         endpoint: &EndpointMatch<'_>,
     ) -> Result<(), Failure> {
-        self.cross_origin.check(request, is_write(request.method()))?;
+        self.cross_origin.check(request, endpoint.access)?;
         if let Some(namespace) = &endpoint.namespace {
             apply_namespace(namespace, request)?;
         }
-        let need = self.need(endpoint);
+        let need = need(endpoint);
         let token = token.as_ref().map(|token| token.as_str());
         let certificate = request.extensions().get::<Arc<ClientCertificate>>().map(Arc::as_ref);
         let identity = self.node.identify(need, token, certificate, request.headers()).await?;
@@ -411,6 +369,12 @@ impl Edge {
         if self.member.get().is_none() && (endpoint.access, endpoint.load) != (Access::Probe, Load::Always) {
             let lacking = self.node.readiness().into_iter().filter(|check| !check.ok);
             return Failure::not_ready(lacking.map(|check| (check.name.to_owned(), check.detail))).into_response();
+        }
+        // Load balancers send any name with their probes.
+        if endpoint.access != Access::Probe
+            && let Err(failure) = self.hosts.check(&request, &self.node)
+        {
+            return failure.into_response();
         }
         // Writes that wait for a leader would keep all connections, and lookups must go on without a quorum.
         if matches!(endpoint.load, Load::Write | Load::Heartbeat)
@@ -465,6 +429,14 @@ impl Edge {
                 Failure::panicked().into_response()
             }
         }
+    }
+}
+
+/// What the caller of an endpoint must be allowed to do, if the cluster requires tokens.
+fn need(endpoint: &EndpointMatch<'_>) -> Option<Need> {
+    match endpoint.access {
+        Access::Token(need) => Some(need),
+        Access::Probe | Access::Open => None,
     }
 }
 
@@ -523,7 +495,8 @@ mod tests {
     fn edge() -> Edge {
         let (table, handlers) = EndpointTable::new(sample::protocols());
         let context = Arc::new(EdgeContext::new(String::new(), false, Arc::new(table)));
-        Edge::new(handlers, Node::default(), CrossOrigin::new(&[]), context, SlowLog::new(0))
+        let cross_origin = CrossOrigin::new(&[], &[]);
+        Edge::new(handlers, Node::default(), AllowedHosts::default(), cross_origin, context, SlowLog::new(0))
     }
 
     #[tokio::test]

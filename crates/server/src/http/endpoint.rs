@@ -4,7 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use axum::http::{HeaderMap, HeaderName, Uri};
 use rollcall_net::port::Port;
 use rollcall_node::{Load, Need, Node, RequiredReach, bearer};
 use rollcall_registry::{AccessRole, Verb};
@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
 use super::document::operations;
+use super::hosts::OwnHost;
 use super::reply::{ErrorBody, Failure};
 use super::routes::Routes;
 
@@ -40,9 +41,9 @@ pub(crate) struct Protocol {
     /// The protocol's own ports. The node binds them together with its own, so a port in use prevents the start.
     pub(crate) ports: Vec<Port<Node>>,
     pub(crate) background_tasks: Vec<BackgroundTask>,
-    /// Origins whose web pages may call this node from a browser.
-    pub(crate) origins: Vec<HeaderValue>,
-    /// Headers of this protocol's responses that such pages may read, in lower case.
+    /// Recognises the host names that this protocol gives the node. A node without `auth` answers to them too.
+    pub(crate) own_host: Option<OwnHost>,
+    /// Headers of this protocol's responses that web pages of `allowed_origins` may read, in lower case.
     pub(crate) exposed_headers: &'static [&'static str],
     /// Reads the token of a request. If clients send it in the query, `secret_params` must list the parameter.
     pub(crate) credential: fn(&HeaderMap, &Uri) -> Option<Zeroizing<String>>,
@@ -104,7 +105,7 @@ impl Default for Protocol {
             http_ports: Vec::new(),
             ports: Vec::new(),
             background_tasks: Vec::new(),
-            origins: Vec::new(),
+            own_host: None,
             exposed_headers: &[],
             credential: |headers, _| bearer(headers),
             secret_params: &[],

@@ -6,6 +6,17 @@ use serde_json::{Map, Value};
 /// How many faults an error names. A hostile body could contain one fault every few bytes.
 const FAULTS_MAX: usize = 100;
 
+/// How much of a path or a message a fault shows. Each fault can repeat a name that is as long as the body.
+const SHOWN_BYTES_MAX: usize = 4 << 10;
+
+/// A path or a message as a fault shows it.
+pub(crate) fn shown(text: String) -> String {
+    if text.len() <= SHOWN_BYTES_MAX {
+        return text;
+    }
+    format!("{}…", &text[..text.floor_char_boundary(SHOWN_BYTES_MAX - '…'.len_utf8())])
+}
+
 /// The faults found so far.
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
@@ -38,7 +49,7 @@ impl Faults {
             self.unnamed += 1;
             return;
         }
-        self.named.push(Fault { field: field.into(), message: message.into() });
+        self.named.push(Fault { field: shown(field.into()), message: shown(message.into()) });
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -19,12 +19,12 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt, stream};
 use hyper::body::Frame;
 use prost::Message;
-use rollcall_registry::TenantId;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
 use super::active_request::ActiveRequest;
-use super::byte_budget::{ByteBudget, Permit};
+use super::body_budget::{BodyAccount, TextLength, TextShare};
 use super::reply::Failure;
 use crate::limits::BODY_TIMEOUT;
 
@@ -32,6 +32,9 @@ const CONTENT_TYPE: &str = "application/grpc";
 
 /// Before each message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
+
+/// The most memory of a decoded field, apart from its text: an entry in a map of strings, while that map grows.
+const FIELD_BYTES: usize = 168;
 
 /// Whether the client calls a method by gRPC.
 pub(super) fn is_grpc(request: &Request<Body>) -> bool {
@@ -73,9 +76,9 @@ pub(crate) fn grpc_messages<M: Message + Default + 'static>(
         return Err(Failure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", detail));
     }
     let active = request.extensions().get::<ActiveRequest>().expect("the edge adds it to every request");
-    let (budget, tenant) = (active.body_budget().clone(), active.tenant());
+    let account = active.body_account();
     let body = request.into_body().into_data_stream();
-    let reader = MessageReader { body, buffer: BytesMut::new(), bytes_max, budget, tenant };
+    let reader = MessageReader { body, buffer: BytesMut::new(), bytes_max, account };
     Ok(stream::try_unfold(reader, |mut reader| async move {
         let message = reader.next::<M>().await;
         message.map(|message| message.map(|message| (message, reader)))
@@ -87,16 +90,29 @@ struct MessageReader {
     /// What has arrived after the last message. Empty while the client is idle, because most streams are.
     buffer: BytesMut,
     bytes_max: usize,
-    budget: ByteBudget,
-    tenant: Option<TenantId>,
+    account: BodyAccount,
+}
+
+/// The most memory that this message takes when it is decoded. That holds only while no message of a client has
+/// repeated fields below its top level.
+fn decoded_bytes(text: &[u8]) -> usize {
+    let (mut rest, mut fields) = (text, 0);
+    while let Ok((tag, wire_type)) = decode_key(&mut rest)
+        && skip_field(wire_type, tag, &mut rest, DecodeContext::default()).is_ok()
+    {
+        fields += 1;
+    }
+    fields * FIELD_BYTES + text.len()
 }
 
 impl MessageReader {
     async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
         let mut due = (!self.buffer.is_empty()).then(|| Instant::now() + BODY_TIMEOUT);
-        let mut permit: Option<Permit> = None;
+        let mut share = TextShare::Free;
         loop {
             if let Some(text) = self.take_message()? {
+                let reserving = self.account.reserve_tree(decoded_bytes(&text), Instant::now() + BODY_TIMEOUT);
+                let _permit = reserving.await.map_err(grpc_status)?;
                 let message = M::decode(text);
                 if self.buffer.is_empty() {
                     self.buffer = BytesMut::new();
@@ -117,18 +133,14 @@ impl MessageReader {
                 return if is_complete { Ok(None) } else { Err(Status::invalid_argument("a message broke off")) };
             };
             let chunk = chunk.map_err(|error| Status::cancelled(format!("the request broke off: {error}")))?;
+            let bytes = self.buffer.len() + chunk.len();
+            if !self.account.try_cover(&mut share, bytes) {
+                // As with any body by HTTP/2, waiting for its text would hold up the connection.
+                let length = TextLength::AtMost(PREFIX_BYTES + self.bytes_max);
+                share = self.account.reserve_text(bytes, length, Instant::now()).await.map_err(grpc_status)?;
+            }
             self.buffer.extend_from_slice(&chunk);
             due.get_or_insert_with(|| Instant::now() + BODY_TIMEOUT);
-            let has_room = match &mut permit {
-                Some(permit) => permit.grow(self.buffer.len()),
-                None => {
-                    permit = self.budget.take(self.buffer.len(), self.tenant.clone());
-                    permit.is_some()
-                }
-            };
-            if !has_room {
-                return Err(Status::unavailable("this node has too many request bodies in memory"));
-            }
         }
     }
 

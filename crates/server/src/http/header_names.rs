@@ -6,6 +6,8 @@ use rollcall_api::header as texts;
 
 pub(super) static CLUSTER: HeaderName = HeaderName::from_static(texts::CLUSTER);
 pub(super) static EPOCH: HeaderName = HeaderName::from_static(texts::EPOCH);
+pub(super) static FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
+pub(super) static FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 pub(super) static MEMBERS: HeaderName = HeaderName::from_static(texts::MEMBERS);
 pub(super) static NODE: HeaderName = HeaderName::from_static(texts::NODE);
 pub(super) static REQUEST_ID: HeaderName = HeaderName::from_static(texts::REQUEST_ID);

@@ -7,6 +7,7 @@ use rollcall_api::WriteOutcome;
 use rollcall_node::{Compacted, Error};
 use rollcall_registry::{
     AccessTokenRefusal, DefinitionRefusal, FederationRefusal, JoinTokenRefusal, Refusal, SignatureRefusal,
+    TenantRefusal,
 };
 use rollcall_replica::{BarrierError, DigestError, Objection, OperateError, SubmitError};
 
@@ -14,6 +15,9 @@ use super::reply::{Failure, RETRY_AFTER_MS};
 
 /// A quota becomes free only when an instance goes, so frequent retries do not help.
 const QUOTA_RETRY_AFTER: Duration = Duration::from_secs(10);
+
+const SECRET_IN_URL: &str = "must have no password and no key in a URL, because every reader of the registry gets it: \
+                             remove the secret, and give it to the callers in another way";
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
@@ -26,7 +30,9 @@ impl From<Error> for Failure {
             Error::Membership(error) => error.into(),
             Error::Unauthenticated { code, detail } => Self::new(StatusCode::UNAUTHORIZED, code, detail),
             Error::Forbidden(detail) => Self::new(StatusCode::FORBIDDEN, "forbidden", detail),
-            Error::UnknownTenant(_) => Self::new(StatusCode::FORBIDDEN, "unknown_tenant", detail),
+            Error::UnknownTenant { .. } => Self::new(StatusCode::FORBIDDEN, "unknown_tenant", detail),
+            Error::AuthStays(_) => Self::new(StatusCode::CONFLICT, "auth_stays", detail),
+            Error::SecretInUrl { field } => Self::fault(&field, SECRET_IN_URL),
             Error::QuotaExceeded { kind, limit, used, wait, detail } => {
                 Self::quota_exceeded(kind, limit, used, wait, detail)
             }
@@ -102,6 +108,7 @@ impl From<Refusal> for Failure {
                 AccessTokenRefusal::TooMany { .. } | AccessTokenRefusal::TooManyOfTenant { .. } => {
                     (StatusCode::CONFLICT, "too_many_tokens")
                 }
+                AccessTokenRefusal::LastAdministrator => (StatusCode::CONFLICT, "last_administrator"),
                 AccessTokenRefusal::BeyondGrant => (StatusCode::FORBIDDEN, "forbidden"),
                 // The protocol checks bounds first, and only a node asks for the first token.
                 AccessTokenRefusal::OutOfBounds | AccessTokenRefusal::NotFirst => {
@@ -117,11 +124,18 @@ impl From<Refusal> for Failure {
             }
             // The operator must remove another tenant's quota first.
             Refusal::TooManyQuotas { .. } => (StatusCode::CONFLICT, "too_many_quotas"),
+            Refusal::Tenant(TenantRefusal::TooMany { .. }) => (StatusCode::CONFLICT, "too_many_tenants"),
+            Refusal::Tenant(
+                TenantRefusal::IsDefault
+                | TenantRefusal::HasInstances
+                | TenantRefusal::HasTokens
+                | TenantRefusal::HasPeers,
+            ) => (StatusCode::CONFLICT, "tenant_in_use"),
         };
         let detail = match refusal {
             Refusal::RegisteredByOther => format!(
                 "{refusal}: the role `agent` may change what its token registered, and what it can see of the \
-                 services in its scope; the role `operator` may change all services of the tenant"
+                 services that its scope names; the role `operator` may change all services of the tenant"
             ),
             _ => refusal.to_string(),
         };

@@ -45,15 +45,15 @@ where
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
         let identity = parts.extensions.get::<Identity>().cloned();
-        Self::new(identity.expect("the edge identifies every caller"), parts, &Node::from_ref(state))
+        Self::new(identity.expect("the edge identifies every caller"), parts, &Node::from_ref(state)).await
     }
 }
 
 impl RequestCaller {
     /// For a protocol that identifies the caller itself.
-    pub(crate) fn new(identity: Identity, parts: &Parts, node: &Node) -> Result<Self, Failure> {
+    pub(crate) async fn new(identity: Identity, parts: &Parts, node: &Node) -> Result<Self, Failure> {
         let mut faults = Faults::default();
-        let named = if identity.determines_tenant() { Some(None) } else { tenant(&parts.headers, &mut faults) };
+        let named = tenant(&parts.headers, &mut faults);
         let timeout = timeout(&parts.headers, &mut faults);
         let (Some(tenant), Some(patience), true) = (named, timeout, faults.is_empty()) else {
             return Err(Failure::from_faults(faults));
@@ -72,7 +72,7 @@ impl RequestCaller {
             },
             request: active.request(),
         };
-        let caller = node.accept(identity, envelope)?;
+        let caller = node.accept_when_known(identity, envelope).await?;
         active.set_tenant(caller.tenant());
         Ok(Self(caller))
     }

@@ -18,8 +18,8 @@ use tracing::Level;
 use zeroize::Zeroizing;
 
 use super::{
-    Access, CrossOrigin, Edge, EdgeContext, Endpoint, EndpointTable, ErrorBody, Failure, PathParam, Protocol,
-    SlowLog, body_missing, read_text_body, routes,
+    Access, AllowedHosts, CrossOrigin, Edge, EdgeContext, Endpoint, EndpointTable, ErrorBody, Failure, PathParam,
+    Protocol, SlowLog, body_missing, read_text_body, routes,
 };
 
 const BODY_BYTES_MAX: usize = 8;
@@ -92,7 +92,8 @@ fn edge(node: Node) -> Edge {
     all.push(text_protocol());
     let (table, handlers) = EndpointTable::new(all);
     let context = EdgeContext::new(String::new(), false, Arc::new(table));
-    let edge = Edge::new(handlers, node, CrossOrigin::new(&[]), Arc::new(context), SlowLog::new(0));
+    let cross_origin = CrossOrigin::new(&[], &[]);
+    let edge = Edge::new(handlers, node, AllowedHosts::default(), cross_origin, Arc::new(context), SlowLog::new(0));
     edge.open(1, ClusterId(1));
     edge
 }
@@ -226,10 +227,10 @@ async fn token_in_the_query_reaches_only_the_credential_function() {
     let _here = tracing::subscriber::set_default(subscriber);
     let path = "/v1/probe/check/a?token=secret-1&b=c";
     assert_eq!(get(&edge(Node::default()), path).await, (200, "a /v1/probe/check/a?b=c".to_owned()));
-    // Only this node reads tokens. It has no registry yet to check them.
+    // This node has no registry yet to check the token.
     let node = Node::new(NodeConfig { auth: true, ..NodeConfig::default() }).unwrap();
     assert_eq!(get(&edge(node), path).await.0, 500);
-    assert_eq!(*TOKENS.lock().unwrap(), ["secret-1"]);
+    assert_eq!(*TOKENS.lock().unwrap(), ["secret-1"; 2]);
     let log = std::fs::read_to_string(log.path()).unwrap();
     assert!(log.contains("/v1/probe/check/a") && !log.contains("secret-1"), "{log}");
 }

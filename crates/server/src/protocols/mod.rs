@@ -41,8 +41,8 @@ macro_rules! protocols {
             }
 
             /// See [`SettingRules::unused`].
-            pub(crate) fn unused(&self, common: &CommonSettings) -> Vec<(&'static str, &'static str)> {
-                [$(self.$name.unused(common)),+].concat()
+            pub(crate) fn unused(&self) -> Vec<(&'static str, &'static str)> {
+                [$(self.$name.unused()),+].concat()
             }
         }
 
@@ -179,7 +179,7 @@ pub(crate) trait SettingRules {
     }
 
     /// Returns each key that has no effect, with the setting that it needs.
-    fn unused(&self, _: &CommonSettings) -> Vec<(&'static str, &'static str)> {
+    fn unused(&self) -> Vec<(&'static str, &'static str)> {
         Vec::new()
     }
 }

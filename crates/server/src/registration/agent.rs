@@ -122,9 +122,21 @@ pub(crate) fn a2a_card_url(base: &str, id: &str) -> String {
 
 /// Removes capabilities whose name an earlier one has. A card can have a skill twice, and the registry allows each
 /// capability once.
+///
+/// Each skill repeats the modes of its card. So this stops as soon as [`pack_card`] is sure to refuse the result.
 pub(crate) fn distinct_capabilities(capabilities: impl IntoIterator<Item = Capability>) -> Box<[Capability]> {
-    let mut seen = std::collections::HashSet::new();
-    capabilities.into_iter().filter(|capability| seen.insert(capability.name.clone())).collect()
+    let (mut seen, mut bytes) = (std::collections::HashSet::new(), 0);
+    let distinct = capabilities.into_iter().filter(|capability| seen.insert(capability.name.clone()));
+    let needed = distinct.take_while(|capability| {
+        let may_fit = bytes <= CARD_PACKED_BYTES_MAX;
+        bytes += capability.detail.as_ref().map_or(0, |detail| detail.0.len());
+        may_fit
+    });
+    needed.collect()
+}
+
+pub(super) fn card_too_large(detail: String) -> Failure {
+    Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "card_too_large", detail)
 }
 
 /// Packs the registration that a card has become. It holds the card and also its skills, so it can be much larger.
@@ -132,11 +144,10 @@ pub(crate) fn pack_card(registration: &Registration) -> Result<PackedRegistratio
     let packed = registration.pack();
     let bytes = packed.bytes();
     if bytes > CARD_PACKED_BYTES_MAX {
-        let detail = format!(
-            "the card takes {bytes} bytes with its skills, at most {CARD_PACKED_BYTES_MAX} are allowed: shorten \
-             schemas or examples"
-        );
-        return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "card_too_large", detail));
+        return Err(card_too_large(format!(
+            "the card takes at least {bytes} bytes with its skills, at most {CARD_PACKED_BYTES_MAX} are allowed: \
+             shorten schemas or examples"
+        )));
     }
     Ok(packed)
 }

@@ -3,6 +3,7 @@
 //! A card may be of either generation of A2A: 1.0 lists `supportedInterfaces`, and 0.3 has its `url` at the top. Many
 //! agents write both into one card. Then the new members count.
 
+use rollcall_agents::{DOCUMENT_VALUES_MAX, is_huge_document};
 use rollcall_api::{CapabilityDetail, Fault};
 use rollcall_registry::ids::check_name;
 use rollcall_registry::registration::{Capability, Extras};
@@ -11,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use url::{Host, Url};
 
-use super::agent::{a2a_document, distinct_capabilities, key};
+use super::agent::{a2a_document, card_too_large, distinct_capabilities, key};
 use super::card_types;
 use super::terms::Terms;
 use super::{CAPABILITIES_MAX, RegistrationLimits, URL_BYTES_MAX, check_url, distinct, json_text, name_rule};
@@ -98,6 +99,11 @@ pub(crate) struct Card<'t> {
 impl<'t> Card<'t> {
     pub(crate) fn parse(text: &'t [u8], limits: RegistrationLimits) -> Result<Self, Failure> {
         let text = strip_bom(text);
+        if is_huge_document(text) {
+            return Err(card_too_large(format!(
+                "the card has more than {DOCUMENT_VALUES_MAX} JSON names and values"
+            )));
+        }
         Self::check(text, parse_json(text, LEVELS_MAX)?, limits)
     }
 

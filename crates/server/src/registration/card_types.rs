@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::http::{Faults, kind_of};
+use crate::http::{Faults, kind_of, shown};
 
 /// The type of a JSON value. `null` counts as a missing member.
 enum Type {
@@ -89,7 +89,7 @@ pub(super) fn check(card: &mut Value, faults: &mut Faults) {
 
 impl Type {
     fn check(&self, path: &str, value: &mut Value, faults: &mut Faults) {
-        let inner = |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
+        let inner = |name: &str| shown(if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") });
         match (self, value) {
             (Text, Value::String(_)) | (Flag, Value::Bool(_)) => {}
             (List(item), Value::Array(items)) => {

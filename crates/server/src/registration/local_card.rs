@@ -4,6 +4,8 @@ use rollcall_agents::{FoundCard, agent_address, card_content};
 use serde_json::Value;
 use url::{Host, Position, Url};
 
+use crate::limits::CARD_PACKED_BYTES_MAX;
+
 const INTERFACES: [&str; 2] = ["supportedInterfaces", "additionalInterfaces"];
 
 pub(super) fn is_local(url: &Url) -> bool {
@@ -36,9 +38,13 @@ pub(super) fn relocated(found: &FoundCard) -> Option<Vec<u8>> {
 
 /// The card with the address of `place`, at which it is served, in place of local ones.
 pub(super) fn moved_to(mut card: Value, place: &Url) -> Option<String> {
-    let mut http_port = None;
+    let (mut http_port, mut moved_bytes) = (None, 0);
     let mut relocate = |interface: &mut Value| {
-        if let Some(url) = interface["url"].as_str().and_then(|url| moved(url, place, &mut http_port)) {
+        // Each of many interfaces would repeat a long address, in a card that is too large to be registered anyway.
+        if moved_bytes <= CARD_PACKED_BYTES_MAX
+            && let Some(url) = interface["url"].as_str().and_then(|url| moved(url, place, &mut http_port))
+        {
+            moved_bytes += url.len();
             interface["url"] = url.into();
         }
     };

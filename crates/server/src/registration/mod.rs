@@ -34,7 +34,7 @@ use crate::http::{Faults, Fields, object};
 use crate::limits::{BATCH_BYTES_MAX, BODY_BYTES_MAX};
 
 pub(crate) use json_writer::{JsonWriter, TimestampWriter};
-pub(crate) use render::{registration_json, write_registration};
+pub(crate) use render::{registration_json, write_part_of_registration, write_registration};
 pub(crate) use server_name::Namespace;
 pub(crate) use translate::{json_text, metadata_in, protocol_of_url, to_registry};
 use url::UrlRule;

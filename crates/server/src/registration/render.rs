@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
 use rollcall_api::json::RESERVED_NAME;
-use rollcall_registry::{Coordinates, Instance, MetadataValue};
+use rollcall_registry::{Coordinates, Instance, MetadataValue, Pair, RegistrationView};
 
 use super::JsonWriter;
 
@@ -14,7 +14,8 @@ const MEMBER_NAMES_BYTES: usize = 1_024;
 /// Returns the registration as one object.
 pub(crate) fn registration_json(instance: &Instance) -> Vec<u8> {
     let mut text = Vec::with_capacity(instance.registration.bytes() + MEMBER_NAMES_BYTES);
-    write_members(&mut JsonWriter(&mut text), instance);
+    let registration = instance.registration();
+    write_members(&mut JsonWriter(&mut text), instance, registration, instance.metadata_over(registration));
     text.push(b'}');
     text
 }
@@ -29,19 +30,34 @@ enum LocalityValue<'a> {
 /// Most Rust programs cannot read a list in which any object begins with
 /// [`RESERVED_NAME`]. So that name gets `_` for its `$`.
 pub(crate) fn write_registration(json: &mut JsonWriter<'_>, instance: &Instance) {
+    let registration = instance.registration();
+    write_part_of_registration(json, instance, registration, instance.metadata_over(registration));
+}
+
+/// Like [`write_registration`], with only these members and this metadata.
+pub(crate) fn write_part_of_registration<'a>(
+    json: &mut JsonWriter<'_>,
+    instance: &Instance,
+    registration: RegistrationView<'a>,
+    metadata: impl Iterator<Item = Pair<'a>>,
+) {
     // Inside a string, the quotes would be escaped.
     static RESERVED: LazyLock<Finder<'static>> =
         LazyLock::new(|| Finder::new(&format!(r#"{{"{RESERVED_NAME}""#)).into_owned());
     let mut at = json.0.len();
-    write_members(json, instance);
+    write_members(json, instance, registration, metadata);
     while let Some(found) = RESERVED.find(&json.0[at..]) {
         at += found + r#"{""#.len();
         json.0[at] = b'_';
     }
 }
 
-fn write_members(json: &mut JsonWriter<'_>, instance: &Instance) {
-    let registration = instance.registration();
+fn write_members<'a>(
+    json: &mut JsonWriter<'_>,
+    instance: &Instance,
+    registration: RegistrationView<'a>,
+    metadata: impl Iterator<Item = Pair<'a>>,
+) {
     let extras = registration.extras;
     json.raw(r#"{"id":"#).text(registration.id);
     json.raw(r#","tenant":"#).text(instance.tenant.as_str());
@@ -63,7 +79,7 @@ fn write_members(json: &mut JsonWriter<'_>, instance: &Instance) {
     });
     json.raw(r#"],"consumed_events":"#).texts(registration.consumed_events);
     json.raw(r#","produced_events":"#).texts(registration.produced_events);
-    json.raw(r#","metadata":{"#).items(instance.metadata_over(registration), |json, (key, value)| {
+    json.raw(r#","metadata":{"#).items(metadata, |json, (key, value)| {
         json.text(key).raw(":");
         match value {
             MetadataValue::Text(text) => json.text(text),

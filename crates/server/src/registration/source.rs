@@ -22,7 +22,8 @@ use rollcall_node::checks::{
 use rollcall_node::{Caller, Error, Node};
 use rollcall_registry::checks::SOURCE_CHECK;
 use rollcall_registry::{
-    Instance, KeySource, Metadata, PackedRegistration, Refusal, Registered, Registration, ServiceName,
+    Instance, KeySource, Kind, Metadata, PackedRegistration, Refusal, Registered, Registration, ServiceName,
+    url_without_secrets,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -51,6 +52,9 @@ const RECIPE_BYTES_MAX: usize = 2_048;
 
 /// What a node has too many of if a fetch gets no room.
 const FETCHES: &str = "reads of agents in progress";
+
+const KEY_IN_QUERY: &str = "must have no key in its query, because every reader of the registry gets the URL: give the \
+                            key in `headers` of POST /api/sources, or by `rollcall register --header`";
 
 /// For log lines that clients cause.
 static LOG_LIMITER: LazyLock<LogLimiter> = LazyLock::new(LogLimiter::default);
@@ -196,10 +200,13 @@ impl ByAddress {
         Ok((registration.clone(), node.register_with_source(by, registration, source, self.headers).await?))
     }
 
-    /// Every reader gets the URL, so its password becomes a header.
+    /// Every reader gets the URL, so its password becomes a header. Only the client knows the header for a key.
     fn admit_headers(&mut self, node: &Node) -> Result<(), Failure> {
         let fault = |message: String| Failure::fault(self.member, message);
         take_credentials(&mut self.url, &mut self.headers).map_err(|error| fault(error.to_string()))?;
+        if url_without_secrets(self.url.as_str(), Kind::Agent).is_some() {
+            return Err(fault(KEY_IN_QUERY.to_owned()));
+        }
         if self.headers.is_empty() {
             return Ok(());
         }
@@ -387,7 +394,7 @@ impl Reader {
             return Ok(unchanged);
         }
         let (before, limits) = (before.to_owned(), self.limits);
-        let terms = Terms::of(&instance.registration().to_registration());
+        let terms = Terms::of(&instance.registration.stored_view().to_registration());
         let parsing = reading.parse(before.len() + found.text.len(), move || {
             let text = recipe.card_text(found);
             if agents::card_content(before.as_bytes()) == agents::card_content(&text) {
@@ -426,7 +433,7 @@ impl Reader {
         let Some(server) = self.sessions.check(&visit).await.map_err(request_error)? else {
             return Ok(instance.registration.clone());
         };
-        let (mut registration, limits) = (instance.registration().to_registration(), self.limits);
+        let (mut registration, limits) = (instance.registration.stored_view().to_registration(), self.limits);
         if recipe.content == Content::Server {
             let terms = Terms::of(&registration);
             registration = recipe.complete(tools::registration(&server, url, &terms, limits), limits);

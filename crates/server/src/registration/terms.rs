@@ -31,7 +31,7 @@ impl Terms {
             id: None,
             ttl_ms: limits.ttl_ms_default,
             reap_after_ms: None,
-            visibility: Visibility::Public,
+            visibility: Visibility::DEFAULT,
             weight: 1,
             region: None,
             zone: None,

@@ -2,7 +2,7 @@
 
 use reqwest::Url;
 use rmcp::model::ToolAnnotations;
-use rollcall_agents::{McpServer, is_huge_tool, service_name};
+use rollcall_agents::{McpServer, is_huge_document, service_name};
 use rollcall_api::CapabilityDetail;
 use rollcall_registry::registration::Capability;
 use rollcall_registry::{Kind, Metadata, MetadataValue, Registration, ServiceName};
@@ -87,7 +87,7 @@ struct Summary {
 
 /// Also returns whether the capability has the tool's schemas.
 fn parse_tool(tool: &str) -> Option<(CapabilityDetail, bool)> {
-    let is_huge = is_huge_tool(tool);
+    let is_huge = is_huge_document(tool.as_bytes());
     let tool = match is_huge {
         true => serde_json::from_str::<Summary>(tool).and_then(serde_json::to_value).ok(),
         // In a registration, a capability is two levels deep.

@@ -25,7 +25,7 @@ pub(crate) fn to_registry(
         name: ServiceName::parse(&request.name).expect("a parsed request has a valid name"),
         kind,
         protocol,
-        visibility: request.visibility.map_or(Visibility::Private, visibility_in),
+        visibility: request.visibility.map_or(Visibility::DEFAULT, visibility_in),
         weight: request.weight.unwrap_or(1),
         ttl_ms: request.ttl_ms.unwrap_or(limits.ttl_ms_default),
         reap_after_ms: request.reap_after_ms.unwrap_or(0),

@@ -6,8 +6,10 @@
 //!
 //! The text equals what `serde_json` makes of the types in [`rollcall_api`]. The tests check that.
 
+mod list;
 mod registered;
 pub(crate) mod search;
+mod short;
 #[cfg(test)]
 mod tests;
 
@@ -21,7 +23,7 @@ use quick_cache::sync::Cache;
 use rollcall_api::{FederatedAnswer, FederatedSource, InstanceCheck};
 pub use rollcall_node::Moment;
 use rollcall_node::checks::InstanceDetails;
-use rollcall_node::{RefreshResult, pause, rfc3339, to_api_orders};
+use rollcall_node::{RefreshResult, make_room, pause, rfc3339, to_api_orders};
 use rollcall_registry::{
     ClusterTime, Epoch, ForeignOrigin as Origin, HeartbeatOutcome, Instance, InstanceId, InstanceView, Page,
     Registered, Revision, Score, StatusStart, WallTime,
@@ -30,13 +32,20 @@ use serde::Serialize;
 
 use crate::limits::RENDERED_BYTES_MAX;
 use crate::registration::{JsonWriter, TimestampWriter, write_registration};
+pub(crate) use list::{list_object, write_json, write_list};
 pub(crate) use registered::registered_response;
 
 /// What an object takes in the cache besides its text: its entry, and the allocator's overhead.
-const ENTRY_BYTES: usize = 96;
+const ENTRY_BYTES: usize = 112;
 
 /// The usual size of an object, for estimates.
 const USUAL_BYTES: usize = 1_024;
+
+/// What the names of members, the lease and a rank add to the registered texts of an object.
+const MEMBERS_BYTES: usize = 768;
+
+/// Larger instances consist mostly of JSON that is only copied. The cache would save little, and hold each one twice.
+const CACHED_BYTES_MAX: usize = 16 << 10;
 
 /// A page may pause after each so many bytes. A cached object takes hardly longer than a look at the clock.
 const PAUSE_BYTES: usize = 64 << 10;
@@ -48,6 +57,8 @@ struct Rendered {
     /// Where the remaining time belongs. The time of the last heartbeat belongs at the end.
     split: u32,
     ttl_ms: u32,
+    /// Views of one revision can differ in this, because the history forgets when a status began.
+    status_since: Option<StatusStart>,
 }
 
 /// Each visible change has its own revision. So within an epoch, a revision identifies one state of one instance.
@@ -102,9 +113,9 @@ impl Renderer {
     /// Returns an instance from the cache. At the second request, adds it first. At the first, returns `None`. All
     /// instances in the cache have the start of their status, so it has none without.
     fn cached(&self, epoch: Epoch, view: &InstanceView, clock: &mut TimestampWriter) -> Option<Rendered> {
-        view.status_since?;
+        view.status_since.filter(|_| view.instance.bytes() <= CACHED_BYTES_MAX)?;
         let key = (epoch, view.instance.revision);
-        self.rendered.get(&key).or_else(|| {
+        self.rendered.get(&key).filter(|rendered| rendered.status_since == view.status_since).or_else(|| {
             let revision = view.instance.revision.0;
             let slot = &self.seen[revision as usize % SEEN_MAX];
             let last = slot.load(Ordering::Relaxed);
@@ -156,7 +167,10 @@ impl Rendering<'_> {
         out: &mut Vec<u8>,
     ) {
         match origin {
-            Some(origin) => self.write_foreign(view, origin, out),
+            Some(origin) => {
+                write_registration(&mut JsonWriter(out), &view.instance);
+                self.write_foreign_state(view, origin, out);
+            }
             None => self.write_own(view, out),
         }
         if let Some(score) = score {
@@ -182,6 +196,12 @@ impl Rendering<'_> {
 
     /// Appends an instance that is requested for the first time, or whose state never was in the registry.
     fn write_uncached(&mut self, view: &InstanceView, checks: Option<&[InstanceCheck]>, out: &mut Vec<u8>) {
+        write_registration(&mut JsonWriter(out), &view.instance);
+        self.write_own_state(view, checks, out);
+    }
+
+    /// Appends what follows the registration of an instance of this registry.
+    fn write_own_state(&mut self, view: &InstanceView, checks: Option<&[InstanceCheck]>, out: &mut Vec<u8>) {
         write_until_remaining_time(&mut JsonWriter(out), view, checks, &mut self.clock);
         self.write_remaining_time(view, out);
         write_until_heartbeat_time(&mut JsonWriter(out), &view.instance, &mut self.clock);
@@ -211,9 +231,9 @@ impl Rendering<'_> {
         JsonWriter(out).raw("\"}");
     }
 
-    /// Appends an instance of another cluster. It has no lease here: the remaining time says how long the copy is
-    /// valid.
-    fn write_foreign(&mut self, view: &InstanceView, origin: &Origin, out: &mut Vec<u8>) {
+    /// Appends what follows the registration of an instance of another cluster. It has no lease here: the remaining
+    /// time says how long the copy is valid.
+    fn write_foreign_state(&mut self, view: &InstanceView, origin: &Origin, out: &mut Vec<u8>) {
         write_until_remaining_time(&mut JsonWriter(out), view, None, &mut self.clock);
         self.write_remaining_time(view, out);
         write_until_heartbeat_time(&mut JsonWriter(out), &view.instance, &mut self.clock);
@@ -252,9 +272,11 @@ impl Rendering<'_> {
         origins: &[Option<Origin>],
         bytes_max: usize,
     ) -> (Vec<u8>, usize) {
-        let mut text = Vec::with_capacity(USUAL_BYTES);
+        let mut text = Vec::new();
+        make_room(&mut text, page_bytes(found.iter().map(object_bytes), bytes_max)).await;
         JsonWriter(&mut text).raw(r#"{"services":["#);
         for (n, view) in found.iter().enumerate() {
+            make_room(&mut text, object_bytes(view)).await;
             let before = text.len();
             if n > 0 {
                 text.push(b',');
@@ -264,16 +286,23 @@ impl Rendering<'_> {
                 text.truncate(before);
                 return (text, n);
             }
-            if n == 0 {
-                // Instances that match the same filter usually have similar sizes.
-                text.reserve((text.len() * found.len()).min(bytes_max) + USUAL_BYTES);
-            }
             if text.len() / PAUSE_BYTES > before / PAUSE_BYTES {
                 pause().await;
             }
         }
         (text, found.len())
     }
+}
+
+/// The memory for an instance's object. It is enough unless many characters need an escape.
+pub(crate) fn object_bytes(view: &InstanceView) -> usize {
+    view.instance.bytes() + MEMBERS_BYTES
+}
+
+/// The memory for a page with entries of these sizes, which ends with the first entry beyond `bytes_max`.
+pub(crate) fn page_bytes(entries: impl Iterator<Item = usize>, bytes_max: usize) -> usize {
+    let (sum, largest) = entries.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
+    sum.min(bytes_max.saturating_add(largest)) + USUAL_BYTES
 }
 
 /// Returns the response to a heartbeat for one instance, which the node sends at `now`.
@@ -350,14 +379,15 @@ impl Rendered {
         let instance = &*view.instance;
         let mut text = Vec::with_capacity(instance.registration.bytes() + USUAL_BYTES);
         let mut json = JsonWriter(&mut text);
+        write_registration(&mut json, instance);
         write_until_remaining_time(&mut json, view, None, clock);
         let split = u32::try_from(json.0.len()).expect("an object is some tens of kilobytes");
         write_until_heartbeat_time(&mut json, instance, clock);
-        Self { text: text.into(), split, ttl_ms: instance.registration.ttl_ms() }
+        Self { text: text.into(), split, ttl_ms: instance.registration.ttl_ms(), status_since: view.status_since }
     }
 }
 
-/// Writes the object from its opening brace to the remaining time of the lease. `checks` are the instance's named
+/// Writes the object from after the registration to the remaining time of the lease. `checks` are the instance's named
 /// checks with their details, if the answer has those.
 fn write_until_remaining_time(
     json: &mut JsonWriter<'_>,
@@ -366,7 +396,6 @@ fn write_until_remaining_time(
     clock: &mut TimestampWriter,
 ) {
     let instance = &*view.instance;
-    write_registration(json, instance);
     json.raw(r#","status":"#).text(instance.status().as_str());
     if instance.is_suspect() {
         json.raw(r#","suspect":true"#);

@@ -420,7 +420,7 @@ fn registrations_are_returned_unchanged() {
 #[test]
 fn defaults_are_shown() {
     let object = object(&view_of(json!({"id": "i", "name": "n", "url": "wss://a"})), now());
-    for (member, value) in [("type", "service"), ("protocol", "ws"), ("visibility", "private")] {
+    for (member, value) in [("type", "service"), ("protocol", "ws"), ("visibility", "internal")] {
         assert_eq!(object[member], value, "{member}");
     }
     assert_eq!((&object["weight"], &object["ttl_ms"]), (&json!(1), &json!(30_000)));
@@ -464,6 +464,17 @@ fn cache_distinguishes_revisions_and_epochs() {
     for (view, moment) in all.into_iter().cycle().take(3 * all.len()) {
         let expected = serde_json::to_string(&service_object(view, moment)).unwrap();
         assert_eq!(written(&renderer, view, moment), expected);
+    }
+}
+
+/// A snapshot that is sent in parts is written several times, and cut by the number of bytes.
+#[test]
+fn text_of_a_view_does_not_depend_on_the_view_that_filled_the_cache() {
+    let (renderer, exact) = (Renderer::default(), view_of(json!({"id": "i", "name": "n", "url": "http://a"})));
+    let status_since = Some(StatusStart { at: WallTime(1_700_000_000_500), or_earlier: true });
+    let vague = InstanceView { status_since, ..exact.clone() };
+    for view in [&exact, &exact, &vague, &vague, &exact] {
+        assert_eq!(written(&renderer, view, now()), serde_json::to_string(&service_object(view, now())).unwrap());
     }
 }
 

@@ -4,6 +4,7 @@
 mod bounds;
 mod duration_flag;
 mod renamed;
+mod sites;
 mod value;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,8 @@ use clap::{Arg, value_parser};
 pub(crate) use bounds::{Bounds, address, addresses, domain, minute_or_longer, node_name, reachable, zero_or};
 pub use duration_flag::DurationFlag;
 pub use renamed::{RENAMED, why_unknown};
+pub(crate) use sites::is_host_name;
+pub use sites::{HostPattern, Origin};
 pub use value::{ArgParser, Value, from_variable};
 pub(crate) use value::{KnownWords, parse_default, trimmed, word_values};
 

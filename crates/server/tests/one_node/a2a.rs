@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::agent::{Agent, Behavior};
 use crate::auth::{ask, make_token, start_with_auth};
+use crate::hosts::allowing_hosts;
 use crate::node::{Answer, Node, answer};
 
 /// A card of the newer generation. Its blanks, its long number and its unknown members must stay as they are.
@@ -82,7 +83,7 @@ async fn a2a_card_becomes_a_registration() {
         ("type", json!("agent")),
         ("version", json!("1.2.0")),
         ("url", json!("http://10.0.0.7:9000/")),
-        ("visibility", json!("public")),
+        ("visibility", json!("internal")),
         ("tags", json!(["language"])),
         ("weight", json!(3)),
         ("locality", json!({"region": "eu"})),
@@ -115,7 +116,7 @@ async fn a2a_card_becomes_a_registration() {
 
 #[tokio::test]
 async fn card_url_leads_to_the_tenant_and_through_the_proxy() {
-    let node = Node::start().await;
+    let node = Node::start_with(allowing_hosts("agents.example.com")).await;
     let register = |path: &str, headers: &[(&str, &str)]| {
         let request = node.request(Method::POST, path).body(HANS);
         answer(headers.iter().fold(request, |request, (name, value)| request.header(*name, *value)))

@@ -25,7 +25,7 @@ async fn populated() -> Node {
         "name": "Hans", "description": "Translates letters", "version": "1.2.0", "url": "http://hans",
         "skills": [{"id": "translate", "tags": ["language"], "examples": examples}],
     });
-    assert_eq!(node.post("/a2a/agents?id=hans", &hans).await.status, 201);
+    assert_eq!(node.post("/a2a/agents?id=hans&visibility=public", &hans).await.status, 201);
     for body in [
         json!({
             "id": "lingua", "name": "lingua", "type": "tool", "url": "http://lingua/mcp", "visibility": "public",

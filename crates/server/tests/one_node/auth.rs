@@ -31,8 +31,19 @@ pub(crate) async fn post(node: &Node, token: &str, path: &str, body: &Value) -> 
     answer(node.request(Method::POST, path).bearer_auth(token).json(body)).await
 }
 
-/// Makes a token with these properties.
-pub(crate) async fn make_token(node: &Node, admin: &str, properties: Value) -> String {
+pub(crate) async fn create_tenant(node: &Node, admin: &str, tenant: Value) {
+    let created = post(node, admin, "/api/tenants", &tenant).await;
+    assert_eq!(created.status, 200, "{created:?}");
+}
+
+/// Makes a token with these properties, and its tenant. An agent whose services they do not name gets all.
+pub(crate) async fn make_token(node: &Node, admin: &str, mut properties: Value) -> String {
+    if let Some(name) = properties["tenant"].as_str().filter(|name| !["*", "default"].contains(name)) {
+        create_tenant(node, admin, json!({ "name": name })).await;
+    }
+    if properties["role"] == "agent" && properties["services"].is_null() && properties["exact_services"].is_null() {
+        properties["services"] = json!(["*"]);
+    }
     let made = post(node, admin, "/api/tokens", &properties).await;
     assert_eq!(made.status, 201, "{made:?}");
     assert_eq!(made.header("cache-control"), "no-store");
@@ -241,8 +252,11 @@ async fn administrator_of_all_tenants_manages_tokens_without_the_default_tenant(
     assert_eq!(ask(&node, &admin, Method::DELETE, &format!("/api/tokens/{}", id_of(&agent))).await.status, 200);
 
     assert_refused(&get(&node, &admin, "/api/services").await, 403, "unknown_tenant");
-    let stranger = make_token(&node, &admin, json!({ "role": "admin", "tenant": "other" })).await;
-    assert_refused(&get(&node, &stranger, "/api/tokens").await, 403, "unknown_tenant");
+    for (path, body) in
+        [("/api/tokens", json!({ "role": "admin", "tenant": "other" })), ("/api/tenants", json!({ "name": "other" }))]
+    {
+        assert_refused(&post(&node, &admin, path, &body).await, 403, "unknown_tenant");
+    }
 }
 
 #[tokio::test]
@@ -364,22 +378,6 @@ async fn operator_token_directs_its_own_tenant() {
     assert_refused(&put(&scoped, "/api/services/nobody/drain", json!({})).await, 403, "forbidden");
     assert_refused(&put(&scoped, "/api/trust/us", json!({ "trust": 9 })).await, 403, "forbidden");
     assert_refused(&put(&scoped, "/api/ranking", weights).await, 403, "forbidden");
-}
-
-#[tokio::test]
-async fn node_without_auth_warns_only_while_a_token_is_valid() {
-    let node = Node::start().await;
-    let warns = async || {
-        let warnings = node.get("/readyz?verbose").await.body["warnings"].clone();
-        warnings.as_array().into_iter().flatten().any(|warning| warning["name"] == "auth_off")
-    };
-    assert!(!warns().await, "the cluster has no token");
-    let made = node.post("/api/tokens", &json!({ "role": "reader" })).await;
-    assert_eq!(made.status, 201, "{made:?}");
-    assert!(warns().await);
-    let id = id_of(made.body["token"].as_str().expect("a token"));
-    assert_eq!(node.delete(&format!("/api/tokens/{id}")).await.status, 200);
-    assert!(!warns().await, "the only token is revoked");
 }
 
 #[tokio::test]

@@ -68,6 +68,10 @@ fn rule(more: Value) -> Value {
     merged(rule, more)
 }
 
+fn issuer_and_audience() -> Settings {
+    Settings { jwt_issuer: Some(ISS.into()), jwt_audience: Some("rollcall".into()), ..Settings::default() }
+}
+
 fn service(name: &str) -> Value {
     json!({"id": name, "name": name, "url": "http://127.0.0.1:1", "ttl_ms": 600_000})
 }
@@ -134,7 +138,7 @@ async fn issuers_share_no_identity_and_a_removal_ends_logins_and_streams() {
     let signers = [("a", Signer::new()), ("b", Signer::rsa(Algorithm::PS256))];
     for (name, signer) in &signers {
         set(&node, &admin, &format!("issuers/{name}"), signer.issuer()).await;
-        set(&node, &admin, &format!("binding-rules/{name}"), rule(json!({"issuer": name, "services": []}))).await;
+        set(&node, &admin, &format!("binding-rules/{name}"), rule(json!({"issuer": name, "services": ["*"]}))).await;
     }
     let [a, b] = signers.map(|(_, signer)| signer.token(json!({})));
     let private =
@@ -220,7 +224,7 @@ async fn key_verifies_the_algorithms_of_its_type_unless_use_or_alg_forbid_it() {
     let p384 = Signer(EncodingKey::from_ec_der(&pair.serialize_der()), ES384);
     let pem = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&pem, pair.public_key_pem()).unwrap();
-    let settings = Settings { jwt_public_key_file: Some(pem.path().into()), ..Settings::default() };
+    let settings = Settings { jwt_public_key_file: Some(pem.path().into()), ..issuer_and_audience() };
     let (node, admin) = start_with_auth_and(settings).await;
     assert_eq!(get(&node, &p384.token(json!({"tenant_id": "shop"})), "/api/whoami").await.status, 200);
 
@@ -286,9 +290,38 @@ async fn only_an_unlimited_administrator_manages_rules_and_faults_are_named() {
 }
 
 #[tokio::test]
+async fn rule_is_refused_unless_it_has_a_condition_or_admits_all_on_purpose() {
+    let ((node, admin), signer) = (start_with_auth().await, Signer::new());
+    set(&node, &admin, "issuers/k8s", signer.issuer()).await;
+    let for_tokens = |conditions: Value| rule(json!({"tenant": "*", "role": "admin", "match": conditions}));
+    let for_certificates =
+        |conditions: Value| json!({"certificate": true, "tenant": "shop", "role": "agent", "match": conditions});
+    for (refused, step) in [
+        (for_tokens(json!({})), "--match 'sub=*'"),
+        (for_tokens(json!({"iss": ISS, "/aud": "rollcall", "ref": "${ref}", "email": "*"})), "--match 'sub=*'"),
+        (for_tokens(json!({"repository": "*/*"})), "--match 'sub=*'"),
+        (for_tokens(json!({"repository": "${owner}/${name}"})), "--match 'sub=*'"),
+        (rule(json!({"tenant": "${environment}"})), "--match 'sub=*'"),
+        (for_certificates(json!({})), "--match 'name=*'"),
+    ] {
+        let answer = put(&node, &admin, "binding-rules/r", refused.clone()).await;
+        assert!(answer.status == 400 && answer.body.to_string().contains(step), "{refused}: {answer:?}");
+    }
+    assert_eq!(get(&node, &admin, "/api/binding-rules").await.body, json!({"rules": {}}));
+    for accepted in [
+        for_certificates(json!({"name": "*"})),
+        for_tokens(json!({"repository": "${owner}/cart"})),
+        for_tokens(json!({"sub": "*"})),
+    ] {
+        set(&node, &admin, "binding-rules/r", accepted).await;
+    }
+    assert_eq!(get(&node, &signer.token(json!({"sub": "repo:any/x"})), "/api/whoami").await.body["role"], "admin");
+}
+
+#[tokio::test]
 async fn jwt_settings_take_pointers_and_do_not_undo_a_rule() {
     let signer = Signer::new();
-    let settings = || Settings { jwt_jwks: Some(signer.set().to_string()), ..Settings::default() };
+    let settings = || Settings { jwt_jwks: Some(signer.set().to_string()), ..issuer_and_audience() };
     let (jwt_tenant_claim, jwt_role_claim) = (Some("/kubernetes.io/namespace".into()), Some("/realm/roles".into()));
     let (node, admin) = start_with_auth_and(Settings { jwt_tenant_claim, jwt_role_claim, ..settings() }).await;
     set(&node, &admin, "issuers/k8s", signer.issuer()).await;

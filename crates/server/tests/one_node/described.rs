@@ -70,7 +70,7 @@ async fn copy_keeps_its_url_and_its_readers() {
     ] {
         let card = json!({"name": "a", "url": named}).to_string();
         let service = node.post(SOURCES, &json!({"registration": own, "a2a": card})).await.body["service"].take();
-        assert_eq!([&service["url"], &service["visibility"]], [url, "private"]);
+        assert_eq!([&service["url"], &service["visibility"]], [url, "internal"]);
     }
 }
 

@@ -267,6 +267,7 @@ async fn dns_with_auth_finds_only_configured_tenants() {
     let mut node = Node::start_with(settings).await;
     let (dns, admin) = (node.dns.expect("the node has a DNS port"), node.admin_token().await);
     for tenant in ["Open", "default"] {
+        crate::auth::create_tenant(&node, &admin, json!({ "name": tenant })).await;
         for (n, visibility) in ["public", "internal", "restricted", "private"].iter().enumerate() {
             let url = format!("http://10.0.1.{n}");
             let body = json!({ "id": visibility, "name": "web", "url": url, "visibility": visibility });

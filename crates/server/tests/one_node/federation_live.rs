@@ -95,6 +95,28 @@ fn sources(answer: &Answer) -> &Value {
     &answer.body["federated_sources"]
 }
 
+/// As one tree, the batch with both agents would be too large for a body.
+#[tokio::test]
+async fn agents_with_many_compact_tools_arrive_in_one_batch() {
+    let (east, west, _relay) = start_behind_relay().await;
+    let mut properties: Value = (0..70).map(|n| (format!("p{n}"), json!({"type": "string"}))).collect();
+    properties["minute"] = json!({"type": "integer", "enum": Vec::from_iter(0..60)});
+    properties["hour"] = json!({"type": "integer", "enum": Vec::from_iter(0..24)});
+    let schema = json!({"type": "object", "properties": properties});
+    for (id, count) in [("a", 120), ("b", 245)] {
+        let tool = |n| json!({"name": format!("t{n}"), "inputSchema": schema}).to_string();
+        let server = json!({"transport": "sse", "tools": Vec::from_iter((0..count).map(tool))});
+        let answer = east.post("/api/sources", &json!({"registration": web(id, "public"), "mcp": server})).await;
+        assert_eq!(answer.body["service"]["capabilities"][count - 1]["input_schema"], schema, "{}", answer.status);
+    }
+    assert_eq!(ids(&live(&west, "").await), ["a", "b", "first"]);
+
+    let north = Node::start().await;
+    assert_eq!(add_peer(&north, "east", &east, json!({})).await.status, 201);
+    assert_eq!(add_peer(&east, "north", &north, json!({})).await.status, 201);
+    until_found(&north, &["a", "b", "first"].map(|id| (id, Some("east")))).await;
+}
+
 #[tokio::test]
 async fn live_query_fetches_missing_changes() {
     let (east, west, relay) = start_behind_relay().await;

@@ -5,6 +5,7 @@ use rollcall_server::Settings;
 use rollcall_signature::SigningKey;
 use serde_json::{Value, json};
 
+use crate::auth::make_token;
 use crate::events::{Event, Events};
 use crate::federation::{FakeCluster, add_peer, codes, now_ms, until_found, web};
 use crate::node::{Node, answer};
@@ -37,7 +38,7 @@ fn watch(node: &Node, query: &str) -> reqwest::RequestBuilder {
 pub(crate) const FEDERATED: &str = "?include_federated=true";
 
 /// Returns East, and West that receives East's instances.
-async fn start_federated() -> (Node, Node) {
+pub(crate) async fn start_federated() -> (Node, Node) {
     let (east, west) = (Node::start().await, Node::start().await);
     assert_eq!(add_peer(&east, "west", &west, json!({})).await.status, 201);
     assert_eq!(add_peer(&west, "east", &east, json!({})).await.status, 201);
@@ -197,18 +198,14 @@ async fn hidden_local_instance_does_not_hide_a_federated_one() {
     let post = async |token: &str, path: &str, body: Value| {
         answer(node.request(Method::POST, path).bearer_auth(token).json(&body)).await
     };
+    let agent = &make_token(&node, &admin, json!({"role": "agent", "tenant": "red"})).await;
+    let reader = &make_token(&node, &admin, json!({"role": "reader", "tenant": "red"})).await;
     let target = post(&admin, "/api/federation/key", Value::Null).await.body["did"].clone();
     let target = target.as_str().expect("a name").to_owned();
     let mut origin = FakeCluster { key: SigningKey::generate(), target, sent_at: now_ms() };
     let peer = json!({"name": "east", "public_key": origin.key.public_key().to_string(),
         "urls": ["http://127.0.0.1:1"], "direction": "receive", "tenants": {"red": "red"}});
     assert_eq!(post(&admin, "/api/federation/peers", peer).await.status, 201);
-    let mut tokens = Vec::new();
-    for role in ["agent", "reader"] {
-        let made = post(&admin, "/api/tokens", json!({"role": role, "tenant": "red"})).await;
-        tokens.push(made.body["token"].as_str().unwrap_or_else(|| panic!("{made:?}")).to_owned());
-    }
-    let [agent, reader] = &tokens[..] else { panic!("two tokens") };
     let own = json!({"id": "x", "name": "web", "url": "http://own", "visibility": "private", "ttl_ms": 600_000});
     assert_eq!(post(agent, "/api/services/register", own).await.status, 201);
     origin.send_empty_snapshot(&node).await;

@@ -58,7 +58,7 @@ async fn p11_announced_bodies_that_never_come_delay_no_other_client() {
     for path in ["/klp/messages", "/api/heartbeats"] {
         let head =
             format!("POST {path} HTTP/1.1\r\nhost: x\r\ncontent-length: 4194304\r\nexpect: 100-continue\r\n\r\n");
-        // The budget is enough for four such bodies on the first path, and for eight on the second.
+        // The budget is enough for eight such bodies.
         for _ in 0..20 {
             let mut sender = connect(&node, &head).await;
             assert_eq!(status(&mut sender).await, "100", "{path}: the node waits for the body");
@@ -85,49 +85,27 @@ async fn send_slowly(node: &Node, text: &str) {
 async fn p11_slow_sender_delays_no_other_client() {
     let node = Node::start().await;
     FakeCluster::add_to(&node, json!({})).await;
-    // This many bodies use up the budget.
-    for (path, tenant, count) in [("/klp/messages", "nobody", 4), ("/api/heartbeats", "slow", 8)] {
+    // This many bodies use up a tenant's part of the budget. Senders without a tenant have one part together.
+    for (path, tenant, count) in [("/klp/messages", "nobody", 10), ("/api/heartbeats", "slow", 10)] {
         let text = partial_request(path, tenant);
+        let send = async |path: &str, tenant: &str, bytes: usize| {
+            let request = node.request(Method::POST, path).header("x-tenant-id", tenant);
+            answer(request.body(format!(r#"{{"leases":[]}}{}"#, " ".repeat(bytes)))).await.status
+        };
         let others = async {
-            let is_full = async || {
-                let small = node.request(Method::POST, path).header("x-tenant-id", tenant).json(&json!({}));
-                answer(small).await.code() == "overloaded"
-            };
-            node.until("the budget is used up", is_full).await;
-            let registered = node.register(json!({"id": tenant, "name": "n", "url": "http://a"})).await;
-            assert_eq!(registered.status, 201, "{path}: {registered:?}");
+            // By HTTP/2, a body does not wait for room.
+            let (connection, large) = (Connection::to(&node).await, json!("x".repeat(3 << 20)));
+            let request = || Request::post(format!("{}{path}", node.base)).header("x-tenant-id", tenant);
+            node.until("the budget is used up", async || connection.ask(request(), &large).await.status() == 503)
+                .await;
+            assert_ne!(send(path, tenant, 32 << 10).await, 503, "{path}: a small body has its own lane");
+            assert_eq!(send("/api/heartbeats", "default", 2 << 20).await, 200, "{path}");
         };
         tokio::select! {
             () = others => {}
             _ = join_all((0..count).map(|_| send_slowly(&node, &text))) => unreachable!("they never end"),
         }
     }
-}
-
-#[tokio::test]
-async fn p11_unread_answers_use_limited_memory() {
-    let node = Node::start().await;
-    let padding = "x".repeat(60_000);
-    // This is more than one page.
-    for n in 0..300 {
-        let body = json!({"id": format!("big-{n}"), "name": "big", "url": "http://h", "ttl_ms": 600_000,
-            "metadata": {"p": padding}});
-        assert_eq!(node.register(body).await.status, 201);
-    }
-    let mut readers = Vec::new();
-    loop {
-        let mut reader = connect(&node, "GET /api/services?limit=1000 HTTP/1.1\r\nhost: x\r\n\r\n").await;
-        if status(&mut reader).await == "503" {
-            break;
-        }
-        readers.push(reader);
-        assert!(readers.len() < 20, "the responses use more than the budget");
-    }
-    assert_eq!(node.get("/api/services/big-1").await.status, 200, "small responses need no budget");
-    assert_eq!(node.get("/openapi.json").await.status, 200, "the API document is in memory anyway");
-    drop(readers);
-    let page = async || node.get("/api/services?limit=1000").await.status == 200;
-    node.until("the budget is free again", page).await;
 }
 
 /// Otherwise the leases of all agents would expire. `http/edge.rs` tests the exact limits.

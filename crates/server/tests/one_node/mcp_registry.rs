@@ -255,7 +255,7 @@ async fn published_server_is_registered_while_it_answers() {
     for (member, wanted) in [
         ("name", json!("com.example/Weather")),
         ("type", json!("tool")),
-        ("visibility", json!("public")),
+        ("visibility", json!("internal")),
         ("ttl_ms", json!(30_000)),
         ("health_check", json!({"type": "tcp", "renews": true})),
         ("metadata", json!({"description": "Forecasts", "mcp.transport": "sse"})),

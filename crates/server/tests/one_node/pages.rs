@@ -8,7 +8,8 @@ use reqwest::header::{
 };
 use reqwest::{Method, RequestBuilder, StatusCode};
 
-use crate::auth::{operations, start_with_auth};
+use crate::auth::{operations, start_with_auth_and};
+use crate::hosts::allowing_origins;
 use crate::node::{Node, answer};
 
 /// The `Accept` header of a browser that opens a page.
@@ -96,8 +97,7 @@ async fn browser_gets_each_file_of_the_pages_once() {
 /// may read the response.
 #[tokio::test]
 async fn every_response_forbids_caches_and_names_an_allowed_origin() {
-    let (node, admin) = start_with_auth().await;
-    // One of the default `allowed_origins`, and another one.
+    let (node, admin) = start_with_auth_and(allowing_origins("http://localhost:3000")).await;
     let origins = [("http://localhost:3000", true), ("http://elsewhere.test", false)];
     let check = async |request: RequestBuilder, what: &str| {
         for (origin, is_allowed) in origins {
@@ -124,12 +124,16 @@ async fn every_response_forbids_caches_and_names_an_allowed_origin() {
 }
 
 #[tokio::test]
-async fn foreign_page_may_read_but_not_open_websockets() {
+async fn offer_to_upgrade_is_ignored_and_admits_no_foreign_page() {
     let node = Node::start().await;
-    for (offer, status) in [("h2c", 200), ("TLS/1.0, h2c", 200), ("websocket", 403), ("h2c, WebSocket/13", 403)] {
-        let read = node.request(Method::GET, "/api/services").header(ORIGIN, "http://elsewhere.test");
-        let answered = answer(read.header(CONNECTION, "upgrade").header(UPGRADE, offer)).await;
-        assert_eq!(answered.status, status, "{offer}: {answered:?}");
+    let read =
+        |offer: &str| node.request(Method::GET, "/api/services").header(CONNECTION, "upgrade").header(UPGRADE, offer);
+    for offer in ["h2c", "TLS/1.0, h2c"] {
+        assert_eq!(answer(read(offer)).await.status, 200, "{offer}");
+    }
+    for offer in ["h2c", "websocket", "h2c, WebSocket/13"] {
+        let answered = answer(read(offer).header(ORIGIN, "http://elsewhere.test")).await;
+        assert_eq!((answered.status, answered.code()), (403, "foreign_origin"), "{offer}");
     }
 }
 

@@ -362,7 +362,7 @@ async fn native_api_finds_and_watches_cards() {
         "type=agent",
         "protocol=http",
         "version=%5E2",
-        "visibility=public",
+        "visibility=internal",
         "selector=transport%3Dhttp,capabilities.streaming%3Dtrue,!capabilities.rag,capabilities.max_concurrency%3D4",
         "selector=protocol_version%3D0.8.3",
     ] {

@@ -195,6 +195,7 @@ async fn p10_a_tenant_sees_its_own_quota_and_sets_none() {
         assert_eq!(ask(&node, token, Method::DELETE, QUOTA).await.code(), "forbidden");
     }
     for tenant in ["one", "two"] {
+        crate::auth::create_tenant(&node, &admin, json!({"name": tenant})).await;
         assert_eq!(put(&everywhere, tenant).await.status, 200);
     }
     assert_eq!(ask(&node, &agent, Method::GET, QUOTA).await.code(), "forbidden");
@@ -210,6 +211,7 @@ async fn p10_a_tenant_sees_its_own_quota_and_sets_none() {
     assert_eq!(ask(&node, &operator, Method::GET, "/metrics").await.code(), "forbidden");
 
     let (open, admin) = start_with_auth_and(Settings { metrics_open: Some(true), ..Settings::default() }).await;
+    crate::auth::create_tenant(&open, &admin, json!({"name": "two"})).await;
     let request = tenant_request(&open, "two", Method::PUT, QUOTA).bearer_auth(&admin);
     assert_eq!(answer(request.json(&json!({"registrations": 7}))).await.status, 200);
     let metrics = open.get("/metrics").await;

@@ -5,6 +5,7 @@ use rollcall_server::Settings;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::hosts::allowing_origins;
 use crate::node::{Answer, Node, TIMEOUT, answer};
 
 fn assert_problem(refused: &Answer, status: u16, code: &str, what: &str) {
@@ -162,7 +163,7 @@ async fn byte_order_mark_before_json_is_ignored() {
 
 #[tokio::test]
 async fn p10_a_page_of_another_site_changes_nothing() {
-    let node = Node::start().await;
+    let node = Node::start_with(allowing_origins("http://localhost:3000")).await;
     // A page can send this without a preflight request: no content type, or one that is not JSON.
     let from = async |origin: &str, path: &str, body: &Value| {
         answer(node.request(Method::POST, path).header("origin", origin).body(body.to_string())).await
@@ -176,7 +177,7 @@ async fn p10_a_page_of_another_site_changes_nothing() {
     let (path, body) = &writes[0];
     assert_problem(&from("http://elsewhere.test", path, body).await, 403, "foreign_origin", path);
     assert_eq!(node.get("/api/services").await.body["total_count"], 0);
-    // The node's own origin, and one of the default `allowed_origins`.
+    // The node's own origin, and one of `allowed_origins`.
     for (path, body) in &writes {
         for origin in [&*node.base, "http://localhost:3000"] {
             let taken = from(origin, path, body).await;

@@ -94,7 +94,8 @@ async fn p10_refusals_for_tokens_and_quotas_are_shown_only_to_operators_of_all_t
 async fn trace_has_no_secret_and_only_short_texts_without_control_characters() {
     let (lines, _capturing) = capture_log();
     let node = Node::start().await;
-    let with_key = format!("{}/mcp?key=hunter2", node.base);
+    // The node may not read this address, and tells the client so with the whole URL.
+    let with_key = format!("{}/mcp?code=hunter2", node.base);
     let refused = node.post("/api/sources", &json!({"name": "web", "mcp": with_key})).await;
     assert!(refused.status == 400 && refused.body["detail"].to_string().contains("hunter2"), "{refused:?}");
     let odd_name = format!("a\n\u{1b}[2J{}", "x".repeat(5_000));

@@ -63,6 +63,7 @@ async fn p20_only_a_caller_with_a_token_learns_the_members_and_only_once() {
 async fn p10_only_a_token_for_all_tenants_lists_them() {
     let (node, admin) = start_with_auth().await;
     for (tenant, count) in [("red", 2), ("blue", 1)] {
+        crate::auth::create_tenant(&node, &admin, json!({"name": tenant})).await;
         for n in 0..count {
             let body = json!({"id": n.to_string(), "name": "web", "url": "http://a", "ttl_ms": 600_000});
             let request = node.request(Method::POST, "/api/services/register").header("x-tenant-id", tenant);

@@ -46,7 +46,8 @@ impl Api {
             )+};
         }
         find_among! {
-            AccessTokens, AlertTargetsResponse, BindingChange, BindingRuleList, CallerRights, ChangeMinutesResponse,
+            AccessTokens, AlertTargetsResponse, AuthEnded, CreatedTenant, RemovedTenant,
+            BindingChange, BindingRuleList, CallerRights, ChangeMinutesResponse,
             CheckHistory, ChecksSetting, Cluster, ConnectionsResponse, CreatedJoinToken, DeregisterResponse,
             DeregistrationsResponse, DigestResponse, Dismissed, DownServices, FilterOrderOutcome,
             FederationKeyResponse, FederationResponse,
@@ -106,13 +107,12 @@ impl Api {
     }
 }
 
-/// Answers each request with the card of an agent, whose URL gets a warning.
+/// Answers each request with the card of an agent.
 pub(crate) async fn serve_card() -> (String, AbortOnDropHandle<std::io::Result<()>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let skills = json!([{"id": "sum", "name": "sum", "description": "Adds numbers", "tags": []}]);
-    let called = format!("{url}/?key=1");
-    let card = json!({"name": "adder", "description": "Adds", "version": "1.0.0", "url": called, "skills": skills});
+    let card = json!({"name": "adder", "description": "Adds", "version": "1.0.0", "url": url, "skills": skills});
     let router = Router::new().fallback(move || std::future::ready(Json(card.clone())));
     (url, AbortOnDropHandle::new(tokio::spawn(axum::serve(listener, router).into_future())))
 }
@@ -150,7 +150,8 @@ async fn register(api: &mut Api, url: &str) -> Value {
     });
     let lease = api.send("POST /api/services/register", rich).await["lease"]["id"].take();
     let followed = api.send("POST /api/sources", json!({"id": "adder", "a2a": url})).await;
-    assert!(followed["warning"].is_string(), "{followed}");
+    let unusable = api.send("POST /a2a/agents", json!({"name": "unusable", "url": "http://0.0.0.0:9"})).await;
+    assert!(unusable["warning"].is_string(), "{unusable}");
     api.send("POST /a2a/agents", json!({"card_url": format!("{url}/other.json")})).await;
     let owned = json!({"id": "signed", "name": "signed", "url": url, "owner": "ann", "ttl_ms": 600_000});
     let signed = api.send("POST /api/services/register", signatures::signed(owned, &SigningKey::generate())).await;
@@ -247,6 +248,9 @@ async fn federate(api: &mut Api) {
 }
 
 async fn change_settings(api: &mut Api, url: &str) {
+    api.send("POST /api/tenants", json!({"name": "shop", "mode": "open"})).await;
+    api.ask("DELETE /api/tenants?name=shop").await;
+    api.ask("DELETE /api/cluster/auth").await;
     let settings = [
         ("trust/o", json!({"trust": 7.5})),
         ("ranking", json!({"weights": {"health": 0.5}})),
@@ -303,8 +307,8 @@ async fn change(api: &mut Api, path: &str, body: Value) -> Value {
 async fn manage_access(api: &mut Api) {
     let (closed, _reserved) = reserve_address();
     api.send("PUT /api/issuers/ci", json!({"url": format!("https://{closed}")})).await;
-    let rule =
-        json!({"issuer": "ci", "audience": "rollcall", "tenant": "default", "role": "agent", "services": ["a*"]});
+    let rule = json!({"issuer": "ci", "audience": "rollcall", "tenant": "default", "role": "agent", "services": ["a*"],
+        "match": {"sub": "ci"}});
     api.send("PUT /api/binding-rules/ci", rule).await;
     for list in ["binding-rules", "issuers"] {
         api.ask(&format!("GET /api/{list}")).await;

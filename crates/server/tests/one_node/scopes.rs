@@ -60,15 +60,16 @@ async fn scope_of_capabilities_confines_by_itself() {
 #[tokio::test]
 async fn strict_mode_ends_no_lease() {
     let (node, admin) = start_with_auth().await;
-    let agent = make_token(&node, &admin, json!({"role": "agent", "tenant": "default"})).await;
-    assert_eq!(register(&node, &agent, "web").await.status, 201);
-    assert_eq!(put(&node, &admin, "/api/access", json!({"mode": "strict"})).await, 200);
+    let agent = token_for(&node, &admin, "agent", "web").await;
+    let body = json!({"id": "a", "name": "web", "url": "http://a", "capabilities": ["search"]});
+    let register = async || post(&node, &agent, "/api/services/register", &body).await.status;
+    assert_eq!(put(&node, &admin, "/api/access", json!({"mode": "open"})).await, 200);
+    assert_eq!(register().await, 201);
+    assert_eq!(ask(&node, &admin, Method::DELETE, "/api/access").await.body, json!({"mode": "strict"}));
     assert_eq!(get(&node, &agent, "/api/access").await.body, json!({"mode": "strict"}));
     assert_eq!(post(&node, &agent, "/api/services/a/heartbeat", &json!({})).await.status, 200);
     assert_eq!(ask(&node, &agent, Method::DELETE, "/api/services/a").await.status, 200);
-    assert_eq!(register(&node, &agent, "web").await.status, 403);
-    assert_eq!(ask(&node, &admin, Method::DELETE, "/api/access").await.body, json!({"mode": "open"}));
-    assert_eq!(register(&node, &agent, "web").await.status, 201);
+    assert_eq!(register().await, 403);
 }
 
 #[tokio::test]

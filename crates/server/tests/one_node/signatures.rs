@@ -22,7 +22,7 @@ fn body(id: &str, owner: &str, url: &str) -> Value {
     json!({"id": id, "name": "web", "url": url, "owner": owner, "visibility": "public"})
 }
 
-fn removal(registered: &Answer, key: &SigningKey) -> Value {
+pub(crate) fn removal(registered: &Answer, key: &SigningKey) -> Value {
     let service = &registered.body["service"];
     let text = |name: &str| service[name].as_str().expect("a text");
     let statement = statement::deregistration(text("id"), text("owner"), text("signature"));

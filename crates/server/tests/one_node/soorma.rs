@@ -4,6 +4,7 @@ use reqwest::Method;
 use rollcall_server::Settings;
 use serde_json::{Value, json};
 
+use crate::hosts::allowing_origins;
 use crate::node::{Answer, Node, answer};
 
 fn event(name: &str) -> Value {
@@ -350,10 +351,11 @@ async fn soorma_errors_match_the_original_server() {
 #[tokio::test]
 async fn p10_tokens_keep_tenants_apart() {
     let secret = "dev-identity-signing-key";
-    let settings = Settings { jwt_secret: Some(secret.to_owned().into()), ..Node::founder() };
-    let node = Node::start_with(settings).await;
+    let settings = Settings { jwt_secret: Some(secret.to_owned().into()), ..Settings::default() };
+    let (node, _) = crate::auth::start_with_auth_and(settings).await;
     let token = |tenant: &str| {
-        let claims = json!({ "exp": jsonwebtoken::get_current_timestamp() + 600, "platform_tenant_id": tenant });
+        let exp = jsonwebtoken::get_current_timestamp() + 600;
+        let claims = json!({ "exp": exp, "platform_tenant_id": tenant, "principal_type": "admin" });
         let key = jsonwebtoken::EncodingKey::from_secret(secret.as_bytes()).expect("a secret");
         jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key).unwrap()
     };
@@ -369,8 +371,7 @@ async fn p10_tokens_keep_tenants_apart() {
     assert_eq!(alone.status, 401);
     assert_eq!(ask(Method::GET, "/v1/agents", "x.y.z", None).await.body, json!({ "detail": "Invalid JWT" }));
     assert_eq!(node.get("/health").await.status, 200, "needs no token");
-    let root = |token| node.request(Method::GET, "/").header("accept", "application/json").bearer_auth(token);
-    assert_eq!((answer(root("x.y.z")).await.status, answer(root(&red)).await.status), (401, 200));
+    assert_eq!(node.get("/api/services").await.status, 401, "the key protects every protocol");
 
     assert_eq!(ask(Method::POST, "/v1/agents", &red, Some(&agent("a", "n"))).await.status, 200);
     let body = schema("s", "1", &json!({}));
@@ -392,7 +393,7 @@ async fn p10_tokens_keep_tenants_apart() {
 
 #[tokio::test]
 async fn allowed_origin_gets_cors_headers() {
-    let node = Node::start().await;
+    let node = Node::start_with(allowing_origins("http://localhost:3000,http://localhost:8000")).await;
     let ask = async |method: Method, origin: &'static str| {
         let request = node.request(method, "/v1/agents").header("origin", origin);
         answer(

@@ -200,7 +200,7 @@ async fn headers_outlast_changes_are_never_shown_and_are_not_inherited() {
     open.restart(&node, "o", "e").await;
     assert!(used().await < 7_000);
     let with_key = node.post("/api/sources", &json!({"mcp": format!("{}/mcp?api_key=1", open.url)})).await;
-    assert!(with_key.body["warning"].to_string().contains("`headers`"), "{with_key:?}");
+    assert!(with_key.status == 400 && with_key.body["detail"].to_string().contains("`headers`"), "{with_key:?}");
 }
 
 #[tokio::test]

@@ -242,7 +242,7 @@ async fn one_card_url_is_one_agent_that_follows_its_card() {
 #[tokio::test]
 async fn changes_need_the_rights_and_the_quota_of_the_registrant() {
     let ((node, admin), site) = (start_with_auth_and(settings()).await, Site::start().await);
-    let token = make_token(&node, &admin, json!({"role": "agent", "tenant": "default", "services": ["web"]})).await;
+    let token = make_token(&node, &admin, json!({"role": "agent", "services": ["web"], "capabilities": ["*"]})).await;
     let other = make_token(&node, &admin, json!({"role": "agent", "tenant": "default"})).await;
     let shown = async || ask(&node, &admin, Method::GET, "/api/services/a").await.body;
     let refused = async |cause: &str, name: &str| {

@@ -41,7 +41,7 @@ async fn expired_or_revoked_token_is_refused() {
 
 #[tokio::test]
 async fn stream_ends_with_its_token() {
-    let (node, admin) = start_with_auth().await;
+    let (node, admin) = start_with_auth_and(Settings { metrics_open: Some(true), ..Settings::default() }).await;
     let revoke = async |token: &str| {
         let revoked = ask(&node, &admin, Method::DELETE, &format!("/api/tokens/{}", id_of(token))).await;
         assert_eq!(revoked.status, 200);
@@ -52,6 +52,7 @@ async fn stream_ends_with_its_token() {
     let poll = tokio::spawn(
         node.request(Method::GET, "/api/services?after_revision=0&wait_ms=300000").bearer_auth(&token).send(),
     );
+    node.until("the poll waits beside the stream", async || node.metric("rollcall_watchers").await == 2).await;
     revoke(&token).await;
     while events.chunk().await.unwrap().is_some() {}
     assert_eq!(poll.await.unwrap().unwrap().status(), 200, "a long poll ends early");
@@ -104,7 +105,7 @@ async fn admin_cannot_grant_more_than_its_own_rights() {
     // The same holds for scopes.
     let narrow = json!({ "role": "admin", "tenant": "red", "services": ["web"], "verbs": ["administer", "read"] });
     let narrow = make_token(&node, &admin, narrow).await;
-    assert_refused(&ask_for(&narrow, json!({ "role": "agent" })).await, 403, "forbidden");
+    assert_refused(&ask_for(&narrow, json!({ "role": "agent", "services": ["*"] })).await, 403, "forbidden");
     assert_refused(&ask_for(&narrow, json!({ "role": "agent", "services": ["web"] })).await, 403, "forbidden");
     let within = json!({ "role": "agent", "services": ["web-1"], "verbs": ["read"] });
     assert_eq!(ask_for(&narrow, within).await.status, 201);
@@ -140,6 +141,9 @@ async fn json_web_token_works_on_every_route() {
     let exp = jsonwebtoken::get_current_timestamp() + 600;
     let claims = |sub: &str, role: &str| json!({ "exp": exp, "tenant_id": "acme", "sub": sub, "role": role });
     let (one, other) = (jwt(&claims("one", "agent")), jwt(&claims("other", "agent")));
+    let refused = post(&node, &one, "/api/services/register", &web("a")).await;
+    assert!(refused.body.to_string().contains("rollcall tenant create acme --open"), "{refused:?}");
+    crate::auth::create_tenant(&node, &admin, json!({ "name": "acme", "mode": "open" })).await;
     assert_eq!(post(&node, &one, "/api/services/register", &web("a")).await.status, 201);
     assert_refused(&post(&node, &other, "/api/services/a/heartbeat", &json!({})).await, 403, "forbidden");
     // Another token of the same subject is the same principal.
@@ -215,9 +219,9 @@ async fn token_made_without_auth_works_with_auth() {
     assert_eq!((made.status, &made.body["created_by"]), (201, &Value::Null));
     let admin = made.body["token"].as_str().unwrap().to_owned();
     // A private instance that was registered without a token is hidden from all agents afterwards.
-    let mut shared = web("a");
-    shared["visibility"] = json!("internal");
-    for service in [shared.clone(), web("hidden")] {
+    let (shared, mut hidden) = (web("a"), web("hidden"));
+    hidden["visibility"] = json!("private");
+    for service in [shared.clone(), hidden] {
         assert_eq!(node.register(service).await.status, 201);
     }
     node.stop().await.unwrap();

@@ -4,7 +4,7 @@ use reqwest::Method;
 use rollcall_server::Settings;
 use serde_json::{Value, json};
 
-use crate::auth::ask;
+use crate::auth::{ask, make_token, start_with_auth_and};
 use crate::events::Events;
 use crate::node::{Answer, Node, answer};
 
@@ -22,23 +22,24 @@ fn token(subject: Option<&str>, role: Option<&str>) -> String {
     jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key).expect("a token")
 }
 
-async fn populated() -> Node {
-    let settings = Settings { jwt_secret: Some(SECRET.to_owned().into()), ..Node::founder() };
-    let node = Node::start_with(settings).await;
+/// A node without `auth` ignores the operator's token.
+async fn populated(node: Node) -> Node {
+    let operator = token(Some("olga"), Some("operator"));
     for (id, visibility) in [("pub", "public"), ("int", "internal"), ("res", "restricted"), ("pri", "private")] {
         let body = json!({
             "id": id, "name": "web", "url": "http://a", "owner": "ann", "visibility": visibility, "type": "agent",
             "metadata": {"allowed_requesters": ["bob"]},
         });
         let request = node.request(Method::POST, "/api/services/register").header("X-Tenant-ID", "red");
-        assert_eq!(answer(request.json(&body)).await.status, 201);
+        assert_eq!(answer(request.bearer_auth(&operator).json(&body)).await.status, 201);
     }
     node
 }
 
 #[tokio::test]
 async fn token_sees_only_visible_instances() {
-    let node = populated().await;
+    let settings = Settings { jwt_secret: Some(SECRET.to_owned().into()), ..Settings::default() };
+    let node = populated(start_with_auth_and(settings).await.0).await;
     let ids = async |token: &str, path: &str| {
         let found = answer(node.request(Method::GET, path).bearer_auth(token)).await;
         let agents = found.body["agents"].as_array().unwrap_or_else(|| panic!("{found:?}"));
@@ -69,7 +70,7 @@ async fn token_sees_only_visible_instances() {
         assert_eq!(ids(&token, "/v1/agents").await.is_empty(), expected.is_empty());
     }
     // A client can neither renew nor remove a hidden instance. The response is the same as for a missing one.
-    let (eve, ann) = (token(Some("eve"), None), token(Some("ann"), None));
+    let (eve, olga) = (token(Some("eve"), Some("agent")), token(Some("olga"), Some("operator")));
     for id in ["pri", "nobody"] {
         let heartbeat =
             answer(node.request(Method::PUT, &format!("/v1/agents/{id}/heartbeat")).bearer_auth(&eve)).await;
@@ -80,7 +81,7 @@ async fn token_sees_only_visible_instances() {
         let gone = answer(node.request(Method::DELETE, &format!("/v1/agents/{id}")).bearer_auth(&eve)).await;
         assert_eq!((gone.status, &gone.body), (404, &json!({"detail": format!("Agent '{id}' not found")})));
     }
-    let gone = answer(node.request(Method::DELETE, "/v1/agents/pri").bearer_auth(&ann)).await;
+    let gone = answer(node.request(Method::DELETE, "/v1/agents/pri").bearer_auth(&olga)).await;
     assert_eq!(gone.status, 204);
 }
 
@@ -95,9 +96,7 @@ async fn start_with_tokens() -> (Node, [String; 3]) {
     let admin = node.admin_token().await;
     let mut tokens = Vec::new();
     for role in ["operator", "agent", "agent"] {
-        let wanted = json!({ "role": role, "tenant": "red" });
-        let made = answer(node.request(Method::POST, "/api/tokens").bearer_auth(&admin).json(&wanted)).await;
-        tokens.push(made.body["token"].as_str().unwrap_or_else(|| panic!("{made:?}")).to_owned());
+        tokens.push(make_token(&node, &admin, json!({ "role": role, "tenant": "red" })).await);
     }
     (node, tokens.try_into().expect("three tokens"))
 }
@@ -210,7 +209,7 @@ async fn every_read_respects_visibility() {
 
 #[tokio::test]
 async fn unidentified_caller_sees_the_whole_tenant() {
-    let node = populated().await;
+    let node = populated(Node::start().await).await;
     let found = node.request(Method::GET, "/api/services?requester_id=eve").header("X-Tenant-ID", "red");
     assert_eq!(answer(found).await.body["total_count"], 4);
     let private = node.request(Method::GET, "/api/services/pri").header("X-Tenant-ID", "red");

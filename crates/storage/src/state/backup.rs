@@ -16,6 +16,7 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 use futures_util::Stream;
+use parking_lot::Mutex;
 use rollcall_registry::{
     ClusterTime, Digest, Edition, Epoch, FEATURE_LEVEL, FeatureLevel, Options, Revision, WallTime,
 };
@@ -284,7 +285,7 @@ pub fn verify_backup(mut source: impl Read, options: Options) -> Result<BackupSu
 /// Without type parameters, because the compiler would otherwise generate the code of the state again for each caller.
 fn verify(source: &mut dyn Read, options: Options) -> Result<BackupSummary, BackupError> {
     let mut backup = BackupReader::open(source)?;
-    let loaded: Result<_, BackupError> = loader::load(options, |take| {
+    let loaded: Result<_, BackupError> = loader::load(options, &Mutex::default(), |take| {
         while let Some(frame) = backup.next()? {
             take(frame)?;
         }

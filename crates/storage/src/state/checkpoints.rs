@@ -14,7 +14,8 @@ use super::frames::{Frame, Row, SnapshotError};
 use super::generation::{Generation, GenerationError};
 use super::handle::{ReplicatedState, StateHandle};
 use super::loader;
-use super::rows::{StateHeader, delta_bytes, put_delta, put_header, put_past, put_terms, put_wall_clock};
+use super::past::put_sequence;
+use super::rows::{StateHeader, delta_bytes, put_delta, put_header, put_terms, put_wall_clock};
 use super::snapshot::{CheckpointView, SnapshotData, Source};
 use super::terms::TermBounds;
 use crate::data_dir::DataDir;
@@ -125,8 +126,8 @@ impl Checkpoints {
             let bytes = deltas.iter().map(delta_bytes).sum();
             let mut batch = WriteBatch::with_capacity_bytes(bytes);
             for delta in &deltas {
-                put_delta(&generation.db, &mut batch, delta);
-                let put = put_past(&generation.db, &mut batch, &delta.history);
+                put_delta(&generation.db, &mut batch, &mut generation.index.lock(), delta);
+                let put = put_sequence(&generation.db, &mut batch, &delta.history);
                 self.health.guard("read the history of the last checkpoint", put)?;
             }
             put_header(&generation.db, &mut batch, &header);
@@ -219,7 +220,7 @@ pub(super) fn fill<E: From<SnapshotError> + From<rocksdb::Error>>(
     let mut unlogged = WriteOptions::default();
     unlogged.disable_wal(true);
     let db = &generation.db;
-    let loaded = loader::load(options, |take| {
+    let loaded = loader::load(options, &generation.index, |take| {
         read(&mut |frame| {
             if let Frame::Rows { table, rows } = &frame {
                 let mut batch = WriteBatch::default();

@@ -9,6 +9,7 @@
 use std::io::{self, Read};
 
 use rollcall_registry::{Digest, WallClock};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::rows::{StateHeader, Table};
@@ -17,8 +18,6 @@ use crate::codec::{self, CodecError, Kind};
 const HEAD_BYTES: usize = 8;
 /// Rows are grouped into frames of about this size. A larger row gets a frame of its own.
 pub(super) const FRAME_BYTES: usize = 256 << 10;
-/// The last table whose position all releases know. Later tables are sent under this position.
-pub(super) const LAST_NUMBERED_TABLE: Table = Table::Generic(6);
 
 /// The maximum size of a payload, including kind and version.
 fn payload_bytes_max() -> usize {
@@ -61,6 +60,8 @@ pub enum SnapshotError {
     },
     #[error("read a row of table {table}: its key does not match its content")]
     Key { table: &'static str },
+    #[error("read a registration: one of its texts is missing or invalid")]
+    Text,
     #[error("build the state from the rows")]
     Restore(#[source] rollcall_registry::state::StateLoadError),
     #[error("start a thread that builds the state")]
@@ -94,21 +95,12 @@ pub(super) enum Frame {
 }
 
 impl Frame {
-    /// Gives rows of the tables after `last` the position of `last`.
-    pub(super) fn hide_table_after(self, last: Table) -> Self {
+    /// Finds the table of rows that were sent under the number of another.
+    pub(super) fn with_true_table(self) -> Self {
         match self {
-            Self::Rows { table, rows } => Self::Rows { table: table.min(last), rows },
-            other => other,
-        }
-    }
-
-    /// Reverses [`Self::hide_table_after`]. A record begins with its kind, and each table has its own kind.
-    pub(super) fn find_table_after(self, last: Table) -> Self {
-        match self {
-            Self::Rows { table, rows } if table == last => {
-                let kind = rows.iter().next().and_then(|row| row.record.first().copied());
-                let later = Table::all().find(|table| *table > last && Some(table.kind().number()) == kind);
-                Self::Rows { table: later.unwrap_or(last), rows }
+            Self::Rows { table, rows } => {
+                let table = rows.iter().next().map_or(table, |row| table.of_record(row.record));
+                Self::Rows { table, rows }
             }
             other => other,
         }
@@ -122,6 +114,17 @@ pub(super) struct Row<'a> {
     pub(super) key: &'a [u8],
     #[serde(serialize_with = "serialize_bytes")]
     pub(super) record: &'a [u8],
+}
+
+impl Row<'_> {
+    /// For a table with records of several kinds.
+    pub(super) fn is(self, kind: Kind) -> bool {
+        self.record.first() == Some(&kind.number())
+    }
+
+    pub(super) fn decode<T: DeserializeOwned>(self, table: Table, kind: Kind) -> Result<T, SnapshotError> {
+        codec::decode_record(kind, self.key, self.record).map_err(table.unreadable())
+    }
 }
 
 /// Writes the same as the default, but not byte by byte.
@@ -199,7 +202,7 @@ pub(super) struct FrameWriter {
 
 impl FrameWriter {
     pub(super) fn write(&mut self, frame: Frame) -> Vec<u8> {
-        self.write_payload(&codec::encode(Kind::SnapshotFrame, &frame.hide_table_after(LAST_NUMBERED_TABLE)))
+        self.write_payload(&codec::encode(Kind::SnapshotFrame, &frame))
     }
 
     /// Encodes a payload that precedes the snapshot's frames, in the same chain of checksums.
@@ -225,7 +228,7 @@ pub(super) struct FrameReader<R> {
 
 impl<R: Read> FrameReader<R> {
     pub(super) fn new(source: R) -> Self {
-        let table = Table::Deadlines;
+        let table = Table::Texts;
         Self { source, checksum: 0, bytes: Vec::new(), frames: 0, rows: 0, digest: None, table, ended: false }
     }
 
@@ -242,7 +245,7 @@ impl<R: Read> FrameReader<R> {
         let frame = self.frames - 1;
         let value: Frame = codec::decode(Kind::SnapshotFrame, &self.bytes[HEAD_BYTES..])
             .map_err(|source| SnapshotError::Frame { frame, source })?;
-        let value = value.find_table_after(LAST_NUMBERED_TABLE);
+        let value = value.with_true_table();
         self.check_order(frame, &value)?;
         Ok(value)
     }
@@ -295,8 +298,7 @@ impl<R: Read> FrameReader<R> {
             (Frame::Head(head), None) => self.digest = Some(head.header.digest),
             (Frame::Rows { table, rows }, Some(_)) if *table >= self.table => {
                 for Row { key, record } in rows.iter() {
-                    codec::verify_checksum(table.kind(), key, record)
-                        .map_err(|source| SnapshotError::Row { table: table.name(), source })?;
+                    codec::verify_checksum(table.kind(), key, record).map_err(table.unreadable())?;
                 }
                 self.table = *table;
                 self.rows += rows.len() as u64;

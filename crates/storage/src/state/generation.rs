@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use rocksdb::{DEFAULT_COLUMN_FAMILY_NAME, FlushOptions};
 
-use super::rows::{FAMILIES, Table, cf};
+use super::rows::{FAMILIES, RowIndex, Table, cf};
 use crate::codec::{self, CodecError, Kind};
 use crate::failure::{DatabaseMonitor, Health};
 use crate::fs::{create_dir, read_if_present, replace, sync_dir};
@@ -63,6 +64,8 @@ pub(crate) struct Generation {
     monitor: OnceLock<DatabaseMonitor>,
     // Declared before `dir`, so that the database closes before its directory is removed.
     pub(super) db: Database,
+    /// Is empty until the rows were loaded.
+    pub(super) index: Mutex<RowIndex>,
     number: u64,
     dir: GenerationDir,
 }
@@ -158,7 +161,7 @@ impl Generation {
         });
         let db = Database::open(&path, &options, families).map_err(failed)?;
         let dir = GenerationDir { path, superseded: AtomicBool::new(false) };
-        Ok(Self { monitor: OnceLock::new(), db, number, dir })
+        Ok(Self { monitor: OnceLock::new(), db, index: Mutex::default(), number, dir })
     }
 
     pub(super) fn monitor(&self, health: &Health) {

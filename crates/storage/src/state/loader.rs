@@ -9,15 +9,15 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
 use std::time::Instant;
 
-use parking_lot::Mutex;
-use rollcall_registry::state::{
-    ListedRow, LoadedInstances, StateLoadError, StateLoader, StoredChange, TableVisitor, visit_table,
-};
-use rollcall_registry::{ClusterTime, Instance, InstanceReader, LeaseId, Options, Revision};
+use parking_lot::{Mutex, RwLock};
+use rollcall_registry::state::{ListedRow, LoadedInstances, StateLoadError, StateLoader, TableVisitor, visit_table};
+use rollcall_registry::{ClusterTime, Instance, InstanceReader, LeaseId, Options};
 
 use super::frames::{Frame, Row, Rows, SnapshotError};
 use super::handle::ReplicatedState;
-use super::rows::{StateHeader, Table, is_instance_key};
+use super::past::{HistoryRow, decode_down, decode_history};
+use super::rows::{RowIndex, StateHeader, Table, is_instance_key};
+use super::texts::LoadedTexts;
 use crate::codec::{self, Kind};
 
 /// Frames that are being decoded, or wait for the state. They take a few MiB, and even out differences in speed.
@@ -47,23 +47,27 @@ struct Task {
 }
 
 /// Builds a state from all frames that `read` passes on. Checks every row, and finally the digest of the state.
-/// Returns none if there is no frame.
+/// Adds the rows to `index`. Returns none if there is no frame.
 pub(super) fn load<E: From<SnapshotError>>(
     options: Options,
+    index: &Mutex<RowIndex>,
     read: impl FnOnce(&mut dyn FnMut(Frame) -> Result<(), E>) -> Result<(), E>,
 ) -> Result<Option<(ReplicatedState, StateHeader)>, E> {
     let processors = thread::available_parallelism().map_or(1, usize::from);
-    load_with(options, DECODERS_MAX.min(processors - 1), read)
+    load_with(options, index, DECODERS_MAX.min(processors - 1), read)
 }
 
 /// As [`load`], with so many threads that only decode.
 pub(super) fn load_with<E: From<SnapshotError>>(
     options: Options,
+    index: &Mutex<RowIndex>,
     decoders: usize,
     read: impl FnOnce(&mut dyn FnMut(Frame) -> Result<(), E>) -> Result<(), E>,
 ) -> Result<Option<(ReplicatedState, StateHeader)>, E> {
     let (tasks, waiting) = sync_channel(decoders * FRAMES_PER_DECODER);
     let waiting = &Mutex::new(waiting);
+    let texts = &RwLock::default();
+    let new_decoder = move || Decoder { options, reader: InstanceReader::default(), texts, index };
     thread::scope(|scope| {
         let (results, frames) = sync_channel(FRAMES_AHEAD_MAX);
         let building = thread::Builder::new()
@@ -73,17 +77,20 @@ pub(super) fn load_with<E: From<SnapshotError>>(
         for _ in 0..decoders {
             thread::Builder::new()
                 .name("state-decode".to_owned())
-                .spawn_scoped(scope, move || run_tasks(options, waiting))
+                .spawn_scoped(scope, move || run_tasks(new_decoder(), waiting))
                 .map_err(SnapshotError::Thread)?;
         }
-        let mut decoder = Decoder::new(options);
+        let mut decoder = new_decoder();
         let read = read(&mut |frame| {
             let (result, decoded) = sync_channel(1);
             // The building thread only hangs up after an error. `load` then returns that error.
             results.send(decoded).map_err(|_| SnapshotError::Abandoned)?;
-            match tasks.try_send(Task { frame, result }) {
-                Ok(()) => {}
-                Err(TrySendError::Full(task) | TrySendError::Disconnected(task)) => decoder.run(task),
+            let task = Task { frame, result };
+            // The texts must be decoded before any thread gets a later frame.
+            if matches!(task.frame, Frame::Rows { table: Table::Texts, .. }) {
+                decoder.run(task);
+            } else if let Err(TrySendError::Full(task) | TrySendError::Disconnected(task)) = tasks.try_send(task) {
+                decoder.run(task);
             }
             Ok(())
         });
@@ -95,8 +102,7 @@ pub(super) fn load_with<E: From<SnapshotError>>(
 }
 
 /// Decodes frames until the calling thread has read all.
-fn run_tasks(options: Options, waiting: &Mutex<Receiver<Task>>) {
-    let mut decoder = Decoder::new(options);
+fn run_tasks(mut decoder: Decoder<'_>, waiting: &Mutex<Receiver<Task>>) {
     loop {
         // One thread waits for the next task, and the others wait for the lock.
         let next = waiting.lock().recv();
@@ -140,16 +146,14 @@ fn insert_all(
 }
 
 /// Decodes frames on one thread.
-struct Decoder {
+struct Decoder<'a> {
     options: Options,
     reader: InstanceReader,
+    texts: &'a RwLock<LoadedTexts>,
+    index: &'a Mutex<RowIndex>,
 }
 
-impl Decoder {
-    fn new(options: Options) -> Self {
-        Self { options, reader: InstanceReader::default() }
-    }
-
+impl Decoder<'_> {
     fn run(&mut self, Task { frame, result }: Task) {
         // After an error, nobody waits for the result.
         let _ = result.send(self.decode(frame));
@@ -163,6 +167,10 @@ impl Decoder {
                 loader.wall_clock(clock);
                 Ok(())
             }),
+            Frame::Rows { table: Table::Texts, rows } => {
+                rows.iter().try_for_each(|row| self.texts.write().add(row.key, row.record))?;
+                Box::new(|_| Ok(()))
+            }
             Frame::Rows { table: Table::Deadlines, rows } => {
                 let deadlines = decode_rows(&rows, decode_deadline)?;
                 Box::new(move |loader| {
@@ -173,15 +181,28 @@ impl Decoder {
             Frame::Rows { table: Table::Instances, rows } => {
                 let mut instances = LoadedInstances::new(self.options);
                 for row in rows.iter() {
-                    let instance = decode_instance(&mut self.reader, row)?;
+                    let instance = self.decode_instance(row)?;
                     instances.push(instance).map_err(SnapshotError::Restore)?;
                 }
                 Box::new(move |loader| loader.instances(instances))
             }
             Frame::Rows { table: Table::History, rows } => {
-                let past = decode_rows(&rows, decode_past)?;
+                let history = decode_rows(&rows, |row| decode_history(row, &self.texts.read(), self.index))?;
                 Box::new(move |loader| {
-                    past.into_iter().for_each(|(first, changes)| loader.history(first, changes));
+                    for row in history {
+                        match row {
+                            HistoryRow::Sequence(first, changes) => loader.history(first, changes),
+                            HistoryRow::OfTenant(tenant, changes) => loader.tenant_history(tenant, changes),
+                            HistoryRow::FloorOfOthers(floor) => loader.floor_of_others(floor),
+                        }
+                    }
+                    Ok(())
+                })
+            }
+            Frame::Rows { table: Table::Downs, rows } => {
+                let downs = decode_rows(&rows, |row| decode_down(row, &self.texts.read(), self.index))?;
+                Box::new(move |loader| {
+                    downs.into_iter().for_each(|(instance, facts)| loader.down(instance, facts));
                     Ok(())
                 })
             }
@@ -190,6 +211,23 @@ impl Decoder {
             }
         };
         Ok(DecodedFrame::Content(insert))
+    }
+
+    fn decode_instance(&mut self, row: Row<'_>) -> Result<Instance, SnapshotError> {
+        let table = Table::Instances;
+        let instance = if row.is(Kind::InstanceWithTexts) {
+            let mut used = Vec::new();
+            let instance = self.texts.read().instance(row.decode(table, Kind::InstanceWithTexts)?, &mut used)?;
+            self.index.lock().references.note(table, row.key, used);
+            instance
+        } else {
+            codec::decode_record_by(&mut self.reader, Kind::Instance, row.key, row.record)
+                .map_err(table.unreadable())?
+        };
+        if !is_instance_key(row.key, &instance.tenant, instance.id()) {
+            return Err(table.misplaced());
+        }
+        Ok(instance)
     }
 }
 
@@ -215,47 +253,17 @@ impl TableVisitor for DecodeRows {
     fn visit<R: ListedRow>(self) -> Self::Output {
         let table = self.table;
         let rows = decode_rows(&self.rows, |row| {
-            let decoded: R = codec::decode_record(table.kind(), row.key, row.record).map_err(unreadable(table))?;
-            if *row.key == *table.key::<R>(&decoded.key()) { Ok(decoded) } else { Err(misplaced(table)) }
+            let decoded: R = row.decode(table, table.kind())?;
+            if *row.key == *table.key::<R>(&decoded.key()) { Ok(decoded) } else { Err(table.misplaced()) }
         })?;
         Ok(Box::new(move |loader| rows.into_iter().try_for_each(|row| loader.row(row))))
     }
 }
 
-fn misplaced(table: Table) -> SnapshotError {
-    SnapshotError::Key { table: table.name() }
-}
-
-fn unreadable(table: Table) -> impl FnOnce(codec::CodecError) -> SnapshotError {
-    move |source| SnapshotError::Row { table: table.name(), source }
-}
-
 fn decode_deadline(row: Row<'_>) -> Result<(LeaseId, ClusterTime), SnapshotError> {
     let table = Table::Deadlines;
-    let lease = LeaseId(u64::from_be_bytes(row.key.try_into().map_err(|_| misplaced(table))?));
-    let deadline = codec::decode_record(Kind::Deadline, row.key, row.record).map_err(unreadable(table))?;
-    Ok((lease, deadline))
-}
-
-fn decode_instance(reader: &mut InstanceReader, row: Row<'_>) -> Result<Instance, SnapshotError> {
-    let table = Table::Instances;
-    let instance = codec::decode_record_by(reader, Kind::Instance, row.key, row.record).map_err(unreadable(table))?;
-    if !is_instance_key(row.key, &instance.tenant, instance.id()) {
-        return Err(misplaced(table));
-    }
-    Ok(instance)
-}
-
-fn decode_past(row: Row<'_>) -> Result<(Revision, Vec<StoredChange>), SnapshotError> {
-    let table = Table::History;
-    let first = Revision(u64::from_be_bytes(row.key.try_into().map_err(|_| misplaced(table))?));
-    let changes = if row.record.first() == Some(&Kind::HistoryWithLoads.number()) {
-        codec::decode_record(Kind::HistoryWithLoads, row.key, row.record)
-    } else {
-        let whole = codec::decode_record::<Vec<_>>(Kind::History, row.key, row.record);
-        whole.map(|whole| whole.into_iter().map(StoredChange::Whole).collect())
-    };
-    Ok((first, changes.map_err(unreadable(table))?))
+    let lease = LeaseId(u64::from_be_bytes(row.key.try_into().map_err(|_| table.misplaced())?));
+    Ok((lease, row.decode(table, Kind::Deadline)?))
 }
 
 #[cfg(test)]
@@ -264,11 +272,13 @@ mod tests {
 
     use rocksdb::WriteBatch;
     use rollcall_registry::{
-        Command, Condition, InstanceId, Proposal, Registration, ServiceName, State, TenantId, Term, WallTime,
+        Command, Condition, InstanceId, Proposal, Registration, Revision, ServiceName, State, TenantId, Term,
+        WallTime,
     };
 
     use super::super::generation::Generation;
-    use super::super::rows::{instance_key, put_delta, put_header, put_past};
+    use super::super::past::put_sequence;
+    use super::super::rows::{instance_key, put_delta, put_header};
     use super::super::snapshot::CheckpointView;
     use super::*;
     use crate::types::StoredMembership;
@@ -292,8 +302,8 @@ mod tests {
 
     fn save(state: &mut State, generation: &Generation) {
         let (delta, mut batch) = (state.take_delta(), WriteBatch::default());
-        put_delta(&generation.db, &mut batch, &delta);
-        put_past(&generation.db, &mut batch, &delta.history).unwrap();
+        put_delta(&generation.db, &mut batch, &mut generation.index.lock(), &delta);
+        put_sequence(&generation.db, &mut batch, &delta.history).unwrap();
         let header = StateHeader { applied: None, membership: StoredMembership::default(), header: delta.header };
         put_header(&generation.db, &mut batch, &header);
         generation.db.write(batch).unwrap();
@@ -302,7 +312,7 @@ mod tests {
     /// Returns the state, and from how many frames it was built.
     fn load_from(generation: &Arc<Generation>, decoders: usize) -> Result<(State, usize), SnapshotError> {
         let (view, mut frames) = (CheckpointView::open(generation.clone()), 0);
-        let loaded = load_with(Options::default(), decoders, |take| {
+        let loaded = load_with(Options::default(), &Mutex::default(), decoders, |take| {
             view.read_in_frames(1 << 10, |frame| {
                 frames += 1;
                 take(frame)

@@ -12,7 +12,8 @@
 //! - The state in memory is never older than the checkpoint, and the log has all entries between the two.
 //! - Revisions and cluster time never go back, not even by a snapshot.
 //!
-//! Read in this order: `handle`, `terms`, `rows`, `checkpoints`, `frames`, `snapshot`, `receive`, `backup`.
+//! Read in this order: `handle`, `terms`, `rows`, `texts`, `past`, `checkpoints`, `frames`, `snapshot`, `receive`,
+//! `backup`.
 
 mod backup;
 mod checkpoints;
@@ -20,12 +21,14 @@ mod frames;
 mod generation;
 mod handle;
 mod loader;
+mod past;
 mod receive;
 mod rows;
 mod snapshot;
 mod terms;
 #[cfg(test)]
 mod tests;
+mod texts;
 
 use std::io;
 use std::sync::Arc;
@@ -126,7 +129,7 @@ pub(crate) fn load(dir: &DataDir, options: Options) -> Result<LoadedCheckpoint, 
     if let Some(level) = view.feature_level()?.filter(|level| *level > FEATURE_LEVEL) {
         return Err(StateOpenError::TooOld { level });
     }
-    let loaded: Result<_, SnapshotError> = loader::load(options, |take| view.read(take));
+    let loaded: Result<_, SnapshotError> = loader::load(options, &generation.index, |take| view.read(take));
     let mut replicated = match loaded? {
         Some((replicated, _)) => replicated,
         None => ReplicatedState::new(State::new(options), None, StoredMembership::default()),

@@ -6,22 +6,25 @@
 //! | `meta`        | `wall_clock`           | maps cluster time to the wall clock                          |
 //! | `deadlines`   | lease, big-endian      | when the lease expires                                       |
 //! | `instances`   | tenant, 0, instance id | the instance                                                 |
-//! | `history`     | revision, big-endian   | the changes from this revision up to the next row            |
+//! | `history`     | see [`super::past`]    | changes of instances                                         |
+//! | default       | `texts`, 0, hash       | a large part of registrations, see [`super::texts`]          |
+//! | default       | `downs`, 0, service    | a service that went down                                     |
 //!
 //! The registry defines all other tables, and [`Row`](rollcall_registry::state::Row) defines their keys. The older
 //! ones have their own column families. The newer ones share the default family.
 
 use std::sync::Arc;
 
-use rocksdb::{ColumnFamily, DB, DEFAULT_COLUMN_FAMILY_NAME, IteratorMode, WriteBatch};
-use rollcall_registry::state::{
-    Delta, Header, HistoryDelta, ListedRow, ROW_FORMATS, Row, StoredChange, TableVisitor, TablesDelta, visit_table,
-};
-use rollcall_registry::{Instance, LeaseId, Revision, State, TenantId, WallClock};
+use rocksdb::{ColumnFamily, DB, DEFAULT_COLUMN_FAMILY_NAME, WriteBatch};
+use rollcall_registry::state::{Delta, Header, ListedRow, ROW_FORMATS, Row, TableVisitor, TablesDelta, visit_table};
+use rollcall_registry::{Instance, LARGE_TEXT_BYTES_MIN, LeaseId, State, TenantId, WallClock};
 use serde::{Deserialize, Serialize};
 
+use super::frames::SnapshotError;
+use super::past::{TenantRows, put_past};
 use super::terms::TermBounds;
-use crate::codec::{self, Kind};
+use super::texts::{References, RowWriter, has_large_text};
+use crate::codec::{self, CodecError, Kind};
 use crate::types::{LogId, SnapshotMeta, StoredMembership};
 
 pub(super) const META: &str = "meta";
@@ -77,40 +80,61 @@ pub(super) fn family_and_prefix(table: &str) -> (&str, Vec<u8>) {
     }
 }
 
-/// A table. Its position is part of the snapshot format.
+/// A table. A state is built from them in this order. A snapshot names them by their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "u32", try_from = "u32")]
 pub(super) enum Table {
+    Texts,
     Deadlines,
     Instances,
     History,
+    Downs,
     /// A table that the registry defines, by its position in [`ROW_FORMATS`].
     Generic(usize),
 }
 
+/// The last number that all releases know. Tables that came later are sent under this number.
+const TABLE_NUMBER_MAX: u32 = 9;
+
 impl From<Table> for u32 {
     fn from(table: Table) -> Self {
-        match table {
-            Table::Deadlines => 0,
-            Table::Instances => 1,
-            Table::History => 2,
-            Table::Generic(position) => 3 + position as Self,
-        }
+        let number = Table::numbered().position(|numbered| numbered == table);
+        number.map_or(TABLE_NUMBER_MAX, |number| TABLE_NUMBER_MAX.min(number as Self))
     }
 }
 
 impl TryFrom<u32> for Table {
     type Error = &'static str;
 
-    fn try_from(position: u32) -> Result<Self, &'static str> {
-        Self::all().nth(position as usize).ok_or("unknown table")
+    fn try_from(number: u32) -> Result<Self, &'static str> {
+        Self::numbered().nth(number as usize).ok_or("unknown table")
     }
 }
 
 impl Table {
-    /// In the order in which a state is built from them.
+    /// In their order.
     pub(super) fn all() -> impl Iterator<Item = Self> {
-        [Self::Deadlines, Self::Instances, Self::History].into_iter().chain((0..ROW_FORMATS.len()).map(Self::Generic))
+        let own = [Self::Texts, Self::Deadlines, Self::Instances, Self::History, Self::Downs];
+        own.into_iter().chain((0..ROW_FORMATS.len()).map(Self::Generic))
+    }
+
+    fn numbered() -> impl Iterator<Item = Self> {
+        Self::all().filter(|table| !matches!(table, Self::Texts | Self::Downs))
+    }
+
+    /// The table of a record that was sent under this one's number. A record begins with its kind, and each table
+    /// without a number has one kind.
+    pub(super) fn of_record(self, record: &[u8]) -> Self {
+        let has_record = |table: &Self| record.first() == Some(&table.kind().number());
+        Self::all().filter(|table| u32::from(*table) == u32::from(self)).find(has_record).unwrap_or(self)
+    }
+
+    pub(super) fn misplaced(self) -> SnapshotError {
+        SnapshotError::Key { table: self.name() }
+    }
+
+    pub(super) fn unreadable(self) -> impl FnOnce(CodecError) -> SnapshotError {
+        move |source| SnapshotError::Row { table: self.name(), source }
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -118,6 +142,8 @@ impl Table {
             Self::Deadlines => "deadlines",
             Self::Instances => "instances",
             Self::History => "history",
+            Self::Texts => "texts",
+            Self::Downs => "downs",
             Self::Generic(position) => ROW_FORMATS[position].table,
         }
     }
@@ -127,6 +153,8 @@ impl Table {
             Self::Deadlines => Kind::Deadline,
             Self::Instances => Kind::Instance,
             Self::History => Kind::History,
+            Self::Texts => Kind::Text,
+            Self::Downs => Kind::Down,
             Self::Generic(position) => Kind::Row(&ROW_FORMATS[position]),
         }
     }
@@ -149,8 +177,11 @@ pub(super) fn cf<'a>(db: &'a DB, name: &str) -> &'a ColumnFamily {
     db.cf_handle(name).expect("every column family was opened with the database")
 }
 
-fn revision_key(revision: Revision) -> [u8; 8] {
-    revision.0.to_be_bytes()
+/// What the next checkpoint must know about the stored rows, to delete those that it makes obsolete. A loader builds it.
+#[derive(Debug, Default)]
+pub(super) struct RowIndex {
+    pub(super) references: References,
+    pub(super) tenant_rows: TenantRows,
 }
 
 fn lease_key(lease: LeaseId) -> [u8; 8] {
@@ -168,33 +199,46 @@ pub(super) fn is_instance_key(key: &[u8], tenant: &TenantId, id: &str) -> bool {
     rest == Some(id.as_bytes())
 }
 
-/// Estimates how much [`put_delta`] and [`put_past`] add to a batch. It is more often too high than too low.
+/// Estimates how much a delta adds to a batch, apart from new texts. It is more often too high than too low.
 pub(super) fn delta_bytes(delta: &Delta) -> usize {
     /// The key, its length, and the record except for the registration and reported metadata.
     const OVERHEAD_BYTES: usize = 128;
-    let of_instance = |instance: &Arc<Instance>| -> usize {
-        instance.tenant.as_str().len() + instance.id().len() + instance.bytes() + OVERHEAD_BYTES
-    };
-    let before = delta.history.changes.iter().map(|change| change.bytes() + OVERHEAD_BYTES);
-    let instances: usize = delta.instances.iter().map(of_instance).chain(before).sum();
+    let row_bytes_max = if delta.past.is_some() { 2 * LARGE_TEXT_BYTES_MIN } else { usize::MAX };
+    let of_instance =
+        |instance: &Arc<Instance>| instance.tenant.as_str().len() + instance.id().len() + instance.bytes();
+    let of_tenants = delta.past.iter().flat_map(|past| past.tenants.values()).flat_map(|own| &own.changes);
+    let changes = delta.history.changes.iter().chain(of_tenants.map(|(_, change)| change));
+    let rows = delta.instances.iter().map(of_instance).chain(changes.map(|change| change.bytes()));
+    let instances: usize = rows.map(|bytes| bytes.min(row_bytes_max) + OVERHEAD_BYTES).sum();
     let others = delta.deadlines.len() + delta.removed.len() + delta.removed_leases.len();
     instances + delta.tables.bytes() + others * OVERHEAD_BYTES / 2
 }
 
-/// Adds the changes since the last checkpoint to a batch.
-pub(super) fn put_delta(db: &DB, batch: &mut WriteBatch, delta: &Delta) {
-    let (deadlines, instances) = (Table::Deadlines.family(db), Table::Instances.family(db));
+/// Adds the changes since the last checkpoint to a batch, except for [`Delta::history`].
+pub(super) fn put_delta(db: &DB, batch: &mut WriteBatch, index: &mut RowIndex, delta: &Delta) {
+    let mut writer = RowWriter::new(db, batch, &mut index.references);
     for (tenant, id) in &delta.removed {
-        batch.delete_cf(instances, instance_key(tenant, id.as_str()));
-    }
-    for lease in &delta.removed_leases {
-        batch.delete_cf(deadlines, lease_key(*lease));
+        writer.delete(Table::Instances, &instance_key(tenant, id.as_str()));
     }
     let mut record = Vec::new();
     for instance in &delta.instances {
         let key = instance_key(&instance.tenant, instance.id());
-        codec::encode_record_into(&mut record, Kind::Instance, &key, &**instance);
-        batch.put_cf(instances, key, &record);
+        // The previous release reads no references.
+        if delta.past.is_some() && has_large_text(instance) {
+            codec::encode_record_into(&mut record, Kind::InstanceWithTexts, &key, &writer.instance(instance));
+        } else {
+            codec::encode_record_into(&mut record, Kind::Instance, &key, &**instance);
+        }
+        writer.put(Table::Instances, key, &record);
+    }
+    if let Some(past) = &delta.past {
+        put_past(&mut writer, &mut index.tenant_rows, past);
+    }
+    writer.finish();
+
+    let deadlines = Table::Deadlines.family(db);
+    for lease in &delta.removed_leases {
+        batch.delete_cf(deadlines, lease_key(*lease));
     }
     for (lease, deadline) in &delta.deadlines {
         let key = lease_key(*lease);
@@ -226,51 +270,6 @@ impl TableVisitor for PutRows<'_> {
             self.batch.put_cf(family, &key, codec::encode_record(self.table.kind(), &key, row));
         }
     }
-}
-
-/// Maximum number of changes in one row of the history.
-const PAST_CHANGES: usize = 1_024;
-/// A row of the history ends at about this size. A single change may be larger.
-const PAST_BYTES: usize = 128 << 10;
-
-/// Adds the changes of the history since the last checkpoint to a batch.
-pub(super) fn put_past(db: &DB, batch: &mut WriteBatch, past: &HistoryDelta) -> Result<(), rocksdb::Error> {
-    let history = Table::History.family(db);
-    let mut first = past.first;
-    let mut rest = &past.changes[..];
-    while !rest.is_empty() {
-        let mut bytes = 0;
-        let fitting = rest.iter().take(PAST_CHANGES).take_while(|change| {
-            let fits = bytes < PAST_BYTES;
-            bytes += change.bytes();
-            fits
-        });
-        let (row, later) = rest.split_at(fitting.count());
-        let key = revision_key(first);
-        let record = match row.iter().map(StoredChange::as_whole).collect::<Option<Vec<_>>>() {
-            Some(whole) => codec::encode_record(Kind::History, &key, &whole),
-            None => codec::encode_record(Kind::HistoryWithLoads, &key, &row),
-        };
-        batch.put_cf(history, key, record);
-        first.0 += row.len() as u64;
-        rest = later;
-    }
-    // A row is obsolete if the next row starts at or before the first revision that the state still remembers.
-    let first_known = revision_key(Revision(past.forgotten.0.saturating_add(1)));
-    let mut row_before: Option<Box<[u8]>> = None;
-    for row in db.iterator_cf(history, IteratorMode::Start) {
-        let (key, _) = row?;
-        if *key > first_known[..] {
-            return Ok(());
-        }
-        if let Some(useless) = row_before.replace(key) {
-            batch.delete_cf(history, useless);
-        }
-    }
-    if let Some(last) = row_before.filter(|_| revision_key(past.first) <= first_known) {
-        batch.delete_cf(history, last);
-    }
-    Ok(())
 }
 
 pub(super) fn put_wall_clock(db: &DB, batch: &mut WriteBatch, clock: &WallClock) {

@@ -4,7 +4,7 @@ use rollcall_registry::state::{Header, StoredChange, WholeChange};
 use rollcall_registry::{ChangeKind, ClusterTime, Digest, Edition, Epoch, Revision, WallClock, WallTime};
 
 use super::backup::BackupHead;
-use super::frames::{Frame, LAST_NUMBERED_TABLE, Row, Rows};
+use super::frames::{Frame, Row, Rows};
 use super::rows::{StateHeader, Table, family_and_prefix};
 use crate::codec::{self, Kind};
 use crate::data_dir::{ClusterId, OfflineOperation};
@@ -31,31 +31,20 @@ fn p13_rows_of_a_frame_follow_each_other() {
 }
 
 #[test]
-fn p13_tables_have_their_positions_in_snapshots() {
-    let names: Vec<_> = Table::all().map(Table::name).collect();
-    let release = ["deadlines", "instances", "history", "join_tokens", "definitions", "access_tokens", "rulings"];
-    assert!(names.starts_with(&[&release[..], &["signatures", "federation", "foreign"]].concat()), "{names:?}");
-    for (position, table) in Table::all().enumerate() {
-        assert_eq!(u32::from(table), position as u32);
+fn p13_tables_are_sent_under_numbers_that_all_releases_know() {
+    let own = ["deadlines", "instances", "history"];
+    let generic = ["join_tokens", "definitions", "access_tokens", "rulings", "signatures", "federation", "foreign"];
+    for table in Table::all() {
+        let number = own.iter().chain(&generic).position(|name| *name == table.name()).unwrap_or(9);
         let frame = codec::encode(Kind::SnapshotFrame, &Frame::Rows { table, rows: one_row() });
-        assert_eq!(frame, [7, 1, 1, position as u8, 1, 2, 1, 2, 1, 3]);
-    }
-    let unknown = [7, 1, 1, names.len() as u8, 0];
-    assert!(codec::decode::<Frame>(Kind::SnapshotFrame, &unknown).is_err());
-}
+        assert_eq!(frame, [7, 1, 1, number as u8, 1, 2, 1, 2, 1, 3]);
 
-#[test]
-fn later_tables_are_sent_under_a_position_that_all_releases_know() {
-    assert_eq!((LAST_NUMBERED_TABLE.name(), u32::from(LAST_NUMBERED_TABLE)), ("foreign", 9));
-    for last in Table::all() {
-        for table in Table::all() {
-            let record = codec::encode_record(table.kind(), b"key", &());
-            let frame = Frame::Rows { table, rows: [Row { key: b"key", record: &record }].into_iter().collect() };
-            let sent = frame.clone().hide_table_after(last);
-            assert!(matches!(sent, Frame::Rows { table, .. } if table <= last), "{sent:?}");
-            assert_eq!(sent.find_table_after(last), frame);
-        }
+        let record = codec::encode_record(table.kind(), b"key", &());
+        let frame = Frame::Rows { table, rows: [Row { key: b"key", record: &record }].into_iter().collect() };
+        let sent = codec::encode(Kind::SnapshotFrame, &frame);
+        assert_eq!(codec::decode::<Frame>(Kind::SnapshotFrame, &sent).unwrap().with_true_table(), frame);
     }
+    assert!(codec::decode::<Frame>(Kind::SnapshotFrame, &[7, 1, 1, Table::all().count() as u8, 0]).is_err());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use openraft::entry::RaftEntry;
 use proptest::prelude::*;
-use rollcall_registry::state::{FetchedKeys, KeyOrigin, Outage, Row, ServiceDismissal};
+use rollcall_registry::state::{ClusterSwitch, FetchedKeys, KeyOrigin, Outage, Row, ServiceDismissal};
 use rollcall_registry::{
     AccessRole, AccessToken, AccessTokenCommand, AccessTokenId, Actor, ClusterTime, Command, Compatibility,
     Condition, Definition, DefinitionChange, DefinitionContent, DefinitionName, Edition, EventDefinition,
@@ -58,6 +58,12 @@ fn p13_dismissal_of_a_service_has_its_bytes() {
     let dismissal = ServiceDismissal { tenant, service: "s".into(), revision: Revision(7), at: WallTime(3) };
     assert_eq!(row(&dismissal), "6401017401730703");
     assert_eq!(ServiceDismissal::key_bytes(&dismissal.key()), b"t\0s");
+}
+
+#[test]
+fn p13_switch_of_the_cluster_has_its_bytes() {
+    assert_eq!(row(&ClusterSwitch::Auth), "650100");
+    assert_eq!(ClusterSwitch::key_bytes(&ClusterSwitch::Auth), [0]);
 }
 
 #[test]

@@ -16,4 +16,5 @@ mod skip;
 mod state;
 mod steps;
 mod suite;
+mod texts;
 mod torn;

@@ -33,7 +33,7 @@ async fn receive(receiver: &SnapshotReceiver, bytes: &[u8], chunk: usize) -> Res
     receiver.receive(stream::iter(chunks.collect::<Vec<_>>())).await
 }
 
-async fn install(stores: &mut Stores, bytes: &[u8]) {
+pub(crate) async fn install(stores: &mut Stores, bytes: &[u8]) {
     let snapshot = receive(&stores.receiver, bytes, 1000).await.unwrap();
     stores.state_machine.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
 }

@@ -6,25 +6,24 @@ use std::time::Duration;
 use reqwest::header::HeaderValue;
 use reqwest::{Certificate, Identity, Method, RequestBuilder, Response, Url};
 use rollcall_client::Token;
+use rollcall_client::api::scheme::{Credentials, DefaultScheme};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
 use super::instance::Entries;
 use super::wire::{Check, Health, Service, status};
+use crate::answer::{self, ReadError};
 use crate::error::Error;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An error message is shown in one line.
-const ERROR_CHARS_MAX: usize = 300;
-
 /// How to reach a Consul agent.
 #[derive(Clone, Default)]
 pub struct Connection {
     /// `https://10.0.0.1:8501`, `http://10.0.0.1:8500` or `10.0.0.1:8500`. Without a scheme it is `https` if there is
-    /// a `ca`, else `http`.
+    /// a `ca`, or a token for a host beyond loopback.
     pub url: String,
     /// Requests carry none while it is empty.
     pub token: Option<Token>,
@@ -79,7 +78,8 @@ pub(crate) struct Consul {
 impl Consul {
     pub(crate) fn new(connection: &Connection) -> Result<Self, Error> {
         let Connection { url, token, ca, identity, namespace } = connection;
-        let url = parse_url(url, ca.is_some())?;
+        let url =
+            parse_url(url, DefaultScheme::of(Credentials { has_ca: ca.is_some(), has_token: token.is_some() }))?;
         let token = token.clone().unwrap_or_else(|| Token::fixed(""));
         let certificates = |source| Error::Certificates { source };
         let mut http = reqwest::Client::builder();
@@ -146,7 +146,7 @@ impl Consul {
     }
 
     pub(crate) async fn service_names(&self, after: After) -> Result<Answer<Vec<String>>, Error> {
-        let answer: Answer<BTreeMap<String, Value>> = self.query(&["catalog", "services"], after).await?;
+        let answer: Answer<BTreeMap<String, IgnoredAny>> = self.query(&["catalog", "services"], after).await?;
         Ok(answer.map(|services| services.into_keys().collect()))
     }
 
@@ -270,16 +270,15 @@ impl Consul {
         if status.is_success() {
             return Ok(response);
         }
-        let text = response.text().await.unwrap_or_default();
-        let text = match text.trim() {
-            "" => status.canonical_reason().unwrap_or("no reason is given").to_owned(),
-            text => text.replace(char::is_control, " ").chars().take(ERROR_CHARS_MAX).collect(),
-        };
+        let text = answer::refusal(response).await;
         Err(Error::Refused { request: path.join("/"), status: status.as_u16(), text })
     }
 
     async fn read<T: DeserializeOwned>(&self, response: Response, path: &[&str]) -> Result<T, Error> {
-        let body = response.bytes().await.map_err(|source| self.unreachable(source))?;
+        let body = answer::read(response).await.map_err(|error| match error {
+            ReadError::Transport(source) => self.unreachable(source),
+            ReadError::TooLarge => Error::platform(&format!("read Consul's answer to `{}`", path.join("/")), &error),
+        })?;
         serde_json::from_slice(&body).map_err(|source| Error::Answer { request: path.join("/"), source })
     }
 
@@ -293,13 +292,12 @@ fn is_unknown_token(status: u16, text: &str) -> bool {
     status == 401 || status == 403 && text.contains("ACL not found")
 }
 
-fn parse_url(text: &str, is_secure: bool) -> Result<Url, Error> {
+fn parse_url(text: &str, scheme: DefaultScheme) -> Result<Url, Error> {
     // Before an `@` may be a password.
     let shown = if text.contains('@') { "…" } else { text };
     let invalid = |reason| Error::Url { url: shown.to_owned(), reason };
-    let scheme = if is_secure { "https" } else { "http" };
-    let full = if text.contains("://") { text.to_owned() } else { format!("{scheme}://{text}") };
-    let url = Url::parse(&full).map_err(|_| invalid("it cannot be parsed"))?;
+    let is_secure = scheme == DefaultScheme::Https;
+    let url = Url::parse(&scheme.complete(text)).map_err(|_| invalid("it cannot be parsed"))?;
     match url.scheme() {
         "https" => {}
         // Otherwise a missing `s` would send the token in clear text.
@@ -333,11 +331,11 @@ mod tests {
             assert_eq!(url(text), None, "{text}");
         }
         for text in ["http://user:secret@consul", "http://user:secret/2@consul"] {
-            let Err(error) = parse_url(text, false) else { panic!("a password is refused") };
+            let Err(error) = parse_url(text, DefaultScheme::Http) else { panic!("a password is refused") };
             assert!(!error.to_string().contains("secret"), "{error}");
         }
-        assert_eq!(parse_url("consul:8501", true).expect("a URL").scheme(), "https");
-        assert!(parse_url("http://consul", true).is_err());
+        assert_eq!(parse_url("consul:8501", DefaultScheme::Https).expect("a URL").scheme(), "https");
+        assert!(parse_url("http://consul", DefaultScheme::Https).is_err());
     }
 
     #[test]

@@ -4,7 +4,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rollcall_client::api::{self, Capability, Kind, Locality, Registration, Status as ReportedStatus, build};
+use rollcall_client::api::{
+    self, Capability, Kind, Locality, Registration, Status as ReportedStatus, Visibility, build,
+};
 use rollcall_client::{Client, Consistency, Directory, DiscoverQuery, Filters, Updates};
 use serde_json::{Map, Value};
 use tokio::time::sleep;
@@ -32,6 +34,8 @@ pub(crate) struct Originals<'o> {
     services: &'o [String],
     listing: Listing,
     position: Position,
+    /// Whether the directory has changes that `listing` lacks. The reconciler can cancel [`Source::changed`] at any time.
+    is_behind: bool,
 }
 
 impl<'o> Originals<'o> {
@@ -43,10 +47,16 @@ impl<'o> Originals<'o> {
         let directory = Directory::start(client, filters);
         let updates = directory.updates();
         let listing = Listing { knows_others: true, ..Listing::default() };
-        Self { client: client.clone(), directory, updates, services, listing, position }
+        Self { client: client.clone(), directory, updates, services, listing, position, is_behind: false }
     }
 
-    fn read(&mut self) {
+    async fn read(&mut self) -> Result<(), Error> {
+        let services = self.directory.services();
+        // Every client of Consul can read a copy. Without `auth`, every client of Rollcall can read the original too.
+        let is_for_all =
+            |service: &api::Instance| matches!(service.visibility, Visibility::Public | Visibility::Internal);
+        let copies_all = services.iter().all(|service| is_for_all(service))
+            || !self.client.caller_rights().await.map_err(Error::rollcall("ask whether requests need a token"))?.auth;
         let is_selected = |service: &api::Instance| self.services.is_empty() || self.services.contains(&service.name);
         let entry = |service: &api::Instance| {
             service.address().filter(|address| address.is_usable())?;
@@ -55,9 +65,11 @@ impl<'o> Originals<'o> {
             let is_original = copied_from.is_none() || instance.meta.remove(PLATFORM).is_some();
             is_original.then(|| (service.id.clone(), Entry { instance: fit(instance), copied_from: None }))
         };
-        let services = self.directory.services();
         let selected = services.iter().map(|service| &**service).filter(|service| is_selected(service));
-        self.listing.entries = selected.filter_map(entry).collect();
+        self.listing.entries =
+            selected.filter(|service| copies_all || is_for_all(service)).filter_map(entry).collect();
+        self.is_behind = false;
+        Ok(())
     }
 }
 
@@ -73,17 +85,16 @@ impl Source<Instance> for Originals<'_> {
             *self = Self::new(&self.client, self.services, self.position.clone());
             ready(&self.directory).await?;
         }
-        self.read();
-        Ok(())
+        self.read().await
     }
 
     async fn changed(&mut self) -> Result<(), Error> {
-        if !self.updates.next().await {
+        if !self.is_behind && !self.updates.next().await {
             // Returns the refusal that ended the directory.
             ready(&self.directory).await?;
         }
-        self.read();
-        Ok(())
+        self.is_behind = true;
+        self.read().await
     }
 
     fn listing(&mut self, _: &Entries) -> &Listing {
@@ -95,10 +106,14 @@ impl Source<Instance> for Originals<'_> {
     }
 }
 
-/// The tags of a copy that lacks some of its original's.
+/// A copy that lacks some tags or metadata of its original.
 struct Trimmed {
-    kept_tags: BTreeSet<String>,
-    all_tags: BTreeSet<String>,
+    copy: Instance,
+    original: Instance,
+}
+
+fn has_same_labels(one: &Instance, other: &Instance) -> bool {
+    one.tags == other.tags && one.meta == other.meta
 }
 
 /// A copy of a Consul service is compared field by field.
@@ -115,8 +130,11 @@ impl Form for ConsulForm {
         let status = service.reported_status.unwrap_or(service.status);
         let Some(Entry { mut instance, .. }) = entry(service, status) else { return Ok(None) };
         // A trimmed copy counts as complete. Otherwise it would be registered again and again.
-        if let Some(trimmed) = self.trimmed.borrow().get(&service.id).filter(|it| it.kept_tags == instance.tags) {
-            instance.tags.clone_from(&trimmed.all_tags);
+        if let Some(trimmed) =
+            self.trimmed.borrow().get(&service.id).filter(|it| has_same_labels(&it.copy, &instance))
+        {
+            instance.tags.clone_from(&trimmed.original.tags);
+            instance.meta.clone_from(&trimmed.original.meta);
         }
         Ok(Some(instance))
     }
@@ -128,10 +146,11 @@ impl Form for ConsulForm {
         _: Option<&Instance>,
         after: &Instance,
     ) -> Result<(), Error> {
-        let kept_tags = BTreeSet::from_iter(copies.register(id, registration(after), None).await?.tags);
+        let service = copies.register(id, registration(after), None).await?;
         self.forget(id);
-        if kept_tags != after.tags {
-            self.trimmed.borrow_mut().insert(id.to_owned(), Trimmed { kept_tags, all_tags: after.tags.clone() });
+        let copy = entry(&service, service.status).map(|entry| entry.instance);
+        if let Some(copy) = copy.filter(|copy| !has_same_labels(copy, after)) {
+            self.trimmed.borrow_mut().insert(id.to_owned(), Trimmed { copy, original: after.clone() });
         }
         Ok(())
     }

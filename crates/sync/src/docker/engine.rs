@@ -5,17 +5,15 @@ use std::collections::HashMap;
 use std::future::ready;
 use std::net::UdpSocket;
 
-use bollard::Docker;
-use bollard::errors::Error as DockerError;
-use bollard::models::{ContainerInspectResponse, ContainerSummary, EventMessage};
-use bollard::query_parameters::EventsOptions;
+use bollard::models::{ContainerInspectResponse, ContainerSummary, EventMessage, SystemInfo};
 use futures_util::stream::{self, LocalBoxStream};
-use futures_util::{Stream, StreamExt, TryStreamExt};
-use http::{Method, Uri};
+use futures_util::{StreamExt, TryFutureExt, TryStreamExt};
+use http::StatusCode;
 use jiff::Timestamp;
 use rollcall_client::api::{Address, Host};
 use tokio::time::Instant;
 
+use super::connection::{self, Connection, RequestError};
 use super::container::{Container, Exit};
 use crate::error::{Error, causes};
 use crate::platform::in_time;
@@ -33,7 +31,7 @@ pub(super) struct Event {
 }
 
 pub(super) struct Engine {
-    docker: Docker,
+    docker: Connection,
     pub(super) id: Option<String>,
     /// The name of its host.
     pub(super) machine: Option<String>,
@@ -43,24 +41,9 @@ pub(super) struct Engine {
 
 impl Engine {
     pub(super) async fn connect() -> Result<Self, Error> {
-        let docker = Docker::connect_with_defaults().map_err(|error| match error {
-            DockerError::SocketNotFoundError(_) => Error::platform(CONNECT, &error),
-            _ => Error::setup(CONNECT, &error),
-        })?;
-        // The library would try `HEAD` first.
-        let docker = docker.with_request_modifier(|mut request| {
-            *request.method_mut() = Method::GET;
-            request
-        });
-        let version = ask(CONNECT, docker.ping_info()).await?.api_version;
-        // The library negotiates no version above its own, and an engine refuses those that are too old.
-        let docker = docker.with_request_modifier(move |mut request| {
-            if let Some(uri) = version.as_deref().and_then(|version| with_version(request.uri(), version)) {
-                *request.uri_mut() = uri;
-            }
-            request
-        });
-        let info = ask("read Docker's /info", docker.info()).await?;
+        let docker = Connection::from_environment().map_err(|error| Error::setup(CONNECT, &*error))?;
+        let docker = ask(CONNECT, docker.with_engines_version()).await?;
+        let info: SystemInfo = ask("read Docker's /info", docker.get("/info")).await?;
         let time = info.system_time.and_then(|time| time.parse().ok()).unwrap_or_else(Timestamp::now);
         Ok(Self {
             docker,
@@ -77,33 +60,28 @@ impl Engine {
 
     /// The engine remembers its last 256.
     pub(super) async fn past_events(&self) -> Result<Vec<Event>, Error> {
-        let events = self.events_between(Timestamp::constant(1, 0), Some(self.heard_at.get().0));
-        in_time(READ_EVENTS, events.try_collect()).await?
+        let query = events_query(Timestamp::constant(1, 0), Some(self.heard_at.get().0));
+        let text = ask(READ_EVENTS, self.docker.read("/events", &query)).await?;
+        let messages = serde_json::Deserializer::from_slice(&text).into_iter::<EventMessage>();
+        let events: Result<_, _> = messages.filter_map(|message| message.map(event).transpose()).collect();
+        events.map_err(|error| Error::platform(READ_EVENTS, &error))
     }
 
     /// All from the last one on. Ends with an error.
     pub(super) fn events(&self) -> LocalBoxStream<'_, Result<Event, Error>> {
-        let end = Error::Platform { action: READ_EVENTS.to_owned(), reason: "the engine ended them".to_owned() };
-        self.events_between(self.heard_at.get().0, None).chain(stream::iter([Err(end)])).boxed_local()
-    }
-
-    fn events_between(&self, since: Timestamp, until: Option<Timestamp>) -> impl Stream<Item = Result<Event, Error>> {
-        let text = |time: Timestamp| format!("{}.{:09}", time.as_second(), time.subsec_nanosecond());
-        // A filter by label would hide the events of networks.
-        let filters = [("type".to_owned(), vec!["container".to_owned(), "network".to_owned()])];
-        let options =
-            EventsOptions { since: Some(text(since)), until: until.map(text), filters: Some(filters.into()) };
-        let messages = self.docker.events(Some(options)).map_err(|error| Error::platform(READ_EVENTS, &error));
-        let messages = messages.inspect_ok(move |message| {
-            if let Some(time) = time(message).filter(|time| until.is_none() && since < *time) {
+        let since = self.heard_at.get().0;
+        let messages = self.docker.follow::<EventMessage>("/events", events_query(since, None)).try_flatten_stream();
+        let messages = messages.map_err(|error| Error::platform(READ_EVENTS, &error)).inspect_ok(move |message| {
+            if let Some(time) = time(message).filter(|time| since < *time) {
                 self.heard_at.set((time, Instant::now()));
             }
         });
-        messages.try_filter_map(|message| ready(Ok(event(message))))
+        let end = Error::Platform { action: READ_EVENTS.to_owned(), reason: "the engine ended them".to_owned() };
+        messages.try_filter_map(|message| ready(Ok(event(message)))).chain(stream::iter([Err(end)])).boxed_local()
     }
 
     pub(super) async fn list(&self) -> Result<Vec<ContainerSummary>, Error> {
-        ask("list the containers", self.docker.list_containers(None)).await
+        ask("list the containers", self.docker.get("/containers/json")).await
     }
 
     /// None if the container is gone.
@@ -118,11 +96,9 @@ impl Engine {
     }
 
     async fn inspect_one(&self, id: &str) -> Result<Option<ContainerInspectResponse>, String> {
-        match in_time("inspect it", self.docker.inspect_container(id, None))
-            .await
-            .map_err(|error| error.to_string())?
-        {
-            Err(DockerError::DockerResponseServerError { status_code: 404, .. }) => Ok(None),
+        let path = format!("/containers/{id}/json");
+        match in_time("inspect it", self.docker.get(&path)).await.map_err(|error| error.to_string())? {
+            Err(RequestError::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(None),
             result => result.map(Some).map_err(|error| causes(&error)),
         }
     }
@@ -130,7 +106,7 @@ impl Engine {
 
 /// Whether the engine, or a proxy for it, is on this machine.
 pub(super) fn is_local() -> bool {
-    let url = bollard::context::resolve_host("unix://").unwrap_or_default();
+    let url = connection::host().unwrap_or_default();
     url.starts_with("unix://") || Address::parse(&url).is_some_and(|address| is_this_machine(&address.host))
 }
 
@@ -141,14 +117,17 @@ pub(super) fn is_this_machine(host: &Host) -> bool {
     }
 }
 
-async fn ask<T>(action: &str, request: impl Future<Output = Result<T, DockerError>>) -> Result<T, Error> {
+async fn ask<T>(action: &str, request: impl Future<Output = Result<T, RequestError>>) -> Result<T, Error> {
     in_time(action, request).await?.map_err(|error| Error::platform(action, &error))
 }
 
-fn with_version(uri: &Uri, version: &str) -> Option<Uri> {
-    let mut parts = uri.clone().into_parts();
-    parts.path_and_query = Some(format!("/v{version}{}", uri.path_and_query()?).parse().ok()?);
-    Uri::from_parts(parts).ok()
+fn events_query(since: Timestamp, until: Option<Timestamp>) -> Vec<(&'static str, String)> {
+    let text = |time: Timestamp| format!("{}.{:09}", time.as_second(), time.subsec_nanosecond());
+    let mut query = vec![("since", text(since))];
+    query.extend(until.map(|until| ("until", text(until))));
+    // A filter by label would hide the events of networks.
+    query.push(("filters", r#"{"type":["container","network"]}"#.to_owned()));
+    query
 }
 
 fn time(message: &EventMessage) -> Option<Timestamp> {

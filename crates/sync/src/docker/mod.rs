@@ -3,9 +3,10 @@
 //! An event only says which container to inspect again, except for `kill` and `die`. Nothing else shows a stop that has
 //! begun, or how a container has ended that is removed at once.
 //!
-//! Read in this order: `engine`, `container`, `known`, `choices`.
+//! Read in this order: `engine` with `connection`, `container`, `known`, `choices`.
 
 mod choices;
+mod connection;
 mod container;
 mod engine;
 mod known;

@@ -1,5 +1,6 @@
 //! A check of a file, and one run of it.
 
+use std::hash::{Hash, Hasher};
 use std::io;
 use std::net::SocketAddr;
 use std::process::{ExitStatus, Stdio};
@@ -39,7 +40,7 @@ pub(super) enum Kind {
     Impossible(&'static str),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Routine {
     pub(super) test: Test,
     pub(super) interval: Duration,
@@ -59,6 +60,20 @@ pub(super) enum Test {
         args: Vec<String>,
         container: Option<String>,
     },
+}
+
+/// Only what is tested counts. Tests of one target with different options are rare.
+impl Hash for Test {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        match self {
+            Self::Probe(probe) => {
+                let plan = probe.plan();
+                (&plan.target.authority, &plan.target.path, &plan.endpoint, &plan.service).hash(hasher);
+            }
+            Self::Udp(address) => address.hash(hasher),
+            Self::Script { args, container } => (args, container).hash(hasher),
+        }
+    }
 }
 
 /// Why a check has its result.

@@ -1,5 +1,6 @@
 //! Repeats checks, and keeps their verdicts. A check that stays the same keeps its verdict when its file changes.
 
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use rollcall_check::{LocalProber, LocalVerdict};
@@ -20,7 +21,6 @@ pub(super) struct Outcome {
 }
 
 struct Running {
-    routine: Routine,
     outcome: watch::Receiver<Outcome>,
     task: JoinHandle<()>,
 }
@@ -34,26 +34,26 @@ impl Drop for Running {
 #[derive(Default)]
 pub(super) struct Checker {
     prober: Arc<LocalProber>,
-    running: Vec<Running>,
+    running: HashMap<Routine, Running>,
     news: Arc<Notify>,
 }
 
 impl Checker {
     /// Runs these from now on, and no others. Equal ones run once.
     pub(super) fn run(&mut self, routines: &[&Routine]) {
-        self.running.retain(|running| routines.contains(&&running.routine));
+        let wanted: HashSet<&Routine> = routines.iter().copied().collect();
+        self.running.retain(|routine, _| wanted.contains(routine));
         for &routine in routines {
-            if self.running.iter().all(|running| running.routine != *routine) {
+            if !self.running.contains_key(routine) {
                 let (sender, outcome) = watch::channel(Outcome::default());
                 let task = tokio::spawn(repeat(routine.clone(), self.prober.clone(), sender, self.news.clone()));
-                self.running.push(Running { routine: routine.clone(), outcome, task });
+                self.running.insert(routine.clone(), Running { outcome, task });
             }
         }
     }
 
     pub(super) fn outcome(&self, routine: &Routine) -> Outcome {
-        let running = self.running.iter().find(|running| running.routine == *routine);
-        running.map(|running| running.outcome.borrow().clone()).unwrap_or_default()
+        self.running.get(routine).map(|running| running.outcome.borrow().clone()).unwrap_or_default()
     }
 
     pub(super) async fn changed(&self) {

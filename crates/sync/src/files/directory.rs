@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::platform::snapshot::{Snapshot, Spared};
 use crate::state::Gap;
 
-const FILE_BYTES_MAX: u64 = 4 << 20;
+const FILE_BYTES_MAX: usize = 4 << 20;
 
 /// People mean such a file as a definition. Backups of editors and certificates have other endings.
 const MISTAKEN_ENDINGS: [&str; 5] = [".json.txt", ".hcl.txt", ".yaml", ".yml", ".toml"];
@@ -163,7 +163,7 @@ impl File {
     fn read(&mut self, path: &Path, stamp: Stamp) -> Result<(), String> {
         let name = name(path);
         (self.stamp, self.pending, self.hints) = (None, None, Hints::new(&name, ""));
-        if stamp.bytes > FILE_BYTES_MAX {
+        if stamp.bytes > FILE_BYTES_MAX as u64 {
             return Err(format!("{name} has more than {} MiB", FILE_BYTES_MAX >> 20));
         }
         if ends_with(path, &MISTAKEN_ENDINGS) {
@@ -172,7 +172,8 @@ impl File {
             (self.stamp, self.good) = (Some(stamp), Some(nothing));
             return Ok(());
         }
-        let text = text_file::read(path).map_err(|error| format!("cannot read {name}: {error}"))?;
+        let text =
+            text_file::read_within(path, FILE_BYTES_MAX).map_err(|error| format!("cannot read {name}: {error}"))?;
         (self.stamp, self.hints) = (Some(stamp), Hints::new(&name, &text));
         let parsed = Definitions::parse(&name, &text);
         self.pending = Some(parsed.map_err(|Fault { line, message }| format!("{name}, line {line}: {message}"))?);

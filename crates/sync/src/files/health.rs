@@ -24,22 +24,28 @@ pub(super) struct Condition {
 pub(super) struct Health<'d> {
     /// By id. Of two with one id, the last counts, as in Consul.
     services: BTreeMap<&'d str, &'d Service>,
-    files: Vec<&'d Definitions>,
+    /// The checks outside a service, by the id that they name. Each has its position in all files, and its file's name.
+    outer_checks: BTreeMap<Option<&'d str>, Vec<(usize, &'d str, &'d Check)>>,
     allows_scripts: bool,
 }
 
 impl<'d> Health<'d> {
     pub(super) fn new(files: &[&'d Definitions], allows_scripts: bool) -> Self {
         let services = files.iter().flat_map(|file| &file.services).map(|service| (&*service.id, service));
-        Self { services: services.collect(), files: files.to_vec(), allows_scripts }
+        let mut outer_checks = BTreeMap::<_, Vec<_>>::new();
+        let all = files.iter().flat_map(|&file| file.checks.iter().map(move |check| (file, check)));
+        for (position, (file, (id, check))) in all.enumerate() {
+            outer_checks.entry(id.as_deref()).or_default().push((position, file.name.as_str(), check));
+        }
+        Self { services: services.collect(), outer_checks, allows_scripts }
     }
 
     /// The checks for a service that stand outside it, with the names of their files.
     pub(super) fn outer_checks(&self, service: &'d Service) -> impl Iterator<Item = (&'d str, &'d Check)> {
-        self.files.iter().flat_map(|&file| {
-            let own = file.checks.iter().filter(|(id, _)| id.as_ref().is_none_or(|id| *id == service.id));
-            own.map(|(_, check)| (file.name.as_str(), check))
-        })
+        let lists = [None, Some(service.id.as_str())].into_iter().filter_map(|id| self.outer_checks.get(&id));
+        let mut own: Vec<_> = lists.flatten().copied().collect();
+        own.sort_unstable_by_key(|(position, ..)| *position);
+        own.into_iter().map(|(_, file, check)| (file, check))
     }
 
     fn checks(&self, service: &'d Service) -> impl Iterator<Item = &'d Check> {

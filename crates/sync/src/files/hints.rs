@@ -18,6 +18,9 @@ static TOKEN: LazyLock<Regex> =
 
 const QUOTES: &str = "\"'“”„‘’";
 
+/// How far after a key its value is looked for. Otherwise, each word of a broken file could cost a pass over its rest.
+const VALUE_BYTES_MAX: usize = 300;
+
 #[derive(Default)]
 pub(super) struct Hints {
     /// The file's name without its ending.
@@ -38,7 +41,8 @@ impl Hints {
         // JSON has a brace before its first key.
         let (mut depth, mut top) = (0, None);
         for token in TOKEN.find_iter(text).filter(|token| !token.as_str().contains(['#', '/'])) {
-            let rest = text[token.end()..].trim_start_matches(|c| " \t:=".contains(c) || QUOTES.contains(c));
+            let rest = &text[token.end()..text.floor_char_boundary(token.end() + VALUE_BYTES_MAX)];
+            let rest = rest.trim_start_matches(|c| " \t:=".contains(c) || QUOTES.contains(c));
             match folded(token.as_str()).as_str() {
                 "{" => {
                     checks += usize::from(is_in_check && top == Some(depth));
@@ -86,11 +90,14 @@ impl Hints {
         // A wrong id is a typing error, the service's name, or its earlier id.
         let is_meant = |id: &str| {
             let is_near = |name: &str| osa_distance(&folded(id), &folded(name)) <= name.len().div_ceil(5);
-            self.is_named_after(service)
-                || names(service).iter().any(|name| is_near(name) || mentions(id, name) || mentions(name, id))
-                || port(service).is_some_and(|port| mentions(&self.text, &port.to_string()))
+            names(service).iter().any(|name| is_near(name) || mentions(id, name) || mentions(name, id))
         };
-        !self.ids.contains(&service.id) && self.ids.iter().any(|id| !exists(id) && is_meant(id))
+        let mut unknown_ids = self.ids.iter().filter(|id| !exists(id)).peekable();
+        !self.ids.contains(&service.id)
+            && unknown_ids.peek().is_some()
+            && (self.is_named_after(service)
+                || port(service).is_some_and(|port| mentions(&self.text, &port.to_string()))
+                || unknown_ids.any(|id| is_meant(id)))
     }
 
     fn is_named_after(&self, service: &Service) -> bool {

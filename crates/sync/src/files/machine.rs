@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// With a hash, because the machine's id should not leave it.
 pub(super) fn identity(directory: &Path) -> String {
-    let id = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
+    let id = rollcall_text_file::read(Path::new("/etc/machine-id")).unwrap_or_default();
     let directory: PathBuf = std::path::absolute(directory).unwrap_or_default().components().collect();
     format!("{:016x} {}", xxh3_64(format!("rollcall {}", id.trim()).as_bytes()), directory.display())
 }

@@ -62,6 +62,21 @@ fn all_spellings_of_a_service_mean_the_same() {
 }
 
 #[test]
+fn words_of_hcl_may_have_combining_marks() {
+    let text =
+        "other { नमस्ते = 1, a = <<e\u{301}\ne\u{301}\n}\nservice { name = \"a\", meta { cafe\u{301} = \"b\" } }";
+    assert!(hcl::parse(text).is_ok());
+}
+
+/// If each key were compared with all earlier ones, this test would not end.
+#[test]
+fn block_of_hcl_may_have_very_many_keys() {
+    let keys: String = (0..200_000).map(|n| format!("k{n}=1\n")).collect();
+    let text = format!(r#"other {{ {keys} }} service {{ name = "\u00fc\U0001F642\t\"\\" }}"#);
+    assert_eq!(parse("a.hcl", &text).services[0].id, "ü🙂\t\"\\");
+}
+
+#[test]
 fn broken_file_is_named_with_line_and_cause() {
     let deep = "a = [{".repeat(5_000);
     let cases = [
@@ -79,11 +94,16 @@ fn broken_file_is_named_with_line_and_cause() {
             "`checks[0].path` must",
         ),
         ("a.hcl", "name = \"a\"\nurl = \"redis://a:1\"\nchecks = [{ path = \"/h\" }]", 3, "give the check a url"),
+        ("a.json", &format!("[{}0]", "[[[0]]],".repeat(200_000)), 1, "limit of 500000 values"),
         ("a.json", &"[".repeat(5_000), 1, "recursion"),
         ("a.hcl", &format!("{}{{}}", "a ".repeat(5_000)), 1, "too deeply"),
         ("a.hcl", &"a ".repeat(5_000), 1, "must follow a key"),
         ("a.hcl", "datacenter \"a\"\nservice { name = \"a\" }", 1, "must follow a key"),
         ("a.hcl", &deep, 1, "too deeply"),
+        ("a.hcl", &format!("a = [{}]", "0,".repeat(500_000)), 1, "limit of 500000 values"),
+        ("a.hcl", "a = 1\nb = \"c:\\d\"", 2, "escape sequence"),
+        ("a.hcl", "a = 1\nb =", 2, "a value is missing"),
+        ("a.hcl", "a = 1\n}", 2, "unexpected `}`"),
         ("a.hcl", "\nservice {\nname = \"a\"\n", 2, "no `}`"),
         ("a.hcl", "service {\nname = web\n}", 2, "quotes"),
         ("a.hcl", "service {\nname = \"a\n}", 2, "closing quote"),

@@ -4,6 +4,7 @@ use std::fmt::{self, Display};
 use std::str::FromStr;
 
 use rollcall_client::api::json::{self, Raw};
+use rollcall_text_file::{TooManyValues, check_json_values};
 use serde::Deserializer;
 use serde::de::{MapAccess, Visitor};
 use serde_json::Value;
@@ -13,6 +14,12 @@ use serde_json::Value;
 pub(super) struct Fault {
     pub(super) line: usize,
     pub(super) message: String,
+}
+
+impl From<TooManyValues> for Fault {
+    fn from(fault: TooManyValues) -> Self {
+        Self { line: fault.line, message: fault.to_string() }
+    }
 }
 
 #[derive(Debug)]
@@ -31,6 +38,7 @@ pub(super) enum Data {
 
 impl Tree {
     pub(super) fn from_json(text: &str) -> Result<Self, Fault> {
+        check_json_values(text)?;
         let line_ends: Vec<_> = text.match_indices('\n').map(|(at, _)| text.as_ptr().addr() + at).collect();
         // This limits the depth, which the parser of raw values does not.
         json::from_str::<Value>(text).and_then(|_| Self::from_raw(serde_json::from_str(text)?, &line_ends)).map_err(

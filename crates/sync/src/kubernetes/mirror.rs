@@ -18,13 +18,16 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{FAILURE_PAUSE, ask, explain};
+use super::{FAILURE_PAUSE, ask, explain, is_too_large};
 use crate::error::Error;
 use crate::platform::in_time;
 use crate::reconciler::RETRY_PAUSE;
 
 /// A slice can have a thousand endpoints.
 const PAGE_SIZE: u32 = 100;
+
+/// A faulty server or proxy could name a next page for ever.
+const PAGES_MAX: u32 = 10_000;
 
 /// The server ends each watch after this time. Only the next one shows that a right was withdrawn.
 const WATCH_SECONDS: u32 = 20;
@@ -100,8 +103,13 @@ where
                 self.content.replace(Content::Read(objects));
                 changed.notify_one();
             }
+            let first_version = version.clone();
             loop {
                 let Ok(event) = timeout(SILENCE_MAX, events.next()).await else { return Ok(()) };
+                // The events of a busy cluster together can pass the limit of an answer. The next watch loses none.
+                if version != first_version && matches!(&event, Some(Err(error)) if is_too_large(error)) {
+                    break;
+                }
                 let (object, exists) = match event.transpose().map_err(refused)? {
                     Some(WatchEvent::Added(object) | WatchEvent::Modified(object)) => (object, true),
                     Some(WatchEvent::Deleted(object)) => (object, false),
@@ -127,7 +135,7 @@ where
         let mut parameters =
             ListParams { label_selector: self.label.clone(), ..ListParams::default() }.limit(PAGE_SIZE);
         let mut objects = BTreeMap::new();
-        loop {
+        for _ in 0..PAGES_MAX {
             let page = ask(&Self::action(), self.api.list(&parameters)).await?;
             objects.extend(page.items.into_iter().map(|object| self.entry(object)));
             parameters.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
@@ -135,6 +143,8 @@ where
                 return Ok((objects, Self::version(page.metadata.resource_version)?));
             }
         }
+        let reason = format!("the list has more than the limit of {PAGES_MAX} pages");
+        Err(Error::Platform { action: Self::action(), reason })
     }
 
     /// Returns whether the object matters, or did before.

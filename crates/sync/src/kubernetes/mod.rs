@@ -10,17 +10,24 @@ mod service;
 mod slice;
 
 use std::convert::Infallible;
+use std::os::unix::fs::FileTypeExt;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::{env, io};
 
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, select_all};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
 use k8s_openapi::api::core::v1::Namespace;
+use kube::client::{ClientBuilder, DynBody};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
+use tower::BoxError;
+use tower::util::MapResponseLayer;
 
+use crate::answer::{ANSWER_BYTES_MAX, ReadError};
 use crate::error::{Error, causes};
 use crate::platform::{Platform, Snapshot, in_time};
 use machines::Machines;
@@ -41,6 +48,9 @@ const START_WAIT: Duration = Duration::from_secs(3);
 
 /// An endpoint that moves to another slice causes two events. Between them it seems gone.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
+
+/// Each cluster in it takes some kilobytes.
+const KUBECONFIG_BYTES_MAX: usize = 16 << 20;
 
 pub struct Kubernetes {
     pub namespaces: Namespaces,
@@ -94,6 +104,7 @@ impl Kubernetes {
     /// Reads the credentials each time, because they may have been renewed.
     async fn connect(&self) -> Result<Client, Error> {
         const ACTION: &str = "read the kubeconfig or the service account";
+        self.check_kubeconfig_size()?;
         let mut config = match &self.kubeconfig {
             Some(path) => {
                 let file = Kubeconfig::read_from(path).map_err(|error| Error::setup(ACTION, &error))?;
@@ -105,8 +116,40 @@ impl Kubernetes {
         config.read_timeout = Some(mirror::SILENCE_MAX * 2);
         // Its retries would hide an outage, while the copies are renewed.
         config.default_retry = false;
-        Client::try_from(config).map_err(|error| Error::platform("connect to Kubernetes", &error))
+        let builder = ClientBuilder::try_from(config);
+        let builder = builder.map_err(|error| Error::platform("connect to Kubernetes", &error))?;
+        let limit = |response: http::Response<Box<DynBody>>| {
+            response.map(|body| Limited::new(body, ANSWER_BYTES_MAX).map_err(name_limit))
+        };
+        Ok(builder.with_layer(&MapResponseLayer::new(limit)).build())
     }
+
+    /// The library reads a kubeconfig of any size. It reports all other faults itself.
+    fn check_kubeconfig_size(&self) -> Result<(), Error> {
+        let paths = match (&self.kubeconfig, env::var_os("KUBECONFIG").filter(|list| !list.is_empty())) {
+            (Some(path), _) => vec![path.clone()],
+            (None, Some(list)) => env::split_paths(&list).collect(),
+            (None, None) => Vec::from_iter(env::home_dir().map(|home| home.join(".kube/config"))),
+        };
+        // A pipe can be read only once.
+        for path in paths.iter().filter(|path| path.metadata().is_ok_and(|file| !file.file_type().is_fifo())) {
+            if let Err(error) = rollcall_text_file::read_bytes(path, KUBECONFIG_BYTES_MAX)
+                && error.kind() == io::ErrorKind::FileTooLarge
+            {
+                return Err(Error::setup(&format!("read {}", path.display()), &error));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn name_limit(error: BoxError) -> BoxError {
+    if error.is::<LengthLimitError>() { ReadError::TooLarge.into() } else { error }
+}
+
+fn is_too_large(error: &kube::Error) -> bool {
+    let mut chain = std::iter::successors(std::error::Error::source(error), |&error| error.source());
+    chain.any(|error| matches!(error.downcast_ref(), Some(ReadError::TooLarge)))
 }
 
 /// Fails if no scope can be read.

@@ -18,9 +18,10 @@ from urllib3.exceptions import ConnectTimeoutError
 
 from ._core.exchange import exchange
 from ._core.fork import PerProcess
+from ._core.limits import CHUNK_BYTES
 from ._core.routing import Route, Router
 from ._core.urls import Url
-from ._core.wire import Outgoing, run_blocking
+from ._core.wire import Outgoing, collect, run_blocking
 from .service import Service
 
 SERVERS_KEPT = 100
@@ -111,15 +112,14 @@ class _Sender:
         return self._pool.send(self._request, proxies=self._proxies, **self._options)
 
     async def read(self, response: requests.Response, until: re.Pattern[bytes] | None = None) -> bytes:
-        if until is None:
-            return response.content
         body = bytearray()
         with closing(response):
-            for chunk in response.iter_content(None):
-                body += chunk
-                if until.search(body):
+            for chunk in response.iter_content(None if until else CHUNK_BYTES):
+                if collect(body, chunk, until):
                     break
-        return bytes(body)
+        # requests keeps the body there, and has no limit of its own.
+        cast(Any, response)._content = bytes(body)  # noqa: SLF001
+        return response.content
 
     async def pause(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251

@@ -10,6 +10,8 @@ Status = Literal["active", "degraded", "maintenance", "error", "offline"]
 ChangeKind = Literal["present", "registered", "updated", "status_changed", "left", "deregistered", "expired"]
 """`present` comes when a watch begins. After the last three, the instance is gone, or no longer matches."""
 
+GONE = ("left", "deregistered", "expired")
+
 
 @dataclass(frozen=True)
 class Service:
@@ -141,4 +143,4 @@ class Change:
     @property
     def is_gone(self) -> bool:
         """Whether the instance is gone, or no longer matches."""
-        return self.kind in ("left", "deregistered", "expired")
+        return self.kind in GONE

@@ -13,6 +13,8 @@ from urllib.parse import urlsplit
 
 import httpx2
 
+from ._core.limits import PEM_BYTES_MAX, read_file
+from ._scheme import DefaultScheme
 from .errors import SettingsError
 
 StrPath = str | PathLike[str]
@@ -21,7 +23,7 @@ StrPath = str | PathLike[str]
 Token = str | Callable[[], str]
 """A token, or a function that returns the current one."""
 
-DEFAULT_ENDPOINT = "http://127.0.0.1:7900"
+DEFAULT_ENDPOINT = "127.0.0.1:7900"
 
 # The words that the command line takes.
 TRUE_WORDS = ("true", "yes", "on", "1", "t", "y", "enabled")
@@ -34,6 +36,8 @@ class Settings:
 
     endpoints: tuple[str, ...]
     """URLs without a slash at the end."""
+    member_scheme: DefaultScheme
+    """The scheme for the addresses that the cluster reports."""
     token: Token | None
     token_file: Path | None
     tenant: str | None
@@ -75,10 +79,14 @@ class Settings:
         tenant = tenant or _variable("ROLLCALL_TENANT")
         if tenant is not None:
             check_header("tenant", tenant)
+        file = _path(token_file, "ROLLCALL_TOKEN_FILE") if token is None else None
+        scheme = DefaultScheme.of(has_ca=authority is not None, has_token=token is not None or file is not None)
+        given = _endpoints(endpoints)
         return cls(
-            endpoints=tuple(parse_endpoint(text, authority is not None) for text in _endpoints(endpoints)),
+            endpoints=tuple(parse_endpoint(text, scheme) for text in given),
+            member_scheme=scheme.for_members(given),
             token=token,
-            token_file=_path(token_file, "ROLLCALL_TOKEN_FILE") if token is None else None,
+            token_file=file,
             tenant=tenant,
             ca=authority,
             client_cert=certificate,
@@ -90,16 +98,18 @@ class Settings:
         )
 
     def tls(self) -> ssl.SSLContext | None:
-        """Reads the certificates. None if every endpoint is plain http."""
-        if all(endpoint.startswith("http://") for endpoint in self.endpoints):
+        """Reads the certificates. None if every endpoint is plain http, also those that the client may learn."""
+        if self.member_scheme is DefaultScheme.HTTP:
             return None
         try:
+            _check_sizes(self.ca)
             # Without an authority, the client trusts those of the system.
             context = httpx2.create_ssl_context() if self.ca is None else ssl.create_default_context(cafile=self.ca)
         except OSError as error:
             raise SettingsError(f"cannot read the certificate authority {self.ca}: {error}") from error
         if self.client_cert is not None:
             try:
+                _check_sizes(self.client_cert, self.client_key)
                 context.load_cert_chain(self.client_cert, self.client_key)
             except OSError as error:
                 pair = f"{self.client_cert} with the key {self.client_key}"
@@ -107,15 +117,15 @@ class Settings:
         return context
 
 
-def parse_endpoint(text: str, secure: bool) -> str:
-    """Checks the URL of a node. Without a scheme, it is https if a certificate authority is given, else http."""
+def parse_endpoint(text: str, scheme: DefaultScheme) -> str:
+    """Checks the URL of a node. Where https is the default for every address, plain http is refused."""
 
     def invalid(reason: str) -> SettingsError:
         return SettingsError(f"the endpoint {text!r} is not the URL of a node: {reason}")
 
     if text.startswith("mdns:"):
         raise invalid("this SDK does not search the local network; give the addresses of the nodes")
-    url = text if "://" in text else f"{'https' if secure else 'http'}://{text}"
+    url = scheme.complete(text)
     try:
         parts = urlsplit(url)
         host, _port = parts.hostname, parts.port
@@ -124,7 +134,7 @@ def parse_endpoint(text: str, secure: bool) -> str:
         raise invalid(str(error)) from error
     if parts.scheme not in ("http", "https"):
         raise invalid("the scheme is neither https nor http")
-    if secure and parts.scheme == "http":
+    if scheme is DefaultScheme.HTTPS and parts.scheme == "http":
         # Otherwise a missing `s` would send the token in clear text.
         raise invalid("it is plain http, but a certificate authority is given: use https")
     if not host or any(char.isspace() for char in url):
@@ -153,6 +163,13 @@ def check_timeout(timeout: float) -> float:
 def is_number(value: object) -> TypeGuard[float]:
     """Whether a value is a number. Not every program is checked before it runs."""
     return isinstance(value, (int, float)) and not isinstance(value, bool)
+
+
+def _check_sizes(*pem_files: Path | None) -> None:
+    """OpenSSL opens these files itself, and has no limit. A pipe can be read only once, so it is left to OpenSSL."""
+    for file in pem_files:
+        if file is not None and not file.is_fifo():
+            read_file(file, PEM_BYTES_MAX)
 
 
 def _endpoints(given: str | Sequence[str] | None) -> list[str]:

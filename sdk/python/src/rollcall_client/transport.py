@@ -16,7 +16,7 @@ from ._core.exchange import exchange
 from ._core.fork import PerProcess
 from ._core.routing import Route, Router
 from ._core.urls import Url
-from ._core.wire import Outgoing, run_blocking
+from ._core.wire import Outgoing, collect, run_blocking
 from .service import Service
 
 Pool = TypeVar("Pool")
@@ -96,8 +96,7 @@ class _AsyncSender:
         body = bytearray()
         async with aclosing(response.stream), aclosing(aiter(response.stream)) as chunks:
             async for chunk in chunks:
-                body += chunk
-                if until and until.search(body):
+                if collect(body, chunk, until):
                     break
         return self._keep(response, bytes(body))
 
@@ -129,8 +128,7 @@ class _BlockingSender(_AsyncSender):
         body = bytearray()
         with closing(response.stream):
             for chunk in response.stream:
-                body += chunk
-                if until and until.search(body):
+                if collect(body, chunk, until):
                     break
         return self._keep(response, bytes(body))
 

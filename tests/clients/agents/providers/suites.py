@@ -97,6 +97,7 @@ SUITES = [
     # These measure how soon a process ends. Python needs half a second of a processor to unload FastMCP, and several
     # times as long while other scenarios start their programs.
     Suite("agents-idle-stop", _idle_stops(), NEEDS, at_once=1),
-    Suite("agents-long-calls", _long_calls(), NEEDS, at_once=len(_long_calls())),
+    # These mostly wait. But if all start at once on two slow cores, FastMCP needs over a minute to load.
+    Suite("agents-long-calls", _long_calls(), NEEDS, at_once=10),
     Suite("agents-old-nodes", _entries(), [release.program, *NEEDS], at_once=3, node_program=release.program),
 ]

@@ -33,6 +33,7 @@ async def _register(world: World, ids: str, traits: str) -> None:
         fields: Json = {"id": id, "name": NAME, "url": replica.url, "version": "1.0.0", "ttl_ms": 3_600_000}
         skills, text = ["count-words"], "Counts words"
         metadata: Json = {}
+        details: Json = {}
         for trait in filter(None, traits.split(", ")):
             match trait.split():
                 case ["weight", weight]:
@@ -41,6 +42,8 @@ async def _register(world: World, ids: str, traits: str) -> None:
                     skills = names
                 case ["no", "skills"]:
                     skills = []
+                case ["large", "tools"]:
+                    details["input_schema"] = {"type": "object", "description": "long " * 2_000}
                 case ["new", "texts"]:
                     text += "."
                 case ["the", "address", "of", other]:
@@ -55,7 +58,8 @@ async def _register(world: World, ids: str, traits: str) -> None:
                     field, value = words
                     fields[field] = value
         fields["metadata"] = {"description": text, **metadata}
-        fields["capabilities"] = [{"capability_name": skills[0], "description": text}, *skills[1:]] if skills else []
+        details["description"] = text
+        fields["capabilities"] = [{"capability_name": skills[0], **details}, *skills[1:]] if skills else []
         await world.home.ask("POST /api/services/register", fields)
 
 

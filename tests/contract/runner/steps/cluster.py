@@ -5,7 +5,7 @@ import ssl
 from dataclasses import replace
 
 from ..machine import DEADLINE, DNS_NAME, expect, until
-from ..nodes import ADMIN_TOKEN, PEER_PORT, Cluster, Node
+from ..nodes import ADMIN_TOKEN, PEER_PORT, TENANT, Cluster, Node
 from ..world import World
 from .table import SERVERS, step
 
@@ -23,7 +23,7 @@ async def _found(world: World, direct: str, names: str, former: str, tokens: str
     if former:
         world.hosts[first] = world.hosts[former]
     if tokens:
-        cluster.flags += ["--auth", "--first-token", ADMIN_TOKEN]
+        cluster.flags += ["--auth", "--first-token", ADMIN_TOKEN, "--tenants", TENANT]
     if certified:
         hosts = [DNS_NAME if name == "name" else world.hosts[name] for name in certified.split()]
         certificate, key = await world.certificate("ours", ",".join(hosts))

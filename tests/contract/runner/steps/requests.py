@@ -43,7 +43,8 @@ async def _connect(
         token = client.name
         if "--auth" in world.home.flags:
             role = "agent" if client.can("keep") else "reader"
-            token = (await world.home.ask("POST /api/tokens", {"role": role, "tenant": TENANT}))["token"]
+            terms = {"role": role, "tenant": TENANT, "services": ["*"]}
+            token = (await world.home.ask("POST /api/tokens", terms))["token"]
         client.had_slow_lookup = False
         own = dict(variables)
         if startup:

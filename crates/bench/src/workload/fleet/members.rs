@@ -57,8 +57,9 @@ impl Members {
     }
 
     fn reports(&self, slot: usize) -> bool {
+        let kind = self.present(slot).service.kind;
         // The factor spreads the reporting agents over the round.
-        self.present(slot).service.kind.is_agent() && slot * 37 % 100 < self.reporting_percent.into()
+        kind == Kind::LargeMcp || kind.is_agent() && slot * 37 % 100 < self.reporting_percent.into()
     }
 
     fn present(&self, slot: usize) -> Instance<'_> {
@@ -110,7 +111,12 @@ impl Writer {
     /// stays, so that readers can ask for it.
     async fn replace(&mut self, members: &Members, turn: usize) -> Result<(), RequestError> {
         let slots = members.population.slots();
-        let slot = self.random.random_range(members.population.services.len()..slots);
+        let large_slots = members.population.large_slots.clone();
+        // Medium and large agents are few, so a short run would otherwise replace none of them.
+        let slot = match turn.is_multiple_of(2) && !large_slots.is_empty() {
+            true => self.random.random_range(large_slots),
+            false => self.random.random_range(members.population.services.len()..large_slots.start),
+        };
         let new = Instance { number: (slots + turn) as u32, ..members.present(slot) };
         self.register(members, slot, new).await?;
         let old = Instance { number: members.numbers[slot].swap(new.number, Ordering::Relaxed), ..new };

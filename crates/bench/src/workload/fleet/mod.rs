@@ -4,13 +4,14 @@
 //! so the load stays the same if the generator or the cluster falls behind, and only the canaries can expire. With
 //! their own connections, all can.
 //!
-//! Read in this order: `population`, `client`, `members`, `agents`, `agent_client`, `tally`, `canaries`, `questions`,
-//! `readers`.
+//! Read in this order: `population`, `large_agents`, `client`, `members`, `agents`, `agent_client`, `tally`,
+//! `canaries`, `questions`, `readers`.
 
 mod agent_client;
 mod agents;
 mod canaries;
 mod client;
+mod large_agents;
 mod members;
 mod population;
 mod questions;
@@ -44,9 +45,10 @@ use crate::usage::{Processes, Watched};
 use agents::Agents;
 use canaries::{CANARIES_MAX, Canaries};
 use client::Client;
+use large_agents::LargeAgents;
 use members::{Members, Write, Writer};
-use population::Population;
-use readers::{QUERY_WAIT, Reader, Readers, WAITS};
+use population::{Kind, Population};
+use readers::{DIRECTORY, QUERY_WAIT, Reader, Readers, WAITS};
 use tokens::Tokens;
 
 /// Connections for the fleet's heartbeats, and as many for its ordinary readers.
@@ -58,6 +60,12 @@ const SPARE_TTL: Duration = Duration::from_secs(900);
 /// Each way to wait for changes has one reader for so many instances, and one more for so many greedy readers.
 const INSTANCES_PER_WAITING: u32 = 200;
 const GREEDY_PER_WAITING: u32 = 20;
+
+/// The callers of each medium or large agent.
+const DIRECTORIES_PER_SERVICE: usize = 10;
+
+/// So many replicas of these agents register at once. The set-up is not meant to overload the nodes.
+const LARGE_SESSIONS: usize = 4;
 
 /// An overloaded cluster must not delay the kill by not saying who its leader is.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -72,6 +80,8 @@ pub struct Args {
     /// Number of instances, which are registered first
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(100..=100_000))]
     instances: u32,
+    #[command(flatten)]
+    large: LargeAgents,
     /// Give each instance its own connection and a short lease, and each service its own token if the given one can
     /// create tokens. An expiry is an error
     #[arg(long)]
@@ -118,6 +128,10 @@ impl Work for Args {
                 return Err(Error::Usage { what: format!("{flag}: must be whole seconds, as Eureka's leases are") });
             }
         }
+        if self.large.instances() > self.instances as usize / 2 {
+            let what = "--replicas: medium and large agents can be at most half of --instances".to_owned();
+            return Err(Error::Usage { what });
+        }
         let (needed, allowed) = (self.files_of_agents(), open_files_max());
         if self.own_connections && u64::from(needed) > allowed {
             let what = format!(
@@ -144,7 +158,8 @@ impl Work for Args {
 impl Args {
     /// An agent that changes its node can have two connections for a moment, which this allows to half of them.
     fn files_of_agents(&self) -> u32 {
-        let others = SESSIONS as u32 + 3 * self.canaries + 2 * self.greedy;
+        let directories = self.large.sizes().len() * DIRECTORIES_PER_SERVICE;
+        let others = (SESSIONS + directories) as u32 + 3 * self.canaries + 2 * self.greedy;
         self.instances * 3 / 2 + SPARE_FILES + if self.agents_only { 0 } else { others }
     }
 
@@ -155,7 +170,8 @@ impl Args {
             _ => Vec::new(),
         };
         let lasting = self.window.warm_up + self.window.duration + SPARE_TTL;
-        let populate = |prefix: String, ttl| Arc::new(Population::new(&prefix, self.instances, ttl, run.seed));
+        let populate =
+            |prefix: String, ttl| Arc::new(Population::new(&prefix, self.instances, self.large, ttl, run.seed));
         let (population, agents) = if self.own_connections {
             // Several generators may start in the same millisecond.
             let population = populate(format!("fleet-{}-{}", run.name, run.seed), self.ttl);
@@ -241,6 +257,8 @@ impl Args {
             "reporting_percent": self.reporting, "canary_ttl_ms": ms(self.canary_ttl), "greedy": self.greedy,
             "dns": self.dns.addresses, "latency_from": "planned begin",
             "own_connections": self.own_connections, "ttl_ms": self.own_connections.then(|| ms(self.ttl)),
+            "medium_agents": self.large.medium_agents, "large_agents": self.large.large_agents,
+            "replicas": self.large.replicas,
             "agents_only": self.agents_only, "tls": run.target.endpoints[0].tls.is_some(),
         });
         let mut report = run.report("fleet", own, &measured).with_extra(json!({
@@ -268,6 +286,12 @@ impl Args {
                 running.spawn(reader.wait_forever(wait));
             }
         }
+        for service in readers.population.services.iter().filter(|service| service.kind == Kind::LargeMcp) {
+            for _ in 0..DIRECTORIES_PER_SERVICE {
+                let reader = reader(run, readers, SESSIONS + running.len(), false, QUERY_WAIT);
+                running.spawn(reader.follow_forever(DIRECTORY, service.name.clone()));
+            }
+        }
         for _ in 0..self.greedy {
             running.spawn(reader(run, readers, SESSIONS + running.len(), true, Duration::ZERO).ask_forever());
         }
@@ -290,11 +314,11 @@ fn writers(run: &Run, members: &Arc<Members>, write: Write, count: usize) -> Vec
 }
 
 /// Registers the fleet, and describes it. Its first third also fills the nodes' buffers, so only the rest counts for
-/// the memory of an instance.
+/// the memory of an instance, without the medium and large agents.
 async fn fill(run: &Run, population: &Population, members: &Arc<Members>) -> Result<Value, Error> {
-    let register = async |slots: std::ops::Range<usize>| {
+    let register = async |slots: std::ops::Range<usize>, sessions| {
         let write = Write::Register { first_slot: slots.start };
-        run_setup(writers(run, members, write, SESSIONS / 2), slots.len() as u64).await?;
+        run_setup(writers(run, members, write, sessions), slots.len() as u64).await?;
         for node in &run.target.endpoints {
             // After a linearizable read, a node has all registrations.
             let read = count_tagged(&mut Connection::new(node.clone(), run.target.timeout), &run.name).await;
@@ -302,8 +326,12 @@ async fn fill(run: &Run, population: &Population, members: &Arc<Members>) -> Res
         }
         Ok::<_, Error>(run.processes.rss_bytes())
     };
-    let counted = population.slots() / 3..population.slots();
-    let (before, after) = (register(0..counted.start).await?, register(counted.clone()).await?);
+    let counted = population.large_slots.start / 3..population.large_slots.start;
+    let before = register(0..counted.start, SESSIONS / 2).await?;
+    let after = register(counted.clone(), SESSIONS / 2).await?;
+    if !population.large_slots.is_empty() {
+        register(population.large_slots.clone(), LARGE_SESSIONS).await?;
+    }
     let growth =
         before.into_iter().zip(after).filter_map(|(before, after)| Some(after?.saturating_sub(before?))).max();
     let documents_bytes: usize = counted.clone().map(|slot| population.first_of(slot).document_bytes()).sum();

@@ -1,6 +1,7 @@
 //! The services and instances of a fleet, and their requests. The same seed gives the same fleet.
 
 use std::net::Ipv4Addr;
+use std::ops::Range;
 use std::time::Duration;
 
 use hyper::Method;
@@ -8,6 +9,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
+use super::large_agents::LargeAgents;
 use crate::http::{Call, uri};
 use crate::setup::REGISTER;
 
@@ -15,6 +17,9 @@ const INSTANCES_PER_SERVICE: u32 = 50;
 
 /// Every agent has it, so a pick by it has most of the fleet as candidates.
 pub(super) const COMMON_SKILL: &str = "chat";
+
+/// A medium or large agent reports the status `degraded` with a higher load. Loads are random numbers below 1.
+const DEGRADED_LOAD: f64 = 0.9;
 
 const WORDS: &str = "answers archives audits books checks claims compares contracts customers drafts estimates \
     explains forecasts images invoices letters meetings orders parcels payments plans prices questions receipts \
@@ -28,10 +33,12 @@ pub(super) enum Kind {
     Eureka,
     A2a,
     Mcp,
+    /// A medium or large agent, which sends its tools as `rollcall run --mcp` does.
+    LargeMcp,
 }
 
 impl Kind {
-    const ALL: [Self; 5] = [Self::Consul, Self::Native, Self::Eureka, Self::A2a, Self::Mcp];
+    const ORDINARY: [Self; 5] = [Self::Consul, Self::Native, Self::Eureka, Self::A2a, Self::Mcp];
 
     pub(super) fn is_agent(self) -> bool {
         !matches!(self, Self::Consul | Self::Eureka)
@@ -121,6 +128,15 @@ impl Instance<'_> {
                 let path = format!("/a2a/agents?id={id}&ttl_ms={ttl_ms}&zone={zone}");
                 (Method::POST, path, format!("{{{},{card}}}", agent()))
             }
+            Kind::LargeMcp => {
+                let own =
+                    format!(r#""id":"{id}","visibility":"public","locality":{{"zone":"{zone}"}},"ttl_ms":{ttl_ms}"#);
+                let registration = format!(r#"{{{},{own},"metadata":{{{labels}}}}}"#, agent());
+                let server =
+                    format!(r#""transport":"streamable-http","description":"{description}","tools":{skills}"#);
+                let body = format!(r#"{{"registration":{registration},"mcp":{{{server}}}}}"#);
+                (Method::POST, "/api/sources".to_owned(), body)
+            }
             Kind::Native | Kind::Mcp => {
                 let transport = if *kind == Kind::Mcp { r#","mcp.transport":"streamable-http""# } else { "" };
                 let own = format!(
@@ -151,8 +167,13 @@ impl Instance<'_> {
         match self.service.kind {
             Kind::Consul => Call::new(Method::PUT, uri(format!("/v1/agent/check/pass/ttl-{id}")), ""),
             Kind::Eureka => Call::new(Method::PUT, uri(format!("/eureka/apps/{name}/{id}")), ""),
-            Kind::Native | Kind::A2a | Kind::Mcp => {
-                let body = load.map(|load| format!(r#"{{"metadata":{{"load":{load:.2}}}}}"#));
+            kind @ (Kind::Native | Kind::A2a | Kind::Mcp | Kind::LargeMcp) => {
+                let status = |load| match kind {
+                    Kind::LargeMcp if load > DEGRADED_LOAD => r#","status":"degraded""#,
+                    Kind::LargeMcp => r#","status":"active""#,
+                    _ => "",
+                };
+                let body = load.map(|load| format!(r#"{{"metadata":{{"load":{load:.2}}}{}}}"#, status(load)));
                 Call::post(uri(format!("/api/services/{id}/heartbeat")), body.unwrap_or_default())
             }
         }
@@ -163,7 +184,7 @@ impl Instance<'_> {
         let (method, path) = match self.service.kind {
             Kind::Consul => (Method::PUT, format!("/v1/agent/service/deregister/{id}")),
             Kind::Eureka => (Method::DELETE, format!("/eureka/apps/{name}/{id}")),
-            Kind::Native | Kind::A2a | Kind::Mcp => (Method::DELETE, format!("/api/services/{id}")),
+            Kind::Native | Kind::A2a | Kind::Mcp | Kind::LargeMcp => (Method::DELETE, format!("/api/services/{id}")),
         };
         Call::new(method, uri(path), "")
     }
@@ -174,17 +195,27 @@ pub(super) struct Population {
     pub(super) services: Vec<Service>,
     /// The service of each slot. Slot N belongs to service N if there is one, so no service is empty.
     slots: Vec<usize>,
+    /// The last slots, which have all replicas of medium and large agents but their first ones.
+    pub(super) large_slots: Range<usize>,
 }
 
 impl Population {
-    pub(super) fn new(prefix: &str, instances: u32, ttl: Duration, seed: u64) -> Self {
+    pub(super) fn new(prefix: &str, instances: u32, large: LargeAgents, ttl: Duration, seed: u64) -> Self {
         let mut random = SmallRng::seed_from_u64(seed);
-        let count = Kind::ALL.len().max((instances / INSTANCES_PER_SERVICE) as usize);
+        let count = Kind::ORDINARY.len().max((instances / INSTANCES_PER_SERVICE) as usize);
         let service = |(number, kind)| Service::new(format!("{prefix}-{number:04}"), kind, ttl, &mut random);
-        let services = Kind::ALL.into_iter().cycle().take(count).enumerate().map(service).collect();
+        let mut services: Vec<_> = Kind::ORDINARY.into_iter().cycle().take(count).enumerate().map(service).collect();
+        for size in large.sizes() {
+            let name = format!("{prefix}-{:04}", services.len());
+            let service = Service::new(name, Kind::LargeMcp, ttl, &mut random);
+            services.push(Service { skills: size.tools(&mut random), ..service });
+        }
+        let replicas: Vec<_> = (1..large.replicas).flat_map(|_| count..services.len()).collect();
+        let large_slots = instances as usize - replicas.len()..instances as usize;
         // Zipf's law: the size of a service is about inverse to its rank.
         let drawn = std::iter::repeat_with(|| (((count + 1) as f64).powf(random.random()) as usize).min(count) - 1);
-        Self { services, slots: (0..count).chain(drawn).take(instances as usize).collect() }
+        let slots = (0..services.len()).chain(drawn).take(large_slots.start).chain(replicas).collect();
+        Self { services, slots, large_slots }
     }
 
     pub(super) fn slots(&self) -> usize {
@@ -208,7 +239,7 @@ mod tests {
     use super::*;
 
     fn population(seed: u64) -> Population {
-        Population::new("fleet-0123456789a", 5_000, Duration::from_secs(60), seed)
+        Population::new("fleet-0123456789a", 5_000, LargeAgents::default(), Duration::from_secs(60), seed)
     }
 
     #[test]
@@ -218,6 +249,14 @@ mod tests {
             (0..300).map(|slot| population.first_of(slot).registration()).collect::<Vec<_>>()
         };
         assert!(documents(1) == documents(1) && documents(1) != documents(2));
+    }
+
+    #[test]
+    fn large_agents_have_their_replicas_among_the_instances() {
+        let large = LargeAgents { medium_agents: 2, large_agents: 0, replicas: 7 };
+        let population = Population::new("fleet", 100, large, Duration::from_secs(60), 1);
+        assert_eq!((population.slots(), &population.sizes()[5..]), (100, &[7, 7][..]));
+        assert!(population.large_slots.clone().all(|slot| population.first_of(slot).service.kind == Kind::LargeMcp));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use super::questions::{QUESTIONS, Question, Request};
 use crate::engine::{Done, Session};
 use crate::envoy::receive_endpoints;
 use crate::error::RequestError;
-use crate::events::EventStream;
+use crate::events::{self, EventStream, SHORT_EVENTS};
 use crate::http::{Call, KeepBody, uri};
 use crate::record::{chain, histogram, note};
 use crate::report::Report;
@@ -40,12 +41,16 @@ pub(super) const QUERY_WAIT: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy)]
 pub(super) enum Wait {
     Watch,
+    /// A watch with short events, as the directories of the SDKs have it.
+    Directory,
     BlockingQuery,
     Envoy,
 }
 
 pub(super) const WAITS: [(&str, Wait); 3] =
     [("native_watch", Wait::Watch), ("consul_blocking", Wait::BlockingQuery), ("envoy", Wait::Envoy)];
+
+pub(super) const DIRECTORY: (&str, Wait) = ("native_directory", Wait::Directory);
 
 #[derive(Default)]
 struct Outcomes {
@@ -62,12 +67,15 @@ struct Outcomes {
 
 /// What all readers share.
 pub(super) struct Readers {
-    population: Arc<Population>,
+    pub(super) population: Arc<Population>,
     dns: DnsServers,
     questions: Vec<&'static Question>,
     /// The ids of instances with an A2A card that are never replaced.
     agents: Vec<String>,
     outcomes: Mutex<BTreeMap<&'static str, Outcomes>>,
+    /// What all directories have received after their snapshots.
+    directory_bytes: AtomicU64,
+    directory_changes: AtomicU64,
 }
 
 impl Readers {
@@ -75,7 +83,15 @@ impl Readers {
         let questions = QUESTIONS.iter().filter(|question| !question.is_dns() || !dns.addresses.is_empty()).collect();
         let lasting = (0..population.services.len()).map(|slot| population.first_of(slot));
         let agents = lasting.filter(|first| first.service.kind == Kind::A2a).map(|first| first.id()).collect();
-        Self { population, dns, questions, agents, outcomes: Mutex::default() }
+        Self {
+            population,
+            dns,
+            questions,
+            agents,
+            outcomes: Mutex::default(),
+            directory_bytes: 0.into(),
+            directory_changes: 0.into(),
+        }
     }
 
     /// The rate of all ordinary readers together.
@@ -112,7 +128,10 @@ impl Readers {
             "answered": sum(|one| one.answered), "refused": sum(|one| one.refused),
             "unanswered": sum(|one| one.unanswered),
         });
-        report.with_extra(json!({ "readers": each, "reads": reads }))
+        let (bytes, changes) =
+            (self.directory_bytes.load(Ordering::Relaxed), self.directory_changes.load(Ordering::Relaxed));
+        let change_bytes = bytes.checked_div(changes);
+        report.with_extra(json!({ "readers": each, "reads": reads, "directory_bytes_per_change": change_bytes }))
     }
 }
 
@@ -209,9 +228,15 @@ impl Reader {
         }
     }
 
+    /// Follows a random service.
+    pub(super) async fn wait_forever(mut self, wait: (&'static str, Wait)) {
+        let service = self.service();
+        self.follow_forever(wait, service).await;
+    }
+
     /// Follows one service, at another node after each failure.
-    pub(super) async fn wait_forever(mut self, (name, wait): (&'static str, Wait)) {
-        let (service, readers) = (self.service(), self.readers.clone());
+    pub(super) async fn follow_forever(mut self, (name, wait): (&'static str, Wait), service: String) {
+        let readers = self.readers.clone();
         loop {
             match self.follow(wait, &service, || readers.count(name, |outcomes| outcomes.answered += 1)).await {
                 // A node may end a stream, such as one that is too slow.
@@ -247,6 +272,19 @@ impl Reader {
                 answered();
                 loop {
                     events.next(|_| answered()).await?;
+                }
+            }
+            Wait::Directory => {
+                let timeout = *timeout;
+                let filter = format!("name={service}");
+                let mut stream = EventStream::open_with(self.client.node(), timeout, &filter, SHORT_EVENTS).await?;
+                answered();
+                loop {
+                    let bytes_before = stream.received_bytes;
+                    let mut changes = 0;
+                    stream.next(|event| changes += u64::from(event.kind == events::Kind::Change)).await?;
+                    self.readers.directory_changes.fetch_add(changes, Ordering::Relaxed);
+                    self.readers.directory_bytes.fetch_add(stream.received_bytes - bytes_before, Ordering::Relaxed);
                 }
             }
             Wait::Envoy => receive_endpoints(&self.client.node(), service, |_| answered()).await,

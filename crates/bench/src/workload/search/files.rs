@@ -77,13 +77,17 @@ fn table_rows(text: &str) -> Result<Vec<Row>, csv::Error> {
     Ok(rows)
 }
 
+/// Public data sets of tools and tasks take some ten megabytes.
+const FILE_BYTES_MAX: usize = 256 << 20;
+
 fn read<T>(path: &Path, each: impl Fn(&Row) -> Result<T, String>) -> Result<Vec<T>, Error> {
     let parse = |text: String| {
         let is_json = text.trim_start().starts_with(['{', '[']);
         let rows = if is_json { json_rows(&text)? } else { table_rows(&text).map_err(|error| error.to_string())? };
         if rows.is_empty() { Err("it has no entries".to_owned()) } else { rows.iter().map(each).collect() }
     };
-    let parsed = rollcall_text_file::read(path).and_then(|text| parse(text).map_err(io::Error::other));
+    let parsed =
+        rollcall_text_file::read_within(path, FILE_BYTES_MAX).and_then(|text| parse(text).map_err(io::Error::other));
     parsed.map_err(|source| Error::File { action: "read", path: path.to_owned(), source })
 }
 

@@ -86,7 +86,6 @@ pub(super) fn describe(written: &Written) -> String {
         text += &format!(
             "Your commands get endpoints, authority and the first token by --client-config {client_config}\n"
         );
-        text += "Recommended, so that no agent takes another team's name: `rollcall tenant access set strict`\n";
     }
     text += &describe_kept(written);
     if written.client_config_changed {

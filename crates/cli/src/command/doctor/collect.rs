@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use rollcall_client::api::{Cluster, ConnectionsResponse};
-use rollcall_client::{Client, Error, with_sources};
+use rollcall_client::{Client, Error};
 
 use super::facts::{Facts, Node};
 use super::founders::Start;
+use super::gaps::Gaps;
 use super::metrics::Metrics;
-use super::{sources, waiting};
+use super::{bindings, sources, waiting};
 use crate::args::Global;
 use crate::command::{attempt, client, contacts};
 use crate::failure::Failure;
@@ -27,12 +28,13 @@ struct View {
 }
 
 /// Also returns what could not be read, and why.
-pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Failure> {
+pub(super) async fn collect(global: &Global) -> Result<(Facts, Gaps), Failure> {
     let client = client(global)?;
     // The given endpoints come first: an address of the membership may not be reachable from this machine.
     let given = given_endpoints(global);
     let mut timeout = NODE_TIMEOUT;
-    let mut views = ask_all(global, &given, timeout).await;
+    let mut failures = BTreeMap::new();
+    let mut views = ask_all(global, &given, timeout, &mut failures).await;
     // A node that founded a cluster by mistake is alone in it.
     let cluster = match views.iter().rev().max_by_key(|view| view.cluster.members.len()) {
         Some(view) => view.cluster.clone(),
@@ -41,13 +43,15 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
             let cluster = attempt("ask for the cluster status", client.current_cluster_view().await)?;
             // The connections may only be slow.
             timeout += asked_at.elapsed();
-            views = ask_all(global, &given, timeout).await;
+            views = ask_all(global, &given, timeout, &mut failures).await;
             cluster
         }
     };
     let members = cluster.members.iter().map(|member| contacts::endpoint_of(global, &member.api_address));
-    let members: Vec<_> = members.filter(|endpoint| !given.contains(endpoint)).collect();
-    views.extend(ask_all(global, &members, timeout).await);
+    let given_urls: Vec<_> =
+        given.iter().map(|endpoint| contacts::default_scheme(global).complete(endpoint)).collect();
+    let members: Vec<_> = members.filter(|endpoint| !given_urls.contains(endpoint)).collect();
+    views.extend(ask_all(global, &members, timeout, &mut failures).await);
 
     // Other rules explain a silent member.
     let is_known = |endpoint: &String| {
@@ -56,11 +60,12 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
     let unknown = given.iter().filter(|endpoint| !is_known(endpoint));
     let unknown =
         join_all(unknown.map(|endpoint| async move { (endpoint, waiting::examine(global, endpoint).await) }));
-    let (mut waiting, mut missing) = (Vec::new(), Vec::new());
+    let mut waiting = Vec::new();
+    let mut gaps = Gaps::default();
     for (endpoint, finding) in unknown.await {
         match finding.filter(|finding| finding.name == waiting::NO_MEMBER) {
             Some(finding) => waiting.push(finding),
-            None => missing.push(format!("{endpoint}, which gives no status, and is the address of no member")),
+            None => gaps.parts.push(format!("{endpoint}, which gives no status, and is the address of no member")),
         }
     }
 
@@ -85,41 +90,46 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
     // Before the health, because it makes the nodes read changed certificates.
     let connections = match contacts::check(client).await {
         Ok(connections) => {
-            missing.extend(contacts::not_checked(&cluster, &connections));
+            gaps.parts.extend(contacts::not_checked(&cluster, &connections));
             connections
         }
         Err(error) => {
-            missing.push(format!("new connections: {}", with_sources(&error)));
+            gaps.add_failure("new connections", &error);
             ConnectionsResponse::default()
         }
     };
     let mut nodes = BTreeMap::new();
     for (id, (node, unread)) in own.keys().zip(join_all(own.values().map(|view| examine(view, timeout))).await) {
         nodes.insert(*id, node);
-        missing.extend(unread);
+        gaps.parts.extend(unread.parts);
+        gaps.lacks_rights |= unread.lacks_rights;
     }
     let unasked = cluster.members.iter().filter(|member| member.reachable && !nodes.contains_key(&member.node_id));
-    missing.extend(
-        unasked.map(|member| {
-            format!("node {}, which this machine cannot reach at {}", member.node_id, member.api_address)
-        }),
-    );
+    for member in unasked {
+        let endpoint = contacts::endpoint_of(global, &member.api_address);
+        let part = format!("node {}, which this machine cannot reach at {}", member.node_id, member.api_address);
+        match failures.get(&endpoint).filter(|error| error.tls_trouble().is_some()) {
+            Some(error) => gaps.add_failure(&part, error),
+            None => gaps.parts.push(part),
+        }
+    }
     // This read waits for a leader, and the one in the status may be gone by now. Meanwhile all other facts grow old.
     let tokens = match client.with_timeout(timeout.min(client.timeout())).access_tokens().await {
         Ok(answer) => answer.tokens,
         Err(error) => {
-            missing.push(format!("the tokens: {}", with_sources(&error)));
+            gaps.add_failure("the tokens", &error);
             Vec::new()
         }
     };
     let trouble = match impatient(client).tenants_trouble().await {
         Ok(answer) => answer.tenants,
         Err(error) => {
-            missing.push(format!("the services of all tenants: {}", with_sources(&error)));
+            gaps.add_failure("the services of all tenants", &error);
             Vec::new()
         }
     };
-    let sources = sources::examine(global, client, &mut missing).await?;
+    let sources = sources::examine(global, client, &mut gaps).await?;
+    let bindings = bindings::examine(client, &mut gaps).await;
     let strangers = strangers.into_values().collect();
     let other_views =
         own.into_values().map(|view| view.cluster).filter(|view| view.node_id != cluster.node_id).collect();
@@ -131,12 +141,13 @@ pub(super) async fn collect(global: &Global) -> Result<(Facts, Vec<String>), Fai
         strangers,
         waiting,
         sources,
+        bindings,
         tokens,
         trouble,
         config: None,
         now: Timestamp::now(),
     };
-    Ok((facts, missing))
+    Ok((facts, gaps))
 }
 
 pub(super) fn given_endpoints(global: &Global) -> Vec<String> {
@@ -147,24 +158,35 @@ pub(super) fn impatient(client: &Client) -> Client {
     client.with_timeout(NODE_TIMEOUT.min(client.timeout()))
 }
 
-/// Leaves out endpoints that do not answer.
-async fn ask_all(global: &Global, endpoints: &[String], timeout: Duration) -> Vec<View> {
+/// Leaves out endpoints that do not answer, and adds their errors to `failures`.
+async fn ask_all(
+    global: &Global,
+    endpoints: &[String],
+    timeout: Duration,
+    failures: &mut BTreeMap<String, Error>,
+) -> Vec<View> {
     let asked = endpoints.iter().map(|endpoint| async move {
         let client = contacts::client_of(global, endpoint)?;
-        let cluster = client.with_timeout(timeout.min(client.timeout())).cluster_view().await.ok()?;
-        Some(View { endpoint: endpoint.clone(), client, cluster })
+        let cluster = client.with_timeout(timeout.min(client.timeout())).cluster_view().await;
+        Some((endpoint.clone(), client, cluster))
     });
-    join_all(asked).await.into_iter().flatten().collect()
+    let mut views = Vec::new();
+    for (endpoint, client, answer) in join_all(asked).await.into_iter().flatten() {
+        match answer {
+            Ok(cluster) => views.push(View { endpoint, client, cluster }),
+            Err(error) => drop(failures.insert(endpoint, error)),
+        }
+    }
+    views
 }
 
 /// Also returns what the node did not say, and why.
-async fn examine(view: &View, timeout: Duration) -> (Node, Vec<String>) {
+async fn examine(view: &View, timeout: Duration) -> (Node, Gaps) {
     let (client, status) = (view.client.with_timeout(timeout.min(view.client.timeout())), &view.cluster);
     let (health, metrics) = tokio::join!(client.health(), client.metrics());
-    let mut missing = Vec::new();
-    let mut note = |what: &str, error: &Error| {
-        missing.push(format!("the {what} of node {}: {}", status.node_id, with_sources(error)));
-    };
+    let mut gaps = Gaps::default();
+    let mut note =
+        |what: &str, error: &Error| gaps.add_failure(&format!("the {what} of node {}", status.node_id), error);
     let health = health.inspect_err(|error| note("health", error)).unwrap_or_default();
     let text = metrics.inspect_err(|error| note("metrics", error)).unwrap_or_default();
     let metrics = Metrics::parse(&text);
@@ -176,5 +198,5 @@ async fn examine(view: &View, timeout: Duration) -> (Node, Vec<String>) {
         }
     }
     let start = Start::read(&metrics, status.node_id, &status.members).await;
-    (Node { health, metrics, start, refused_registrations }, missing)
+    (Node { health, metrics, start, refused_registrations }, gaps)
 }

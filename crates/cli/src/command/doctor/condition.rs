@@ -1,5 +1,7 @@
 //! Rules about single nodes, and about what the cluster does: its disks, certificates, backups, tokens and alerts.
 
+use std::cmp::Reverse;
+
 use rollcall_client::api::{AccessToken, ReadinessCheck, TOKEN_IN_USE_MS, TokenStatus};
 
 use super::facts::{Facts, Finding, Severity, group, name_nodes};
@@ -61,7 +63,6 @@ fn remedy(warning: &str) -> (Severity, &'static str) {
         }
         "audit_hangs" => (Severity::Critical, "repair the disk of `audit_file`, or the reader of the node's output"),
         "filesystem" => (Severity::Critical, "set `data_dir` to a directory on a disk or a mounted volume"),
-        "auth_off" => (Severity::Critical, "set `auth = true` at this node, and restart it"),
         "tls_files" | "peer_tls_files" => {
             (Severity::Critical, "correct the certificate files; with these, the node would not start again")
         }
@@ -145,7 +146,10 @@ fn open_ports(facts: &Facts) -> Vec<Finding> {
     let finding = |(port, nodes): (String, Vec<u64>)| {
         let (can, help) = match port.as_str() {
             "peer" => ("act as a node", "set `peer_tls_cert`, `peer_tls_key` and `peer_tls_ca` at all nodes"),
-            _ => ("read and write", "set `tls_cert`, `tls_key` and `auth`: `rollcall tls init` makes certificates"),
+            _ => (
+                "read and write, or read the tokens of others",
+                "set `tls_cert`, `tls_key` and `auth`: `rollcall tls init` makes certificates",
+            ),
         };
         let what = format!("{}: everyone who reaches the {port} port can {can} (`insecure`)", name_nodes(&nodes));
         Finding::new(Severity::Warning, "port_open", what, help).at(nodes)
@@ -172,12 +176,14 @@ fn backups(facts: &Facts) -> Vec<Finding> {
     vec![Finding::new(Severity::Warning, "backup_old", what, help)]
 }
 
-/// Tokens that clients use and that end soon.
+/// Tokens that clients use and that end soon. Those with the longest life come first, and those of single jobs last.
 fn tokens(facts: &Facts) -> Vec<Finding> {
     let ends_soon = |token: &AccessToken| {
-        let used_at = token.last_used_at.as_deref().and_then(|at| at.parse::<jiff::Timestamp>().ok());
-        let is_used =
-            used_at.is_some_and(|at| facts.now.duration_since(at).as_millis() < i128::from(TOKEN_IN_USE_MS));
+        // Nodes of the previous release tell only when a token was used.
+        let is_used = token.in_use.unwrap_or_else(|| {
+            let used_at = token.last_used_at.as_deref().and_then(|at| at.parse::<jiff::Timestamp>().ok());
+            used_at.is_some_and(|at| facts.now.duration_since(at).as_millis() < i128::from(TOKEN_IN_USE_MS))
+        });
         let is_ending = token.expires_in_ms.is_some_and(|left_ms| left_ms < TOKEN_ENDS_SOON_MS);
         token.status == TokenStatus::Active && is_used && is_ending
     };
@@ -192,13 +198,22 @@ fn tokens(facts: &Facts) -> Vec<Finding> {
         let services = token.service_patterns().into_iter();
         let services =
             services.map(|it| flag(if exact_services.contains(&it) { "exact-service" } else { "service" }, &it));
+        // A stored token may lack the scope that a new one needs.
+        let lacks_scope = role == "agent" && token.services.is_empty();
+        let services = services.chain(lacks_scope.then(|| " --exact-service NAME".to_owned()));
         let names = services.chain(capabilities.iter().map(|it| flag("capability", it)));
         let scopes: String = names.chain(verbs.map(|verb| format!(" --verb {verb}"))).collect();
         let help =
             format!("give its clients another: `rollcall token create --role {role} --tenant '{tenant}'{scopes}`");
-        Finding::new(Severity::Warning, "token_expiry", what, help)
+        Finding::new(Severity::Warning, "token_expiry", what, help).in_tenant(Some(tenant))
     };
-    facts.tokens.iter().filter(|token| ends_soon(token)).map(finding).collect()
+    let lifetime_ms = |token: &AccessToken| {
+        let age = facts.now.duration_since(token.created_at.parse().ok()?);
+        Some(age.as_millis() + i128::from(token.expires_in_ms?))
+    };
+    let mut ending: Vec<_> = facts.tokens.iter().filter(|token| ends_soon(token)).collect();
+    ending.sort_by_cached_key(|token| Reverse(lifetime_ms(token)));
+    ending.into_iter().map(finding).collect()
 }
 
 fn protection(facts: &Facts) -> Vec<Finding> {

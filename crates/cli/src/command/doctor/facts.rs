@@ -30,6 +30,8 @@ pub(super) struct Facts {
     pub(super) waiting: Vec<Finding>,
     /// What is wrong with the sources of `rollcall sync`.
     pub(super) sources: Vec<Finding>,
+    /// What is wrong with the binding rules.
+    pub(super) bindings: Vec<Finding>,
     pub(super) tokens: Vec<AccessToken>,
     pub(super) trouble: Vec<TenantTrouble>,
     /// A node's configuration file, if the operator named one.
@@ -78,11 +80,29 @@ pub(super) struct Finding {
     pub(super) what: String,
     /// The command or setting that helps.
     pub(super) help: String,
+    /// None if it concerns no single tenant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) tenant: Option<String>,
+    /// The findings that this one sums up.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) parts: Vec<Finding>,
 }
 
 impl Finding {
     pub(super) fn new(severity: Severity, name: &str, what: impl Into<String>, help: impl Into<String>) -> Self {
-        Self { severity, name: name.to_owned(), nodes: Vec::new(), what: what.into(), help: help.into() }
+        Self {
+            severity,
+            name: name.to_owned(),
+            nodes: Vec::new(),
+            what: what.into(),
+            help: help.into(),
+            tenant: None,
+            parts: Vec::new(),
+        }
+    }
+
+    pub(super) fn in_tenant(self, tenant: Option<&str>) -> Self {
+        Self { tenant: tenant.map(str::to_owned), ..self }
     }
 
     pub(super) fn at(self, nodes: Vec<u64>) -> Self {

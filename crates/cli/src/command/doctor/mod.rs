@@ -3,16 +3,20 @@
 //! [`collect`] asks the nodes, and changes nothing. Each rule is a function from [`facts`] to findings. The rules in
 //! [`members`] judge the cluster as a whole, those in [`founders`] what follows a lost disk, and those in
 //! [`condition`] its nodes and their work. [`links`] finds the faulty node among those that blame each other.
+//! [`summary`] makes one finding of many.
 
+mod bindings;
 mod collect;
 mod condition;
 mod facts;
 mod founders;
+mod gaps;
 mod links;
 mod members;
 mod metrics;
 mod notes;
 mod sources;
+mod summary;
 #[cfg(test)]
 mod tests;
 mod waiting;
@@ -40,11 +44,14 @@ struct Report {
 pub(super) async fn run(global: &Global, args: &Doctor) -> Result<(), Failure> {
     let mut members = Vec::new();
     let mut report = match collect::collect(global).await {
-        Ok((mut facts, not_checked)) => {
+        Ok((mut facts, gaps)) => {
             facts.config = args.config.as_deref().map(config::examine);
             members = facts.cluster.nodes();
             let notes = notes::notes(&facts);
-            Report { findings: judge(&facts), nodes: facts.nodes.keys().copied().collect(), not_checked, notes }
+            let mut findings = judge(&facts);
+            findings.extend(gaps.finding(&findings));
+            findings.sort();
+            Report { findings, nodes: facts.nodes.keys().copied().collect(), not_checked: gaps.parts, notes }
         }
         Err(failure) => {
             let findings = waiting::findings(global).await.ok_or(failure)?;
@@ -63,19 +70,22 @@ pub(super) async fn run(global: &Global, args: &Doctor) -> Result<(), Failure> {
 fn judge(facts: &Facts) -> Vec<Finding> {
     let rules = members::RULES.iter().chain(founders::RULES).chain(condition::RULES);
     let mut findings: Vec<_> = rules.flat_map(|rule| rule(facts)).collect();
-    findings.extend(facts.waiting.iter().chain(&facts.sources).cloned());
+    findings.extend(facts.waiting.iter().chain(&facts.sources).chain(&facts.bindings).cloned());
     if facts.nodes.is_empty() {
         let what = "no node could be checked: the cluster gave its status, but no member answers this machine";
         let help = "name the client address of each node by --endpoint, or run this command on a node's machine";
         findings.push(Finding::new(Severity::Critical, "no_node_checked", what, help));
     }
+    let mut findings = summary::sum_up(findings);
     findings.sort();
     findings
 }
 
 /// The rules and the nodes speak of numbers, which an operator does not know.
 fn add_names(report: &mut Report, members: &[NamedNode]) {
-    let findings = report.findings.iter_mut().flat_map(|finding| [&mut finding.what, &mut finding.help]);
+    let findings = report.findings.iter_mut().flat_map(|Finding { what, help, parts, .. }| {
+        [what, help].into_iter().chain(parts.iter_mut().flat_map(|part| [&mut part.what, &mut part.help]))
+    });
     for text in findings.chain(&mut report.notes).chain(&mut report.not_checked) {
         *text = with_names(text, members);
     }

@@ -22,7 +22,9 @@ fn down_services(facts: &Facts) -> Vec<String> {
         let names = name_down(down, *down_count);
         format!("the tenant {tenant} has services that are down ({names}): see `rollcall --tenant {tenant} services`")
     };
-    let further = (tenants.len() > TENANTS_MAX).then(|| "so have further tenants: see `rollcall tenants`".to_owned());
+    let further: Vec<_> = tenants.iter().skip(TENANTS_MAX).map(|it| it.tenant.as_str()).collect();
+    let further = (!further.is_empty())
+        .then(|| format!("so have further tenants ({}): see `rollcall tenants`", further.join(", ")));
     tenants.into_iter().take(TENANTS_MAX).map(describe).chain(further).collect()
 }
 
@@ -51,7 +53,7 @@ struct RefusedService<'f> {
     nodes: BTreeSet<u64>,
 }
 
-/// The latest first.
+/// The latest first, but the tenants take turns.
 fn refused_registrations(facts: &Facts) -> Vec<String> {
     let mut by_service = BTreeMap::new();
     for (node_id, node) in &facts.nodes {
@@ -69,12 +71,14 @@ fn refused_registrations(facts: &Facts) -> Vec<String> {
     }
     let mut services: Vec<_> = by_service.into_values().collect();
     services.sort_by_key(|service| Reverse(&service.last.last_at));
+    let mut turns = BTreeMap::<Option<String>, usize>::new();
+    services.sort_by_cached_key(|service| {
+        *turns.entry(service.last.tenant.clone()).and_modify(|turn| *turn += 1).or_default()
+    });
     let mut notes: Vec<_> = services.iter().take(REFUSED_SERVICES_MAX).map(RefusedService::describe).collect();
     if services.len() > REFUSED_SERVICES_MAX {
         let further = services.len() - REFUSED_SERVICES_MAX;
-        notes.push(format!(
-            "the nodes refused {further} more, earlier: see `a registration was refused` in their logs"
-        ));
+        notes.push(format!("the nodes refused {further} more: see `a registration was refused` in their logs"));
     }
     notes
 }

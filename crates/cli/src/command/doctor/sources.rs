@@ -6,18 +6,19 @@ use rollcall_sync::status::{self, Condition, SourceStatus};
 
 use super::collect::impatient;
 use super::facts::{Finding, Severity};
+use super::gaps::Gaps;
 use crate::args::Global;
 use crate::command::{client_for_tenant, tenants};
 use crate::failure::Failure;
 
-/// Of all tenants, if the caller may list them. Adds to `missing` what cannot be read.
-pub(super) async fn examine(
-    global: &Global,
-    client: &Client,
-    missing: &mut Vec<String>,
-) -> Result<Vec<Finding>, Failure> {
+/// Of all tenants, if the caller may list them. Adds to `gaps` what cannot be read.
+pub(super) async fn examine(global: &Global, client: &Client, gaps: &mut Gaps) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
-    for tenant in tenants(&impatient(client)).await.unwrap_or_else(|_| vec![global.tenant.clone()]) {
+    let tenants = tenants(&impatient(client)).await.unwrap_or_else(|error| {
+        gaps.add_failure("the sources of `rollcall sync` in other tenants", &error);
+        vec![global.tenant.clone()]
+    });
+    for tenant in tenants {
         match status::read(&impatient(&client_for_tenant(global, tenant.as_deref())?)).await {
             Ok(sources) => findings.extend(sources.iter().filter_map(|source| judge(source, tenant.as_deref()))),
             Err(error) => {
@@ -26,7 +27,7 @@ pub(super) async fn examine(
                     matches!(&error, SyncError::Rollcall { source, .. } if matches!(source.status(), Some(400..500)));
                 let whose =
                     tenant.filter(|_| is_refusal).map(|it| format!(" in the tenant {it}")).unwrap_or_default();
-                missing.push(format!("the sources of `rollcall sync`{whose}: {}", with_sources(&error)));
+                gaps.parts.push(format!("the sources of `rollcall sync`{whose}: {}", with_sources(&error)));
                 if !is_refusal {
                     break;
                 }
@@ -52,10 +53,6 @@ fn judge(source: &SourceStatus, tenant: Option<&str>) -> Option<Finding> {
     let reason = source.failure.iter().chain(source.skipped.iter().map(|it| &it.what)).next();
     let what = format!("the source {} {what}: {}", source.source, reason.map_or("its log says why", String::as_str));
     let flag = tenant.map(|tenant| format!(" --tenant {tenant}")).unwrap_or_default();
-    Some(Finding::new(
-        Severity::Warning,
-        name,
-        what,
-        format!("see `rollcall{flag} sync status`, and the log of that command"),
-    ))
+    let help = format!("see `rollcall{flag} sync status`, and the log of that command");
+    Some(Finding::new(Severity::Warning, name, what, help).in_tenant(tenant))
 }

@@ -49,6 +49,7 @@ fn cluster(change: impl Fn(u64, String) -> String) -> Facts {
         strangers: Vec::new(),
         waiting: Vec::new(),
         sources: Vec::new(),
+        bindings: Vec::new(),
         tokens: Vec::new(),
         trouble: Vec::new(),
         config: None,
@@ -97,6 +98,16 @@ fn healthy_cluster_has_no_findings() {
     let findings = ["a", "b"].map(|what| Finding::new(Warning, "rule", what, "do this"));
     let text = describe(&report(findings.into(), vec!["the tokens".to_owned()]), &[]);
     assert_eq!(text, "warning   a\n          do this\nwarning   b\n          do this\nnot checked: the tokens\n");
+}
+
+#[test]
+fn incomplete_examination_always_has_a_finding() {
+    let gaps = |parts: &[&str]| super::gaps::Gaps {
+        parts: parts.iter().map(|it| (*it).to_owned()).collect(),
+        lacks_rights: false,
+    };
+    assert_eq!(gaps(&[]).finding(&[]), None);
+    assert_eq!(gaps(&["node 2"]).finding(&[]).map(|finding| finding.name).as_deref(), Some("not_checked"));
 }
 
 #[test]
@@ -366,12 +377,41 @@ fn token_that_clients_use_and_that_ends_soon_is_found() {
     let (day_ms, old, used) = (86_400_000, "2026-01-01T00:00:00Z", Some("2026-11-26T11:00:00Z"));
     let findings = expect(&token(old, Some(3 * day_ms), used), &[(Warning, "token_expiry", &[])]);
     assert_eq!(findings[0].what, "token 6a1f (in Ulm) ends in 3 d 0 h");
-    assert!(findings[0].help.ends_with("`rollcall token create --role agent --tenant 'acme'`"), "{findings:?}");
+    assert!(
+        findings[0].help.ends_with("`rollcall token create --role agent --tenant 'acme' --exact-service NAME`"),
+        "{findings:?}"
+    );
     expect(&token(old, Some(8 * day_ms), used), &[]);
     expect(&token(old, None, used), &[]);
     expect(&token(old, Some(3 * day_ms), None), &[]);
     expect(&token(old, Some(3 * day_ms), Some("2026-11-01T00:00:00Z")), &[]);
+    let mut unused = token(old, Some(3 * day_ms), used);
+    unused.tokens[0].in_use = Some(false);
+    expect(&unused, &[]);
     expect(&token("2026-11-26T10:59:00Z", Some(25_000), used), &[(Warning, "token_expiry", &[])]);
+}
+
+#[test]
+fn many_findings_of_a_kind_are_one_that_hides_no_tenant() {
+    let token = |id: &str, tenant: &str, created_at: &str| {
+        let token = json!({
+            "id": id, "tenant": tenant, "role": "agent", "services": [], "verbs": [], "status": "active",
+            "expires_in_ms": 60_000, "description": "", "created_by": null, "created_at": created_at,
+            "rotated_at": null, "last_used_at": null, "revoked_at": null, "in_use": true,
+        });
+        serde_json::from_value(token).expect("a token")
+    };
+    let (old, new) = ("2026-01-01T00:00:00Z", "2026-11-26T11:00:00Z");
+    let jobs = (0..200).map(|n| token(&format!("job{n}"), "ci", new));
+    let tokens = jobs.chain([token("runner", "ci", old), token("orders", "prod", new)]).collect();
+    let mut facts = Facts { tokens, ..healthy() };
+    let findings = expect(&facts, &[(Warning, "token_expiry", &[]), (Warning, "token_expiry", &[])]);
+    assert!(findings[0].what.starts_with("201 findings of one kind in the tenant ci, such as: token runner ends"));
+    assert!(findings[0].parts.len() == 201 && findings[1].what.starts_with("token orders"), "{findings:?}");
+
+    facts.tokens.extend((0..20).map(|n| token("other", &format!("a{n}"), new)));
+    let findings = expect(&facts, &[(Warning, "token_expiry", &[])]);
+    assert!(findings[0].what.contains("a9 (1), ci (201), prod (1), such as"), "{}", findings[0].what);
 }
 
 #[test]

@@ -61,8 +61,8 @@ pub fn renew(dir: &Path, names: &[String], days: u32, replace_peer: bool) -> Res
 /// A new copy of the peer authority, if the folder has one that lacks it.
 fn peer_authority_copy(dir: &Path, folder: &Path) -> Result<Option<NewFile>, InitError> {
     let [own, copy] = [dir, folder].map(|dir| dir.join("peer-ca.pem"));
-    let text = fs::read_to_string(&own).map_err(|source| InitError::Read { path: own, source })?;
-    let is_foreign = copy.exists() && !fs::read_to_string(&copy).is_ok_and(|old| old.contains(text.trim()));
+    let text = text_file::read(&own).map_err(|source| InitError::Read { path: own, source })?;
+    let is_foreign = copy.exists() && !text_file::read(&copy).is_ok_and(|old| old.contains(text.trim()));
     Ok(is_foreign.then(|| NewFile::public(copy, text)))
 }
 

@@ -4,6 +4,7 @@ use rollcall_registry::{
     SettingChange, State, Status, TenantId, Term,
 };
 
+use super::super::downs::Downs;
 use super::super::services::ServiceAlerts;
 use super::*;
 
@@ -126,16 +127,16 @@ fn register_as(status: Status, changed_at: u64) -> Command {
 /// The alerts about the instance and about its service at each step. A step without a status deregisters.
 fn alerts_of_life(steps: &[(u64, Option<Status>)]) -> Vec<(u64, String)> {
     let (mut world, mut alerts) = (World::new(), Vec::new());
-    let mut services = None;
+    let (mut services, mut downs) = (None, Downs::default());
     for now in (100_000..300_000).step_by(100) {
         let command = steps.iter().find(|(at, _)| 100_000 + at == now).map(|(_, status)| match status {
             Some(status) => register_as(*status, now),
             None => Command::deregister(tenant(), id(), None, Condition::None),
         });
         let mut due: Vec<_> = world.at(now, command).iter().map(|(_, now)| format!("{now:?}")).collect();
-        let downs = world.state.downs_of(&tenant(), WallTime(now));
+        downs.update(&world.state, &tenant(), WallTime(now));
         // The log follows the services of a tenant only from their first failure on.
-        if !downs.is_empty() {
+        if !downs.list.is_empty() {
             let services = services.get_or_insert_with(|| ServiceAlerts::new(INTERVAL_MS, Revision(0), false));
             let about_services = services.take_due(&downs, world.state.revision(), WallTime(now), usize::MAX);
             due.extend(about_services.iter().map(|alert| format!("service {:?}", alert.kind())));

@@ -18,6 +18,9 @@ pub(super) fn command(verb: &str, arguments: &mut Arguments) -> Result<Option<Ac
             overlap_ms: arguments.number("overlap_ms")?.unwrap_or(0),
             within: Grant { reach: within(arguments)?, scopes: scopes(arguments)? },
         },
+        "withdraw" if arguments.flag("force") => {
+            AccessTokenCommand::RevokeByForce { id: AccessTokenId(arguments.subject()?) }
+        }
         "withdraw" => {
             AccessTokenCommand::Revoke { id: AccessTokenId(arguments.subject()?), within: within(arguments)? }
         }

@@ -21,5 +21,6 @@ pub(super) fn name(refusal: &Refusal) -> &'static str {
         Refusal::Federation(_) => "federation",
         Refusal::QuotaExceeded { .. } => "quota_exceeded",
         Refusal::TooManyQuotas { .. } => "too_many_quotas",
+        Refusal::Tenant(_) => "tenant",
     }
 }

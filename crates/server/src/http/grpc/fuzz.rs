@@ -23,8 +23,7 @@ pub(super) async fn read(chunks: Vec<Vec<u8>>, bytes_max: usize, kib_max: usize)
         body: Body::from_stream(chunks).into_data_stream(),
         buffer: BytesMut::new(),
         bytes_max,
-        budget: ByteBudget::new(kib_max, kib_max),
-        tenant: None,
+        account: BodyAccount::with_text_kib(kib_max),
     };
     let mut texts = Vec::new();
     loop {
@@ -43,7 +42,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 /// Chunks of any size give the same messages and status. The reader needs memory for one message and one chunk. With
 /// less, it may refuse the rest, but skips no message.
 pub async fn check(sent: &[u8], size: usize) {
-    let at_once = |bytes: Vec<u8>| read(vec![bytes], MESSAGE_BYTES_MAX, usize::MAX);
+    let at_once = |bytes: Vec<u8>| read(vec![bytes], MESSAGE_BYTES_MAX, 1 << 20);
     let in_chunks = |kib_max| read(sent.chunks(size).map(<[u8]>::to_vec).collect(), MESSAGE_BYTES_MAX, kib_max);
     let whole = at_once(sent.to_vec()).await;
     assert_eq!(in_chunks((PREFIX_BYTES + MESSAGE_BYTES_MAX + size).div_ceil(1 << 10)).await, whole);

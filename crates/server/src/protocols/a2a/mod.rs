@@ -29,7 +29,7 @@ use crate::registration::card::{Card, UNSPECIFIED_HOST, has_unspecified_host};
 use crate::registration::source::{ByAddress, Content, Recipe};
 use crate::registration::terms::Terms;
 use crate::registration::{JsonWriter, RegistrationLimits};
-use crate::render::{Renderer, registered_response};
+use crate::render::{Renderer, object_bytes, registered_response};
 
 pub(crate) type Settings = NoSettings;
 
@@ -82,7 +82,7 @@ pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Proto
         ("id" = Option<String>, Query, description = "The instance's id. Default: the name and a hash of the URL"),
         ("ttl_ms" = Option<u32>, Query, description = "How long the lease is valid after a heartbeat"),
         ("reap_after_ms" = Option<u32>, Query, description = "How long the agent stays registered as `offline` after its lease has expired. Default: 0, and 3 days with `card_url`"),
-        ("visibility" = Option<String>, Query, description = "`public` (default), internal, restricted, private"),
+        ("visibility" = Option<String>, Query, description = "`internal` (default), public, restricted, private"),
         ("weight" = Option<u32>, Query, description = "The share of requests in weighted picks, default 1"),
         ("region" = Option<String>, Query, description = "Where the agent runs"),
         ("zone" = Option<String>, Query, description = "Where in the region the agent runs"),
@@ -108,6 +108,7 @@ async fn register(
     let body = read_text_body(request, CARD_BYTES_MAX, by.deadline()).await?.ok_or_else(body_missing)?;
     let value = parse_json(&body.text, LEVELS_MAX)?;
     let (registration, registered) = if let Some(url) = card_reference(&value)? {
+        drop((value, body));
         let request = ByAddress {
             member: CARD_URL,
             url,
@@ -174,6 +175,7 @@ async fn agent_card(
     let shown = ReadPoint { revision, freshness };
     let view = view.filter(|view| AVAILABLE.contains(&view.instance.status()));
     let view = view.ok_or_else(|| Failure::not_found().with_read_headers(shown))?;
+    node.reserve(&by, object_bytes(&view)).await?;
     let instance = &*view.instance;
     let card = a2a_card(instance).map(|card| card.as_bytes().to_vec()).or_else(|| card_view::card_of(instance));
     let card = card.ok_or_else(|| no_card().with_read_headers(shown))?;

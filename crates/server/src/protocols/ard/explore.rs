@@ -16,6 +16,7 @@ use super::search::{Query, find_all};
 use super::{Ard, ArdError};
 use crate::http::{
     Failure, Faults, Fields, RequestCaller, body_missing, json as answer, parse_body, with_read_headers,
+    within_budget,
 };
 
 const BUCKETS: u32 = 20;
@@ -86,15 +87,18 @@ pub(super) async fn explore(
 ) -> Result<Response, Failure> {
     let (query, facets) = parse_body(request, by.deadline(), parse).await?.ok_or_else(body_missing)?;
     let freshness = ard.node.wait_for_latest_or_local(&by).await?;
-    let (found, revision) = find_all(&ard, &by, &query).await?;
-    let publisher = ard.publisher(&by);
-    let mut results = Map::new();
-    for facet in facets {
-        let counts = count(&found, &facet.field, &publisher).await;
-        results.insert(facet.name.clone(), buckets(counts, &facet));
-    }
-    let body = json!({"resultType": "facets", "facets": results});
-    Ok(with_read_headers(ReadPoint { revision, freshness }, answer(StatusCode::OK, &body)))
+    let respond = || async {
+        let (found, revision) = find_all(&ard, &by, &query).await?;
+        let publisher = ard.publisher(&by);
+        let mut results = Map::new();
+        for facet in &facets {
+            let counts = count(&found, &facet.field, &publisher).await;
+            results.insert(facet.name.clone(), buckets(counts, facet));
+        }
+        let body = json!({"resultType": "facets", "facets": results});
+        Ok(with_read_headers(ReadPoint { revision, freshness }, answer(StatusCode::OK, &body)))
+    };
+    within_budget(&ard.node, &by, respond).await
 }
 
 /// How many instances have each value of a field.

@@ -16,9 +16,10 @@ use super::page_token::{PageToken, expired};
 use super::search::{page_size, wait_for};
 use super::{Ard, ArdError};
 use crate::http::{
-    Failure, FromPathParam, NodeUrl, Params, PathParam, RequestCaller, json as answer, with_read_headers,
+    Failure, FromPathParam, NodeUrl, Params, PathParam, RequestCaller, json as answer, json_text, with_read_headers,
 };
 use crate::protocols::AVAILABLE;
+use crate::render::{list_object, object_bytes, write_json};
 
 const PAGE_SIZE: usize = 20;
 
@@ -139,19 +140,15 @@ pub(super) async fn list(
     let filter = Filter { statuses: AVAILABLE.to_vec(), ..Filter::default() };
     let page = list_page(&ard, &by, filter, from, size).await.map_err(|_| expired())?;
     let entries = ard.entries(&url, &by, moment);
-    let mut items = Vec::with_capacity(page.found.len());
-    for view in &page.found {
-        items.push(json!(entries.entry(view)));
-        pause().await;
-    }
-    let mut body = json!({"items": [], "total": page.total});
-    body["items"] = items.into();
+    let mut rest = json!({ "total": page.total });
     if let Some(place) = page.next {
         let token = PageToken::new(epoch, page.revision, &by.tenant().as_str(), place);
-        body["pageToken"] = token.encode().into();
+        rest["pageToken"] = token.encode().into();
     }
     let shown = ReadPoint { revision: page.revision, freshness };
-    Ok(with_read_headers(shown, answer(StatusCode::OK, &body)))
+    let write = |view: &InstanceView, text: &mut Vec<u8>| write_json(&entries.entry(view), text);
+    let text = list_object(&ard.node, &by, ("items", &page.found), write, &rest).await?;
+    Ok(with_read_headers(shown, json_text(StatusCode::OK, text)))
 }
 
 /// The identifier of an entry, which may be another registry's.
@@ -197,6 +194,7 @@ pub(super) async fn get(
     let shown = ReadPoint { revision, freshness };
     let found = found.filter(|view| AVAILABLE.contains(&view.instance.status()));
     let view = found.ok_or_else(|| Failure::not_found().with_read_headers(shown))?;
+    ard.node.reserve(&by, object_bytes(&view)).await?;
     let entries = ard.entries(&url, &by, moment);
     Ok(with_read_headers(shown, answer(StatusCode::OK, &entries.entry(&view))))
 }

@@ -11,7 +11,7 @@ use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use rollcall_net::tls::ClientCertificate;
-use rollcall_node::{AnswerKey, Caller, Need, ReadPoint, RequiredReach, bearer, pause};
+use rollcall_node::{AnswerKey, Caller, Need, ReadPoint, RequiredReach, bearer, end_entry};
 use rollcall_registry::{AccessRole, Filter, InstanceView, Verb, Visibility};
 
 use super::listing::list_page;
@@ -42,7 +42,7 @@ impl FromRequestParts<Ard> for OptionalCaller {
         match identified {
             // A certificate without rights only opens the port.
             Err(_) if token.is_none() => RequestCaller::from_request_parts(parts, ard).await.map(Self),
-            identified => RequestCaller::new(identified?, parts, &ard.node).map(Self),
+            identified => RequestCaller::new(identified?, parts, &ard.node).await.map(Self),
         }
     }
 }
@@ -101,7 +101,7 @@ async fn manifest(
                 }
             }
         };
-        let answer = ard.node.answer_with(by, filter.clone(), key, make).await.expect("`make` always has an answer");
+        let answer = ard.node.answer_with(by, filter.clone(), key, make).await?.expect("`make` always has an answer");
         (answer.revision, answer.body)
     } else {
         (ard.node.read(by, |view| view.revision()), encode(ard, by, url, &[]).await)
@@ -122,7 +122,7 @@ async fn encode(ard: &Ard, by: &Caller, url: &NodeUrl, found: &[InstanceView]) -
     for view in found {
         text.push(b',');
         serde_json::to_writer(&mut text, &entries.entry(view)).expect(IN_MEMORY);
-        pause().await;
+        end_entry(&mut text).await;
     }
     text.extend_from_slice(b"]}");
     text.into()

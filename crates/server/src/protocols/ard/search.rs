@@ -5,20 +5,20 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use rollcall_api::SearchMethod;
 use rollcall_node::relevance::{INSTANCES_MAX, TASK_BYTES_MAX};
-use rollcall_node::{Error, ReadPoint, Task, TaskResult};
+use rollcall_node::{Error, ReadPoint, Relevant, Task, TaskResult};
 use rollcall_registry::{Instance, InstanceView, Revision, Sort};
 use rollcall_replica::Consistency;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::entry::Entry;
 use super::filter::EntryFilter;
 use super::page_token::{PageToken, expired};
 use super::{Ard, ArdError};
 use crate::http::{
-    Failure, Faults, Fields, NodeUrl, RequestCaller, body_missing, json as answer, parse_body, with_read_headers,
+    Failure, Faults, Fields, NodeUrl, RequestCaller, body_missing, json_text, parse_body, with_read_headers,
 };
 use crate::render::search::{fingerprint, method};
+use crate::render::{list_object, write_json};
 
 const PAGE_SIZE: usize = 10;
 pub(super) const PAGE_SIZE_MAX: usize = 100;
@@ -155,17 +155,18 @@ pub(super) async fn search(
     let SearchMethod { by: searched_by, reason, .. } = method(&result);
     let method = reason.map(|reason| format!("{searched_by}; reason={reason}")).unwrap_or(searched_by);
     let entries = ard.entries(&url, &by, moment);
-    let results: Vec<Entry<'_>> = found[offset..end].iter().map(|found| entries.result(found, &method)).collect();
-    let mut body = json!({ "results": results });
+    let mut rest = json!({});
     if wants_referrals {
-        body["referrals"] = json!([]);
+        rest["referrals"] = json!([]);
     }
     if end < found.len() {
         let place = SearchPosition { offset: end, ranked_by, shown: fingerprint(&found[..end]) };
         let token = PageToken::new(epoch, revision, &(by.tenant().as_str(), &query), place);
-        body["pageToken"] = token.encode().into();
+        rest["pageToken"] = token.encode().into();
     }
-    let response = ([("rollcall-search", method.as_str())], answer(StatusCode::OK, &body)).into_response();
+    let write = |found: &Relevant, text: &mut Vec<u8>| write_json(&entries.result(found, &method), text);
+    let text = list_object(node, &by, ("results", &found[offset..end]), write, &rest).await?;
+    let response = ([("rollcall-search", method.as_str())], json_text(StatusCode::OK, text)).into_response();
     Ok(with_read_headers(ReadPoint { revision, freshness }, response))
 }
 

@@ -12,7 +12,9 @@ use rollcall_node::{Load, Node};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{NoSettings, ProtocolContext, soorma};
-use crate::http::{Access, Endpoint, Failure, Path, Protocol, accepts_gzip, compressed_body, routes, text_response};
+use crate::http::{
+    Access, Endpoint, Failure, Path, Protocol, RequestCaller, accepts_gzip, compressed_body, routes, text_response,
+};
 
 pub(crate) type Settings = NoSettings;
 
@@ -104,7 +106,7 @@ fn join(module: &str) -> String {
 async fn root(State(node): State<Node>, request: Request) -> Result<Response, Failure> {
     if wants_json(request.headers()) {
         let (mut parts, _) = request.into_parts();
-        let caller = soorma::SoormaCaller::from_request_parts(&mut parts, &node).await?;
+        let caller = RequestCaller::from_request_parts(&mut parts, &node).await?;
         return Ok(soorma::root(caller).await);
     }
     Ok(answer(PAGES[0], request.headers()))

@@ -4,7 +4,7 @@ use axum::extract::State;
 use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use rollcall_node::pause;
+use rollcall_node::end_entry;
 
 use super::agent::{self, MACHINE_SERVICES_MAX};
 use super::caller::ConsulCaller;
@@ -102,20 +102,25 @@ pub(super) async fn by_name(
 ) -> Result<Response, Failure> {
     consul.node.wait_for_latest_or_local(&by).await?;
     let (naming, service_name) = Naming::of_lookup(&name);
-    let (mut text, mut worst) = (Vec::new(), None);
-    for instance in consul.node.read(&by, |view| agent::of_machine(view, by.address, MACHINE_SERVICES_MAX)) {
-        if instance.registration().name == service_name
-            && let Some(service) = ServiceView::new(&instance).and_then(|service| service.named(&naming))
-            && service.external().is_none()
-        {
-            text.push(if worst.is_none() { b'[' } else { b',' });
-            worst = worst.max(Some(write(&mut text, &service)));
+    let instances = consul.node.read(&by, |view| agent::of_machine(view, by.address, MACHINE_SERVICES_MAX));
+    let write_all = || async {
+        let (mut text, mut worst) = (Vec::new(), None);
+        for instance in &instances {
+            if instance.registration().name == service_name
+                && let Some(service) = ServiceView::new(instance).and_then(|service| service.named(&naming))
+                && service.external().is_none()
+            {
+                text.push(if worst.is_none() { b'[' } else { b',' });
+                worst = worst.max(Some(write(&mut text, &service)));
+            }
+            if text.len() > PLAIN_BYTES_MAX {
+                return None;
+            }
+            end_entry(&mut text).await;
         }
-        if text.len() > PLAIN_BYTES_MAX {
-            return Err(too_large());
-        }
-        pause().await;
-    }
+        Some((text, worst))
+    };
+    let (mut text, worst) = consul.node.build(&by, write_all).await?.ok_or_else(too_large)?;
     text.push(b']');
     let unknown =
         || Failure::new(StatusCode::NOT_FOUND, "not_found", format!("this machine has no service {name:?}"));

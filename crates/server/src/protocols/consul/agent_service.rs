@@ -44,10 +44,11 @@ pub(super) async fn register(
 ) -> Result<Response, Failure> {
     let node = &consul.node;
     let replaces_checks = Parameters::parse(request.uri()).flag("replace-existing-checks");
-    let body = body::read(&by, request, consul.rules.limits.bytes_max, Ok).await?;
+    let body = body::read_tree(&by, request, consul.rules.limits.bytes_max).await?;
     node.wait_for_latest(&by).await?;
     let rules = &consul.rules;
-    let mut service = NewService::parse(body, by.address, by.tenant(), rules).map_err(Failure::from_faults)?;
+    let mut service = NewService::parse(body.value, by.address, by.tenant(), rules).map_err(Failure::from_faults)?;
+    drop(body.memory);
     service.checks.iter_mut().try_for_each(|check| check.aim(node, by.address, &service.host))?;
     let mut checks = for_registry(&service.checks, rules.reap_after_ms);
     let moved = consul.take_over(&by, &service.host, &mut checks);

@@ -8,7 +8,7 @@ use rollcall_node::Caller;
 use serde_json::{Map, Value};
 
 use super::remarks;
-use crate::http::{Failure, Faults, Fields, LEVELS_MAX, body_missing, parse_json, read_text_body};
+use crate::http::{Failure, Faults, Fields, JsonBody, LEVELS_MAX, body_missing, parse_json, read_text_body};
 
 /// Reads and parses a body of JSON, whatever its `Content-Type` says: Consul's manual shows `curl --data`, which
 /// declares a form.
@@ -18,9 +18,15 @@ pub(super) async fn read<T>(
     bytes_max: usize,
     parse: impl FnOnce(Value) -> Result<T, Faults>,
 ) -> Result<T, Failure> {
+    let body = read_tree(by, request, bytes_max).await?;
+    parse(body.value).map_err(Failure::from_faults)
+}
+
+/// As [`read`], for a handler that waits before it parses the body.
+pub(super) async fn read_tree(by: &Caller, request: Request, bytes_max: usize) -> Result<JsonBody, Failure> {
     let request = remarks::cut_in_body(request, bytes_max);
     let body = read_text_body(request, bytes_max, by.deadline()).await?.ok_or_else(body_missing)?;
-    parse(parse_json(&body.text, LEVELS_MAX)?).map_err(Failure::from_faults)
+    Ok(JsonBody { value: parse_json(&body.text, LEVELS_MAX)?, memory: body.memory })
 }
 
 /// Gives the members of an object their names in `known`. Clients write them in any case, with or without `_`. Drops

@@ -60,7 +60,7 @@ pub(super) async fn services(
         let encode = |names: Arc<ServiceNames>| async move {
             write_names(&names.services, |name| listed_name(name, false), gzip).await
         };
-        node.names_answer(&by, key, encode).await.ok_or_else(too_large)?
+        node.names_answer(&by, key, encode).await?.ok_or_else(too_large)?
     };
     Ok(shown.response(answer.body, answer.revision))
 }

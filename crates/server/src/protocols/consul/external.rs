@@ -43,10 +43,10 @@ async fn read<T>(
     members: &Members,
     take: impl FnOnce(&mut Fields<'_>, &str) -> T,
 ) -> Result<(String, T), Failure> {
-    let body = body::read(by, request, consul.rules.limits.bytes_max, Ok).await?;
+    let body = body::read_tree(by, request, consul.rules.limits.bytes_max).await?;
     consul.node.wait_for_latest(by).await?;
     let mut faults = Faults::default();
-    let taken = members.open(String::new(), body, &mut faults).and_then(|mut fields| {
+    let taken = members.open(String::new(), body.value, &mut faults).and_then(|mut fields| {
         let node = fields.required("Node", name_rule)?;
         Some((take(&mut fields, &node), text(&mut fields, "Datacenter"), node))
     });

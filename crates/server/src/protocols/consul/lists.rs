@@ -213,6 +213,6 @@ impl Consul {
         let answer = self.node.answer(by, search, key, INSTANCES_MAX, fits, |found, _| {
             encoding.write(found, self.node.read(by, |view| selection.machines(view)))
         });
-        answer.await.ok_or_else(too_large)
+        answer.await?.ok_or_else(too_large)
     }
 }

@@ -174,6 +174,8 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         unsupported: UNSUPPORTED,
         service_members: &["ServiceID", "Name", "Service.Service"],
         in_namespaces: true,
+        // Clients may still find the nodes by Consul's DNS, whose domain is no public one.
+        own_host: Some(Box::new(|_, host| host.ends_with(".consul"))),
         endpoints: vec![
             Endpoint(Access::REGISTER, Write, with(&consul, routes!(agent_service::register))),
             Endpoint(Access::DEREGISTER, Write, with(&consul, routes!(agent_service::deregister))),

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use rollcall_node::{Address, Host};
 use rollcall_registry::ids::check_name;
 use rollcall_registry::registration::{Capability, Extras};
-use rollcall_registry::{InstanceId, Metadata, MetadataValue, Registration, ServiceName, TenantId, Visibility};
+use rollcall_registry::{InstanceId, Metadata, MetadataValue, Registration, ServiceName, TenantId};
 use serde_json::{Map, Value, json};
 
 use super::body::{Members, has_value, text, with_known_names};
@@ -133,7 +133,7 @@ impl NewService {
 
     /// The registration of `known` with these tags. It keeps what these lack of its `Meta` and `Weights`.
     pub(super) fn amended(&self, known: &ServiceView<'_>, rules: &Rules) -> Registration {
-        let mut kept = known.registration.to_registration();
+        let mut kept = known.instance.registration.stored_view().to_registration();
         let new = self.registration(kept.id.clone(), rules);
         kept.tags = new.tags;
         kept.metadata = kept.metadata.merged(&new.metadata);
@@ -160,8 +160,6 @@ impl NewService {
         let ttl_ms = checks.iter().filter_map(GivenCheck::ttl_ms).max().unwrap_or(rules.ttl_ms);
         Registration {
             protocol: protocol_of_url(url),
-            // As in Consul, every client of the tenant can find it.
-            visibility: Visibility::Internal,
             weight: weight.unwrap_or(1),
             reap_after_ms: checks
                 .iter()

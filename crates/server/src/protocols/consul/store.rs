@@ -154,7 +154,7 @@ impl Consul {
             let (subject, known) =
                 holders.find_map(|(subject, checks)| Some((subject, checks.iter().find(|it| it.id() == &*id)?)))?;
             if !known.definition.is_elsewhere_than(&new.definition) {
-                (new.first, new.output) = (known.state, known.output.clone());
+                (new.first, new.output) = (known.state, Box::from(&*known.output));
             }
             Some((subject, id))
         };

@@ -32,12 +32,13 @@ pub(super) fn with_names(instance: &Instance) -> Option<(NewRegistration, Regist
     let machine = Some(service.machine()?.to_string().into());
     let mut document = Document::from_registration(&service.registration)?;
     let mut registration = instance.registration().to_registration();
-    let health_check = registration.extras.health_check.take();
+    registration.extras.health_check = None;
+    let health_check = instance.registration.stored_view().extras.health_check;
     let mut given = Vec::new();
     for CheckDocument { id, name, kind, notes, .. } in std::mem::take(&mut document.checks) {
         let source = match kind {
             CheckKind::Ttl => Source::Reports { ttl_ms: registration.ttl_ms },
-            _ => probe(serde_json::from_str(&health_check.as_ref()?.0).ok()?, &registration.url)?,
+            _ => probe(serde_json::from_str(health_check?).ok()?, &registration.url)?,
         };
         given.push(GivenCheck { id, name, notes, status: None, source, remove_after_ms: None });
     }

@@ -14,7 +14,7 @@ use super::status::{Check, checks};
 use crate::registration::naming::{Naming, listed_name};
 
 pub(super) struct ServiceView<'a> {
-    instance: &'a Instance,
+    pub(super) instance: &'a Instance,
     pub(super) registration: RegistrationView<'a>,
     /// The name of the service, as the answer shows it.
     pub(super) name: Cow<'a, str>,

@@ -82,7 +82,7 @@ pub(super) enum LookupError {
 impl From<Error> for LookupError {
     fn from(error: Error) -> Self {
         match error {
-            Error::UnknownTenant(_) => Self::NoTenant,
+            Error::UnknownTenant { .. } => Self::NoTenant,
             error => Self::Refused(reason_of(&error)),
         }
     }

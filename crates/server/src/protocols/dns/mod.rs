@@ -36,7 +36,7 @@ use self::metrics::DnsMetrics;
 use self::name::Domain;
 use super::{CommonSettings, ProtocolContext, SettingRules};
 use crate::http::Protocol;
-use crate::settings::{Value, address, settings};
+use crate::settings::{HostPattern, Value, address, settings};
 
 settings! {
     /// Where and how this node answers DNS queries.
@@ -107,14 +107,11 @@ impl SettingRules for Config {
         found.map(|(_, key, message)| (key, message.to_owned())).collect()
     }
 
-    fn unused(&self, common: &CommonSettings) -> Vec<(&'static str, &'static str)> {
-        // A query does not have the capitals of a name, so DNS takes them from this list.
-        let has_capitals = |tenant: &TenantId| tenant.as_str().bytes().any(|byte| byte.is_ascii_uppercase());
+    fn unused(&self) -> Vec<(&'static str, &'static str)> {
         match &self.dns_listen {
             None => ["dns_domains", "dns_ttl_s", "dns_udp_bytes_max", "dns_tenants", "dns_resolve_hosts"]
                 .map(|key| (key, "dns_listen"))
                 .to_vec(),
-            Some(_) if !common.auth && !self.dns_tenants.iter().any(has_capitals) => vec![("dns_tenants", "auth")],
             Some(_) => Vec::new(),
         }
     }
@@ -140,7 +137,11 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         let zone = Arc::new(Zone { address: server_address(bound.address.ip(), &url), ..zone });
         Box::pin(serve::serve(bound, node, zone, stop)) as _
     });
+    // A node can be registered as an instance, and clients then reach it by a name in these domains.
+    let domains = config.dns_domains.iter().filter_map(|domain| HostPattern::parse(&format!("*.{domain}")).ok());
+    let domains: Vec<_> = domains.collect();
     Protocol {
+        own_host: Some(Box::new(move |_, host| domains.iter().any(|domain| domain.matches(host)))),
         ports: vec![Port { name: "dns_listen", address, transport: Transport::TcpAndUdp, serve }],
         ..Protocol::default()
     }
@@ -176,18 +177,6 @@ fn zone_for_tests() -> Zone {
 mod tests {
     use super::*;
     use crate::settings::SettingGroup;
-
-    #[test]
-    fn tenants_are_of_use_without_auth_for_their_capitals() {
-        for (tenant, unused) in [("red", &[("dns_tenants", "auth")][..]), ("Red", &[])] {
-            let settings = Settings {
-                dns_listen: Some("127.0.0.1:0".to_owned()),
-                dns_tenants: Some(vec![TenantId::parse(tenant).unwrap()]),
-                ..Settings::default()
-            };
-            assert_eq!(settings.into_config().unused(&CommonSettings::default()), unused, "{tenant}");
-        }
-    }
 
     #[test]
     fn dns_port_needs_protection_and_with_auth_a_tenant() {

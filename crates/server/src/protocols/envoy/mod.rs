@@ -96,8 +96,6 @@ struct FoundEndpoints {
     version: String,
     text: Bytes,
     revision: Revision,
-    /// Whether the node counts the memory of the text.
-    is_shared: bool,
 }
 
 impl Envoy {
@@ -112,7 +110,7 @@ impl Envoy {
                 };
                 match by {
                     Ok(by) => return Ok(Some(EndpointQuery { by, filter })),
-                    Err(error @ (Error::Forbidden(_) | Error::UnknownTenant(_))) => Failure::from(error),
+                    Err(error @ (Error::Forbidden(_) | Error::UnknownTenant { .. })) => Failure::from(error),
                     Err(error) => return Err(error),
                 }
             }
@@ -123,15 +121,15 @@ impl Envoy {
     }
 
     /// Returns None if there are more endpoints than a client can get.
-    async fn find(&self, query: &EndpointQuery, format: Format) -> Option<FoundEndpoints> {
+    async fn find(&self, query: &EndpointQuery, format: Format) -> Result<Option<FoundEndpoints>, Error> {
         let search = query.by.search(query.filter.clone());
         let key = AnswerKey::new(&("envoy/endpoints", format));
         let encode = |found: Vec<_>, _| async move { Some(format.encode(&found, &self.unaddressed).await) };
-        let mut answer = self.node.answer(&query.by, search, key, INSTANCES_MAX, |_| true, encode).await?;
-        let is_shared = !answer.body.is_unique();
+        let answer = self.node.answer(&query.by, search, key, INSTANCES_MAX, |_| true, encode).await?;
+        let Some(mut answer) = answer else { return Ok(None) };
         let version = answer.body.split_to(VERSION_BYTES);
         let version = str::from_utf8(&version).expect("a version consists of digits").to_owned();
-        Some(FoundEndpoints { version, text: answer.body, revision: answer.revision, is_shared })
+        Ok(Some(FoundEndpoints { version, text: answer.body, revision: answer.revision }))
     }
 }
 

@@ -6,16 +6,17 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use rollcall_api::Problem;
-use rollcall_node::ReadPoint;
 use rollcall_node::watch::StreamEnd;
+use rollcall_node::{ReadPoint, claim_room};
 use rollcall_replica::Consistency;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::endpoints::Format;
 use super::resource::ENDPOINTS;
-use super::{Envoy, INSTANCES_MAX, NAMES_MAX, REQUEST_BYTES_MAX, version_of_all};
+use super::{Envoy, FoundEndpoints, INSTANCES_MAX, NAMES_MAX, REQUEST_BYTES_MAX, version_of_all};
 use crate::http::{Failure, RequestCaller, body_missing, json_text, read_text_body, with_read_headers};
+use crate::render::write_list;
 
 /// The endpoints of all names together.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -67,7 +68,6 @@ pub(super) async fn endpoints(
 ) -> Result<Response, Failure> {
     let body = read_text_body(request, REQUEST_BYTES_MAX, by.deadline()).await?.ok_or_else(body_missing)?;
     let parsed = serde_json::from_slice::<DiscoveryRequest>(&body.text);
-    drop(body);
     let DiscoveryRequest { node, resource_names, version_info, type_url } = parsed.map_err(|error| {
         if error.is_data() {
             return Failure::coded_fault("invalid_request", "", error.to_string());
@@ -86,7 +86,7 @@ pub(super) async fn endpoints(
     let mut found = Vec::new();
     for name in &resource_names {
         if let Some(query) = envoy.query(&by, &client, name)? {
-            found.push((name, envoy.find(&query, Format::Json).await.ok_or_else(answer_too_large)?));
+            found.push((name, envoy.find(&query, Format::Json).await?.ok_or_else(answer_too_large)?));
         }
     }
 
@@ -99,19 +99,24 @@ pub(super) async fn endpoints(
     if !version_info.is_empty() && envoy.node.stale_for().is_some() {
         return Err(rollcall_node::Error::from(StreamEnd::NoLeader).into());
     }
-    let mut text = format!(r#"{{"version_info":"{version}","type_url":"{ENDPOINTS}","resources":["#).into_bytes();
-    for (n, (name, endpoints)) in found.iter().enumerate() {
-        let separator = if n == 0 { "" } else { "," };
+    let write = |(name, endpoints): &(&String, FoundEndpoints), text: &mut Vec<u8>| {
         let name = Value::from(name.as_str());
-        let start = format!(r#"{separator}{{"@type":"{ENDPOINTS}","cluster_name":{name},"endpoints":"#);
-        text.extend_from_slice(start.as_bytes());
+        text.extend_from_slice(format!(r#"{{"@type":"{ENDPOINTS}","cluster_name":{name},"endpoints":"#).as_bytes());
         text.extend_from_slice(&endpoints.text);
         text.push(b'}');
-        if text.len() > ANSWER_BYTES_MAX {
-            return Err(answer_too_large());
-        }
+    };
+    let bytes: usize = found.iter().map(|(_, endpoints)| endpoints.text.len()).sum();
+    if bytes > ANSWER_BYTES_MAX {
+        return Err(answer_too_large());
     }
-    text.extend_from_slice(b"]}");
+    let start = format!(r#"{{"version_info":"{version}","type_url":"{ENDPOINTS}","resources":"#);
+    let write_all = || async {
+        // One entry can be most of the response.
+        claim_room(bytes).await;
+        write_list(&start, &found, ANSWER_BYTES_MAX, write).await
+    };
+    let mut text = envoy.node.build(&by, write_all).await?.ok_or_else(answer_too_large)?;
+    text.push(b'}');
     Ok(with_read_headers(read_point, json_text(StatusCode::OK, text)))
 }
 

@@ -27,7 +27,6 @@ use super::resource::{self, ResourceType};
 use super::subscription::{Request, Subscription};
 use super::{EndpointQuery, Envoy, FoundEndpoints, NAMES_MAX, REQUEST_BYTES_MAX, version_of, version_of_all};
 use crate::http::{ActiveRequest, Failure, grpc_messages, grpc_response, grpc_status};
-use crate::limits::ANSWER_SMALL_BYTES_MAX;
 
 /// How long the node collects changes after the first one, so that a deployment is one update and not a hundred.
 const COLLECTION: Duration = Duration::from_millis(100);
@@ -283,21 +282,20 @@ impl Session {
             }
             pause().await;
             let before = self.envoy.node.read(&watched.query.by, |view| view.revision());
-            let found = self.envoy.find(&watched.query, Format::Protobuf).await;
+            // A stream has long outlasted the deadline of its request, and each answer may wait for memory.
+            watched.query.by.reset_deadline();
+            let found = self.envoy.find(&watched.query, Format::Protobuf).await.map_err(grpc_status)?;
             if watched.wait.is_none() {
                 let after = found.as_ref().map_or(before, |found| found.revision);
                 watched.wait = Some(wait_for_change(&self.envoy.node, &self.connections[0], &watched.query, after));
             }
-            let Some(FoundEndpoints { mut version, mut text, is_shared, .. }) = found else {
+            let Some(FoundEndpoints { mut version, mut text, .. }) = found else {
                 if let Some(untold) = self.envoy.log_limiter.admit(std::time::Instant::now()) {
                     let (client, name) = (&self.client, shortened(name));
                     tracing::warn!(client, name, untold, "an xDS client asks for more endpoints than it can get");
                 }
                 continue;
             };
-            if !is_shared && text.len() as u64 > ANSWER_SMALL_BYTES_MAX {
-                return Err(grpc_status(Failure::overloaded("large responses that clients read slowly")));
-            }
             if text.is_empty() && self.ignores_empty_lists {
                 text = closed_endpoint();
                 version = version_of(&text);

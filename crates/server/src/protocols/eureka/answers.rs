@@ -44,7 +44,7 @@ pub(super) async fn shared_list(
         }
     };
     let key = AnswerKey::new(&("eureka/list", root, format));
-    let answer = node.answer(by, by.search(filter), key, INSTANCES_MAX, fits, encode).await;
+    let answer = node.answer(by, by.search(filter), key, INSTANCES_MAX, fits, encode).await?;
     let answer = answer.ok_or_else(answer_too_large)?;
     let shown = ReadPoint { revision: answer.revision, freshness };
     if answer.body.is_empty() {

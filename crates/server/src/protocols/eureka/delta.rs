@@ -46,7 +46,7 @@ pub(super) async fn delta(State(node): State<Node>, by: RequestCaller, format: F
     let moment = node.read(&by, |view| view.moment());
     let since = WallTime(moment.wall_clock.at(moment.cluster_time).0.saturating_sub(WINDOW_MS));
     let key = AnswerKey::new(&("eureka/delta", format)).with_age_max(AGE_MAX).with_changes_since(since);
-    let answer = node.answer_with(&by, Filter::default(), key, |by| encode(node, by, since, format)).await;
+    let answer = node.answer_with(&by, Filter::default(), key, |by| encode(node, by, since, format)).await?;
     let answer = answer.ok_or_else(answer_too_large)?;
     Ok(with_read_headers(ReadPoint { revision: answer.revision, freshness }, format.response(answer.body)))
 }

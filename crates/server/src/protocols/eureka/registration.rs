@@ -8,7 +8,7 @@ use rollcall_api::copy_keys::STARTING;
 use rollcall_node::{Address, Caller, NewRegistration};
 use rollcall_registry::ids::check_name;
 use rollcall_registry::registration::Capability;
-use rollcall_registry::{Condition, Instance, InstanceId, RegisteredStatus, Registration, ServiceName, Visibility};
+use rollcall_registry::{Condition, Instance, InstanceId, RegisteredStatus, Registration, ServiceName};
 use serde_json::{Map, Value, json};
 
 use super::document::{Document, Port, SECURE_VIP_ADDRESS, TEXTS, VIP_ADDRESS};
@@ -158,8 +158,6 @@ fn instance_in(
     // The registry's ID depends on the other instances.
     let mut registration = Registration::new(InstanceId::parse("-").expect("a valid ID"), name, &url, ttl_ms);
     registration.protocol = protocol_of_url(&url);
-    // All clients of the tenant can see it, and no others.
-    registration.visibility = Visibility::Internal;
     registration.tags = tags.into_iter().map(Into::into).collect();
     registration.version = label(&metadata, "version");
     registration.extras.region = label(&metadata, "region");

@@ -11,13 +11,13 @@ use rollcall_api::{
 use rollcall_node::{Clusters, PeerTermsId, rfc3339, wall, with_sources};
 use rollcall_registry::federation::sender::{Batch, Next, ResyncProgress, Sender};
 use rollcall_registry::{ClusterTime, Epoch, PeerName, PeerTerms, Received, Resync, Revision, StreamId, WallTime};
-use serde_json::json;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::BOOKMARK_INTERVAL;
+use super::batch::request_text;
 use super::message::{self, ClusterIdentity, did};
-use super::nodes::{MESSAGES, PeerNodes, PeerNodesError};
+use super::nodes::{MESSAGES, PeerNodes, PeerNodesError, parse_answer};
 use crate::blocking;
 
 /// The answer to a batch has some 60 bytes for each message.
@@ -227,11 +227,10 @@ impl Link {
         let encode = move || {
             let target = rollcall_signature::PublicKey::from_bytes(key.0).map(|key| did(&key)).unwrap_or_default();
             let encoded = message::encode(&batch, &own, &target, told_at);
-            let body = serde_json::to_vec(&json!({ "messages": encoded.messages }));
-            (body.expect("a JSON value has no failing serializer"), encoded.unsendable)
+            (request_text(&encoded.messages), encoded.unsendable)
         };
         let (body, unsendable) = blocking::FEDERATION.run(encode).await;
-        Ok((nodes.post(MESSAGES, body, ANSWER_BYTES_MAX).await?, unsendable))
+        Ok((nodes.post(MESSAGES, body, ANSWER_BYTES_MAX, parse_answer).await?, unsendable))
     }
 
     fn record_failure(&self, error: &PeerNodesError) {

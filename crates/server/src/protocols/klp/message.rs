@@ -90,7 +90,8 @@ impl ClusterIdentity {
 
 /// A batch as signed messages.
 pub(super) struct EncodedBatch {
-    pub(super) messages: Vec<Value>,
+    /// As text, because a tree can take 150 times as much.
+    pub(super) messages: Vec<String>,
     /// Instances that messages cannot represent.
     pub(super) unsendable: u64,
 }
@@ -98,12 +99,12 @@ pub(super) struct EncodedBatch {
 /// Encodes a batch for another cluster.
 pub(super) fn encode(batch: &Batch, own: &ClusterIdentity, target: &str, told_at: WallTime) -> EncodedBatch {
     let mut unsendable = 0;
-    let messages: Vec<Value> = batch
+    let messages = batch
         .messages
         .iter()
         .map(|message| {
             let (kind, payload, bare) = payload(batch.stream, message, told_at);
-            let sign = |payload| sign(kind, payload, own, target, told_at, &nonce());
+            let sign = |payload| sign(kind, payload, own, target, told_at, &nonce()).map(|signed| signed.to_string());
             payload.and_then(|payload| sign(payload).ok()).unwrap_or_else(|| {
                 // The instance has a number that readers round differently, or is nested too deeply for them. The
                 // receiver learns that it does not know the present state.
@@ -171,7 +172,7 @@ fn sign(
         "type": kind,
         "source": own.did,
         "target": target,
-        "payload": payload,
+        "payload": null,
         "metadata": {
             "priority": "NORMAL",
             "ttl": TTL_S,
@@ -181,6 +182,8 @@ fn sign(
         "nonce": nonce,
         "timestamp": rfc3339(told_at),
     });
+    // `json!` would copy the tree.
+    message["payload"] = payload;
     let signature = own.key.sign(canonical(&message)?.as_bytes());
     message["signature"] = signature.to_string().into();
     Ok(message)
@@ -199,11 +202,12 @@ fn payload(stream: StreamId, message: &OutgoingMessage, told_at: WallTime) -> (&
             };
             let payload = |service: Value| {
                 let signature = service.get("signature").cloned().unwrap_or_default();
-                json!({
+                let mut payload = json!({
                     "action": action, "stream": stream, "after": after.0, "revision": revision.0,
-                    "tenant": instance.tenant.as_str(), "service": service, "timestamp": timestamp,
-                    "signature": signature,
-                })
+                    "tenant": instance.tenant.as_str(), "timestamp": timestamp, "signature": signature,
+                });
+                payload["service"] = service;
+                payload
             };
             (kind, document(instance).map(payload), payload(json!({ "id": instance.id() })))
         }
@@ -216,10 +220,12 @@ fn payload(stream: StreamId, message: &OutgoingMessage, told_at: WallTime) -> (&
         }
         OutgoingMessage::Entry { at, number, instance } => {
             let payload = |service: Value| {
-                json!({
+                let mut payload = json!({
                     "action": "resync_entry", "stream": stream, "at": at.0, "number": number,
-                    "tenant": instance.tenant.as_str(), "service": service,
-                })
+                    "tenant": instance.tenant.as_str(),
+                });
+                payload["service"] = service;
+                payload
             };
             (SYNC, document(instance).map(payload), payload(json!({ "id": instance.id() })))
         }
@@ -238,15 +244,12 @@ fn payload(stream: StreamId, message: &OutgoingMessage, told_at: WallTime) -> (&
     }
 }
 
-/// An instance for another cluster: its registration, status and revision, without the token in `auth`. Returns
-/// `None` if some receivers could not parse a message with it.
+/// An instance for another cluster: its registration, status and revision. Returns `None` if some receivers could not
+/// parse a message with it.
 fn document(instance: &Instance) -> Option<Value> {
     let read = parse_strict_json(&registration_json(instance), READABLE_LEVELS_MAX - LEVELS_AROUND).ok()?;
     let Value::Object(mut document) = read else { return None };
     document.shift_remove("tenant");
-    if let Some(Value::Object(auth)) = document.get_mut("auth") {
-        auth.shift_remove("token");
-    }
     // Consul's clients register long and empty tags, for which receivers would drop the whole instance.
     if let Some(Value::Array(tags)) = document.get_mut("tags") {
         tags.retain(|tag| tag.as_str().is_some_and(|tag| name_rule(tag).is_ok()));
@@ -336,15 +339,16 @@ impl SignedMessage<Closing> {
 impl<T> SignedMessage<T> {
     fn parse_as(
         path: &str,
-        value: Value,
+        mut value: Value,
         faults: &mut Faults,
         parse_payload: impl FnOnce(Fields<'_>) -> Option<(String, StreamId, T)>,
     ) -> Option<Self> {
-        let signed = value.as_object().map(|members| {
-            let mut signed = members.clone();
-            signed.shift_remove("signature");
-            canonical(&Value::Object(signed))
-        });
+        // The signature is taken out for a moment, because a copy of the tree without it could be large.
+        let signature = value.as_object_mut().and_then(|members| members.shift_remove("signature"));
+        let signed = value.is_object().then(|| canonical(&value));
+        if let Some(signature) = signature {
+            value["signature"] = signature;
+        }
         let mut fields = Fields::open(path, value, faults)?;
         let signed = match signed? {
             Ok(signed) => Some(signed),

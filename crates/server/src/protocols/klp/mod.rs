@@ -4,9 +4,10 @@
 //! `rollcall_registry::federation::sender` decides what to send next. This module encodes, signs and sends it, at the
 //! leader only.
 //!
-//! Read in this order: `message`, `nodes`, `link`, `leader`; then `receive`, and `pull`, by which a node asks a peer
+//! Read in this order: `message`, `batch`, `nodes`, `link`, `leader`; then `receive`, and `pull`, by which a node asks a peer
 //! for its latest changes; then `peers` and `metrics`.
 
+mod batch;
 mod leader;
 mod link;
 mod message;
@@ -29,16 +30,17 @@ use rollcall_node::{Clusters, Load, Node, SILENCE_MAX, wall};
 use rollcall_registry::federation::sender::{self, OutgoingMessage};
 use rollcall_registry::federation::{FOREIGN_MESSAGES_MAX, TRUST_MIN_HUNDREDTHS};
 use rollcall_registry::{ClusterKey, MessageResult, Peer, Received};
-use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{NoSettings, ProtocolContext};
 use crate::blocking;
 use crate::http::{
-    Access, BackgroundTask, ByteBudget, Endpoint, Failure, Faults, Fields, JsonBody, Protocol, READABLE_LEVELS_MAX,
-    WriteRefusals, body_missing, json, read_json_within, reject_parameters, routes, with,
+    Access, ActiveRequest, BackgroundTask, BodyLimits, Endpoint, Failure, Faults, Fields, Protocol,
+    READABLE_LEVELS_MAX, TextBody, WriteRefusals, body_missing, json, json_text, parse_json, queue_deadline,
+    read_json_text, reject_parameters, routes, with,
 };
-use crate::limits::{BATCH_BYTES_MAX, KLP_BODIES_KIB_MAX, REQUEST_TIMEOUT};
+use crate::limits::{BATCH_BYTES_MAX, MESSAGES_PARSED_BYTES_MAX, REQUEST_TIMEOUT};
+use batch::Changes;
 use link::LinkStates;
 use message::{ChangesRequest, Closing, ClusterIdentity, SignedMessage};
 use pull::PeerRefresher;
@@ -55,6 +57,9 @@ const CLOCK_WINDOW_MS: u64 = 300_000;
 /// The largest request for changes.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 
+/// The memory for the answer to that: a batch of the largest size, with the signatures of its messages.
+const CHANGES_BYTES_MAX: usize = 2 << 20;
+
 /// How many sections of the history one answer searches: some tens of thousands of changes.
 const SECTIONS_MAX: usize = 16;
 
@@ -64,9 +69,6 @@ struct Klp {
     node: Node,
     /// The links to peers, while this node leads.
     links: LinkStates,
-    /// Memory for messages of other clusters. It is separate from that of other requests, because anyone can send
-    /// messages.
-    bodies: ByteBudget,
 }
 
 impl FromRef<Klp> for Node {
@@ -78,11 +80,7 @@ impl FromRef<Klp> for Node {
 pub(crate) fn protocol(_: &Settings, context: &mut ProtocolContext<'_>) -> Protocol {
     use Load::{Read, Write};
     let (node, links) = (context.node.clone(), LinkStates::default());
-    let klp = Klp {
-        node: node.clone(),
-        links: links.clone(),
-        bodies: ByteBudget::new(KLP_BODIES_KIB_MAX, KLP_BODIES_KIB_MAX),
-    };
+    let klp = Klp { node: node.clone(), links: links.clone() };
     node.set_refresher(Arc::new(PeerRefresher::default()));
     let collector = metrics::FederationCollector { node, links: links.clone() };
     context.metrics.rollcall().register_collector(Box::new(collector));
@@ -128,12 +126,14 @@ async fn messages(State(klp): State<Klp>, request: Request) -> Result<Response, 
     reject_parameters(request.uri())?;
     let clusters = klp.node.clusters()?;
     let deadline = Instant::now() + REQUEST_TIMEOUT;
-    let body = klp.body(&clusters, request, BATCH_BYTES_MAX, deadline).await?;
+    let wait_until = queue_deadline(deadline);
+    let TextBody { text, memory } = read_body(&clusters, request, BATCH_BYTES_MAX, deadline).await?;
     // Parsing and verifying a full batch takes some milliseconds, so it runs apart from the threads that answer
     // clients.
     let reader = clusters.clone();
     let read = move || {
-        let messages = parse(body.value).map_err(Failure::from_faults)?;
+        let _memory = memory;
+        let messages = parse(&text)?;
         let peer = authorize(&reader, &messages)?;
         match messages.iter().position(|message| !message.is_signed()) {
             None => Ok((messages, peer)),
@@ -143,7 +143,7 @@ async fn messages(State(klp): State<Klp>, request: Request) -> Result<Response, 
             }
         }
     };
-    let (messages, peer) = blocking::FEDERATION.run(read).await?;
+    let (messages, peer) = blocking::FEDERATION.start_by(wait_until, read).await??;
     let nonces: Vec<String> = messages.iter().map(|message| message.nonce.clone()).collect();
     let (results, received) = receive_messages(&clusters, &peer, messages, deadline).await?;
     let results = nonces.into_iter().zip(results).map(|(nonce, reception)| KlpResult {
@@ -155,29 +155,31 @@ async fn messages(State(klp): State<Klp>, request: Request) -> Result<Response, 
 }
 
 /// Parses one message, or a list of them.
-fn parse(body: Value) -> Result<Vec<SignedMessage>, Faults> {
+fn parse(text: &[u8]) -> Result<Vec<SignedMessage>, Failure> {
     let mut faults = Faults::default();
-    let is_one = body.as_object().is_some_and(|members| !members.contains_key("messages"));
     let mut messages = Vec::new();
-    if is_one {
-        messages.extend(SignedMessage::parse("", body, &mut faults));
-    } else if let Some(mut fields) = Fields::open("", body, &mut faults) {
-        match fields.list("messages", FOREIGN_MESSAGES_MAX) {
-            Some(items) if !items.is_empty() => {
-                for (n, item) in items.into_iter().enumerate() {
-                    messages.extend(SignedMessage::parse(&format!("messages[{n}]"), item, fields.faults));
-                }
-            }
-            Some(_) => fields.fault("messages", "must not be empty"),
-            None => {}
+    if let Some(items) = batch::split_request(text) {
+        for (n, item) in items.into_iter().enumerate() {
+            let message = batch::parse_message(item)?;
+            messages.extend(SignedMessage::parse(&format!("messages[{n}]"), message, &mut faults));
         }
-        fields.finish();
+    } else {
+        let body = parse_json(text, READABLE_LEVELS_MAX)?;
+        if body.as_object().is_some_and(|members| !members.contains_key("messages")) {
+            messages.extend(SignedMessage::parse("", body, &mut faults));
+        } else if let Some(mut fields) = Fields::open("", body, &mut faults) {
+            // The request is no valid list, so only its faults remain to be named.
+            if fields.list("messages", FOREIGN_MESSAGES_MAX).is_some_and(|items| items.is_empty()) {
+                fields.fault("messages", "must not be empty");
+            }
+            fields.finish();
+        }
     }
     let header = |message: &SignedMessage| (message.source, message.target.clone(), message.stream, message.ttl_ms);
     if messages.windows(2).any(|pair| header(&pair[0]) != header(&pair[1])) {
         faults.push("messages", "must all have the same source, target, stream and ttl");
     }
-    if faults.is_empty() { Ok(messages) } else { Err(faults) }
+    if faults.is_empty() { Ok(messages) } else { Err(Failure::from_faults(faults)) }
 }
 
 /// Send another cluster the changes that it asks for
@@ -202,9 +204,10 @@ async fn changes(State(klp): State<Klp>, request: Request) -> Result<Response, F
     reject_parameters(request.uri())?;
     let clusters = klp.node.clusters()?;
     let deadline = Instant::now() + REQUEST_TIMEOUT;
-    let body = klp.body(&clusters, request, REQUEST_BYTES_MAX, deadline).await?;
+    let trace = request.extensions().get::<ActiveRequest>().expect("the edge adds it to every request").request();
+    let body = read_body(&clusters, request, REQUEST_BYTES_MAX, deadline).await?;
     let mut faults = Faults::default();
-    let request = SignedMessage::parse_request(body.value, &mut faults);
+    let request = SignedMessage::parse_request(parse_json(&body.text, READABLE_LEVELS_MAX)?, &mut faults);
     let request = request.filter(|_| faults.is_empty()).ok_or_else(|| Failure::from_faults(faults))?;
     let peer = authorize(&clusters, std::slice::from_ref(&request))?;
     if !request.is_signed() {
@@ -242,6 +245,9 @@ async fn changes(State(klp): State<Klp>, request: Request) -> Result<Response, F
         // there.
         batch.messages.push(OutgoingMessage::Bookmark { after, at });
     }
+    if batch.messages.iter().any(|message| !matches!(message, OutgoingMessage::Bookmark { .. })) {
+        klp.node.reserve_for(&trace, None, CHANGES_BYTES_MAX, deadline).await?;
+    }
     let own = clusters.seed().map(|seed| ClusterIdentity::new(&seed)).ok_or_else(unknown_peer)?;
     let encode = move || {
         let target = message::did(&request.source);
@@ -249,9 +255,9 @@ async fn changes(State(klp): State<Klp>, request: Request) -> Result<Response, F
         let closing = Closing { after, at, present, count: encoded.messages.len() as u64 };
         let closing =
             message::encode_closing(request.stream, closing, &own, &target, request.told_at, &request.nonce);
-        json(StatusCode::OK, &KlpChanges { messages: encoded.messages, closing })
+        json_text(StatusCode::OK, Changes::text(&encoded.messages, &closing))
     };
-    Ok(blocking::FEDERATION.run(encode).await)
+    blocking::FEDERATION.start_by(deadline, encode).await
 }
 
 fn received_out(received: &Received) -> KlpReceived {
@@ -267,22 +273,22 @@ fn forbidden(code: &'static str, detail: impl Into<String>) -> Failure {
     Failure::new(StatusCode::FORBIDDEN, code, detail)
 }
 
-impl Klp {
-    /// Reads a body that may come from another cluster. Without peers the node reads nothing, because anyone can send
-    /// here.
-    async fn body(
-        &self,
-        clusters: &Clusters,
-        request: Request,
-        bytes_max: usize,
-        deadline: Instant,
-    ) -> Result<JsonBody, Failure> {
-        if !clusters.has_peers() {
-            return Err(unknown_peer());
-        }
-        let body = read_json_within(request, bytes_max, READABLE_LEVELS_MAX, deadline, &self.bodies);
-        body.await?.ok_or_else(body_missing)
+/// Reads a body that may come from another cluster. Without peers the node reads nothing, because anyone can send here.
+async fn read_body(
+    clusters: &Clusters,
+    request: Request,
+    bytes_max: usize,
+    deadline: Instant,
+) -> Result<TextBody, Failure> {
+    if !clusters.has_peers() {
+        return Err(unknown_peer());
     }
+    let limits = BodyLimits {
+        parsed_bytes: batch::parsed_bytes,
+        parsed_bytes_max: MESSAGES_PARSED_BYTES_MAX,
+        ..BodyLimits::up_to(bytes_max)
+    };
+    read_json_text(request, limits, deadline).await?.ok_or_else(body_missing)
 }
 
 /// Finds the peer that sent the messages, and checks whether this cluster accepts messages from it. Does not check

@@ -13,6 +13,9 @@ use rollcall_node::with_sources;
 use rollcall_registry::PeerTerms;
 use serde::de::DeserializeOwned;
 
+use crate::http::parsed_bytes;
+use crate::limits::PARSED_BYTES_MAX;
+
 /// The route of a cluster that accepts messages.
 pub(super) const MESSAGES: &str = "messages";
 
@@ -95,11 +98,12 @@ impl PeerNodes {
     }
 
     /// Tries one node after the other, until one answers. An answer can have up to `bytes_max` bytes.
-    pub(super) async fn post<T: DeserializeOwned>(
+    pub(super) async fn post<T>(
         &mut self,
         route: &str,
         body: Vec<u8>,
         bytes_max: usize,
+        parse: fn(&[u8]) -> Option<T>,
     ) -> Result<T, PeerNodesError> {
         let (mut reported, begin) = (None, self.at);
         for step in 0..self.urls.len() {
@@ -107,7 +111,7 @@ impl PeerNodes {
             // If the caller stops waiting for this node, its next request starts at the next one.
             self.at = (at + 1) % self.urls.len();
             let url = self.urls[at].join(route).expect("a route is a relative address");
-            match post(&self.http, &url, body.clone(), bytes_max).await {
+            match post(&self.http, &url, body.clone(), bytes_max, parse).await {
                 Err(error) if !error.is_replay() => {
                     // A refusal says more than an unreachable node.
                     if reported.is_none() || matches!(error, PeerNodesError::Refused { .. }) {
@@ -125,11 +129,17 @@ impl PeerNodes {
     }
 }
 
-async fn post<T: DeserializeOwned>(
+/// Parses an answer as a whole. `None` if it has another form, or would take too much memory.
+pub(super) fn parse_answer<T: DeserializeOwned>(text: &[u8]) -> Option<T> {
+    if parsed_bytes(text) > PARSED_BYTES_MAX { None } else { serde_json::from_slice(text).ok() }
+}
+
+async fn post<T>(
     http: &Client,
     url: &Url,
     body: Vec<u8>,
     bytes_max: usize,
+    parse: fn(&[u8]) -> Option<T>,
 ) -> Result<T, PeerNodesError> {
     let reach = |source| PeerNodesError::Reach { url: url.to_string(), source };
     let request = http.post(url.clone()).header(CONTENT_TYPE, "application/json").body(body);
@@ -143,10 +153,10 @@ async fn post<T: DeserializeOwned>(
         }
     }
     if status.is_success() {
-        return serde_json::from_slice(&text).map_err(|_| PeerNodesError::Answer { url: url.to_string(), status });
+        return parse(&text).ok_or_else(|| PeerNodesError::Answer { url: url.to_string(), status });
     }
-    match serde_json::from_slice::<Problem>(&text) {
-        Ok(Problem { code, detail, .. }) => Err(PeerNodesError::Refused { url: url.to_string(), code, detail }),
-        Err(_) => Err(PeerNodesError::Answer { url: url.to_string(), status }),
+    match parse_answer(&text) {
+        Some(Problem { code, detail, .. }) => Err(PeerNodesError::Refused { url: url.to_string(), code, detail }),
+        None => Err(PeerNodesError::Answer { url: url.to_string(), status }),
     }
 }

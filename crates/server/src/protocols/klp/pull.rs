@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rollcall_api::KlpChanges;
 use rollcall_node::{Clusters, PeerTermsId, Refresh, RefreshResult, wall, with_sources};
 use rollcall_registry::{ClusterSeed, Peer, Revision, TenantId};
 use rollcall_signature::PublicKey;
 use tokio::time::Instant;
 
+use super::batch::{Changes, parse_message};
 use super::message::{self, ChangesRequest, Closing, ClusterIdentity, SignedMessage, did, nonce};
 use super::nodes::{CHANGES, PeerNodes, PeerNodesError};
 use super::receive::receive_messages;
@@ -198,7 +198,7 @@ async fn pull(
         let (request, nonce) = (ChangesRequest { after: received.position, told_at: received.told_at }, nonce());
         let body = message::encode_request(stream, request, own, &did(&key), wall(), &nonce);
         let body = serde_json::to_vec(&body).expect("a JSON value has no failing serializer");
-        let answer: KlpChanges = nodes.post(CHANGES, body, BATCH_BYTES_MAX).await?;
+        let answer = nodes.post(CHANGES, body, BATCH_BYTES_MAX, Changes::split).await?;
         let target = own.did.clone();
         let read = move || verify(answer, key, &target, &nonce, request.after);
         let (messages, closing) = blocking::FEDERATION.run(read).await?;
@@ -242,16 +242,18 @@ async fn wait_until_applied(clusters: &Clusters, peer: &Peer, position: Revision
 
 /// Checks that an answer is complete and signed, and that the peer gave it to this request.
 fn verify(
-    answer: KlpChanges,
+    answer: Changes,
     key: PublicKey,
     target: &str,
     nonce: &str,
     after: Revision,
 ) -> Result<(Vec<SignedMessage>, Closing), PullError> {
     let mut faults = Faults::default();
-    let closing = SignedMessage::parse_closing(answer.closing, &mut faults);
+    // Text that breaks a rule of JSON counts as `null`, which is a faulty message.
+    let tree = |text: Vec<u8>| parse_message(&text).unwrap_or_default();
+    let closing = SignedMessage::parse_closing(tree(answer.closing), &mut faults);
     let count = answer.messages.len() as u64;
-    let messages = answer.messages.into_iter();
+    let messages = answer.messages.into_iter().map(tree);
     let messages = messages.filter_map(|message| SignedMessage::parse("messages", message, &mut faults));
     let messages: Vec<SignedMessage> = messages.collect();
     let Some(closing) = closing.filter(|_| faults.is_empty()) else {

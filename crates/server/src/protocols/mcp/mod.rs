@@ -97,7 +97,7 @@ async fn message(
     let has_left = CancellationToken::new();
     let _present = has_left.clone().drop_guard();
     parts.extensions.insert(ToolCaller { by, node_url, has_left });
-    let text = with_empty_arguments(&text).unwrap_or_else(|| text.freeze());
+    let text = with_empty_arguments(&text).unwrap_or_else(|| text.into());
     let response = mcp.service.handle(Request::from_parts(parts, Body::from(text))).await;
     Ok(response.map(Body::new))
 }

@@ -91,7 +91,7 @@ impl Tools {
         self.node.wait_for_latest_or_local(&caller.by).await?;
         match &*tool.name {
             FIND => self.find(arguments(tool, given, find_arguments)?, caller).await,
-            GET => self.get(&arguments(tool, given, get_arguments)?, caller),
+            GET => self.get(&arguments(tool, given, get_arguments)?, caller).await,
             _ => self.pick(arguments(tool, given, pick_arguments)?, caller).await,
         }
     }
@@ -148,13 +148,19 @@ impl Tools {
         Ok(ranked.into_values().collect())
     }
 
-    fn get(&self, Get { id, skill }: &Get, ToolCaller { by, node_url, .. }: &ToolCaller) -> Result<Value, Failure> {
+    async fn get(
+        &self,
+        Get { id, skill }: &Get,
+        ToolCaller { by, node_url, .. }: &ToolCaller,
+    ) -> Result<Value, Failure> {
         let known = InstanceId::parse(id).ok();
         let (found, moment) = self.node.read(by, |view| (known.and_then(|id| view.get(&id)), view.moment()));
         let is_available = |instance: &Instance| AVAILABLE.contains(&instance.status()) && is_shown(instance);
         let found = found.filter(|view| is_available(&view.instance)).ok_or_else(|| {
             sentence(format!("{} is not here (any more). Ask {FIND} which agents are.", clean(id, 80)))
         })?;
+        // A result has its content twice: as JSON, and as JSON within a string.
+        self.node.reserve(by, 3 * found.instance.bytes()).await?;
         let Some(skill) = skill else {
             return Ok(to_value(&AgentDetails::new(&found, node_url, moment.cluster_time)));
         };

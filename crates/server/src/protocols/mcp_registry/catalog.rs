@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use rollcall_node::{Caller, CatalogEntry, CatalogKey, CatalogSource, Node, pause};
 use rollcall_registry::selector::{Requirement, Selector};
-use rollcall_registry::{Filter, Instance, InstanceView, WallTime};
+use rollcall_registry::{ClusterTime, Filter, Instance, InstanceView, WallTime};
 use rollcall_replica::Consistency;
 use semver::Version;
 use serde_json::Value;
@@ -165,19 +165,19 @@ impl<'r> Catalog<'r> {
         Ok(Some(Server { key: key.clone(), official, instances }))
     }
 
-    /// The servers as clients read them. Other clients can open the catalog meanwhile.
-    pub(super) async fn into_entries(self, servers: Vec<Server>) -> Vec<Value> {
-        drop(self.servers);
-        let now = self.node.read(self.by, |view| view.moment()).cluster_time;
-        let mut entries = Vec::with_capacity(servers.len());
-        for Server { key, official, instances } in servers {
-            entries.push(match instances {
-                Instances::Present(best) => entry::present(&key, &best, official, now),
-                Instances::Left(last) => entry::former(&key, &last, official),
-            });
-            pause().await;
+    /// Lets other clients open the catalog. Returns the present time.
+    pub(super) fn close(self) -> ClusterTime {
+        self.node.read(self.by, |view| view.moment()).cluster_time
+    }
+}
+
+impl Server {
+    /// The server as clients read it.
+    pub(super) fn entry(&self, now: ClusterTime) -> Value {
+        match &self.instances {
+            Instances::Present(best) => entry::present(&self.key, best, self.official, now),
+            Instances::Left(last) => entry::former(&self.key, last, self.official),
         }
-        entries
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use jsonschema::Validator;
 use rollcall_registry::ids::check_name;
 use rollcall_registry::registration::Extras;
-use rollcall_registry::{Instance, Kind, Metadata, MetadataValue, Registration, ServiceName, Visibility};
+use rollcall_registry::{Instance, Kind, Metadata, MetadataValue, Registration, ServiceName};
 use serde_json::{Map, Value};
 
 use super::query::LATEST;
@@ -95,7 +95,6 @@ impl ServerDocument {
         Registration {
             kind: Kind::Tool,
             protocol: protocol_of_url(&self.url),
-            visibility: Visibility::Public,
             version: Some(self.version.into()),
             metadata: Metadata::new(metadata.map(|(key, value)| (key, MetadataValue::Text(value)))),
             extras: Extras {

@@ -28,6 +28,7 @@ pub(super) enum Status {
     Deleted,
 }
 
+#[derive(Clone, Copy)]
 pub(super) struct Official {
     pub(super) status: Status,
     pub(super) published: WallTime,
@@ -38,7 +39,7 @@ pub(super) struct Official {
 }
 
 impl Official {
-    fn to_json(&self) -> Value {
+    fn to_json(self) -> Value {
         json!({
             "status": match self.status {
                 Status::Active => "active",

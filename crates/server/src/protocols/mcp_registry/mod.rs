@@ -18,16 +18,17 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use futures_util::future::join_all;
 use rollcall_node::{Caller, CatalogSource, Load, Node, ReadPoint, pause};
-use rollcall_registry::{Condition, Filter, Instance, Registration, Status};
+use rollcall_registry::{ClusterTime, Condition, Filter, Instance, Registration, Status};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{AVAILABLE, NoSettings, ProtocolContext};
 use crate::http::{
     Access, Endpoint, ErrorBody, ErrorForm, Failure, Params, Protocol, RequestCaller, body_missing, json as answer,
-    parse_body, path_param, routes, with, with_read_headers,
+    json_text, parse_body, path_param, routes, with, with_read_headers,
 };
 use crate::registration::{Namespace, REAP_AFTER_MS_MAX, RegistrationLimits, source};
+use crate::render::{list_object, write_json};
 use catalog::{Catalog, History, ServerKey};
 use document::ServerDocument;
 use entry::Official;
@@ -113,12 +114,6 @@ impl<S: Send + Sync> FromRequestParts<S> for ServerPath {
 }
 
 #[derive(Serialize)]
-struct ServerList {
-    servers: Vec<Value>,
-    metadata: ListMetadata,
-}
-
-#[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ListMetadata {
     count: usize,
@@ -127,10 +122,16 @@ struct ListMetadata {
     next_cursor: Option<String>,
 }
 
-impl ServerList {
-    fn new(servers: Vec<Value>, next_cursor: Option<String>) -> Self {
-        Self { metadata: ListMetadata { count: servers.len(), next_cursor }, servers }
-    }
+async fn server_list(
+    node: &Node,
+    by: &Caller,
+    servers: &[catalog::Server],
+    now: ClusterTime,
+    next_cursor: Option<String>,
+) -> Result<Response, Failure> {
+    let rest = json!({ "metadata": ListMetadata { count: servers.len(), next_cursor } });
+    let write = |server: &catalog::Server, text: &mut Vec<u8>| write_json(&server.entry(now), text);
+    Ok(json_text(StatusCode::OK, list_object(node, by, ("servers", servers), write, &rest).await?))
 }
 
 /// List MCP servers
@@ -169,8 +170,8 @@ async fn list(State(registry): State<McpRegistry>, by: RequestCaller, uri: Uri) 
     let last = page.last().filter(|_| has_more);
     let next_cursor = last.map(|last| Cursor { point: catalog.point, last: last.key.clone() }.encode());
     let shown = ReadPoint { revision: catalog.point.revision, freshness };
-    let servers = catalog.into_entries(page).await;
-    Ok(with_read_headers(shown, answer(StatusCode::OK, &ServerList::new(servers, next_cursor))))
+    let now = catalog.close();
+    Ok(with_read_headers(shown, server_list(&registry.node, &by, &page, now, next_cursor).await?))
 }
 
 /// List the versions of an MCP server
@@ -206,8 +207,8 @@ async fn versions(
         return Err(not_found());
     }
     let shown = ReadPoint { revision: catalog.point.revision, freshness };
-    let servers = catalog.into_entries(servers).await;
-    Ok(with_read_headers(shown, answer(StatusCode::OK, &ServerList::new(servers, None))))
+    let now = catalog.close();
+    Ok(with_read_headers(shown, server_list(&registry.node, &by, &servers, now, None).await?))
 }
 
 /// Fetch one version of an MCP server
@@ -347,7 +348,8 @@ impl McpRegistry {
         let key = latest.filter(|_| version == LATEST).cloned().unwrap_or((name, version));
         let server = catalog.server(&key, latest).await?;
         let shown = ReadPoint { revision: catalog.point.revision, freshness };
-        Ok((shown, catalog.into_entries(Vec::from_iter(server)).await.pop()))
+        let now = catalog.close();
+        Ok((shown, server.map(|server| server.entry(now))))
     }
 
     /// The instances of a server, also those that are down and could return.

@@ -7,12 +7,24 @@ use rollcall_mdns::{Announcement, MdnsError, NodeAddress};
 use rollcall_names::Resolver;
 use rollcall_net::address::split_address;
 use rollcall_node::Node;
+use rollcall_replica::NodeId;
 
 /// How often the node checks whether its addresses have changed, and whether mDNS still works.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The announced name has this much of the cluster's id, because a name has at most 63 bytes.
 const CLUSTER_PREFIX_LENGTH: usize = 8;
+
+fn announced_name(node_id: NodeId, cluster_id: &str) -> String {
+    let prefix: String = cluster_id.chars().take(CLUSTER_PREFIX_LENGTH).collect();
+    format!("rollcall-{node_id}-{prefix}")
+}
+
+/// Whether this is the host name in the node's announcement, to which browsers of DNS-SD connect.
+pub(super) fn is_announced_host(node: &Node, host: &str) -> bool {
+    let Some((name, node_id)) = host.strip_suffix(".local").zip(node.id()) else { return false };
+    node.member_lists().borrow().as_ref().is_some_and(|members| name == announced_name(node_id, &members.cluster))
+}
 
 /// Announces the node until it drains. Then new clients must go to other nodes.
 pub(super) async fn run(node: Node, url: String) {
@@ -24,9 +36,8 @@ pub(super) async fn run(node: Node, url: String) {
     };
     let (scheme, address) = url.split_once("://").expect("the node's URL has a scheme");
     let (host, port) = split_address(address).expect("the settings were checked");
-    let prefix: String = status.cluster_id.chars().take(CLUSTER_PREFIX_LENGTH).collect();
     let mut announcer = Announcer {
-        name: format!("rollcall-{}-{prefix}", status.node_id),
+        name: announced_name(status.node_id, &status.cluster_id),
         node: NodeAddress { cluster: status.cluster_id, host: host.to_owned(), port, is_secure: scheme == "https" },
         resolver: Resolver::default(),
         current: None,

@@ -6,7 +6,7 @@
 mod announce;
 
 use super::{ProtocolContext, SettingRules};
-use crate::http::{BackgroundTask, Protocol};
+use crate::http::{BackgroundTask, OwnHost, Protocol};
 use crate::settings::settings;
 
 settings! {
@@ -25,5 +25,6 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
     }
     let url = context.url.to_owned();
     let announce: BackgroundTask = Box::new(move |node, _| Box::pin(announce::run(node, url)));
-    Protocol { background_tasks: vec![announce], ..Protocol::default() }
+    let own_host: OwnHost = Box::new(announce::is_announced_host);
+    Protocol { background_tasks: vec![announce], own_host: Some(own_host), ..Protocol::default() }
 }

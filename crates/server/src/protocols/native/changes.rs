@@ -6,14 +6,14 @@ use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use rollcall_api::{self as api, ChangeMinutesResponse, History, Problem};
-use rollcall_node::{ChangeMinute, ListedChange, Node, ReadPoint, pause, rfc3339};
+use rollcall_node::{ChangeMinute, ListedChange, Node, ReadPoint, make_room, pause, rfc3339};
 use rollcall_registry::PrincipalId;
 use serde_json::value::RawValue;
 
 use super::{Native, params};
 use crate::http::{Failure, Filters, ReadRefusals, RequestCaller, json, json_text, with_read_headers};
 use crate::registration::JsonWriter;
-use crate::render::Rendering;
+use crate::render::{Rendering, object_bytes, page_bytes};
 
 /// A page ends early at about this size.
 const PAGE_BYTES_MAX: usize = 16 << 20;
@@ -51,21 +51,29 @@ pub(super) async fn list(State(native): State<Native>, by: RequestCaller, uri: U
     // One more shows whether there is another page.
     search.count_max += 1;
     let latest = node.latest_changes(&by, search).await;
-    let mut rendering = native.renderer.at(node.read(&by, |view| view.moment()));
-    let (mut text, mut last) = (br#"{"changes":["#.to_vec(), None);
-    let mut rest = latest.changes.iter();
-    for listed in rest.by_ref().take(limit) {
-        if last.is_some() {
-            text.push(b',');
+    let moment = node.read(&by, |view| view.moment());
+    let wanted = &latest.changes[..limit.min(latest.changes.len())];
+    let write = || async {
+        let mut rendering = native.renderer.at(moment);
+        let (mut text, mut shown) = (br#"{"changes":["#.to_vec(), 0);
+        make_room(&mut text, page_bytes(wanted.iter().map(change_bytes), PAGE_BYTES_MAX)).await;
+        for listed in wanted {
+            make_room(&mut text, change_bytes(listed)).await;
+            if shown > 0 {
+                text.push(b',');
+            }
+            write_change(&mut rendering, listed, &mut text);
+            shown += 1;
+            if text.len() > PAGE_BYTES_MAX {
+                break;
+            }
+            pause().await;
         }
-        write_change(&mut rendering, listed, &mut text);
-        last = Some(listed.change.revision);
-        if text.len() > PAGE_BYTES_MAX {
-            break;
-        }
-        pause().await;
-    }
-    let has_more = rest.next().is_some();
+        (text, shown)
+    };
+    let (mut text, shown) = node.build(&by, write).await?;
+    let last = wanted[..shown].last().map(|listed| listed.change.revision);
+    let has_more = shown < latest.changes.len();
     let mut json = JsonWriter(&mut text);
     json.raw("]");
     if let Some(last) = last.filter(|_| has_more) {
@@ -99,6 +107,11 @@ pub(super) async fn minutes(State(node): State<Node>, by: RequestCaller, uri: Ur
     let minutes = minutes.into_iter().map(minute_out).collect();
     let response = json(StatusCode::OK, &ChangeMinutesResponse { minutes, revision: revision.0 });
     Ok(with_read_headers(ReadPoint { revision, freshness }, response))
+}
+
+/// The memory for an entry, which may have the previous value of every member.
+fn change_bytes(listed: &ListedChange) -> usize {
+    object_bytes(&listed.view) + listed.earlier.as_ref().map_or(0, object_bytes)
 }
 
 /// Appends an [`HistoryEntry`](rollcall_api::HistoryEntry).

@@ -7,8 +7,10 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use rollcall_api::{InstancePage, Problem};
 use rollcall_node::watch::{Changes, Start, WatchEvent, WatchRequest};
-use rollcall_node::{Error, Node, ReadPoint, RefreshResult, Search, SharedPage, mark_refreshed};
-use rollcall_registry::{Epoch, FederatedPage, Filter, Revision};
+use rollcall_node::{
+    AnswerKey, Error, Moment, Node, ReadPoint, RefreshResult, Search, SharedPage, View, is_large, mark_refreshed,
+};
+use rollcall_registry::{Epoch, FederatedPage, Filter, Page, Revision};
 use rollcall_replica::Consistency;
 
 use super::cursor::{Cursor, CursorError, CursorQuery};
@@ -17,9 +19,9 @@ use super::{Native, refresh_peers};
 use crate::http::{
     ActiveRequest, Failure, Filters, PageCoding, ReadRefusals, RequestCaller, text_response, with_read_headers,
 };
-use crate::render::{self, OtherClusters};
+use crate::render::{self, OtherClusters, object_bytes, page_bytes};
 
-/// A page ends early at about this size. A thousand of the largest registrations would take 64 MiB.
+/// A page ends early at about this size. A thousand of the largest registrations would take 512 MiB.
 pub(super) const PAGE_BYTES_MAX: usize = 16 << 20;
 
 /// Find instances
@@ -79,11 +81,13 @@ pub(super) async fn discover(
         // In a box, so that plain lookups do not carry the state of a search.
         return Box::pin(super::search::search(&native, &work, &by, &task, wanted, coding)).await;
     }
-    let DiscoveryQuery { filter, sort, rank, explain, limit, cursor, mut consistency, federated, .. } = wanted;
+    let DiscoveryQuery {
+        filter, sort, rank, explain, limit, cursor: cursor_text, mut consistency, federated, ..
+    } = wanted;
     let begun = Instant::now();
     let mut search = by.search(filter).sorted(sort).federated(federated.is_included());
-    let cursor =
-        cursor.map(|text| Cursor::decode(&text, cursor_query(&search, &rank))).transpose().map_err(bad_cursor)?;
+    let decode = |text| Cursor::decode(text, cursor_query(&search, &rank));
+    let cursor = cursor_text.as_deref().map(decode).transpose().map_err(bad_cursor)?;
     if let Some(cursor) = &cursor {
         // If this node is behind the one that returned the previous page, it waits until it has the same revision.
         consistency.min_revision = consistency.min_revision.max(Some(cursor.revision));
@@ -102,33 +106,84 @@ pub(super) async fn discover(
     if let Some(SharedPage { revision, body }) = node.shared_page(&by, format, &search) {
         return Ok(respond(revision, body));
     }
-    let (page, epoch, ranked_by, moment) = node.read(&by, |view| {
+    let found = node.read(&by, |view| {
         search.rank_by(rank.ranking(view));
-        let ranked_by = view.ranking_fingerprint(&search);
-        let revision = match &cursor {
-            None => Some(None),
-            // Another ranking setting, or a requester that moved, would change the order of the pages.
-            Some(cursor) if cursor.epoch == view.epoch() && cursor.ranked_by == ranked_by => {
-                Some(Some(cursor.revision))
-            }
-            Some(_) => None,
-        };
-        let page = revision.and_then(|revision| view.page(&search, revision).ok());
-        (page, view.epoch(), ranked_by, view.moment())
+        find(view, &search, cursor.as_ref())
     });
-    let FederatedPage { mut page, mut origins, foreign } = page.ok_or_else(cursor_expired)?;
-    let answered = sources.as_deref().unwrap_or_default();
-    origins.iter_mut().flatten().for_each(|origin| mark_refreshed(origin, answered));
-    let scores = if explain { &page.scores[..] } else { &[] };
-    let (mut text, shown) =
-        native.renderer.at(moment).found_with_origins(&page.found, scores, &origins, PAGE_BYTES_MAX).await;
-    page.cut(sort, shown);
-    let next =
-        |position| Cursor::new(epoch, page.revision, position, ranked_by, cursor_query(&search, &rank)).encode();
-    let next_cursor = page.next.clone().map(next);
-    let others = OtherClusters { count: foreign, sources: sources.as_deref() };
-    render::finish_discovery(&mut text, &page, others, begun.elapsed(), next_cursor.as_deref());
+    let found = found.ok_or_else(cursor_expired)?;
+    let sources = sources.as_deref();
+    let lookup = Lookup { native: &native, by: &by, search: &search, rank: &rank, cursor, explain, sources, begun };
+    if is_large(found.bytes()) && sources.is_none() {
+        drop(found);
+        let key = AnswerKey::new(&(format, cursor_query(&search, &rank).hash(), limit, explain, &cursor_text));
+        let make = || async { lookup.write(None).await.map(|(text, page, _)| (page.revision, coding.encode(text))) };
+        let SharedPage { revision, body } = Box::pin(node.large_page(&by, &search, key, make)).await?;
+        return Ok(respond(revision, body));
+    }
+    let mut found = Some(found);
+    let (text, page, moment) = node.build(&by, || lookup.write(found.take())).await??;
     Ok(respond(page.revision, node.share_page(format, search, &page, moment, text, |text| coding.encode(text))))
+}
+
+/// The instances of a page.
+struct Found {
+    page: FederatedPage,
+    /// The fingerprint of the ranking.
+    ranked_by: u64,
+    moment: Moment,
+}
+
+impl Found {
+    /// The memory for the text of the page.
+    fn bytes(&self) -> usize {
+        page_bytes(self.page.page.found.iter().map(object_bytes), PAGE_BYTES_MAX)
+    }
+}
+
+/// None if the cursor has expired.
+fn find(view: &View<'_>, search: &Search, cursor: Option<&Cursor>) -> Option<Found> {
+    let ranked_by = view.ranking_fingerprint(search);
+    // Another ranking setting, or a requester that moved, would change the order of the pages.
+    if cursor.is_some_and(|cursor| cursor.epoch != view.epoch() || cursor.ranked_by != ranked_by) {
+        return None;
+    }
+    let page = view.page(search, cursor.map(|cursor| cursor.revision)).ok()?;
+    Some(Found { page, ranked_by, moment: view.moment() })
+}
+
+/// Everything on which the text of a page depends, besides the registry.
+struct Lookup<'a> {
+    native: &'a Native,
+    by: &'a RequestCaller,
+    search: &'a Search,
+    rank: &'a RankQuery,
+    cursor: Option<Cursor>,
+    explain: bool,
+    sources: Option<&'a [RefreshResult]>,
+    begun: Instant,
+}
+
+impl Lookup<'_> {
+    /// Returns the text, with the instances that it shows. Without `found` it searches again, so that a request that
+    /// has waited gets the present instances.
+    async fn write(&self, found: Option<Found>) -> Result<(Vec<u8>, Page, Moment), Failure> {
+        let Self { native, by, search, rank, sources, .. } = *self;
+        let found = found.or_else(|| native.node.read(by, |view| find(view, search, self.cursor.as_ref())));
+        let found = found.ok_or_else(cursor_expired)?;
+        let Found { page: FederatedPage { mut page, mut origins, foreign }, ranked_by, moment } = found;
+        origins.iter_mut().flatten().for_each(|origin| mark_refreshed(origin, sources.unwrap_or_default()));
+        let scores = if self.explain { &page.scores[..] } else { &[] };
+        let (mut text, shown) =
+            native.renderer.at(moment).found_with_origins(&page.found, scores, &origins, PAGE_BYTES_MAX).await;
+        page.cut(search.sort(), shown);
+        let next = |position| {
+            Cursor::new(moment.epoch, page.revision, position, ranked_by, cursor_query(search, rank)).encode()
+        };
+        let next_cursor = page.next.clone().map(next);
+        let others = OtherClusters { count: foreign, sources };
+        render::finish_discovery(&mut text, &page, others, self.begun.elapsed(), next_cursor.as_deref());
+        Ok((text, page, moment))
+    }
 }
 
 /// Asks other clusters for their latest changes, if the client wants that. Meanwhile the request is not in progress.
@@ -147,7 +202,7 @@ pub(super) async fn ask_peers(
     Ok(sources)
 }
 
-/// Names a page among those that clients share. Only pages without ranks are shared, and their text has one form.
+/// Names a page among those that clients share. The search names the rest.
 fn page_format(coding: PageCoding) -> &'static str {
     match coding {
         PageCoding::Identity => "native",
@@ -174,7 +229,8 @@ async fn wait_for_change(
         start: Start::After { epoch, revision: poll.after },
         consistency: Consistency::default(),
         federated: false,
-        encoding: Some(native.encoding.clone()),
+        // A long poll reads no event, so the cheapest ones will do.
+        encoding: Some(native.short_encoding.clone()),
         client_stream: None,
     };
     let mut watch = match native.node.watch(&by.0.clone().with_deadline(until), wanted).await {

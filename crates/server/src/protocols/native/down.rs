@@ -10,7 +10,7 @@ use rollcall_registry::{Cause, Down, ServiceName};
 use super::params;
 use crate::http::{
     Failure, Filters, PathParam, ReadRefusals, RequestCaller, WriteRefusals, json, set_revision_header,
-    with_read_headers,
+    with_read_headers, within_budget,
 };
 
 /// List the services that are down
@@ -31,9 +31,12 @@ use crate::http::{
 pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     let (filter, consistency) = params::filtered(&uri)?;
     let freshness = node.wait_for(&by, consistency).await?;
-    let (found, revision) = node.read(&by, |view| (view.down_services(filter), view.revision()));
-    let answer = build!(DownServices { services: found.iter().map(down_out).collect(), revision: revision.0 });
-    Ok(with_read_headers(ReadPoint { revision, freshness }, json(StatusCode::OK, &answer)))
+    let respond = || async {
+        let (found, revision) = node.read(&by, |view| (view.down_services(filter.clone()), view.revision()));
+        let answer = build!(DownServices { services: found.iter().map(down_out).collect(), revision: revision.0 });
+        Ok(with_read_headers(ReadPoint { revision, freshness }, json(StatusCode::OK, &answer)))
+    };
+    within_budget(&node, &by, respond).await
 }
 
 /// Dismiss a service

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rollcall_api::ResumePoint;
 use rollcall_node::watch::{Change, Encoding, SnapshotItem};
 use rollcall_node::{Moment, rfc3339};
-use rollcall_registry::{Epoch, Revision};
+use rollcall_registry::{Epoch, Instance, Revision};
 
 use crate::registration::TimestampWriter;
 use crate::render::{Renderer, Rendering};
@@ -18,16 +18,28 @@ const CHANGE_START: &str = r#"data: {"type":"service_update","#;
 /// The end of an event.
 const END: &str = "\n\n";
 
+/// The usual size of an event without the large members of its registration.
+const USUAL_BYTES: usize = 1_024;
+
+/// Which events a watcher understands.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EventForm {
+    Whole,
+    /// An event may refer to an instance that the watcher has.
+    Short,
+}
+
 /// Encodes changes as Server-Sent Events, once for all watchers with the same query.
 pub(super) struct EventEncoding {
     renderer: Arc<Renderer>,
+    form: EventForm,
     /// Kept from the last event, because most times of successive events are on the same day.
     clock: Mutex<TimestampWriter>,
 }
 
 impl EventEncoding {
-    pub(super) fn new(renderer: Arc<Renderer>) -> Self {
-        Self { renderer, clock: Mutex::default() }
+    pub(super) fn new(renderer: Arc<Renderer>, form: EventForm) -> Self {
+        Self { renderer, form, clock: Mutex::default() }
     }
 }
 
@@ -35,20 +47,25 @@ impl Encoding for EventEncoding {
     /// A change of another cluster has no `id`. Its revision is not one of this registry, so no stream can resume
     /// after it.
     fn encode(&self, change: &Change<'_>, moment: &Moment) -> Bytes {
-        let Change { update, revision, wall, view, origin } = change;
-        let mut frame = Vec::with_capacity(view.instance.registration.bytes() + 1_024);
+        let Change { update, revision, wall, view, origin, base } = change;
+        let mut frame =
+            Vec::with_capacity(USUAL_BYTES + base.as_ref().map_or(view.instance.registration.bytes(), |_| 0));
         write_head(&mut frame, "change", origin.is_none().then_some((moment.epoch, *revision)));
         frame.extend_from_slice(CHANGE_START.as_bytes());
         frame.extend_from_slice(br#""update_type":""#);
         frame.extend_from_slice(update.as_str().as_bytes());
-        frame.extend_from_slice(br#"","service":"#);
+        frame.extend_from_slice(br#"","#);
         let mut rendering = self.renderer.resume(*moment, std::mem::take(&mut *self.clock.lock()));
-        rendering.write_instance(view, origin.as_deref(), None, &mut frame);
+        rendering.write_for_event(view, origin.as_deref(), base.as_deref(), &mut frame);
         *self.clock.lock() = rendering.into_clock();
         let rest = format!(r#","revision":{revision},"timestamp":"{}"}}"#, rfc3339(*wall));
         frame.extend_from_slice(rest.as_bytes());
         frame.extend_from_slice(END.as_bytes());
         frame.into()
+    }
+
+    fn takes_bases(&self) -> bool {
+        self.form == EventForm::Short
     }
 }
 
@@ -63,11 +80,12 @@ pub(super) fn write_snapshot(
     frames: &mut Vec<u8>,
     rendering: &mut Rendering<'_>,
     present: &SnapshotItem,
+    base: Option<&Instance>,
     revision: Revision,
 ) {
     write_head(frames, "snapshot", None);
     frames.extend_from_slice(b"data: {");
-    write_snapshot_members(frames, rendering, present, revision);
+    write_snapshot_members(frames, rendering, present, base, revision);
     frames.extend_from_slice(END.as_bytes());
 }
 
@@ -76,10 +94,10 @@ pub(super) fn write_snapshot_members(
     text: &mut Vec<u8>,
     rendering: &mut Rendering<'_>,
     (view, origin): &SnapshotItem,
+    base: Option<&Instance>,
     revision: Revision,
 ) {
-    text.extend_from_slice(br#""service":"#);
-    rendering.write_instance(view, origin.as_ref(), None, text);
+    rendering.write_for_event(view, origin.as_ref(), base, text);
     text.extend_from_slice(format!(r#","revision":{revision}}}"#).as_bytes());
 }
 

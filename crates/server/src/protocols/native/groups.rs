@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::cursor::{self, CursorError};
 use super::discovery::{bad_cursor, cursor_expired};
 use super::params::{self, GroupsQuery};
-use crate::http::{Failure, Filters, ReadRefusals, RequestCaller, json, with_read_headers};
+use crate::http::{Failure, Filters, ReadRefusals, RequestCaller, json, with_read_headers, within_budget};
 
 /// Where a page ended.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -62,14 +62,18 @@ pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) 
     }
     let freshness = node.wait_for(&by, consistency).await?;
     let at = cursor.as_ref().map(|cursor| cursor.revision);
-    let page = node.groups(&by, &search, at).await.map_err(|_| cursor_expired())?;
-    let epoch = epoch();
-    if is_of_other_epoch(epoch) {
-        return Err(cursor_expired());
-    }
-    let revision = page.revision;
-    let next = page.next.clone().map(|after| cursor::encode(&Cursor { epoch, revision, after, search: question }));
-    Ok(with_read_headers(ReadPoint { revision, freshness }, json(StatusCode::OK, &response(page, next))))
+    let respond = || async {
+        let page = node.groups(&by, &search, at).await.map_err(|_| cursor_expired())?;
+        let epoch = epoch();
+        if is_of_other_epoch(epoch) {
+            return Err(cursor_expired());
+        }
+        let revision = page.revision;
+        let next =
+            page.next.clone().map(|after| cursor::encode(&Cursor { epoch, revision, after, search: question }));
+        Ok(with_read_headers(ReadPoint { revision, freshness }, json(StatusCode::OK, &response(page, next))))
+    };
+    within_budget(&node, &by, respond).await
 }
 
 /// Identifies what a cursor is valid for.

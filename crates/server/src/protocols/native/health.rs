@@ -8,11 +8,13 @@ use rollcall_net::Warning;
 use rollcall_node::Node;
 use rollcall_replica::Check;
 use serde::Serialize;
+use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use super::{Native, params};
 use crate::blocking;
 use crate::http::{ActiveRequest, EdgeContext, Failure, json};
+use crate::limits::REQUEST_TIMEOUT;
 use crate::metrics;
 
 const OPEN_METRICS: &str = "application/openmetrics-text";
@@ -128,7 +130,7 @@ pub(super) async fn livez(State(node): State<Node>) -> Result<Response, Failure>
 ///
 /// A node is ready if it can call a leader, has caught up, can write to its disk, and was not asked to stop. The successor
 /// of a voter must also have taken its vote. Warnings do not make a node unready: `disk_space`, `clock_offset`,
-/// `auth_off`, `tls_expiry`, `tls_files`, `peer_tls_expiry`, `peer_tls_files`, `backup`, `embeddings`, `other_cluster`,
+/// `tls_expiry`, `tls_files`, `peer_tls_expiry`, `peer_tls_files`, `backup`, `embeddings`, `other_cluster`,
 /// `state_differs`, `issuer_keys`, `checks_contradicted`, `checks_without_result`, `name_servers`, `disk_hangs`,
 /// `audit_hangs`, and from its start `slow_flush`, `filesystem`, `open_files`.
 #[utoipa::path(
@@ -158,7 +160,7 @@ pub(in crate::protocols) async fn readyz(
         }
         let warning = |Warning { name, detail }| HealthWarning { name: name.to_owned(), detail };
         let notices = match verbose {
-            true => blocking::REPORTS.run(move || node.warnings()).await,
+            true => blocking::REPORTS.start_by(Instant::now() + REQUEST_TIMEOUT, move || node.warnings()).await?,
             false => Vec::new(),
         };
         let (served, warnings) = (Some(served(work.context(), true)), notices.into_iter().map(warning).collect());
@@ -184,7 +186,7 @@ pub(in crate::protocols) async fn readyz(
 )]
 pub(super) async fn metrics(State(native): State<Native>, headers: HeaderMap, uri: Uri) -> Result<Response, Failure> {
     params::none(&uri)?;
-    let text = blocking::REPORTS.run(move || native.exposition.text()).await;
+    let text = blocking::REPORTS.start_by(Instant::now() + REQUEST_TIMEOUT, move || native.exposition.text()).await?;
     let mut accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let (content_type, text) = if accepted.any(|accepted| accepted.contains(OPEN_METRICS)) {
         ("application/openmetrics-text; version=1.0.0; charset=utf-8", text)

@@ -59,9 +59,9 @@ use crate::render::Renderer;
 use crate::settings::settings;
 use admin::{
     access_mode, access_tokens, alerts, backup, bindings, checks, join_tokens, members, protection, quota, ranking,
-    trust, upgrade,
+    tenancy, trust, upgrade,
 };
-use frame::EventEncoding;
+use frame::{EventEncoding, EventForm};
 use params::Federated;
 
 settings! {
@@ -84,6 +84,8 @@ pub(super) struct Native {
     renderer: Arc<Renderer>,
     /// Encodes changes for watchers, once for all with the same query.
     encoding: Arc<dyn Encoding>,
+    /// The same for watchers that have asked for short events.
+    short_encoding: Arc<dyn Encoding>,
     exposition: Exposition,
 }
 
@@ -100,7 +102,8 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         node: context.node.clone(),
         limits: context.common.registrations,
         compresses_lookups: config.compress_lookups,
-        encoding: Arc::new(EventEncoding::new(renderer.clone())),
+        encoding: Arc::new(EventEncoding::new(renderer.clone(), EventForm::Whole)),
+        short_encoding: Arc::new(EventEncoding::new(renderer.clone(), EventForm::Short)),
         renderer,
         exposition: context.exposition.clone(),
     };
@@ -152,6 +155,9 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
         Endpoint(Access::OPERATE_ANY, Always, quota::QUOTA.writes(&native.node)),
         Endpoint(Access::READ_CLUSTER, Read, routes!(tenants::list)),
         Endpoint(Access::READ_CLUSTER, Read, routes!(tenants::trouble)),
+        Endpoint(Access::OPERATE_CLUSTER, Write, routes!(tenancy::create)),
+        Endpoint(Access::OPERATE_CLUSTER, Write, routes!(tenancy::remove)),
+        Endpoint(Access::ADMINISTER_CLUSTER, Write, routes!(tenancy::end_auth)),
         Endpoint(Access::READ, Read, routes!(check_results::list)),
         Endpoint(Access::READ, Read, routes!(check_results::list_named)),
         Endpoint(Access::REGISTER, Write, routes!(named_checks::put)),

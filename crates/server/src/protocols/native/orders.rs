@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::{filter_orders, params};
 use crate::http::{
     Failure, Faults, PathParam, ReadRefusals, RequestCaller, WriteRefusals, json, object, parse_body,
-    set_read_headers, set_revision_header,
+    set_read_headers, set_revision_header, within_budget,
 };
 
 /// Put an instance under maintenance
@@ -120,24 +120,27 @@ pub(super) async fn end_drain(
 pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     let consistency = params::consistency(&uri)?;
     let freshness = node.wait_for(&by, consistency).await?;
-    let (mut orders, revision) = node.read(&by, |view| {
-        let present = view.orders().map(|(id, orders)| {
-            build!(OrdersEntry { service_id: id.to_owned(), present: true, operator: to_api_orders(orders) })
+    let respond = || async {
+        let (mut orders, revision) = node.read(&by, |view| {
+            let present = view.orders().map(|(id, orders)| {
+                build!(OrdersEntry { service_id: id.to_owned(), present: true, operator: to_api_orders(orders) })
+            });
+            let absent = view.absent_orders().map(|(id, order)| {
+                build!(OrdersEntry {
+                    service_id: id.as_str().to_owned(),
+                    present: false,
+                    operator: to_api_orders(&Orders::for_unregistered(order.clone())),
+                })
+            });
+            (present.chain(absent).collect::<Vec<_>>(), view.revision())
         });
-        let absent = view.absent_orders().map(|(id, order)| {
-            build!(OrdersEntry {
-                service_id: id.as_str().to_owned(),
-                present: false,
-                operator: to_api_orders(&Orders::for_unregistered(order.clone())),
-            })
-        });
-        (present.chain(absent).collect::<Vec<_>>(), view.revision())
-    });
-    orders.sort_by(|a, b| a.service_id.cmp(&b.service_id));
-    let filters = node.filter_orders(&by).await.into_iter().map(filter_orders::order_out).collect();
-    let mut response = json(StatusCode::OK, &build!(OrderList { orders, filters, revision: revision.0 }));
-    set_read_headers(&mut response, ReadPoint { revision, freshness });
-    Ok(response)
+        orders.sort_by(|a, b| a.service_id.cmp(&b.service_id));
+        let filters = node.filter_orders(&by).await.into_iter().map(filter_orders::order_out).collect();
+        let mut response = json(StatusCode::OK, &build!(OrderList { orders, filters, revision: revision.0 }));
+        set_read_headers(&mut response, ReadPoint { revision, freshness });
+        Ok(response)
+    };
+    within_budget(&node, &by, respond).await
 }
 
 async fn give_order(

@@ -90,7 +90,10 @@ pub(super) async fn pick(State(native): State<Native>, by: RequestCaller, uri: U
         mark_refreshed(origin, sources.as_deref().unwrap_or_default());
     }
 
-    let mut text = br#"{"service":"#.to_vec();
+    let bytes = render::object_bytes(&view);
+    node.reserve(&by, bytes).await?;
+    let mut text = Vec::with_capacity(bytes);
+    text.extend_from_slice(br#"{"service":"#);
     native.renderer.at(moment).write_instance(&view, origin.as_ref(), explain.then_some(&score), &mut text);
     if let Some(found) = relevant {
         render::search::add_relevance(found, &mut text);

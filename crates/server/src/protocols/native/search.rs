@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use axum::response::Response;
-use rollcall_node::{Error, ReadPoint, Task, mark_refreshed, pause};
+use rollcall_node::{Error, ReadPoint, Task, make_room, mark_refreshed, pause};
 use rollcall_registry::{Epoch, Page, Revision};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -16,7 +16,7 @@ use super::discovery::{PAGE_BYTES_MAX, ask_peers, bad_cursor, cursor_expired, cu
 use super::params::DiscoveryQuery;
 use crate::http::{ActiveRequest, Failure, PageCoding, RequestCaller, text_response, with_read_headers};
 use crate::render::search::{add_method, add_relevance, fingerprint};
-use crate::render::{self, OtherClusters};
+use crate::render::{self, OtherClusters, object_bytes, page_bytes};
 
 /// Where the next page of a search begins.
 #[derive(Debug, Serialize, Deserialize)]
@@ -68,23 +68,31 @@ pub(super) async fn search(
     }
 
     let (epoch, moment) = node.read(by, |view| (view.epoch(), view.moment()));
-    let (mut text, mut end) = (br#"{"services":["#.to_vec(), offset);
-    for found in &mut result.found[offset..] {
-        if end > offset {
-            text.push(b',');
-        }
-        if let Some(origin) = &mut found.origin {
-            mark_refreshed(origin, sources.as_deref().unwrap_or_default());
-        }
-        let score = explain.then_some(&found.score);
-        native.renderer.at(moment).write_instance(&found.view, found.origin.as_ref(), score, &mut text);
-        add_relevance(found, &mut text);
-        end += 1;
-        if text.len() > PAGE_BYTES_MAX {
-            break;
-        }
-        pause().await;
+    for origin in result.found.iter_mut().filter_map(|found| found.origin.as_mut()) {
+        mark_refreshed(origin, sources.as_deref().unwrap_or_default());
     }
+    let wanted = &result.found[offset..];
+    let bytes = page_bytes(wanted.iter().map(|found| object_bytes(&found.view)), PAGE_BYTES_MAX);
+    let write = || async {
+        let (mut text, mut end) = (br#"{"services":["#.to_vec(), offset);
+        make_room(&mut text, bytes).await;
+        for found in wanted {
+            make_room(&mut text, object_bytes(&found.view)).await;
+            if end > offset {
+                text.push(b',');
+            }
+            let score = explain.then_some(&found.score);
+            native.renderer.at(moment).write_instance(&found.view, found.origin.as_ref(), score, &mut text);
+            add_relevance(found, &mut text);
+            end += 1;
+            if text.len() > PAGE_BYTES_MAX {
+                break;
+            }
+            pause().await;
+        }
+        (text, end)
+    };
+    let (mut text, end) = node.build(by, write).await?;
     let revision = result.revision;
     let next = (offset < end && end < result.total).then(|| {
         cursor::encode(&SearchCursor {

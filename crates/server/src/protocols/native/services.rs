@@ -3,7 +3,7 @@
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use rollcall_api::{DeregisterRequest, DeregisterResponse, Instance, Problem, Registered, Registration, Visibility};
+use rollcall_api::{DeregisterRequest, DeregisterResponse, Instance, Problem, Registered, Registration};
 use rollcall_node::{Error, NewRegistration, Node, ReadPoint, mark_refreshed};
 use rollcall_registry::checks::SOURCE_CHECK;
 use rollcall_registry::{InstanceId, LeaseId, OwnerKey, Refusal, RegisteredStatus, SignatureMode};
@@ -18,7 +18,7 @@ use crate::http::{
     parse_body, parse_body_up_to, set_entity_tag, set_revision_header, with_read_headers,
 };
 use crate::registration;
-use crate::render::registered_response;
+use crate::render::{object_bytes, registered_response};
 
 /// Register an instance
 ///
@@ -60,10 +60,6 @@ pub(super) async fn register(
     let parsed = parsed.map_err(|failure| failure.with_context("Registration validation failed"))?;
     let ((mut request, checks), signed) = parsed.ok_or_else(body_missing)?;
     let signed = signed.map(|content| content.verify(&mut request)).transpose()?;
-    if by.is_authenticated() {
-        // The default is that the whole tenant finds the instance, as it does if clients have no identity.
-        request.visibility.get_or_insert(Visibility::Internal);
-    }
     let status = request.status.map(translate::status_in);
     let mut registration = registration::to_registry(request, native.limits, new_id);
     if let Some(signed) = &signed {
@@ -131,7 +127,9 @@ pub(super) async fn get(
     });
     let shown = ReadPoint { revision, freshness };
     let (view, origin) = found.ok_or_else(|| not_found(&id).with_read_headers(shown))?;
-    let (mut text, mut rendering) = (Vec::new(), native.renderer.at(moment));
+    let bytes = object_bytes(&view);
+    node.reserve(&by, bytes).await?;
+    let (mut text, mut rendering) = (Vec::with_capacity(bytes), native.renderer.at(moment));
     let is_own = origin.is_none();
     match origin {
         Some(mut origin) => {
@@ -219,7 +217,7 @@ async fn verify_deregistration(
     });
     let (view, key) = found.ok_or_else(|| not_found(id))?;
     let registration = view.instance.registration();
-    let is_signed = registration.signed_document().is_some();
+    let is_signed = view.instance.registration.stored_view().signed_document().is_some();
     let parts = (key, registration.owner, registration.extras.signature.filter(|_| is_signed));
     let (Some(key), Some(owner), Some(registration_signature)) = parts else {
         return Err(signing::invalid_removal("the instance is not signed, or its owner has no key"));

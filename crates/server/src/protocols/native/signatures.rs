@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::{params, read_body, translate};
 use crate::http::{
     Failure, Faults, LatestRefusals, PathParam, ReadRefusals, RequestCaller, WriteRefusals, json, object,
-    with_read_headers,
+    with_read_headers, within_budget,
 };
 
 /// Show how the tenant uses signatures
@@ -79,14 +79,17 @@ pub(super) async fn unset_mode(State(node): State<Node>, by: RequestCaller, uri:
 pub(super) async fn owner_keys(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     let (after, limit) = params::owner_page(&uri)?;
     let shown = node.wait_for_latest(&by).await?;
-    let mut owner_keys: Vec<_> = node.read(&by, |view| {
-        let pinned = view.owner_keys(after.as_deref().unwrap_or_default()).take(limit + 1);
-        pinned.map(|pinned| info(&pinned.owner, pinned.key, pinned.pinned_at)).collect()
-    });
-    let more = owner_keys.len() > limit;
-    owner_keys.truncate(limit);
-    let next_after = owner_keys.last().filter(|_| more).map(|last| last.owner.clone());
-    Ok(with_read_headers(shown, json(StatusCode::OK, &OwnerKeysResponse { owner_keys, next_after })))
+    let respond = || async {
+        let mut owner_keys: Vec<_> = node.read(&by, |view| {
+            let pinned = view.owner_keys(after.as_deref().unwrap_or_default()).take(limit + 1);
+            pinned.map(|pinned| info(&pinned.owner, pinned.key, pinned.pinned_at)).collect()
+        });
+        let more = owner_keys.len() > limit;
+        owner_keys.truncate(limit);
+        let next_after = owner_keys.last().filter(|_| more).map(|last| last.owner.clone());
+        Ok(with_read_headers(shown, json(StatusCode::OK, &OwnerKeysResponse { owner_keys, next_after })))
+    };
+    within_budget(&node, &by, respond).await
 }
 
 /// Set an owner's key
@@ -139,7 +142,8 @@ pub(super) async fn remove_owner_key(
 
 /// Get the signature of an instance
 ///
-/// With it, a client can verify the instance without trusting the registry.
+/// With it, a client can verify the instance without trusting the registry. If the signed content has a secret, such as
+/// `auth.token`, the response is 403.
 #[utoipa::path(
     get, path = "/api/services/{id}/signature", tag = "signatures", operation_id = "getServiceSignature",
     params(
@@ -165,7 +169,14 @@ pub(super) async fn of_service(
     let (view, revision) = node.read(&by, |view| (view.get(&id), view.revision()));
     let shown = ReadPoint { revision, freshness };
     let view = view.ok_or_else(|| Failure::not_found().with_read_headers(shown))?;
+    // The document is JSON within a string, so its quotes need escapes.
+    node.reserve(&by, 2 * view.instance.bytes()).await?;
     let registration = view.instance.registration();
+    if registration.signed_document() != view.instance.registration.stored_view().signed_document() {
+        let detail = "the signed document has a secret, such as `auth.token`, so no client gets it: register the \
+                      instance without the secret";
+        return Err(Failure::new(StatusCode::FORBIDDEN, "forbidden", detail).with_read_headers(shown));
+    }
     let extras = registration.extras;
     let parts = (registration.owner, extras.public_key, extras.signature, registration.signed_document());
     let (Some(owner), Some(public_key), Some(signature), Some(signed_document)) = parts else {

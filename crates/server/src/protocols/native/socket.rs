@@ -4,9 +4,9 @@ use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
 use std::time::Duration;
 
-use axum::extract::State;
 use axum::extract::ws::rejection::WebSocketUpgradeRejection;
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
+use axum::extract::{Extension, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use bytes::Bytes;
@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::parse::{self, SocketRequest, Subscribe};
 use super::watch::start;
 use super::{Native, frame, params};
-use crate::http::{Failure, LEVELS_MAX, RequestCaller, parse_strict_json};
+use crate::http::{ActiveRequest, BodyAccount, Failure, LEVELS_MAX, RequestCaller, parse_strict_json, parsed_bytes};
 use crate::limits::{DRAIN_TIMEOUT, QUERY_BYTES_MAX, REQUEST_TIMEOUT, WS_MESSAGE_BYTES_MAX, WS_SUBSCRIPTIONS_MAX};
 
 /// The read buffer of a connection. Clients send short messages, and there can be many clients.
@@ -65,6 +65,7 @@ static SOCKETS: WorkKind = WorkKind::new();
 pub(super) async fn socket(
     State(native): State<Native>,
     RequestCaller(by): RequestCaller,
+    Extension(active): Extension<ActiveRequest>,
     uri: Uri,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Result<Response, Failure> {
@@ -80,11 +81,13 @@ pub(super) async fn socket(
         .write_buffer_size(WRITE_BUFFER_BYTES);
     // The HTTP server does not wait for a connection after its upgrade, so `streams` tracks it.
     let streams = native.node.streams().clone();
+    let account = active.body_account();
     Ok(upgrade.on_upgrade(move |socket| {
         let (node, share) = (native.node.clone(), native.node.share_of(&by));
         let connection = Connection {
             native,
             by,
+            account,
             watcher,
             subscriptions: HashMap::new(),
             last_id: 0,
@@ -116,6 +119,7 @@ impl From<axum::Error> for Closed {
 struct Connection {
     native: Native,
     by: Caller,
+    account: BodyAccount,
     watcher: WatchConnection,
     /// The open subscriptions, each with a token that ends it.
     subscriptions: HashMap<u64, CancellationToken>,
@@ -147,7 +151,7 @@ impl Connection {
             pause().await;
             let messages = tokio::select! {
                 received = socket.recv() => match received {
-                    Some(Ok(message)) => self.handle(message),
+                    Some(Ok(message)) => self.handle(message).await,
                     Some(Err(error)) => {
                         self.waiting.clear();
                         let frame = close_frame(&error);
@@ -165,6 +169,7 @@ impl Connection {
                     let (code, reason) = match self.watcher.ended().await {
                         StreamEnd::Shutdown => (close_code::AWAY, "this node shuts down"),
                         StreamEnd::NoLeader => (close_code::AWAY, "this node has no leader: try another one"),
+                        StreamEnd::AuthBegan => (close_code::AWAY, "the cluster now requires tokens: connect again"),
                         StreamEnd::Revoked => (close_code::POLICY, "the token of this connection is no longer valid"),
                     };
                     let frame = CloseFrame { code, reason: reason.into() };
@@ -200,31 +205,43 @@ impl Connection {
         }
     }
 
-    /// Sends messages, however long the client takes to read them. Meanwhile each subscription can complete one step,
-    /// because other watchers of the node may be waiting for it.
+    /// Sends messages, however long the client takes to read them.
     async fn send(&mut self, messages: Vec<Message>, socket: &mut WebSocket) -> Result<(), Closed> {
-        let mut sent = std::pin::pin!(async {
+        let sent = async {
             for message in messages {
                 socket.feed(message).await?;
             }
             socket.flush().await
-        });
+        };
+        Ok(self.wait_for(sent).await?)
+    }
+
+    /// Waits for `work`. Meanwhile each subscription can complete one step, because other watchers of the node may be
+    /// waiting for it.
+    async fn wait_for<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
                 biased;
-                sent = &mut sent => return Ok(sent?),
+                result = &mut work => return result,
                 Some(step) = self.waiting.next() => self.steps.push_back(step),
             }
         }
     }
 
     /// Handles a message. Returns the immediate answer.
-    fn handle(&mut self, message: Message) -> Result<Vec<Message>, Closed> {
+    async fn handle(&mut self, message: Message) -> Result<Vec<Message>, Closed> {
         let text = match &message {
             Message::Text(text) => text.as_bytes(),
             Message::Binary(bytes) => bytes,
             Message::Ping(_) | Message::Pong(_) => return Ok(Vec::new()),
             Message::Close(_) => return Err(Closed),
+        };
+        let account = self.account.clone();
+        let reserving = Box::pin(account.reserve_tree(parsed_bytes(text), Instant::now() + REQUEST_TIMEOUT));
+        let _permit = match self.wait_for(reserving).await {
+            Ok(permit) => permit,
+            Err(failure) => return Ok(vec![encode(&error_response(failure, None))]),
         };
         let (request, request_id) = match parse_strict_json(text, LEVELS_MAX) {
             Ok(value) => {
@@ -322,7 +339,7 @@ impl Connection {
                 let mut rendering = self.native.renderer.at(moment);
                 let mut message = |present| {
                     let mut text = start_message("snapshot", subscription_id);
-                    frame::write_snapshot_members(&mut text, &mut rendering, present, revision);
+                    frame::write_snapshot_members(&mut text, &mut rendering, present, None, revision);
                     text_message(text)
                 };
                 found.iter().map(&mut message).collect()

@@ -3,22 +3,28 @@
 use axum::extract::{Request, State};
 use axum::response::Response;
 use reqwest::Url;
+use rollcall_agents::DOCUMENT_VALUES_MAX;
 use rollcall_api::copy_keys::COPIED_FROM;
-use rollcall_api::{Problem, Registered, Registration, Visibility};
+use rollcall_api::json::TreeSize;
+use rollcall_api::{Problem, Registered, Registration};
 use rollcall_check::{NamedCheck, ProbeHeaders, take_credentials};
 use rollcall_node::NewRegistration;
 use rollcall_registry::RegisteredStatus;
 use serde_json::{Map, Value};
+use tokio::time::Instant;
 
 use super::services::new_id;
 use super::{Native, named_checks, params, translate};
 use crate::blocking::DESCRIPTIONS;
-use crate::http::{Failure, Faults, RequestCaller, WriteRefusals, body_missing, object, read_json_body};
+use crate::http::{
+    BodyLimits, BodyMemory, Failure, Faults, RequestCaller, WriteRefusals, body_missing, object, parsed_bytes,
+    queue_deadline, read_json_within,
+};
 use crate::registration::agent::pack_card;
 use crate::registration::described::Description;
 use crate::registration::source::{self, ByAddress, Content, Recipe};
 use crate::registration::terms::Terms;
-use crate::registration::{self, JsonWriter, RegistrationLimits, URL_BYTES_MAX};
+use crate::registration::{self, RegistrationLimits, URL_BYTES_MAX};
 use crate::render::registered_response;
 
 /// The members of a registration that a client can add to an address.
@@ -39,11 +45,35 @@ const MEMBERS: [&str; 11] = [
 /// Room for the 2 MiB of tools that a node would read by address, with their quotes escaped.
 const BODY_BYTES_MAX: usize = 3 << 20;
 
-/// How the names of query parameters with credentials usually end.
-const KEY_ENDINGS: [&str; 6] = ["key", "token", "secret", "password", "auth", "authorization"];
+/// A card or the tools are JSON inside strings. One of them is a tree at a time, which may be copied once.
+fn parsed_bytes_with_description(text: &[u8]) -> usize {
+    parsed_bytes(text) + (2 * largest_tree_in_a_string(text)).min(DOCUMENT_VALUES_MAX * TreeSize::CONTAINER_BYTES)
+}
 
-const KEY_IN_URL: &str =
-    "the URL seems to have a key in its query, which every reader of the registry gets: give it in `headers` instead";
+/// The most memory that one string of this JSON takes if it is parsed as JSON too. Each sign in it counts.
+fn largest_tree_in_a_string(mut text: &[u8]) -> usize {
+    let (mut largest, mut bytes) = (0, 0);
+    loop {
+        let sign;
+        (sign, text) = match text {
+            [] => return largest,
+            [b'\\', b'u', b'0', b'0', high, low, after @ ..] => {
+                let code = str::from_utf8(&[*high, *low]).ok().and_then(|hex| u8::from_str_radix(hex, 16).ok());
+                (code.unwrap_or_default(), after)
+            }
+            [b'\\', _, after @ ..] => (0, after),
+            [b'"', after @ ..] => {
+                bytes = 0;
+                (0, after)
+            }
+            [byte, after @ ..] => (*byte, after),
+        };
+        if sign.is_ascii_punctuation() {
+            bytes += TreeSize::of(&[sign]).bytes;
+            largest = largest.max(bytes);
+        }
+    }
+}
 
 /// Register an MCP server or an A2A agent by its address
 ///
@@ -51,7 +81,7 @@ const KEY_IN_URL: &str =
 /// the instance while it does not answer. It needs no heartbeats. The body can also have these members of a
 /// registration: `id`, `name`, `version`, `owner`, `visibility`, `tags`, `metadata`, `locality`, `weight`, `ttl_ms` and
 /// `reap_after_ms`. The nodes send `headers`, an object of strings, with each read, and never show them. `check_allow` must
-/// name the address then. A `warning` in the response says that the URL seems to have a key.
+/// name the address then. A key in the query of the URL is refused.
 ///
 /// A client that has read the agent itself sends an unsigned `registration`, and renews its lease. Then `a2a` is the
 /// text of the card, or `mcp` is an object with `transport`, `name`, `title`, `version`, `description`, and in `tools`
@@ -76,38 +106,24 @@ pub(super) async fn register(
 ) -> Result<Response, Failure> {
     params::none(request.uri())?;
     let (node, limits) = (&native.node, native.limits);
-    let visibility = if by.is_authenticated() { Visibility::Internal } else { Visibility::Public };
-    // The body keeps its part of the memory budget, because a description may wait for its translation.
-    let body = read_json_body(request, BODY_BYTES_MAX, by.deadline()).await?;
+    let wait_until = queue_deadline(by.deadline());
+    let body_limits = BodyLimits { parsed_bytes: parsed_bytes_with_description, ..BodyLimits::up_to(BODY_BYTES_MAX) };
+    let body = read_json_within(request, body_limits, by.deadline()).await?;
     let mut body = body.filter(|body| !body.value.is_null()).ok_or_else(body_missing)?;
     if body.value.get("registration").is_some() {
         let (mut request, checks, description) =
             parse_described(body.value.take(), limits).map_err(Failure::from_faults)?;
-        // A copy replaces one without tools, and must not reach more readers than that did.
-        if by.is_authenticated() || !is_copy(&request) {
-            request.visibility.get_or_insert(visibility);
-        }
         request.kind.get_or_insert(description.kind());
-        return register_described(&native, &by, request, checks, description).await;
+        return register_described(&native, &by, request, checks, description, body.memory, wait_until).await;
     }
-    let request = parse(body.value.take(), visibility, limits).map_err(Failure::from_faults)?;
+    let request = parse(body.value.take(), limits).map_err(Failure::from_faults)?;
     drop(body);
     if let Some(obstacle) = node.check_obstacle(&source::health_check(), request.url.as_str()) {
         return Err(Failure::fault(request.member, format!("cannot be read: {obstacle}")));
     }
     let (registration, registered) = request.register(node, &by, limits).await?;
-    let text = native.renderer.registered(node, &by, registration.clone(), registered, None);
-    Ok(registered_response(with_warning(text, registration.view().url), registered))
-}
-
-/// The URL stays as it is, because callers may need its query.
-fn with_warning(mut response: Vec<u8>, url: &str) -> Vec<u8> {
-    let is_key = |name: &str| KEY_ENDINGS.iter().any(|ending| name.to_ascii_lowercase().ends_with(ending));
-    if Url::parse(url).is_ok_and(|url| url.query_pairs().any(|(name, _)| is_key(&name))) {
-        assert_eq!(response.pop(), Some(b'}'), "the response is an object");
-        JsonWriter(&mut response).raw(r#","warning":"#).text(KEY_IN_URL).raw("}");
-    }
-    response
+    let text = native.renderer.registered(node, &by, registration, registered, None);
+    Ok(registered_response(text, registered))
 }
 
 async fn register_described(
@@ -116,6 +132,8 @@ async fn register_described(
     request: Registration,
     mut checks: Option<Vec<NamedCheck>>,
     description: Description,
+    memory: BodyMemory,
+    wait_until: Instant,
 ) -> Result<Response, Failure> {
     if request.signature.is_some() || request.public_key.is_some() {
         return Err(Failure::fault("signature", "cannot cover what the node adds to the registration"));
@@ -123,22 +141,27 @@ async fn register_described(
     let status = request.status.map(translate::status_in);
     let (is_copy, given_url, limits) = (is_copy(&request), request.url.clone(), *limits);
     let mut registration = registration::to_registry(request, limits, new_id);
-    let translation = DESCRIPTIONS.run(move || {
+    let translation = DESCRIPTIONS.start_by(wait_until, move || {
+        let _memory = memory;
         description.add_to(&mut registration, is_copy, limits)?;
         pack_card(&registration)
     });
-    let registration = translation.await?;
+    let registration = translation.await??;
     // The client means a path below its own URL, and not below the endpoint that its card names.
-    if registration.view().url != given_url {
+    if registration.stored_view().url != given_url {
         for check in checks.iter_mut().flatten() {
             check.probe =
                 check.probe_at(&given_url).map_err(|fault| Failure::from_faults(Faults::from_iter([fault])))?;
         }
     }
     let new = NewRegistration { status: status.map(RegisteredStatus::Now), ..registration.clone().into() };
-    let registered = named_checks::register(node, by, new, checks).await?;
-    let text = renderer.registered(node, by, registration.clone(), registered, status);
-    Ok(registered_response(with_warning(text, registration.view().url), registered))
+    let registered = named_checks::register(node, by, new, checks).await.map_err(|failure| {
+        // A write that runs out of time in the queue blames the leader. Here the translation has taken that time.
+        let was_too_late = failure.code() == "no_leader" && node.check_leader().is_ok();
+        if was_too_late { Failure::overloaded("large registrations in progress") } else { failure }
+    })?;
+    let text = renderer.registered(node, by, registration, registered, status);
+    Ok(registered_response(text, registered))
 }
 
 fn is_copy(request: &Registration) -> bool {
@@ -160,7 +183,7 @@ fn parse_described(
     Ok((request, checks, description))
 }
 
-fn parse(body: Value, visibility: Visibility, limits: RegistrationLimits) -> Result<ByAddress, Faults> {
+fn parse(body: Value, limits: RegistrationLimits) -> Result<ByAddress, Faults> {
     let (member, content, url, headers, mut members) = object(body, |fields| {
         let members: Map<_, _> =
             MEMBERS.iter().filter_map(|name| Some(((*name).to_owned(), fields.take(name)?))).collect();
@@ -189,7 +212,6 @@ fn parse(body: Value, visibility: Visibility, limits: RegistrationLimits) -> Res
     members.entry("name").or_insert(member.into());
     members.insert("url".to_owned(), url.as_str().into());
     let mut request = registration::parse(members.into(), limits)?;
-    request.visibility.get_or_insert(visibility);
     request.reap_after_ms.get_or_insert(source::REAP_AFTER_MS);
     request.metadata.iter_mut().for_each(Map::sort_keys);
     let recipe = Recipe {
@@ -201,4 +223,28 @@ fn parse(body: Value, visibility: Visibility, limits: RegistrationLimits) -> Res
     };
     let terms = Terms::of(&registration::to_registry(request, limits, new_id));
     Ok(ByAddress { member, url, headers, recipe, terms: Terms { id: terms.id.filter(|_| has_id), ..terms } })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::BODY_TREES;
+    use serde_json::json;
+
+    #[test]
+    fn signs_in_strings_count_also_as_escapes() {
+        let tree_bytes = TreeSize::of(br#"{"a":[0,0]}"#).bytes;
+        for text in [r#"["[0]","{\"a\":[0,0]}"]"#, r#"["\\","\u007b\u0022a\u0022\u003A\u005b0\u002c0]}"]"#] {
+            assert_eq!(largest_tree_in_a_string(text.as_bytes()), tree_bytes, "{text}");
+        }
+    }
+
+    #[test]
+    fn server_with_a_hundred_usual_tools_is_a_small_body() {
+        let schema = json!({"type": "object", "properties": {"city": {"type": "string"}}});
+        let tool =
+            json!({"name": "t", "description": "Finds a city, by its name. ".repeat(20), "inputSchema": schema});
+        let body = json!({"mcp": {"tools": vec![tool.to_string(); 100]}}).to_string();
+        assert!(parsed_bytes_with_description(body.as_bytes()) <= BODY_TREES.small.bytes_max);
+    }
 }

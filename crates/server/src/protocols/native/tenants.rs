@@ -9,7 +9,7 @@ use rollcall_node::{Node, ReadPoint, TenantOverview, TenantPage, Trouble};
 use super::down::down_out;
 use super::groups::counts_out;
 use super::{params, translate};
-use crate::http::{Failure, ReadRefusals, RequestCaller, json, with_read_headers};
+use crate::http::{Failure, ReadRefusals, RequestCaller, json, with_read_headers, within_budget};
 
 const TROUBLED_MAX: usize = 1_000;
 
@@ -32,14 +32,17 @@ const TROUBLED_MAX: usize = 1_000;
 pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     let (after, limit, consistency) = params::tenants(&uri)?;
     let freshness = node.wait_for(&by, consistency).await?;
-    // One more shows whether there is another page.
-    let TenantPage { mut tenants, total, revision } = node.tenants(&by, after.as_ref(), limit + 1);
-    let has_more = tenants.len() > limit;
-    tenants.truncate(limit);
-    let next_after = tenants.last().filter(|_| has_more).map(|last| last.tenant.to_string());
-    let tenants = tenants.into_iter().map(info).collect();
-    let answer = TenantsResponse { tenants, total_count: total, next_after, revision: revision.0 };
-    Ok(with_read_headers(ReadPoint { revision, freshness }, json(StatusCode::OK, &answer)))
+    let respond = || async {
+        // One more shows whether there is another page.
+        let TenantPage { mut tenants, total, revision } = node.tenants(&by, after.as_ref(), limit + 1);
+        let has_more = tenants.len() > limit;
+        tenants.truncate(limit);
+        let next_after = tenants.last().filter(|_| has_more).map(|last| last.tenant.to_string());
+        let tenants = tenants.into_iter().map(info).collect();
+        let answer = TenantsResponse { tenants, total_count: total, next_after, revision: revision.0 };
+        Ok(with_read_headers(ReadPoint { revision, freshness }, json(StatusCode::OK, &answer)))
+    };
+    within_budget(&node, &by, respond).await
 }
 
 /// List the tenants that have trouble
@@ -56,11 +59,14 @@ pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) 
 )]
 pub(super) async fn trouble(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     let freshness = node.wait_for(&by, params::consistency(&uri)?).await?;
-    let revision = node.read(&by, |view| view.revision());
-    let (tenants, total) = node.tenants_trouble(&by, TROUBLED_MAX).await;
-    let tenants = tenants.into_iter().map(trouble_out).collect();
-    let answer = build!(TenantsTrouble { tenants, total_count: total as u64, revision: revision.0 });
-    Ok(with_read_headers(ReadPoint { revision, freshness }, json(StatusCode::OK, &answer)))
+    let respond = || async {
+        let revision = node.read(&by, |view| view.revision());
+        let (tenants, total) = node.tenants_trouble(&by, TROUBLED_MAX).await;
+        let tenants = tenants.into_iter().map(trouble_out).collect();
+        let answer = build!(TenantsTrouble { tenants, total_count: total as u64, revision: revision.0 });
+        Ok(with_read_headers(ReadPoint { revision, freshness }, json(StatusCode::OK, &answer)))
+    };
+    within_budget(&node, &by, respond).await
 }
 
 fn trouble_out(Trouble { tenant, statuses, down, down_count }: Trouble) -> TenantTrouble {

@@ -1,6 +1,7 @@
 //! Changes of the registry as Server-Sent Events.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Extension, State};
@@ -9,10 +10,11 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream;
 use rollcall_api::Problem;
+use rollcall_api::header::{EVENTS as EVENTS_HEADER, SHORT_EVENTS};
 use rollcall_net::client_stream::ClientStream;
-use rollcall_node::watch::{Start, Watch, WatchEvent, WatchRequest};
-use rollcall_node::{Error, ReadPoint, WorkKind};
-use rollcall_registry::{Epoch, Revision};
+use rollcall_node::watch::{Bases, SnapshotItem, Start, Watch, WatchEvent, WatchRequest};
+use rollcall_node::{Error, Moment, ReadPoint, WorkKind};
+use rollcall_registry::{Epoch, Instance, Revision, TenantId};
 use rollcall_replica::{BarrierError, Consistency};
 
 use super::{Native, frame, params};
@@ -20,6 +22,7 @@ use crate::http::{
     ActiveRequest, Failure, Filters, MemberNews, ReadRefusals, RequestCaller, is_event_source, last_event_id,
     with_read_headers,
 };
+use crate::render::object_bytes;
 
 const EVENT_STREAM: HeaderValue = HeaderValue::from_static("text/event-stream");
 
@@ -41,6 +44,8 @@ static EVENTS: WorkKind = WorkKind::new();
 /// `id`. A node without a leader says so in its bookmarks, and ends the stream after 10 s: resume at another node.
 ///
 /// If the request has the header `Rollcall-Members`, `event: members` has each new list of the members' addresses.
+///
+/// With `Rollcall-Events: short`, a `snapshot` or `change` may have a `base`, whose members it does not repeat.
 #[utoipa::path(
     get, path = "/api/services/watch", tag = "services", operation_id = "watch",
     params(
@@ -48,6 +53,7 @@ static EVENTS: WorkKind = WorkKind::new();
         ("from_revision" = Option<u64>, Query, description = "Resume after this revision"),
         ("epoch" = Option<u64>, Query, description = "The epoch of `from_revision` and `min_revision`. Without it, the node assumes the current epoch, even after a restore"),
         ("Last-Event-ID" = Option<String>, Header, description = "Resume after this event; takes precedence over `from_revision`"),
+        ("Rollcall-Events" = Option<String>, Header, description = "`short`, for a watcher that keeps all its instances: events may then have a `base`"),
         ("consistency" = Option<String>, Query, description = "How fresh the snapshot is: `local` (default) or `linearizable`"),
         ("min_revision" = Option<u64>, Query, description = "Wait until the node has applied this revision"),
         ("max_staleness_ms" = Option<u64>, Query, description = "Refuse the request rather than start from an older state"),
@@ -75,12 +81,14 @@ pub(super) async fn watch(
     let params::WatchQuery { filter, from_revision, consistency, federated } = params::watch(&uri)?;
     let after = last_event_id(&headers)?.map(|point| (Some(point.epoch), point.revision));
     let after = after.or(from_revision.map(|revision| (consistency.epoch.map(|epoch| epoch.0), revision)));
+    let is_short = headers.get(EVENTS_HEADER).is_some_and(|form| form == SHORT_EVENTS);
+    let encoding = if is_short { &native.short_encoding } else { &native.encoding };
     let wanted = WatchRequest {
         filters: vec![filter],
         start: start(after),
         consistency,
         federated,
-        encoding: Some(native.encoding.clone()),
+        encoding: Some(encoding.clone()),
         client_stream: connection.clone().map(|Extension(connection)| connection),
     };
     let watch = native.node.watch(&by, wanted.clone()).await;
@@ -98,7 +106,9 @@ pub(super) async fn watch(
     let members = MemberNews::asked_by(&native.node, &headers);
     let share = native.node.share_of(&by);
     let sender = (native.node.clone(), share, connection);
-    let events = Box::new(Events { native, watch, members });
+    let snapshot_bases = is_short.then(Bases::default);
+    let events =
+        Box::new(Events { native, watch, members, snapshot_bases, tenant: by.tenant().clone(), unsent: None });
     let events = stream::unfold((events, sender), |(mut events, sender)| async {
         let (node, share, connection) = &sender;
         let next = Box::pin(async { Some((events.next().await?, events)) });
@@ -146,18 +156,44 @@ struct Events {
     native: Native,
     watch: Watch,
     members: Option<MemberNews>,
+    /// The replicas in the current snapshot. None if the watcher wants whole events.
+    snapshot_bases: Option<Bases>,
+    tenant: TenantId,
+    unsent: Option<Box<SnapshotBatch>>,
+}
+
+/// Some instances of a snapshot. Their text is the same each time that it is written.
+struct SnapshotBatch {
+    /// Each with its base, if it has one.
+    instances: Vec<(SnapshotItem, Option<Arc<Instance>>)>,
+    revision: Revision,
+    moment: Moment,
+    /// How much of the text the watcher has got.
+    sent: usize,
 }
 
 impl Events {
     async fn next(&mut self) -> Option<Bytes> {
+        if let Some(batch) = self.unsent.take() {
+            return Some(self.next_part(batch));
+        }
         let epoch = self.watch.epoch();
         let mut frames = Vec::new();
-        match self.next_event().await? {
+        let event = self.next_event().await?;
+        // A change, or the end of the snapshot, can take an instance from the watcher.
+        if let Some(bases) = self.snapshot_bases.as_mut().filter(|_| !matches!(event, WatchEvent::Snapshot { .. })) {
+            *bases = Bases::default();
+        }
+        match event {
             WatchEvent::Snapshot { found, revision, moment } => {
-                let mut rendering = self.native.renderer.at(moment);
-                found
-                    .iter()
-                    .for_each(|present| frame::write_snapshot(&mut frames, &mut rendering, present, revision));
+                let with_base = |present: SnapshotItem| {
+                    let bases = self.snapshot_bases.as_mut();
+                    let base =
+                        bases.and_then(|bases| bases.of_present(&present.0.instance, present.1.as_ref(), None));
+                    (present, base)
+                };
+                let instances = found.into_iter().map(with_base).collect();
+                return Some(self.next_part(Box::new(SnapshotBatch { instances, revision, moment, sent: 0 })));
             }
             WatchEvent::Synced(revision) => frame::write_synced(&mut frames, epoch, revision),
             WatchEvent::Bookmark(revision) => {
@@ -174,6 +210,22 @@ impl Events {
             },
         }
         Some(frames.into())
+    }
+
+    /// As much of a batch as the node has memory for. The rest is written again later, so that a slow watcher holds
+    /// no text.
+    fn next_part(&mut self, mut batch: Box<SnapshotBatch>) -> Bytes {
+        let whole = batch.instances.iter().filter(|(_, base)| base.is_none());
+        let mut text = Vec::with_capacity(whole.map(|((view, _), _)| object_bytes(view)).sum());
+        let mut rendering = self.native.renderer.at(batch.moment);
+        for (present, base) in &batch.instances {
+            frame::write_snapshot(&mut text, &mut rendering, present, base.as_deref(), batch.revision);
+        }
+        let bytes = text.len();
+        let part = self.native.node.snapshot_part(&self.tenant, text, batch.sent);
+        batch.sent += part.len();
+        self.unsent = (batch.sent < bytes).then_some(batch);
+        part
     }
 
     /// New members go out with a bookmark, because between two events the feed may be writing to the connection.

@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
 use rollcall_api::Problem;
-use rollcall_node::{Answer, AnswerKey, Load, Node, ReadPoint, pause};
+use rollcall_node::{Answer, AnswerKey, Load, Node, ReadPoint, end_entry};
 use rollcall_registry::{Epoch, InstanceView, Revision};
 use rollcall_replica::Consistency;
 
@@ -33,7 +33,7 @@ async fn encode(found: Vec<InstanceView>, _: Revision) -> Option<Bytes> {
     let (mut text, mut left_out) = (vec![0; size_of::<u64>()], 0_u64);
     text.push(b'[');
     for view in found {
-        pause().await;
+        end_entry(&mut text).await;
         let Some(target) = Target::from_instance(&view.instance) else {
             left_out += 1;
             continue;
@@ -91,7 +91,8 @@ async fn targets(
     let freshness = node.wait_for(&by, Consistency::default()).await?;
     let epoch = node.read(&by, |view| view.epoch());
     let key = AnswerKey::new(&"prometheus/targets");
-    let answer = node.answer(&by, search, key, INSTANCES_MAX, |_| true, encode).await.ok_or_else(answer_too_large)?;
+    let answer =
+        node.answer(&by, search, key, INSTANCES_MAX, |_| true, encode).await?.ok_or_else(answer_too_large)?;
     // Another node may have encoded the same list at a later revision, so several tags are right.
     let known = headers.get_all(header::IF_NONE_MATCH).iter().find(|known| {
         tagged_revision(known, epoch).is_some_and(|known| (answer.encoded_at..=answer.revision).contains(&known))

@@ -236,7 +236,7 @@ impl Card {
             name: ServiceName::parse(name).expect("a checked card has a valid name"),
             kind: Kind::Agent,
             protocol,
-            visibility: Visibility::Public,
+            visibility: Visibility::DEFAULT,
             weight: 1,
             ttl_ms,
             reap_after_ms: 0,

@@ -15,7 +15,7 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use rollcall_api::Problem;
-use rollcall_node::{AnswerKey, Error, Load, NewRegistration, Node, Report, pause};
+use rollcall_node::{AnswerKey, Error, Load, NewRegistration, Node, Report};
 use rollcall_registry::{Condition, Filter, Instance, InstanceView, LeaseId, Refusal, Revision, Sort};
 use serde::Serialize;
 use serde_json::json;
@@ -31,6 +31,7 @@ use crate::http::{
     body_missing, json as answer, json_text, read_text_body, routes, set_revision_header, with, with_read_headers,
 };
 use crate::limits::{BODY_BYTES_MAX, CARD_BYTES_MAX, CARDS_BYTES_MAX, CARDS_MAX, STATUS_AGENTS_MAX};
+use crate::render::write_list;
 use crate::settings::settings;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-protolink-request-id");
@@ -222,7 +223,7 @@ async fn discover(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Resu
             let search = by.search(query.filter.clone()).federated(query.is_federated);
             let (key, fits) =
                 (AnswerKey::new(&("protolink/cards", uri.query())), |one: &Instance| query.matches(one));
-            let answer = node.answer(&by, search, key, CARDS_MAX, fits, |found, _| write_cards(found)).await;
+            let answer = node.answer(&by, search, key, CARDS_MAX, fits, |found, _| write_cards(found)).await?;
             answer.map(|answer| (answer.body, answer.revision)).ok_or_else(answer_too_large)?
         }
         None => (Bytes::from_static(b"[]"), node.read(&by, |view| view.revision())),
@@ -243,19 +244,8 @@ fn answer_too_large() -> Failure {
 async fn write_cards(mut found: Vec<InstanceView>) -> Option<Bytes> {
     // Agents of other clusters have no lease here, and come last.
     found.sort_by_cached_key(|view| (view.instance.lease == LeaseId(0), view.instance.lease));
-    let mut text = vec![b'['];
-    for (n, view) in found.iter().enumerate() {
-        if n > 0 {
-            text.push(b',');
-        }
-        CardView::new(&view.instance).write(&mut text);
-        if text.len() > CARDS_BYTES_MAX {
-            return None;
-        }
-        pause().await;
-    }
-    text.push(b']');
-    Some(text.into())
+    let text = write_list("", &found, CARDS_BYTES_MAX, |view, text| CardView::new(&view.instance).write(text)).await;
+    text.map(Bytes::from)
 }
 
 /// Show the registered agents as a page
@@ -273,7 +263,7 @@ async fn status_page(State(node): State<Node>, by: RequestCaller) -> Result<Resp
     let freshness = node.wait_for_latest_or_local(&by).await?;
     let search = by.search(Filter::default()).sorted(Sort::Lease).page(None, STATUS_AGENTS_MAX);
     let agents = node.read(&by, |view| view.page(&search, None)).expect("the current revision is available").page;
-    let page = status::page(by.tenant(), &agents).await;
+    let page = node.build(&by, || status::page(by.tenant(), &agents)).await?;
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8")),
         // The page needs nothing more, and agents choose the texts on it.

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use rollcall_node::pause;
+use rollcall_node::{claim_room, pause};
 use rollcall_registry::registration::CapabilityView;
 use rollcall_registry::{InstanceView, Page, TenantId};
 
@@ -27,6 +27,8 @@ pub(super) async fn page(tenant: &TenantId, agents: &Page) -> String {
     );
     for view in &agents.found {
         row(view, &mut html).expect("writing to a string does not fail");
+        // A string doubles when it is full.
+        claim_room(2 * html.len()).await;
         pause().await;
     }
     html.push_str("</tbody></table>\n");

@@ -15,9 +15,10 @@ use serde_json::json;
 use super::fields::Faults;
 use super::params::QueryParams;
 use super::wire::AgentDefinition;
-use super::{PathParams, Soorma, SoormaCaller, list_body, read_body, translate, wire};
+use super::{PathParams, Soorma, read_body, translate, wire};
 use crate::http::{Failure, RequestCaller, json as answer, json_text, set_revision_header, with_read_headers};
 use crate::protocols::AVAILABLE;
+use crate::render::write_list;
 
 /// The most instances that one answer is made from. The contract has no pages.
 const MATCHES_MAX: usize = 100_000;
@@ -47,7 +48,7 @@ const SHARED_INSTANCES_MIN: usize = 1_000;
 )]
 pub(super) async fn register(
     State(soorma): State<Soorma>,
-    SoormaCaller(by): SoormaCaller,
+    by: RequestCaller,
     request: Request,
 ) -> Result<Response, Failure> {
     let agent = read_body(&by, request, wire::agent).await?;
@@ -76,7 +77,7 @@ pub(super) async fn register(
 )]
 pub(super) async fn heartbeat(
     State(node): State<Node>,
-    SoormaCaller(by): SoormaCaller,
+    by: RequestCaller,
     PathParams(id): PathParams<String>,
 ) -> Result<Response, Failure> {
     let unknown = || Failure::new(StatusCode::NOT_FOUND, "lease_not_found", format!("Agent '{id}' not found."));
@@ -104,7 +105,7 @@ pub(super) async fn heartbeat(
 )]
 pub(super) async fn deregister(
     State(node): State<Node>,
-    SoormaCaller(by): SoormaCaller,
+    by: RequestCaller,
     PathParams(id): PathParams<String>,
 ) -> Result<Response, Failure> {
     let unknown = || Failure::new(StatusCode::NOT_FOUND, "not_found", format!("Agent '{id}' not found"));
@@ -135,7 +136,7 @@ pub(super) async fn deregister(
 )]
 pub(super) async fn heartbeat_by_post(
     node: State<Node>,
-    caller: SoormaCaller,
+    caller: RequestCaller,
     id: PathParams<String>,
 ) -> Result<Response, Failure> {
     heartbeat(node, caller, id).await
@@ -153,7 +154,7 @@ pub(super) async fn heartbeat_by_post(
         (status = 503, description = "Not applied", body = Value),
     ),
 )]
-pub(super) async fn deregister_discover(node: State<Node>, caller: SoormaCaller) -> Result<Response, Failure> {
+pub(super) async fn deregister_discover(node: State<Node>, caller: RequestCaller) -> Result<Response, Failure> {
     deregister(node, caller, PathParams("discover".to_owned())).await
 }
 
@@ -184,11 +185,7 @@ pub(super) async fn deregister_discover(node: State<Node>, caller: SoormaCaller)
         (status = 503, description = "This node cannot answer now", body = Value),
     ),
 )]
-pub(super) async fn list(
-    State(node): State<Node>,
-    SoormaCaller(by): SoormaCaller,
-    uri: Uri,
-) -> Result<Response, Failure> {
+pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     let params = QueryParams::parse(&uri);
     let include = parse_include(&params)?;
     let query = match params.first_of(&[
@@ -225,11 +222,7 @@ pub(super) async fn list(
         (status = 503, description = "This node cannot answer now", body = Value),
     ),
 )]
-pub(super) async fn discover(
-    State(node): State<Node>,
-    SoormaCaller(by): SoormaCaller,
-    uri: Uri,
-) -> Result<Response, Failure> {
+pub(super) async fn discover(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     let params = QueryParams::parse(&uri);
     let include = parse_include(&params)?;
     let event = params.first_of(&[&["consumed_event", "consumedEvent"]]);
@@ -328,10 +321,10 @@ async fn find_agents(
     let found = if is_list && !include.federated && node.read(by, |view| view.instances()) >= SHARED_INSTANCES_MIN {
         let key = AnswerKey::new(&("soorma/agents", query)).with_age_max(SHARED_AGE_MAX);
         let make = |by: Caller| async move { encode(node, &by, query, include).await };
-        let answer = node.answer_with(by, query.filter(include.expired), key, make).await;
+        let answer = node.answer_with(by, query.filter(include.expired), key, make).await?;
         answer.map(|answer| (answer.body, answer.revision))
     } else {
-        encode(node, by, query, include).await
+        node.build(by, || encode(node, by, query, include)).await?
     };
     let (body, revision) = found.ok_or_else(answer_too_large)?;
     Ok(with_read_headers(ReadPoint { revision, ..shown }, json_text(StatusCode::OK, body)))
@@ -347,17 +340,13 @@ async fn encode(node: &Node, by: &Caller, query: &AgentQuery, include: Include) 
             node.find_by_name_parts(by, search, &query.name_parts(), MATCHES_MAX, matches).await?
         }
     };
-    let (mut texts, mut bytes) = (Vec::new(), 0);
-    for view in keep_latest(found).await {
-        let text = translate::agent_text(&view.instance);
-        bytes += text.len();
-        if bytes > ANSWER_BYTES_MAX {
-            return None;
-        }
-        texts.push(text);
-        pause().await;
-    }
-    Some((list_body("agents", &texts).await.into(), revision))
+    let agents = keep_latest(found).await;
+    let write = |view: &InstanceView, text: &mut Vec<u8>| {
+        text.extend_from_slice(translate::agent_text(&view.instance).as_bytes());
+    };
+    let mut text = write_list(r#"{"agents":"#, &agents, ANSWER_BYTES_MAX, write).await?;
+    text.extend_from_slice(format!(r#","count":{}}}"#, agents.len()).as_bytes());
+    Some((text.into(), revision))
 }
 
 fn answer_too_large() -> Failure {

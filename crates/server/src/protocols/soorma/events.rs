@@ -9,8 +9,9 @@ use serde_json::json;
 
 use super::params::QueryParams;
 use super::wire::EventDefinition;
-use super::{PathParams, SoormaCaller, list_body, read_body, translate, wire};
-use crate::http::{Failure, json as answer, json_text, with_read_headers};
+use super::{PathParams, read_body, translate, wire};
+use crate::http::{Failure, RequestCaller, json as answer, json_text, with_read_headers};
+use crate::render::list_object;
 
 /// Define an event, or replace its definition
 #[utoipa::path(
@@ -26,7 +27,7 @@ use crate::http::{Failure, json as answer, json_text, with_read_headers};
 )]
 pub(super) async fn define(
     State(node): State<Node>,
-    SoormaCaller(by): SoormaCaller,
+    by: RequestCaller,
     request: Request,
 ) -> Result<Response, Failure> {
     let event = read_body(&by, request, wire::event).await?;
@@ -52,11 +53,7 @@ pub(super) async fn define(
         (status = 503, description = "This node cannot answer now", body = Value),
     ),
 )]
-pub(super) async fn list(
-    State(node): State<Node>,
-    SoormaCaller(by): SoormaCaller,
-    uri: Uri,
-) -> Result<Response, Failure> {
+pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     let query = QueryParams::parse(&uri).first_of(&[&["event_name", "eventName"], &["topic"]]);
     let shown = node.wait_for_latest(&by).await?;
     let found: Vec<_> = node.read(&by, |view| match &query {
@@ -72,7 +69,9 @@ pub(super) async fn list(
         (DefinitionContent::Schema(_) | DefinitionContent::Compatibility { .. }, _) => None,
     });
     let events: Vec<_> = events.collect();
-    Ok(with_read_headers(shown, json_text(StatusCode::OK, list_body("events", &events).await)))
+    let rest = json!({ "count": events.len() });
+    let text = list_object(&node, &by, ("events", &events), |event, text| text.extend(event.bytes()), &rest).await?;
+    Ok(with_read_headers(shown, json_text(StatusCode::OK, text)))
 }
 
 /// Remove an event's definition
@@ -90,7 +89,7 @@ pub(super) async fn list(
 )]
 pub(super) async fn remove(
     State(node): State<Node>,
-    SoormaCaller(by): SoormaCaller,
+    by: RequestCaller,
     PathParams(name): PathParams<String>,
 ) -> Result<Response, Failure> {
     let unknown = || Failure::new(StatusCode::NOT_FOUND, "not_defined", format!("Event '{name}' not found"));

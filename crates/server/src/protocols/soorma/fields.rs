@@ -15,14 +15,18 @@ const FAULTS_MAX: usize = 100;
 /// The longest input that a fault repeats, as JSON.
 const INPUT_BYTES_MAX: usize = 1_024;
 
+/// The input, if it is short enough for a fault to repeat it.
+fn repeated(input: &Value) -> Option<&Value> {
+    serde_json::to_writer(&mut [0_u8; INPUT_BYTES_MAX][..], input).is_ok().then_some(input)
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Faults(Vec<Value>);
 
 impl Faults {
     pub(super) fn push(&mut self, kind: &str, location: &[Value], message: &str, input: &Value) {
         if self.0.len() < FAULTS_MAX {
-            let input = Some(input).filter(|input| input.to_string().len() <= INPUT_BYTES_MAX);
-            self.0.push(json!({ "type": kind, "loc": location, "msg": message, "input": input }));
+            self.0.push(json!({ "type": kind, "loc": location, "msg": message, "input": repeated(input) }));
         }
     }
 
@@ -42,13 +46,16 @@ impl Faults {
 pub(super) struct Fields<'f> {
     location: Vec<Value>,
     value: Value,
+    /// The whole object, which the fault of a missing member repeats. Null if it is too long for that.
+    input: Value,
     faults: &'f mut Faults,
 }
 
 impl<'f> Fields<'f> {
     pub(super) fn open(location: Vec<Value>, value: Value, faults: &'f mut Faults) -> Option<Self> {
         if value.is_object() {
-            return Some(Self { location, value, faults });
+            let input = repeated(&value).cloned().unwrap_or_default();
+            return Some(Self { location, value, input, faults });
         }
         let message = "Input should be a valid dictionary or object to extract fields from";
         faults.push("model_attributes_type", &location, message, &value);
@@ -65,9 +72,10 @@ impl<'f> Fields<'f> {
         self.value.get(member).is_some()
     }
 
-    /// Finds a member by either name. Returns a copy, because the fault of a missing member repeats the whole object.
-    fn get(&self, member: &str) -> Option<Value> {
-        self.value.get(member).or_else(|| self.value.get(snake_case(member))).cloned()
+    /// Takes a member by either name.
+    fn get(&mut self, member: &str) -> Option<Value> {
+        let name = if self.has(member) { member.to_owned() } else { snake_case(member) };
+        self.value.get_mut(name).map(Value::take)
     }
 
     /// Returns a member that must exist. It can be null.
@@ -75,7 +83,7 @@ impl<'f> Fields<'f> {
         let value = self.get(member);
         if value.is_none() {
             let location = self.location(member);
-            self.faults.push("missing", &location, "Field required", &self.value);
+            self.faults.push("missing", &location, "Field required", &self.input);
         }
         value
     }

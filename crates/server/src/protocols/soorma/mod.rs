@@ -21,9 +21,9 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{FromRef, FromRequestParts, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Request, StatusCode};
+use axum::http::{Request, StatusCode};
 use axum::response::Response;
-use rollcall_node::{Load, Node, pause};
+use rollcall_node::{Load, Node};
 use serde_json::{Value, json};
 
 use super::{CommonSettings, ProtocolContext, SettingRules};
@@ -33,7 +33,7 @@ use crate::http::{
 };
 use crate::limits::BODY_BYTES_MAX;
 use crate::registration::{REAP_AFTER_MS_MAX, RegistrationLimits};
-use crate::settings::{self, settings};
+use crate::settings::settings;
 use fields::Faults;
 use schema::Validators;
 
@@ -47,20 +47,6 @@ settings! {
         soorma_ttl_ms: u32, "MS" (TTL_MS);
         /// How long a heartbeat can still revive such an agent after its TTL.
         soorma_reap_after_ms: u32 = 60_000, "MS" in 0..=REAP_AFTER_MS_MAX;
-        /// Web pages of these origins may use the Soorma protocol, and may write by the other protocols too.
-        allowed_origins: Vec<Origin> = "http://localhost:3000,http://localhost:8000", "ORIGIN,…";
-    }
-}
-
-/// The origin of a web page, as browsers name it: `SCHEME://HOST[:PORT]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Origin(HeaderValue);
-
-impl settings::Value for Origin {
-    fn parse(text: &str) -> Result<Self, String> {
-        let is_one = text.split_once("://").is_some_and(|(_, host)| !host.is_empty() && !host.contains('/'));
-        let origin = HeaderValue::from_bytes(text.as_bytes()).ok().filter(|_| is_one).map(Self);
-        origin.ok_or_else(|| format!("`{}` must be SCHEME://HOST[:PORT]", text.escape_debug()))
     }
 }
 
@@ -128,7 +114,6 @@ pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Pr
             Endpoint(Access::DEFINE, Write, routes!(schemas::set_compatibility)),
             Endpoint(Access::Probe, Read, routes!(health)),
         ],
-        origins: config.allowed_origins.iter().map(|Origin(origin)| origin.clone()).collect(),
         refuse: |failure| Some(error_body(failure)),
         tags: &[("soorma", "The registry protocol of Soorma: PROTOCOLS.md")],
         error_form: ErrorForm::Json,
@@ -151,7 +136,7 @@ fn error_body(failure: &Failure) -> ErrorBody {
 }
 
 /// Describes the service. The web console has the same path.
-pub(crate) async fn root(SoormaCaller(_): SoormaCaller) -> Response {
+pub(crate) async fn root(_: RequestCaller) -> Response {
     let version = env!("CARGO_PKG_VERSION");
     answer(StatusCode::OK, &json!({ "service": "registry-service", "version": version, "status": "operational" }))
 }
@@ -169,24 +154,6 @@ async fn health(State(node): State<Node>) -> Response {
     let (status, word) =
         if is_ready { (StatusCode::OK, "healthy") } else { (StatusCode::SERVICE_UNAVAILABLE, "unhealthy") };
     answer(status, &json!({ "status": word }))
-}
-
-/// The client that sent a request. If the node checks tokens, the token names the tenant, otherwise a header does.
-pub(crate) struct SoormaCaller(RequestCaller);
-
-impl<S: Send + Sync> FromRequestParts<S> for SoormaCaller
-where
-    Node: FromRef<S>,
-{
-    type Rejection = Failure;
-
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
-        let node = Node::from_ref(state);
-        match node.identify_by_jwt(&parts.headers).await? {
-            Some(identity) => RequestCaller::new(identity, parts, &node).map(Self),
-            None => RequestCaller::from_request_parts(parts, state).await.map(Self),
-        }
-    }
 }
 
 /// The parameters of a path. If they cannot be decoded, the path names nothing, and the client gets 404.
@@ -223,22 +190,4 @@ async fn read_body<T>(
         }
         Err(failure) => Err(failure),
     }
-}
-
-/// Writes `{"NAME":[…],"count":n}`. The objects are JSON text already.
-async fn list_body(name: &str, objects: &[impl AsRef<str>]) -> Vec<u8> {
-    let bytes: usize = objects.iter().map(|object| object.as_ref().len() + 1).sum();
-    let mut text = String::with_capacity(bytes + name.len() + 32);
-    text.push_str("{\"");
-    text.push_str(name);
-    text.push_str("\":[");
-    for (n, object) in objects.iter().enumerate() {
-        text.push_str(if n > 0 { "," } else { "" });
-        text.push_str(object.as_ref());
-        pause().await;
-    }
-    text.push_str("],\"count\":");
-    text.push_str(&objects.len().to_string());
-    text.push('}');
-    text.into_bytes()
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use rollcall_node::{Error, Node, ReadPoint, pause};
+use rollcall_node::{Error, Node, ReadPoint};
 use rollcall_registry::{
     Compared, Compatibility, Definition, DefinitionChange, DefinitionContent, DefinitionKey, DefinitionName,
     DefinitionRefusal, Refusal, SchemaDefinition,
@@ -17,8 +17,9 @@ use super::fields::Faults;
 use super::params::QueryParams;
 use super::schema::{Incompatibility, SchemaError, Validators};
 use super::wire::{PayloadSchema, Validation};
-use super::{PathParams, Soorma, SoormaCaller, list_body, read_body, translate, wire};
+use super::{PathParams, Soorma, read_body, translate, wire};
 use crate::http::{Failure, RequestCaller, json as answer, json_text, set_read_headers, with_read_headers};
+use crate::render::list_object;
 
 /// How often a new version is compared again because another version was defined meanwhile.
 const COMPARISONS_MAX: usize = 8;
@@ -44,7 +45,7 @@ fn not_found(what: &str) -> Failure {
 )]
 pub(super) async fn define(
     State(Soorma { node, validators, .. }): State<Soorma>,
-    SoormaCaller(by): SoormaCaller,
+    by: RequestCaller,
     request: Request,
 ) -> Result<Response, Failure> {
     let schema = translate::schema(read_body(&by, request, wire::schema).await?);
@@ -138,11 +139,7 @@ fn schema_of(definition: &Definition) -> Option<&SchemaDefinition> {
         (status = 503, description = "This node cannot answer now", body = Value),
     ),
 )]
-pub(super) async fn list(
-    State(node): State<Node>,
-    SoormaCaller(by): SoormaCaller,
-    uri: Uri,
-) -> Result<Response, Failure> {
+pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     let owner = QueryParams::parse(&uri).first_of(&[&["owner_agent_id", "ownerAgentId"]]).map(|(_, owner)| owner);
     let shown = node.wait_for_latest(&by).await?;
     let mut found: Vec<_> = node.read(&by, |view| view.schemas().cloned().collect());
@@ -154,12 +151,11 @@ pub(super) async fn list(
     found.sort_by_cached_key(|definition| {
         (schema_of(definition).map(|schema| schema.name.clone()), definition.edition)
     });
-    let mut texts = Vec::with_capacity(found.len());
-    for definition in &found {
-        texts.push(translate::schema_text(definition));
-        pause().await;
-    }
-    Ok(with_read_headers(shown, json_text(StatusCode::OK, list_body("schemas", &texts).await)))
+    let write = |definition: &Arc<Definition>, text: &mut Vec<u8>| {
+        text.extend_from_slice(translate::schema_text(definition).as_bytes());
+    };
+    let text = list_object(&node, &by, ("schemas", &found), write, &json!({ "count": found.len() })).await?;
+    Ok(with_read_headers(shown, json_text(StatusCode::OK, text)))
 }
 
 /// Finds a version of a schema, or its latest version. `name` and `version` are as in the path.
@@ -206,7 +202,7 @@ async fn schema_response(
 )]
 pub(super) async fn latest(
     State(node): State<Node>,
-    SoormaCaller(by): SoormaCaller,
+    by: RequestCaller,
     PathParams(name): PathParams<String>,
 ) -> Result<Response, Failure> {
     schema_response(&node, &by, &name, None).await
@@ -225,7 +221,7 @@ pub(super) async fn latest(
 )]
 pub(super) async fn version(
     State(node): State<Node>,
-    SoormaCaller(by): SoormaCaller,
+    by: RequestCaller,
     PathParams((name, version)): PathParams<(String, String)>,
 ) -> Result<Response, Failure> {
     schema_response(&node, &by, &name, Some(&version)).await
@@ -246,7 +242,7 @@ pub(super) async fn version(
 )]
 pub(super) async fn remove(
     State(node): State<Node>,
-    SoormaCaller(by): SoormaCaller,
+    by: RequestCaller,
     PathParams((name, version)): PathParams<(String, String)>,
 ) -> Result<Response, Failure> {
     let unknown = || not_found(&format!("{name}@{version}"));
@@ -275,7 +271,7 @@ pub(super) async fn remove(
 )]
 pub(super) async fn validate(
     State(soorma): State<Soorma>,
-    SoormaCaller(by): SoormaCaller,
+    by: RequestCaller,
     PathParams(name): PathParams<String>,
     request: Request,
 ) -> Result<Response, Failure> {
@@ -327,7 +323,7 @@ fn compatibility_response(name: &DefinitionName, mode: Compatibility) -> Respons
 )]
 pub(super) async fn compatibility(
     State(node): State<Node>,
-    SoormaCaller(by): SoormaCaller,
+    by: RequestCaller,
     PathParams(name): PathParams<String>,
 ) -> Result<Response, Failure> {
     let name = parse_schema_name(&name)?;
@@ -354,7 +350,7 @@ pub(super) async fn compatibility(
 )]
 pub(super) async fn set_compatibility(
     State(node): State<Node>,
-    SoormaCaller(by): SoormaCaller,
+    by: RequestCaller,
     PathParams(name): PathParams<String>,
     request: Request,
 ) -> Result<Response, Failure> {

@@ -6,7 +6,7 @@ use rollcall_node::rfc3339;
 use rollcall_registry::registration::{Capability, CapabilityView, Extras, JsonText};
 use rollcall_registry::{
     Definition, DefinitionContent, Instance, InstanceId, Kind, Metadata, MetadataValue, Registration,
-    RegistrationView, ServiceName, Visibility,
+    RegistrationView, ServiceName,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -41,8 +41,6 @@ pub(super) fn registration(mut agent: AgentDefinition, soorma: &Soorma) -> Regis
     let id = InstanceId::parse(&agent.agent_id).expect("a parsed request has a valid id");
     Registration {
         kind: Kind::Agent,
-        // Only the agent's own tenant can see it.
-        visibility: Visibility::Internal,
         reap_after_ms: soorma.reap_after_ms,
         version: version.map(Into::into),
         capabilities: capabilities.map(capability_in).collect(),

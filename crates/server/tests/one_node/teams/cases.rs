@@ -27,9 +27,8 @@ pub(super) const CASES: &[(&str, Option<&str>, Run)] = &[
 async fn no_scope(trial: &Trial<'_>) {
     trial.register(&trial.team("payments").await, &trial.instance("payments", 1), Accepted).await;
     let expected = Expected::refused_if(trial.is_strict);
-    for (token, number) in [(trial.token(json!({})).await, 2), (trial.jwt(), 3)] {
-        trial.register(&token, &trial.instance("payments", number), expected).await;
-    }
+    trial.register(&trial.token(json!({"services": ["*"]})).await, &trial.instance("payments", 2), Accepted).await;
+    trial.register(&trial.jwt(), &trial.instance("payments", 3), expected).await;
     let signed = signed(&Instance { owner: Some("new"), ..trial.instance("payments", 4) });
     trial.ask(&trial.jwt(), NATIVE.register.route, "", signed, expected).await;
     trial.register(&trial.token(json!({"role": "operator"})).await, &trial.instance("payments", 5), Accepted).await;
@@ -144,7 +143,7 @@ async fn owner_keys(trial: &Trial<'_>) {
 async fn definitions(trial: &Trial<'_>) {
     const COMPATIBILITY: &str = "PUT /v1/schemas/{id}/compatibility";
     let (payments, cart) = (trial.team("payments").await, trial.team("cart").await);
-    let (operator, unscoped) = (trial.token(json!({"role": "operator"})).await, trial.token(json!({})).await);
+    let (operator, unscoped) = (trial.token(json!({"role": "operator"})).await, trial.jwt());
     let event = |name: &str, text: &str| {
         json!({"event": {"eventName": name,
             "topic": "action-requests", "description": text}})

@@ -44,9 +44,8 @@ async fn each_protocol_that_writes_keeps_teams_apart() {
             for (mode, is_strict) in [("open", false), ("strict", true)] {
                 let tenant = format!("{row}-{}-{case}-{mode}", writer.protocol);
                 let trial = Trial { node, admin, port, writer, tenant, is_strict, results };
-                if is_strict {
-                    trial.ask(admin, "PUT /api/access", "", json!({"mode": mode}), Expected::Accepted).await;
-                }
+                let tenant = json!({"name": trial.tenant, "mode": mode});
+                trial.ask(admin, "POST /api/tenants", "", tenant, Expected::Accepted).await;
                 run(&trial).await;
             }
         }

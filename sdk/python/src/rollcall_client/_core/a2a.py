@@ -8,6 +8,7 @@ from urllib.parse import unquote, unquote_plus
 
 from ..service import Service
 from .json_texts import TEXT_BYTES_MAX, JsonTexts
+from .outline import outline
 from .recent import Recent
 from .urls import Url, base_url
 from .wire import Outgoing, as_object, json_object
@@ -51,7 +52,7 @@ class A2aMemory:
         """For each task and context, the id of its instance by the agent's name, with the latest last. A program may
         pass one agent's context on to another."""
         self.interfaces: Recent[Service] = Recent()
-        """The instance whose card has named a URL, by the prefix of that URL."""
+        """The outline of the instance whose card has named a URL, by the prefix of that URL."""
 
 
 class A2aRequest:
@@ -145,7 +146,7 @@ class A2aRequest:
             ports = {_port(other) for other in urls if _host_name(other) == _host_name(url)}
             is_beside = _port(url) != _port(base) and _port(base) in ports
             if url.host == base.host or (_is_local(url) and not is_beside):
-                self._memory.interfaces.put(url.prefix, service)
+                self._memory.interfaces.put(url.prefix, outline(service))
 
     def _named_ids(self) -> Iterator[str]:
         if self._task_in_path:

@@ -28,6 +28,9 @@ ERRORS: Mapping[int, type[RefusedError]] = {
     429: errors.LimitError,
 }
 
+HEAD_TOO_LARGE = "the request's URL and headers are too long: a node takes 64 KiB, and a proxy may take less"
+"""A node refuses these before it has read the request, so its answer has no problem document."""
+
 RETRY_AFTER_MAX = 60.0
 """The SDK waits no longer than this, even if a node asks for more."""
 
@@ -53,7 +56,7 @@ def parse(response: httpx2.Response, *members: str) -> Any:
 def _json(response: httpx2.Response) -> Any:
     try:
         return json.loads(response.content)
-    except ValueError as error:
+    except (ValueError, RecursionError) as error:
         raise foreign_error(response) from error
 
 
@@ -64,7 +67,7 @@ def is_foreign(request: Request, response: httpx2.Response) -> bool:
         return False
     if not response.is_success:
         # With these, a proxy says what a node would: the request is too large, or it should be repeated.
-        return response.status_code not in (413, 502, 503, 504) and not Refusal.read(response).problem
+        return response.status_code not in (413, 414, 431, 502, 503, 504) and not Refusal.read(response).problem
     media_type: str = response.headers.get("content-type", "")
     if request.members is None:
         return not media_type.startswith("text/event-stream") if request.is_stream else "html" in media_type
@@ -95,7 +98,7 @@ class Refusal:
         """Reads the problem in an answer. Only nodes send one."""
         try:
             problem: Any = json.loads(response.content)
-        except ValueError:
+        except ValueError, RecursionError:
             problem = None
         return cls(response.status_code, problem if _is_from_node(problem) else {})
 
@@ -126,6 +129,8 @@ class Refusal:
 
     def error(self) -> RefusedError:
         """The error for the program."""
+        if self.status in (414, 431):
+            return errors.InvalidRequestError(self.status, "uri_too_long", HEAD_TOO_LARGE)
         kind = ERRORS.get(self.status) or (errors.InvalidRequestError if self.status < 500 else RefusedError)
         if self.code == "nobody_fits":
             kind = errors.NobodyFitsError

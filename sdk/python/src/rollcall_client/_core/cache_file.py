@@ -15,6 +15,8 @@ from typing import Any
 
 from ..service import Service
 from ..settings import Settings, StrPath
+from .known import SharingKnown
+from .limits import CACHE_FILE_BYTES_MAX, PEM_BYTES_MAX, read_file, too_large
 
 log = logging.getLogger("rollcall_client")
 
@@ -53,7 +55,7 @@ class CacheFile:
         if settings.client_cert is not None:
             # The client has reported a missing certificate already, if it needs one.
             with suppress(OSError):
-                self._certificate = settings.client_cert.read_bytes().hex()
+                self._certificate = read_file(settings.client_cert, PEM_BYTES_MAX).hex()
         source = _token_source(settings)
         self._source = source and _digest([source, self._certificate])
         self._has_warned = False
@@ -99,7 +101,7 @@ class CacheFile:
 
     def _content(self) -> Any:
         self._check_kind()
-        content = json.loads(self.path.read_bytes())
+        content = json.loads(read_file(self.path, CACHE_FILE_BYTES_MAX))
         if content.pop("checksum", None) != _digest(content) or content["format"] != FORMAT:
             raise ValueError("wrong checksum or format")
         return content
@@ -111,7 +113,8 @@ class CacheFile:
         age = time.time() - content["current_at"]
         current_at = time.monotonic() - max(age, 0) if age > -CLOCK_STEP_MAX else -math.inf
         result = content["result"] and Service.from_raw(content["result"])
-        return State([Service.from_raw(raw) for raw in content["services"]], result, current_at)
+        known = SharingKnown()
+        return State([known.put({"service": raw}) for raw in content["services"]], result, current_at)
 
     def _difference(self, content: Any, token: str | None) -> str | None:
         if content["selection"] != self._selection:
@@ -132,6 +135,8 @@ class CacheFile:
             raise OSError("it is no regular file")
 
     def _replace(self, content: bytes) -> None:
+        if len(content) > CACHE_FILE_BYTES_MAX:
+            raise OSError(too_large("the directory", CACHE_FILE_BYTES_MAX))
         self._check_kind()
         self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         descriptor, name = tempfile.mkstemp(dir=self.path.parent, prefix=f".{self.path.name}.")

@@ -79,7 +79,7 @@ class CachedMirror(Mirror):
     async def open_from(self, state: State, error: RollcallError | None) -> None:
         """Offers a saved state until a node has a newer one. Forgets what a stale node has delivered."""
         await discard([self._task] if self._task else [])
-        self._task, self._feed, self._is_unsaved = None, Feed(self._nodes, self._filters), False
+        self._task, self._feed, self._is_unsaved = None, Feed(self._nodes, self._filters, is_short=True), False
         self._replace(state.services)
         error = error or UnavailableError("the nodes that answer have an older state than the cache file")
         self._feed.current_at, self.error = state.current_at, error

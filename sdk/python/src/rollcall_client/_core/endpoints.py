@@ -99,7 +99,7 @@ class Endpoints:
 
     def __init__(self, settings: Settings) -> None:
         self._is_fixed = settings.fixed_endpoints
-        self._is_secure = any(url.lower().startswith("https:") for url in settings.endpoints)
+        self._member_scheme = settings.member_scheme
         self._tenant = settings.tenant
         self.given = [Endpoint(url) for url in self._shuffled(settings.endpoints)]
         self._learned: list[Endpoint] = []
@@ -225,7 +225,7 @@ class Endpoints:
         named: dict[str, Endpoint] = {}
         for address in addresses:
             with suppress(ValueError):
-                url = parse_endpoint(address, self._is_secure)
+                url = parse_endpoint(self._member_scheme.url_of(address), self._member_scheme)
                 named[url] = Endpoint(url, members.cluster)
         learned = [each for each in self._learned if each.url in named]
         for url in named.keys() - {each.url for each in learned}:

@@ -14,9 +14,11 @@ from typing import Any, NoReturn, Protocol
 import httpx2
 
 from ..arguments import Params
-from ..errors import HistoryGoneError, RollcallError, UnavailableError
-from ..service import Change, Service
+from ..errors import HistoryGoneError, RefusedError, RollcallError, UnavailableError
+from ..service import GONE, Change, Service
 from . import answers, fork
+from .known import Known, SharingKnown
+from .limits import EVENT_BYTES_MAX, too_large
 from .nodes import Nodes
 from .request import Request
 from .staleness import Answer, Position, age, is_same_cluster, stale_since
@@ -30,9 +32,6 @@ SILENCE_MAX = 10.0
 
 TICK = 1.0
 """How often a feed counts silence, and at a stale node looks whether the probes have found a better one."""
-
-EVENT_BYTES_MAX = 4 << 20
-"""The largest event that a node sends: a registration and its metadata, with every character escaped."""
 
 PAUSE_MIN = 0.05
 PAUSE_MAX = 5.0
@@ -56,13 +55,15 @@ class _LostError(Exception):
 class Feed:
     """Remembers what it has delivered, so that it can continue at any node, and in a forked child."""
 
-    def __init__(self, nodes: Nodes, filters: Params, after: str | None = None) -> None:
+    def __init__(self, nodes: Nodes, filters: Params, after: str | None = None, *, is_short: bool = False) -> None:
+        """`is_short` is for a directory. It asks for short events, so an instance that is gone may arrive in part."""
         self._nodes = nodes
+        self._is_short = is_short
         self._filters = filters
         self._point = after
         """The point after the last delivered change. None until a snapshot is complete."""
-        self._known: dict[str, Service] | None = None
-        """The delivered instances. None before the first snapshot, and if the program began after a point."""
+        self._known = SharingKnown() if is_short else Known()
+        """The delivered instances. It stays empty if the program began after a point."""
         self._began_after_point = after is not None
         self._endpoint = nodes.endpoints.given[0]
         """That of the last connection."""
@@ -148,12 +149,11 @@ class Feed:
             # This saves reading a snapshot that its last event would rule out.
             self._check_not_behind(stream.position)
         events = aiter(httpx2.EventSource(stream.response, max_event_size=EVENT_BYTES_MAX))
-        snapshot: dict[str, Service] = {}
+        snapshot = self._known.successor()
         resumed, has_delivered = self._point, False
-        while (event := await _next(events)) is not None:
+        while (event := await self._next(events)) is not None:
             if event.event == "snapshot":
-                service = Service.from_raw(event_data(event)["service"])
-                snapshot[service.id] = service
+                snapshot.put(event_data(event))
             elif event.event in ("synced", "change", "bookmark"):
                 self._check_epoch(event.id)
                 if not _is_repeated(event, resumed):
@@ -170,7 +170,18 @@ class Feed:
         if not has_delivered:
             raise _LostError("the node ended it")
 
-    async def _deliver(self, event: httpx2.ServerSentEvent, snapshot: dict[str, Service], receiver: Receiver) -> None:
+    async def _next(self, events: AsyncIterator[httpx2.ServerSentEvent]) -> httpx2.ServerSentEvent | None:
+        try:
+            return await anext(events, None)
+        except httpx2.SSEError as error:
+            # The media type is checked already, so only the size is left. A new stream would bring the same event.
+            self._nodes.avoid(self._endpoint)
+            detail = too_large(f"an event from {self._endpoint}", EVENT_BYTES_MAX)
+            raise RefusedError(200, answers.NOT_FROM_NODE, detail) from error
+        except httpx2.TransportError as error:
+            raise _LostError(first_cause(error)) from error
+
+    async def _deliver(self, event: httpx2.ServerSentEvent, snapshot: Known, receiver: Receiver) -> None:
         position = _position(event.id)
         self._check_not_behind(position)
         if event.event == "bookmark":
@@ -230,6 +241,8 @@ class Feed:
 
     def _request(self) -> Request:
         headers = {"Accept": "text/event-stream"}
+        if self._is_short:
+            headers["Rollcall-Events"] = "short"
         if self._point is not None:
             headers["Last-Event-ID"] = self._point
         return Request(
@@ -244,30 +257,28 @@ class Feed:
             resumes_in=self._point and self._cluster,
         )
 
-    def _changes(self, event: httpx2.ServerSentEvent, snapshot: dict[str, Service]) -> list[Change]:
+    def _changes(self, event: httpx2.ServerSentEvent, snapshot: Known) -> list[Change]:
         """Returns what an event changes, and remembers it."""
         if event.event == "synced":
-            changes = list(_differences(self._known, snapshot))
+            known = None if self._reached is None else self._known.services
+            changes = list(_differences(known, snapshot.services))
             self._known = snapshot
             # A watch that continues before the last of these changes would miss some, so only the last has a point.
             return [*changes[:-1], *(replace(change, resume_point=event.id) for change in changes[-1:])]
         if event.event == "bookmark":
             return []
         data = event_data(event)
-        change = Change(data["update_type"], Service.from_raw(data["service"]), event.id)
-        if self._known is not None:
-            if change.is_gone:
-                self._known.pop(change.service.id, None)
-            else:
-                self._known[change.service.id] = change.service
-        return [change]
+        kind = data["update_type"]
+        if self._began_after_point:
+            return [Change(kind, Service.from_raw(data["service"]), event.id)]
+        return [Change(kind, self._known.remove(data) if kind in GONE else self._known.put(data), event.id)]
 
 
 def event_data(event: httpx2.ServerSentEvent) -> Any:
     """Parses the content of an event."""
     try:
         return json.loads(event.data)
-    except ValueError as error:
+    except (ValueError, RecursionError) as error:
         raise _LostError("an event is not JSON") from error
 
 
@@ -283,13 +294,6 @@ def _is_repeated(event: httpx2.ServerSentEvent, resumed: str | None) -> bool:
     if resumed is None or event.event == "synced":
         return False
     return _position(event.id) < _position(resumed) or (event.event, event.id) == ("change", resumed)
-
-
-async def _next(events: AsyncIterator[httpx2.ServerSentEvent]) -> httpx2.ServerSentEvent | None:
-    try:
-        return await anext(events, None)
-    except httpx2.TransportError as error:
-        raise _LostError(first_cause(error)) from error
 
 
 def _differences(known: Mapping[str, Service] | None, present: Mapping[str, Service]) -> Iterator[Change]:

@@ -18,7 +18,9 @@ from ..service import Service
 from . import fork
 from .attempts import Attempts
 from .failures import is_unreached
+from .limits import TooLargeError
 from .mcp_questions import QuestionMarker, translate_answer
+from .outline import outline
 from .recent import Recent
 from .urls import Url
 from .wire import POLL_PAUSE, Outgoing, Response, Wire, as_object, is_event_stream, json_object
@@ -60,6 +62,7 @@ class Place(NamedTuple):
     """Where a session is, and its id there. The id is empty if it was renewed at a server without sessions."""
 
     service: Service
+    """Only its outline."""
     id: str
     renewals: int = 0
 
@@ -91,7 +94,7 @@ class McpMemory:
         self.resumable: Recent[tuple[object, Place]] = Recent()
         """By a session and an event in the stream of a call: the id of that call, and where it runs."""
         self.streams: Recent[tuple[Service, Url | None]] = Recent()
-        """The sessions of the transport `sse`, by the URL for their messages: the instance, and the real URL."""
+        """The sessions of the transport `sse`, by the URL for their messages: the outline, and the real URL."""
 
 
 OpenCalls = WeakValueDictionary[tuple[str, str], Attempts]
@@ -174,11 +177,11 @@ class McpRequest:
         issued = response.headers.get(SESSION, "")
         is_success = response.status_code < 300
         if self.request.is_own:
-            self._place = self._place or (Place(service, issued) if is_success else None)
+            self._place = self._place or (Place(outline(service), issued) if is_success else None)
         elif self._place is not None and issued and (issued == self._place.id or not is_success):
             response.headers[SESSION] = self._session_id
         elif is_success and issued:
-            response.headers[SESSION] = self._keep_session(Place(service, issued))
+            response.headers[SESSION] = self._keep_session(Place(outline(service), issued))
         if is_success and self.request.method == "DELETE":
             self._memory.sessions.forget(response.headers.get(SESSION, self._session_id))
         if is_success and is_event_stream(response):
@@ -197,7 +200,8 @@ class McpRequest:
     def first_event(self, events: str, data: str, service: Service, target: Url) -> None:
         """With the transport `sse`, the URL in this event is all that identifies a session."""
         if re.search(r"^event: ?endpoint$", events, re.MULTILINE):
-            self._memory.streams.put(str(Url.parse(data, self.request.url)), (service, Url.parse(data, target)))
+            known_url = str(Url.parse(data, self.request.url))
+            self._memory.streams.put(known_url, (outline(service), Url.parse(data, target)))
 
     def received(self, chunk: bytes) -> bytes:
         """Notes whether the stream of a call has its outcome, or an id by which the client can ask for the rest.
@@ -245,7 +249,7 @@ class McpRequest:
             if self._session and self._session.initialize and self.request.method == "DELETE" and is_unreached(error):
                 self._memory.sessions.forget(self._session_id)
                 return wire.response(204, b"")
-            if self._is_message and isinstance(error, wire.fatal_errors):
+            if self._is_message and isinstance(error, (TooLargeError, *wire.fatal_errors)):
                 return self._failure(wire, _describe(error))
             raise
         return self._without_fatal_status(response, body, wire)
@@ -253,6 +257,7 @@ class McpRequest:
     async def _resume(self, place: Place, send: Send, wire: Wire) -> Any:
         """Asks for the rest of a call's stream. A client whose attempts fail would leave the call to its timeout."""
         reason = "its session is gone"
+        fatal_errors: tuple[type[Exception], ...] = (TooLargeError, *wire.fatal_errors)
         try:
             if place is self._place:
                 response = await send(self)
@@ -260,7 +265,7 @@ class McpRequest:
                     return response
                 await wire.read(response)
                 reason = f"the instance answered with the status {response.status_code}"
-        except wire.fatal_errors as error:
+        except fatal_errors as error:
             reason = _describe(error)
         return wire.response(200, self._error_event(f"the call cannot be resumed: {reason}"), "text/event-stream")
 
@@ -380,5 +385,5 @@ class McpRequest:
 
 def _describe(error: Exception) -> str:
     """Other errors than those of connecting can quote a header, and a server may pass this text to its own caller."""
-    detail = f": {error}" if is_unreached(error) else ""
+    detail = f": {error}" if is_unreached(error) or isinstance(error, TooLargeError) else ""
     return f"the request failed with {type(error).__name__}{detail}"

@@ -8,9 +8,9 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from .event_splitter import EventSplitter
 from .wire import as_object, json_object
 
-_END_OF_EVENT = re.compile(rb"\r?\n\r?\n")
 _DATA = re.compile(rb"^data: ?(.*?)\r?$\n?", re.MULTILINE)
 
 
@@ -32,19 +32,11 @@ class QuestionMarker:
 
     def __init__(self, renewals: int) -> None:
         self._prefix = _prefix(renewals)
-        self._held = bytearray()
+        self._splitter = EventSplitter()
 
     def feed(self, chunk: bytes) -> bytes:
         """Returns the events that end in this chunk."""
-        position = max(len(self._held) - 3, 0)
-        self._held += chunk
-        events = bytearray()
-        while end := _END_OF_EVENT.search(self._held, position):
-            event, ending = bytes(self._held[: end.start()]), bytes(end[0])
-            del self._held[: end.end()]
-            events += self._mark(event) + ending
-            position = 0
-        return bytes(events)
+        return b"".join(self._mark(event) + ending for event, ending in self._splitter.feed(chunk))
 
     def _mark(self, event: bytes) -> bytes:
         message = dict(json_object(b"\n".join(_DATA.findall(event)))) if b'"method"' in event else {}

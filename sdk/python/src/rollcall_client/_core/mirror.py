@@ -15,6 +15,7 @@ from .balancing import Balancer
 from .feed import Feed
 from .follower import Follower
 from .nodes import Nodes
+from .outline import outline
 from .recent import Recent
 from .replicas import Followed
 from .selection import Chooser, Strategy, offered, selectable, server_of, tiers
@@ -41,7 +42,7 @@ class Mirror(Follower):
     """The client's loop writes it, and any thread reads it."""
 
     def __init__(self, nodes: Nodes, filters: Params, followed: Followed | None) -> None:
-        super().__init__(Feed(nodes, filters))
+        super().__init__(Feed(nodes, filters, is_short=True))
         self.error: RollcallError | None = None
         """Why no updates arrive now."""
         self.avoidance = Avoidance()
@@ -74,7 +75,7 @@ class Mirror(Follower):
     def follow(self, filters: Params, followed: Followed | None) -> None:
         """Ends the search for its task."""
         with fork.lock:
-            self._filters, self._followed, self._feed = filters, followed, Feed(self._nodes, filters)
+            self._filters, self._followed, self._feed = filters, followed, Feed(self._nodes, filters, is_short=True)
             self.is_searching, self.error = False, None
             self._answered.clear()
 
@@ -126,7 +127,7 @@ class Mirror(Follower):
             return self._services.get(id)
 
     def addresses(self) -> Recent[Service]:
-        """The instances since the first call, by name and by the prefix of their URL. Only transports need them."""
+        """Outlines of the instances since the first call, by name and by the prefix of their URL. For transports."""
         with fork.lock:
             if self._addresses is None:
                 self._addresses = Recent()
@@ -213,7 +214,7 @@ class Mirror(Follower):
             known = self._services.pop(change.service.id, None)
             self._left_out.discard(change.service.id)
             if not change.is_gone:
-                self._add(change.service)
+                self._add(change.service, known)
             elif known and change.kind == "left":
                 # This is all that a directory with a filter for the status sees of a drain.
                 self._keep_address(replace(known, status="maintenance"))
@@ -228,8 +229,8 @@ class Mirror(Follower):
         self.error = error
         self._answered.set()
 
-    def _add(self, service: Service) -> None:
-        if self._followed is None or self._followed.admits(service):
+    def _add(self, service: Service, before: Service | None = None) -> None:
+        if self._followed is None or self._followed.admits(service, before):
             self._services[service.id] = service
             self._keep_address(service)
         else:
@@ -237,8 +238,9 @@ class Mirror(Follower):
 
     def _keep_address(self, service: Service) -> None:
         if self._addresses is not None and (base := base_url(service.url)):
-            self._addresses.put(base.prefix, service)
-            self._addresses.put(f"name {service.name.lower()}", service)
+            kept = outline(service)
+            self._addresses.put(base.prefix, kept)
+            self._addresses.put(f"name {service.name.lower()}", kept)
 
     def _replace(self, services: Sequence[Service]) -> None:
         self._services, self._views = {}, None

@@ -26,7 +26,7 @@ from .race import SHORT_HEAD_START, Race, Round
 from .request import PROBE, Request
 from .sender import Attempt, ForeignError, Sender
 from .staleness import Answer, Staleness
-from .transport import AttemptError, Budget, Gate
+from .transport import AttemptError, Budget, Gate, HandshakeError
 from .turns import Turns
 
 log = logging.getLogger("rollcall_client")
@@ -64,7 +64,7 @@ class _Failures:
         self.reached = self.behind = False
 
     def add(self, endpoint: Endpoint, error: AttemptError) -> None:
-        if endpoint.is_learned and not error.reached and error.not_applied:
+        if endpoint.is_learned and not error.reached and error.not_applied and not isinstance(error, HandshakeError):
             # The user has not named this address, and it may never have been reachable from here.
             return
         if error.reached or endpoint.url not in self.reasons:

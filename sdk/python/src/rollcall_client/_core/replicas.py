@@ -16,9 +16,18 @@ class Followed:
     is_by_task: bool
     """A program that chose the result itself has approved only this version with these texts."""
 
-    def admits(self, service: Service) -> bool:
-        """Whether the instance belongs in the directory."""
+    def admits(self, service: Service, admitted: Service | None) -> bool:
+        """Whether the instance belongs in the directory. `admitted` is its state before a change, if it did then."""
+        if admitted is not None and _has_same_traits(service, admitted):
+            return True
         return (_does_same_task if self.is_by_task else is_replica)(service, self.result)
+
+
+def _has_same_traits(one: Service, other: Service) -> bool:
+    """Looks at no tool, so that a reported load stays cheap. Equal tools are one object in a directory."""
+    has_same_tools = one.capabilities is other.capabilities
+    has_same_provider = _provider(one) == _provider(other) and one.type == other.type
+    return has_same_tools and has_same_provider and _release(one) == _release(other)
 
 
 def _does_same_task(service: Service, result: Service) -> bool:

@@ -116,7 +116,9 @@ class Router:
     def reached(self, service: Service) -> None:
         """A request may have arrived at this instance."""
         if self._pins_first and self.pinned is None:
-            self.pinned = service
+            # A session or a URL knows only the outline of its instance, and the program can read `pinned`.
+            current = self._current().get(service.id)
+            self.pinned = current if current and current.url == service.url else service
 
 
 class Route:

@@ -6,13 +6,14 @@ from urllib.parse import urlencode
 
 import httpx2
 
-from ..errors import HistoryGoneError, RefusedError
+from ..errors import HistoryGoneError, InvalidRequestError, RefusedError
 from ..settings import Settings
 from . import transport
 from .answers import NOT_FROM_NODE, Refusal, foreign_error, is_foreign, refuses_token
 from .endpoints import MEMBERS_HEADER, Endpoint, Endpoints
 from .fallback import PROBE_TIME, Fallback
 from .granting_cluster import HEADER
+from .limits import BODY_BYTES_MAX, URL_BYTES_MAX, too_large
 from .own_writes import REVISION_NOT_REACHED, REVISION_WAIT, OwnWrite, OwnWrites
 from .pools import Pools
 from .request import PROBE, USER_AGENT, Request
@@ -187,6 +188,7 @@ class Sender:
         if version := self._endpoints.version:
             headers[MEMBERS_HEADER] = version
         url = f"{attempt.endpoint}{request.path}" + (f"?{urlencode(params)}" if params else "")
+        _check_size(url, request.body)
         return httpx2.Request(request.method, url, headers=headers, content=request.body)
 
     def _lacks_proxy(self, refused: Answer) -> bool:
@@ -194,3 +196,11 @@ class Sender:
         refusal = Refusal.read(refused.response)
         is_unknown = refusal.status == 401 or refusal.code == "certificate_missing"
         return is_unknown and refused.endpoint.is_learned and not self._is_admitted
+
+
+def _check_size(url: str, body: bytes | None) -> None:
+    """Refuses a request that is too large for a node even to say so."""
+    if len(url) > URL_BYTES_MAX:
+        raise InvalidRequestError(414, "uri_too_long", too_large("the request's URL with its filters", URL_BYTES_MAX))
+    if body is not None and len(body) > BODY_BYTES_MAX:
+        raise InvalidRequestError(413, "body_too_large", too_large("the request's body", BODY_BYTES_MAX))

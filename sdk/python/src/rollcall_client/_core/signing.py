@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import SettingsError
+from .limits import PEM_BYTES_MAX, read_file
 
 SIGNED_AT = "signed_at_ms"
 """The metadata that makes a registration differ from one that its owner has withdrawn."""
@@ -23,7 +24,7 @@ class Signer:
         except ImportError as error:
             raise SettingsError('to sign, install "rollcall-client[signing]"') from error
         try:
-            key = serialization.load_pem_private_key(path.read_bytes(), password=None)
+            key = serialization.load_pem_private_key(read_file(path, PEM_BYTES_MAX), password=None)
         except (OSError, TypeError, ValueError) as error:
             raise SettingsError(f"cannot read the signing key {path}: {error}") from error
         if not isinstance(key, Ed25519PrivateKey):

@@ -1,9 +1,11 @@
 """Recognises a subscription to an A2A task, and follows the state of that task."""
 
 import json
-import re
 from contextlib import suppress
 from typing import Any
+
+from .event_splitter import EventSplitter
+from .limits import TooLargeError
 
 REQUEST_BYTES_MAX = 16 * 2**10
 """A subscription names little more than its task, so the rest of a body is not kept."""
@@ -26,16 +28,19 @@ class TaskSubscription:
     """Reads the event stream that the application sends."""
 
     def __init__(self) -> None:
-        self._unfinished_event = b""
+        self._splitter = EventSplitter()
         self.waits_for_caller = False
 
     def overhear(self, piece: bytes) -> None:
-        """An event without a state, such as an artifact, changes nothing."""
-        *events, self._unfinished_event = re.split(rb"\r?\n\r?\n", self._unfinished_event + piece)
-        for event in events:
-            data = b"".join(line.removeprefix(b"data:") for line in event.splitlines() if line.startswith(b"data:"))
-            with suppress(ValueError, RecursionError, LookupError, TypeError, AttributeError):
-                self.waits_for_caller = _state_in(json.loads(data)) in WAITING_STATES
+        """An event without a state, such as an artifact, changes nothing. Nor does one that is too large."""
+        with suppress(TooLargeError):
+            for event, _ in self._splitter.feed(piece):
+                self._note(event)
+
+    def _note(self, event: bytes) -> None:
+        data = b"".join(line.removeprefix(b"data:") for line in event.splitlines() if line.startswith(b"data:"))
+        with suppress(ValueError, RecursionError, LookupError, TypeError, AttributeError):
+            self.waits_for_caller = _state_in(json.loads(data)) in WAITING_STATES
 
 
 def _state_in(event: Any) -> object:

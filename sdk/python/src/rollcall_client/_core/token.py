@@ -12,11 +12,9 @@ from pathlib import Path
 
 from ..errors import SettingsError, UnavailableError
 from ..settings import Token, check_header
+from .limits import TOKEN_FILE_BYTES_MAX, read_file
 from .tasks import in_thread
 from .transport import AttemptError
-
-FILE_BYTES_MAX = 64 << 10
-"""More than the headers of a request can carry."""
 
 RENEWAL_PAUSE = 0.2
 """The shortest pause before the client looks for a renewed token."""
@@ -97,14 +95,13 @@ class TokenSource:
 
 def _read(file: Path) -> str:
     try:
-        with file.open("rb") as opened:
-            content = opened.read(FILE_BYTES_MAX + 1)
+        content = read_file(file, TOKEN_FILE_BYTES_MAX)
     except OSError as error:
         raise SettingsError(f"cannot read the token file {file}: {error.strerror}") from error
     # `>` in Windows PowerShell writes UTF-16.
     is_utf_16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     token = content.decode("utf-16" if is_utf_16 else "utf-8-sig", errors="replace").strip()
-    if len(content) > FILE_BYTES_MAX or not re.fullmatch("[!-~]+", token):
+    if not re.fullmatch("[!-~]+", token):
         fault = "must have one token and nothing else" if token else "is empty"
         raise SettingsError(f"the token file {file} {fault}")
     return token

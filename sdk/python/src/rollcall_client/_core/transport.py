@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import ssl
 from collections.abc import Awaitable, Callable, Generator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -12,13 +13,11 @@ from typing import Any
 import httpx2
 
 from ..settings import Settings
+from .limits import ANSWER_BYTES_MAX, BACKUP_BYTES_MAX, too_large
 from .turns import CONNECTIONS_KEPT
 
 IDLE_MAX = 30.0
 """Many load balancers close a connection after 60 s without a request, perhaps while the next one is on its way."""
-
-TEXT_BYTES_MAX = 64 << 20
-"""Four times the longest page of a node. Without a limit, a short compressed body could fill the memory."""
 
 Factory = Callable[[], httpx2.AsyncBaseTransport]
 
@@ -79,6 +78,19 @@ class AttemptError(Exception):
         """The node's word for the reason, if it gave one."""
 
 
+class HandshakeError(AttemptError):
+    """Names the step, because a token can make an endpoint https for a user who has never thought of TLS."""
+
+    def __init__(self, error: BaseException) -> None:
+        # httpcore2 keeps the error of `ssl` as an argument of its own.
+        cause = _innermost(error)
+        if any(isinstance(each, ssl.SSLCertVerificationError) for each in (cause, *cause.args)):
+            step = "if the cluster has its own certificate authority, name its file by ca or ROLLCALL_CA"
+        else:
+            step = "if the node speaks no TLS and you mean plain text, write http:// and name no authority"
+        super().__init__(f"{first_cause(error)}; {step}", reached=False, not_applied=True)
+
+
 @dataclass(frozen=True)
 class Budget:
     """The time of one attempt. Its connection may take until the deadline."""
@@ -102,14 +114,16 @@ async def exchange(
     """Returns the complete answer. If a stream is wanted and the node sends one, its body is still to be read."""
     sent, limit = False, asyncio.timeout_at(budget.deadline)
     connection: Any = None
+    has_handshake_failed = False
 
     async def trace(event: str, info: Mapping[str, Any]) -> None:
-        nonlocal sent, connection
+        nonlocal sent, connection, has_handshake_failed
         if event.endswith("connect_tcp.started") and budget.before_connecting is not None:
             await budget.before_connecting()
         elif event.endswith("connect_tcp.complete"):
             connection = info["return_value"]
         elif event.endswith("start_tls.failed"):
+            has_handshake_failed = True
             # httpcore2 leaves the socket open if a handshake is cancelled.
             await connection.aclose()
         elif event.endswith("send_request_headers.started"):
@@ -134,29 +148,46 @@ async def exchange(
             reason = "no answer in time" if sent else "no connection in time"
             raise AttemptError(reason, reached=sent, not_applied=not sent, timed_out=True) from error
         if isinstance(error, (httpx2.TransportError, httpx2.DecodingError, OSError)):
+            if has_handshake_failed:
+                raise HandshakeError(error) from error
             raise AttemptError(first_cause(error), reached=sent, not_applied=not sent) from error
         raise
 
 
 async def _read(response: httpx2.Response) -> httpx2.Response:
     """Returns the answer with its whole text."""
-    if "content-encoding" not in response.headers:
+    is_coded = "content-encoding" in response.headers or "transfer-encoding" in response.headers
+    if not is_coded and (length := response.headers.get("content-length")):
+        _check_length(response.request, int(length))
         await response.aread()
         return response
     text = bytearray()
     async for part in response.aiter_bytes():
         text += part
-        if len(text) > TEXT_BYTES_MAX:
-            raise httpx2.DecodingError(f"the decompressed answer is longer than {TEXT_BYTES_MAX >> 20} MiB")
+        _check_length(response.request, len(text))
     # A response cannot be read twice, and the new one must not decompress the text again.
     headers = response.headers.copy()
-    del headers["content-encoding"]
+    headers.pop("content-encoding", None)
     return httpx2.Response(response.status_code, headers=headers, content=bytes(text), request=response.request)
+
+
+def _check_length(request: httpx2.Request, length: int) -> None:
+    """No node sends more, so the attempt has not reached one, and the client begins no second round for it."""
+    if length <= ANSWER_BYTES_MAX:
+        return
+    bytes_max = BACKUP_BYTES_MAX if request.url.path.endswith("/api/cluster/backup") else ANSWER_BYTES_MAX
+    if length > bytes_max:
+        raise AttemptError(too_large("its answer", bytes_max), reached=False, not_applied=False)
+
+
+def _innermost(error: BaseException) -> BaseException:
+    while error.__cause__ is not None:
+        error = error.__cause__
+    return error
 
 
 def first_cause(error: BaseException) -> str:
     """The errors around the first cause only repeat that the connection failed."""
-    while error.__cause__ is not None:
-        error = error.__cause__
+    error = _innermost(error)
     text = error.strerror if isinstance(error, OSError) else None
     return text or str(error) or type(error).__name__

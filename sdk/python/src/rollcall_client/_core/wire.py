@@ -7,10 +7,14 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Protocol, cast
 
+from .limits import ANSWER_BYTES_MAX, TooLargeError, too_large
 from .urls import Url
 
 POLL_PAUSE = 0.01
 """How often a request looks whether it can go on. It may wait for any thread or loop, so no event would serve."""
+
+OVERLAP_BYTES = 512
+"""What `Wire.read` looks for may begin this far before the latest chunk."""
 
 
 @dataclass(frozen=True)
@@ -63,6 +67,15 @@ class Wire(Protocol):
     def unreachable(self, reason: str) -> Exception:
         """Makes the library's error for a request that got no connection."""
         ...
+
+
+def collect(body: bytearray, chunk: bytes, until: re.Pattern[bytes] | None) -> bool:
+    """Adds a chunk for `Wire.read`, and returns whether that has read enough. Raises `TooLargeError`."""
+    searched = max(len(body) - OVERLAP_BYTES, 0)
+    body += chunk
+    if len(body) > ANSWER_BYTES_MAX:
+        raise TooLargeError(too_large("the instance's answer", ANSWER_BYTES_MAX))
+    return bool(until and until.search(body, searched))
 
 
 def run_blocking[T](work: Coroutine[Any, Any, T]) -> T:

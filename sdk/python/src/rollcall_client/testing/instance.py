@@ -62,14 +62,17 @@ class Instance:
             "type": "service",
             "protocol": protocol(self.document["url"]),
             "endpoints": [],
-            "visibility": "private",
+            "visibility": "internal",
             "weight": 1,
             "reap_after_ms": 0,
             **{name: [] for name in LISTS},
         }
+        registered = {name: value for name, value in self.document.items() if name != "checks"}
+        if auth := registered.get("auth"):
+            registered["auth"] = {name: value for name, value in auth.items() if name != "token"}
         return {
             **defaults,
-            **{name: value for name, value in self.document.items() if name != "checks"},
+            **registered,
             "tags": list(dict.fromkeys(self.document.get("tags", []))),
             "metadata": {**self.document.get("metadata", {}), **self.reported},
             "tenant": self.tenant,

@@ -12,13 +12,15 @@ pub(crate) enum Part {
     /// What callers feel, against etcd.
     Callers,
     Fleet,
+    /// A fleet with medium and large agents.
+    LargeAgents,
     /// Single operations, against etcd and ZooKeeper.
     Operations,
     Consul,
 }
 
 impl Part {
-    pub(crate) const ALL: [Self; 4] = [Self::Callers, Self::Fleet, Self::Operations, Self::Consul];
+    pub(crate) const ALL: [Self; 5] = [Self::Callers, Self::Fleet, Self::LargeAgents, Self::Operations, Self::Consul];
 
     pub(crate) fn of(step: &str) -> Self {
         if step == "failover-kill" {
@@ -31,6 +33,7 @@ impl Part {
         match self {
             Self::Callers => "callers",
             Self::Fleet => "fleet",
+            Self::LargeAgents => "large-agents",
             Self::Operations => "measured",
             Self::Consul => "consul",
         }
@@ -120,7 +123,7 @@ pub(crate) fn replace(document: &str, part: Part, measured: &str) -> Result<Stri
 pub(crate) fn render(part: Part, run: &Run, rows: &[Row], records: &[Record]) -> String {
     let (heading, peer, version) = match part {
         Part::Callers => (CALLERS_HEADING, Some((Target::Etcd, "etcd")), run.etcd_version.as_deref()),
-        Part::Fleet => ("", None, None),
+        Part::Fleet | Part::LargeAgents => ("", None, None),
         Part::Operations => {
             return format!(
                 "{}\n![Rollcall against etcd]({PLOT})\n\n{}",

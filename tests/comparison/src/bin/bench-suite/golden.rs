@@ -228,8 +228,8 @@ fn command_is_shown_once_and_outlasts_the_part_that_showed_it() {
     };
     let counts = |page: &str| ["`first`", "`second`", "the same command"].map(|text| page.matches(text).count());
     let page = Part::ALL.into_iter().fold(document::frame(&Part::ALL), |page, part| measure(page, part, "first"));
-    assert_eq!(counts(&page), [1, 0, 3]);
-    assert_eq!(counts(&measure(page, Part::Callers, "second")), [1, 1, 2]);
+    assert_eq!(counts(&page), [1, 0, 4]);
+    assert_eq!(counts(&measure(page, Part::Callers, "second")), [1, 1, 3]);
 }
 
 #[test]

@@ -24,6 +24,10 @@ pub(crate) struct Scale {
     greedy: u32,
     /// How long a fleet runs whose leader is killed in the middle. Its leases can expire in the second half.
     fleet_kill_duration: Duration,
+    /// The flags of the fleet with medium and large agents.
+    large_agents: &'static str,
+    /// How long that fleet runs. Each of its instances must send a heartbeat in this time.
+    large_agents_duration: Duration,
     hold: u32,
     hold_duration: Duration,
     flat_duration: Duration,
@@ -62,6 +66,8 @@ impl Scale {
             sessions_most: 256,
             greedy: 1_000,
             fleet_kill_duration: Duration::from_secs(80),
+            large_agents: "--medium-agents 10 --large-agents 2 --replicas 50",
+            large_agents_duration: Duration::from_secs(60),
             hold: 1_000_000,
             hold_duration: Duration::from_secs(300),
             flat_duration: Duration::from_secs(600),
@@ -93,6 +99,8 @@ impl Scale {
             sessions_most: 8,
             greedy: 4,
             fleet_kill_duration: Duration::from_secs(6),
+            large_agents: "--medium-agents 1 --large-agents 1 --replicas 2 --canaries 5",
+            large_agents_duration: Duration::from_secs(12),
             hold: 500,
             hold_duration: Duration::from_secs(3),
             flat_duration: Duration::from_secs(2),
@@ -301,6 +309,7 @@ pub(crate) fn scenarios(scale: &Scale) -> Vec<Scenario> {
         agents("fleet-agents", fleet_duration, "--agents-only"),
         agents("fleet-kill", scale.fleet_kill_duration, "--kill-leader"),
         fleet("fleet-overload", many / 4, fleet_duration, format!("--greedy {} --kill-follower", scale.greedy)),
+        Scenario { key: "large-agents", ..agents("large-agents", scale.large_agents_duration, scale.large_agents) },
         // Registrations come last, because they leave more instances in the faster system.
         with_dns("consul", ["heartbeat", "lookup", "dns", "register"].map(consul).into()),
         // On a new cluster, because Consul's agents go on copying their registrations to the catalog.

@@ -323,6 +323,21 @@ fn rows_of_fleets() -> Vec<Row> {
             extra(report, &["memory", "document_bytes"])
         }),
     ]);
+    let large = |title: &str, unit, of: fn(&Report) -> Option<f64>| {
+        row("large-agents", &format!("with large agents: {title}"), unit, of)
+    };
+    rows.extend([
+        large("expired leases", Count, lost),
+        large("heartbeat, p50", Ms, p50_ms),
+        large("heartbeat, p99", Ms, p99_ms),
+        large("busy cores of all nodes", Count, cores),
+        large("peak memory of a node", Megabytes, peak),
+        large("reads", PerS, |report| extra(report, &["ordinary_reads_per_s"])),
+        large("refused or unanswered reads", Count, |report| {
+            Some(extra(report, &["reads", "refused"])? + extra(report, &["reads", "unanswered"])?)
+        }),
+        large("size of a change for a directory", Bytes, |report| extra(report, &["directory_bytes_per_change"])),
+    ]);
     rows
 }
 

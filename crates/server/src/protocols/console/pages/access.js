@@ -68,8 +68,10 @@ function usage({ limits, used }) {
   }));
 }
 
+const isOwn = (id) => identity()?.principal === `token:${id}`;
+
 const token = ({ id, description, role, tenant, services, status, expires_in_ms, last_used_at }) => [
-  id, [h("span.mono", id), h("small", description)], role, tenant, services.join(", ") || "all",
+  id, [h("span.mono", id), h("small", [isOwn(id) && "Your token", description].filter(Boolean).join(": "))], role, tenant, services.join(", ") || "all",
   [status, status === "active" && expires_in_ms !== null && h("small", `for ${duration(expires_in_ms)}`)], last_used_at ? age(last_used_at) : "never",
   status === "active" && h("span.tools", button("Rotate", () => rotate(id, description), `Rotate ${id}`), button("Revoke", () => revoke(id, description), `Revoke ${id}`)),
 ];
@@ -86,14 +88,16 @@ const rotate = (id, description) => ask({
 
 const revoke = (id, description) => ask({
   title: `Revoke the token ${id}`, action: "Revoke",
-  text: () => h("p", `Clients with the token ${id}${description ? `, “${description}”,` : ""} lose their access at once. Nobody can undo this.`),
+  text: () => h("p", `Clients with the token ${id}${description ? `, “${description}”,` : ""} lose their access at once${isOwn(id) ? ", and so do you" : ""}. Nobody can undo this.`),
   run: async () => (await write("DELETE", path`api/tokens/${id}`), `The token ${id} was revoked.`),
   current: async () => (await read("api/tokens")).tokens.find((token) => token.id === id)?.status ?? "removed",
 });
 
+const names = (list) => list.split(",").map((each) => each.trim()).filter(Boolean);
+
 function create() {
   const isOfAll = identity().tenant === "*";
-  const given = { role: "reader", tenant: tenant(), services: "", days: "", description: "" };
+  const given = { role: "reader", tenant: tenant(), services: "", capabilities: "", days: "", description: "" };
   ask({
     title: "Create a token", action: "Create",
     // Without this, a typing error would create a token that never expires.
@@ -102,11 +106,12 @@ function create() {
       const text = (name, title, placeholder) => field(title, given[name], (value) => ((given[name] = value), update()), { placeholder });
       return !isOver && [
         choice("Role", given.role, ROLES.map((role) => [role, role]), (role) => (given.role = role)), isOfAll && text("tenant", "Tenant", "* for all"),
-        text("services", "Services that begin with", "all"), text("days", "Days until it expires", "never"), text("description", "Purpose", "deploy pipeline"),
+        text("services", "Services that begin with", "all; an agent needs some, or *"), text("capabilities", "Tools and skills of an agent", "none"),
+        text("days", "Days until it expires", "never"), text("description", "Purpose", "deploy pipeline"),
       ];
     },
     run: async () => secret(await write("POST", "api/tokens", {
-      role: given.role, tenant: given.tenant.trim(), services: given.services.split(",").map((each) => each.trim()).filter(Boolean),
+      role: given.role, tenant: given.tenant.trim(), services: names(given.services), capabilities: names(given.capabilities),
       description: given.description.trim() || undefined, ttl_ms: given.days.trim() ? Math.round(Number(given.days) * DAY_MS) : undefined,
     })),
   });

@@ -11,8 +11,9 @@ export const issuerTable = (answer) => section("Issuers", null, shown(answer, ({
     Object.hasOwn(warnings, name) && h("div", state("degraded", "not fetched"), h("small", folded(warnings[name])))]]))
   : none("There is no issuer. ", h("code", "rollcall issuer set"), " adds one.")));
 
-export const ruleTable = (answer) => section("Binding rules", "The first that matches gives the rights", shown(answer, ({ rules }) => Object.keys(rules).length
-  ? table("Binding rules.prose", "Rule|Callers|Rights", byName(rules).map(([name, rule]) => [name, h("strong", name), callers(rule), rights(rule)]))
+export const ruleTable = (answer) => section("Binding rules", "The first that matches gives the rights", shown(answer, ({ rules, faults = {} }) => Object.keys(rules).length
+  ? table("Binding rules.prose", "Rule|Callers|Rights", byName(rules).map(([name, rule]) => [name, h("strong", name), callers(rule),
+    Object.hasOwn(faults, name) ? h("div", state("error", "admits nobody"), h("small", folded(faults[name]))) : rights(rule)]))
   : none("There is no rule. ", h("code", "rollcall binding-rule set"), " adds one.")));
 
 const callers = ({ certificate, issuer, audience, audience_claim, match = {} }) => [

@@ -26,6 +26,8 @@ const COLLECT_MS = 250;
 const PAUSE_MS_MIN = 1000;
 /** Busy clusters change all the time, so the page waits this many times as long as it has read. */
 const PAUSES = 10;
+/** One slow answer must not freeze a view that says "Live". */
+const PAUSE_MS_MAX = 4000;
 /** A dismissal causes no event, so a view that shows a service as down reads this often. */
 const DOWN_MS = 2000;
 const HIDDEN_MS_MAX = 10_000;
@@ -112,17 +114,20 @@ async function load() {
       loading = null;
       tookMs = performance.now() - startedAt;
       const every = current.data?.down?.services?.length ? DOWN_MS : views[name]?.every;
-      if (every && !document.hidden && !current.state?.isPaused) next = setTimeout(load, Math.max(every, tookMs * PAUSES));
+      if (every && !document.hidden && !current.state?.isPaused) next = setTimeout(load, Math.max(every, restMs()));
       draw("seen");
     }
   }
 }
 
+/** How long the page spares the node after a read. */
+const restMs = () => Math.min(tookMs * PAUSES, PAUSE_MS_MAX);
+
 /** Reads again soon, after a change. */
 function changed() {
   if (current.state?.isPaused || document.hidden) return;
   clearTimeout(next);
-  next = setTimeout(load, Math.max(COLLECT_MS, startedAt + Math.max(PAUSE_MS_MIN, tookMs * PAUSES) - performance.now()));
+  next = setTimeout(load, Math.max(COLLECT_MS, startedAt + Math.max(PAUSE_MS_MIN, tookMs + restMs()) - performance.now()));
 }
 
 async function fail(error) {

@@ -41,7 +41,7 @@ export const role = (member, status) => (member.node_id === status.leader_id ? "
 const WARNINGS = {
   other_cluster: "Cluster", state_differs: "Data", issuer_keys: "Logins", checks_contradicted: "Checks", checks_without_result: "Checks",
   name_servers: "Name servers", audit_hangs: "Audit log",
-  disk_space: "Disk", disk_hangs: "Disk", clock_offset: "Clock", auth_off: "Access", slow_flush: "Disk", filesystem: "File system", open_files: "Open files",
+  disk_space: "Disk", disk_hangs: "Disk", clock_offset: "Clock", slow_flush: "Disk", filesystem: "File system", open_files: "Open files",
   tls_expiry: "Certificate", tls_files: "Certificate", peer_tls_expiry: "Certificate for nodes", peer_tls_files: "Certificate for nodes",
 };
 

@@ -65,7 +65,7 @@ fn encode_one(message: OutgoingMessage) -> (Vec<u8>, u64) {
     let mut batch = Batch::clone(&batch);
     batch.messages = vec![message];
     let encoded = encode(&batch, &identity(1), &identity(2).did, WallTime(1_700_000_000_999));
-    (serde_json::to_vec(&json!({ "messages": encoded.messages })).unwrap(), encoded.unsendable)
+    (super::super::batch::request_text(&encoded.messages), encoded.unsendable)
 }
 
 fn parse(body: &[u8]) -> Result<SignedMessage, String> {
@@ -97,9 +97,8 @@ fn instances_survive_encoding_except_their_token() {
     };
     assert_eq!((after, revision, tenant.as_str()), (Revision(4), Revision(9), "t"));
     assert_eq!((put.status, put.revision, put.registered_at), (Status::Degraded, Revision(9), sent.registered_at));
-    let (mut own, theirs) = (sent.registration().to_registration(), put.registration.view().to_registration());
-    own.extras.auth = theirs.extras.auth.clone();
-    assert_eq!(own, theirs);
+    let theirs = put.registration.stored_view().to_registration();
+    assert_eq!(sent.registration().to_registration(), theirs);
     assert_eq!(&*theirs.extras.auth.unwrap().0, r#"{"type":"api_key","auth_endpoint":"http://a"}"#);
 }
 
@@ -132,6 +131,15 @@ fn instances_that_cannot_be_signed_arrive_as_unreadable() {
     let message = parse(&body).unwrap();
     let ForeignMessage::Entry { told, .. } = message.content else { panic!("it is an entry") };
     assert_eq!(told, Err(Unreadable { id: InstanceId::parse("i").ok() }));
+}
+
+#[test]
+fn instance_with_very_many_values_is_sent() {
+    let lists = format!("[{}]", vec!["[[[0]]]"; 30_000].join(","));
+    let instance = instance(MetadataValue::Json(&lists));
+    let (body, unsendable) = encode_one(OutgoingMessage::Entry { at: Revision(1), number: 0, instance });
+    assert_eq!(unsendable, 0);
+    assert!(parse(&body).unwrap().is_signed());
 }
 
 #[test]

@@ -14,34 +14,35 @@ pub(crate) static ACCESS: Setting<TenantAccess, TenantAccess> = Setting {
     put: (
         "setAccessMode",
         "Set whether the tenant denies by default\n\n\
-         `open` (default): an agent without scopes may register anything. `strict`: only the services and \
-         capabilities that its scopes name. Registered instances stay. Without `auth`, the mode has no effect.",
+         `strict` (default): an agent registers only the services and capabilities that its scopes name. `open`: what \
+         its scopes do not limit is allowed. Registered instances stay. Without `auth`, the mode has no effect.",
     ),
-    delete: ("resetAccessMode", "Make the tenant open again"),
+    delete: ("resetAccessMode", "Make the tenant strict again"),
     shows: "The setting",
     conflicts: None,
     parse,
-    change: |wanted| {
-        let is_strict = wanted.is_some_and(|wanted| wanted.mode == api::AccessMode::Strict);
-        Ok(SettingChange::Access(if is_strict { AccessMode::Strict } else { AccessMode::Open }))
-    },
+    change: |wanted| Ok(SettingChange::Access(wanted.map_or(AccessMode::Strict, |wanted| mode_in(wanted.mode)))),
     answer,
 };
 
 fn parse(body: Value) -> Result<TenantAccess, Faults> {
     object(body, |fields| {
         let mode = fields.required("mode", |text| text.parse::<AccessMode>().map(drop));
-        mode?.parse().ok().map(access_out)
+        mode?.parse().ok().map(mode_out).map(TenantAccess::new)
     })
 }
 
 fn answer(node: &Node, by: &RequestCaller) -> TenantAccess {
-    access_out(node.access_mode(by))
+    TenantAccess::new(mode_out(node.access_mode(by)))
 }
 
-fn access_out(mode: AccessMode) -> TenantAccess {
-    TenantAccess::new(match mode {
+fn mode_in(mode: api::AccessMode) -> AccessMode {
+    if mode == api::AccessMode::Open { AccessMode::Open } else { AccessMode::Strict }
+}
+
+pub(super) fn mode_out(mode: AccessMode) -> api::AccessMode {
+    match mode {
         AccessMode::Open => api::AccessMode::Open,
         AccessMode::Strict => api::AccessMode::Strict,
-    })
+    }
 }

@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use crate::http::{
     Failure, Faults, LatestRefusals, PathParam, RequestCaller, WriteRefusals, json, object, parse_body,
-    with_read_headers,
+    with_read_headers, within_budget,
 };
 use crate::protocols::native::{params, read_body};
 
@@ -32,7 +32,7 @@ const EVERY_TENANT: &str = "*";
 /// Create a token
 ///
 /// Only this answer has the secret, because the cluster stores only a digest of it. A token cannot have more rights
-/// than its creator, but stays valid when its creator expires or is revoked.
+/// than its creator, but stays valid when its creator expires or is revoked. With `auth`, its tenant must exist.
 #[utoipa::path(
     post, path = "/api/tokens", tag = "tokens", operation_id = "createToken",
     request_body = TokenRequest,
@@ -64,8 +64,14 @@ pub(crate) async fn create(
 pub(crate) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) -> Result<Response, Failure> {
     params::none(&uri)?;
     let shown = node.wait_for_latest(&by).await?;
-    let tokens = node.read(&by, |view| view.access_tokens().map(|token| info(token, view.now())).collect());
-    Ok(with_read_headers(shown, json(StatusCode::OK, &build!(AccessTokens { tokens }))))
+    let respond = || async {
+        let in_use = node.tokens_in_use(&by);
+        let tokens = node.read(&by, |view| {
+            view.access_tokens().map(|token| info(token, view.now(), Some(in_use.contains(&token.id)))).collect()
+        });
+        Ok(with_read_headers(shown, json(StatusCode::OK, &build!(AccessTokens { tokens }))))
+    };
+    within_budget(&node, &by, respond).await
 }
 
 /// Give a token a new secret
@@ -100,11 +106,15 @@ pub(crate) async fn rotate(
 /// Each node refuses the token as soon as it has applied this. Instances that the token registered stay.
 #[utoipa::path(
     delete, path = "/api/tokens/{id}", tag = "tokens", operation_id = "revokeToken",
-    params(("id" = String, Path, description = "The token's id: the part between the hyphens")),
+    params(
+        ("id" = String, Path, description = "The token's id: the part between the hyphens"),
+        ("force" = Option<bool>, Query, description = "Also revoke the last token that administers the whole cluster"),
+    ),
     responses(
         WriteRefusals,
         (status = 200, description = "Revoked", body = RevokeTokenResponse),
         (status = 404, description = "`token_not_found`", body = Problem),
+        (status = 409, description = "`last_administrator`", body = Problem),
         (status = 504, description = "`outcome_unknown`: the token may have been revoked", body = Problem),
     ),
 )]
@@ -114,8 +124,7 @@ pub(crate) async fn revoke(
     PathParam(id): PathParam<AccessTokenId>,
     uri: Uri,
 ) -> Result<Response, Failure> {
-    params::none(&uri)?;
-    let token = node.revoke_token(&by, id).await?;
+    let token = node.revoke_token(&by, id, params::force(&uri)?).await?;
     Ok(json(StatusCode::OK, &RevokeTokenResponse { id: token.id.to_string(), revoked: true }))
 }
 
@@ -126,14 +135,14 @@ fn secret_response(
     status: StatusCode,
     TokenWithSecret { token, secret }: &TokenWithSecret<AccessToken>,
 ) -> Response {
-    let info = info(token, node.read(by, |view| view.now()));
+    let info = info(token, node.read(by, |view| view.now()), None);
     let created = build!(IssuedToken { token: secret.to_string(), info });
     let mut response = json(status, &created);
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
 
-fn info(token: &AccessToken, now: ClusterTime) -> api::AccessToken {
+fn info(token: &AccessToken, now: ClusterTime, in_use: Option<bool>) -> api::AccessToken {
     let status = if token.revoked_at.is_some() {
         TokenStatus::Revoked
     } else if token.is_over(now) {
@@ -159,6 +168,7 @@ fn info(token: &AccessToken, now: ClusterTime) -> api::AccessToken {
         more_verbs: more_verbs_out(&token.scopes.verbs),
         exact_services: exact_services_out(&token.scopes),
         capabilities: token.scopes.capabilities.patterns(),
+        in_use,
     })
 }
 
@@ -235,6 +245,10 @@ fn parse(body: Value) -> Result<TokenTerms, Faults> {
         let services = Names::new(exact, prefixes);
         if services.len() > SCOPE_SERVICES_MAX {
             fields.fault("exact_services", format!("and `services` may have {SCOPE_SERVICES_MAX} entries together"));
+        }
+        if role == Some(AccessRole::Agent) && services.is_empty() {
+            let flags = "give `--exact-service NAME`, `--service PREFIX`, or `--service '*'` for every name";
+            fields.fault("services", format!("or `exact_services` must name what an agent may register: {flags}"));
         }
         let capabilities = fields.texts("capabilities", SCOPE_CAPABILITIES_MAX, check_prefix).unwrap_or_default();
         let check_verb = |verb: &str| verb.parse::<Verb>().map(drop);

@@ -91,6 +91,8 @@ pub(crate) async fn rules(State(node): State<Node>, by: RequestCaller, uri: Uri)
     let shown = node.wait_for_latest(&by).await?;
     let mut list = BindingRuleList::default();
     list.rules = node.binding_rules(&by)?.into_iter().map(|(name, rule)| (name.to_string(), to_wire(rule))).collect();
+    let faults = list.rules.iter().filter_map(|(name, rule)| Some((name.clone(), rule.missing_condition()?.into())));
+    list.faults = faults.collect();
     Ok(with_read_headers(shown, json(StatusCode::OK, &list)))
 }
 
@@ -122,9 +124,8 @@ pub(crate) async fn set_rule(
             return Err(Failure::from_faults(faults));
         }
     }
-    let outcome = node.change_binding(&by, BindingCommand::Put(Binding::Rule(name, rule.clone().into()))).await?;
-    let warnings = [node.binding_obstacle(&by, None).await, to_wire(rule).warning().map(str::to_owned)];
-    Ok(changed(outcome, warnings.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))))
+    let outcome = node.change_binding(&by, BindingCommand::Put(Binding::Rule(name, rule.into()))).await?;
+    Ok(changed(outcome, node.binding_obstacle(&by, None).await))
 }
 
 /// Remove a binding rule

@@ -13,5 +13,6 @@ pub(super) mod protection;
 pub(super) mod quota;
 pub(super) mod ranking;
 mod setting;
+pub(super) mod tenancy;
 pub(super) mod trust;
 pub(super) mod upgrade;

@@ -10,7 +10,7 @@ use axum::http::Uri;
 use rollcall_node::relevance::TASK_BYTES_MAX;
 use rollcall_registry::ids::{NAME_BYTES_MAX, check_name};
 use rollcall_registry::query::LIMIT_MAX;
-use rollcall_registry::{Epoch, Filter, Revision, Sort};
+use rollcall_registry::{Epoch, Filter, Revision, Sort, TenantId};
 use rollcall_replica::{Consistency, OperationOptions};
 
 use serde_json::{Map, Value};
@@ -309,6 +309,21 @@ pub(crate) fn terms(uri: &Uri, can_be_forced: bool) -> Result<OperationOptions, 
     let force = can_be_forced && params.one_of("force", SWITCH).unwrap_or(false);
     let if_membership = params.number("if_membership", 0, u64::MAX);
     params.finish().map(|()| OperationOptions { dry_run, force, if_membership })
+}
+
+/// For an endpoint whose only parameter is the switch `force`.
+pub(crate) fn force(uri: &Uri) -> Result<bool, Failure> {
+    let mut params = Params::parse(uri);
+    let force = params.one_of("force", SWITCH).unwrap_or(false);
+    params.finish().map(|()| force)
+}
+
+/// For an endpoint whose only parameter is the `name` of a tenant.
+pub(crate) fn tenant_name(uri: &Uri) -> Result<TenantId, Failure> {
+    let mut params = Params::parse(uri);
+    let name = params.single("name");
+    params.finish()?;
+    TenantId::parse(&name.unwrap_or_default()).map_err(|error| Failure::fault("name", error.to_string()))
 }
 
 /// The values of a switch. It is on if it has no value.

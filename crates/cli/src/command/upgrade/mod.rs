@@ -1,7 +1,9 @@
 //! `rollcall cluster upgrade`: says whether the next node may be replaced, and finishes an upgrade.
 //!
 //! The check works before the first node has the new program. It also names the nodes that are too old to run beside
-//! that program.
+//! that program. [`changes`] finds the settings and binding rules that the operator must change first.
+
+mod changes;
 
 use std::time::Duration;
 
@@ -12,11 +14,13 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::cluster::{POLL_PAUSE, PROBE_TIMEOUT, WAIT_TIMEOUT_DEFAULT};
+use super::config::NodeSettings;
 use super::members::majority;
 use super::{FEATURE_LEVEL, FEATURE_LEVEL_MIN, PREVIOUS_RELEASE, attempt, client, cluster_status, contacts};
 use crate::args::{Global, Upgrade};
 use crate::failure::Failure;
 use crate::output;
+use changes::Changes;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -31,9 +35,10 @@ pub(super) async fn run(global: &Global, args: &Upgrade) -> Result<(), Failure> 
     if args.finish {
         return finish(global, &client, args.dry_run).await;
     }
+    let settings = NodeSettings::read(args.config.clone());
     let (check, status) = match args.wait {
-        true => wait(&client, global.timeout.unwrap_or(WAIT_TIMEOUT_DEFAULT)).await?,
-        false => attempt("ask for the cluster status", check(&client).await)?,
+        true => wait(global, &client, &settings, global.timeout.unwrap_or(WAIT_TIMEOUT_DEFAULT)).await?,
+        false => attempt("ask for the cluster status", check(global, &client, &settings).await)?,
     };
     let refused = if args.check { check.refusal() } else { None };
     output::show(global.output, &check, |check| match &refused {
@@ -44,7 +49,7 @@ pub(super) async fn run(global: &Global, args: &Upgrade) -> Result<(), Failure> 
     refused.map_or(Ok(()), |why| Err(Failure::UpgradeRefused { why }))
 }
 
-async fn check(client: &Client) -> Result<(Check, Cluster), Error> {
+async fn check(global: &Global, client: &Client, settings: &NodeSettings) -> Result<(Check, Cluster), Error> {
     // This chooses the node for the next requests.
     let cluster = client.current_cluster_view().await?;
     if let Some(obstacle) = programs_too_old(&cluster) {
@@ -54,20 +59,29 @@ async fn check(client: &Client) -> Result<(Check, Cluster), Error> {
     // Before the status, because it makes the nodes read changed certificates. The status has their warnings.
     let connections = contacts::check(client).await?;
     let cluster = client.cluster_view().await?;
-    let not_checked = contacts::not_checked(&cluster, &connections).into_iter().collect();
-    Ok((Check::new(&cluster, obstacles(&cluster, &connections, FEATURE_LEVEL), not_checked), cluster))
+    let Changes { obstacles: mut found, not_checked } = changes::find(global, client, &cluster, settings).await;
+    found.extend(obstacles(&cluster, &connections, FEATURE_LEVEL));
+    found.extend(contacts::not_checked(&cluster, &connections).map(|what| Obstacle {
+        code: "connections_not_checked",
+        detail: format!("{what} are not checked, so a restart might cut a node off: repeat the command"),
+    }));
+    Ok((Check { settings: settings.accepted(), ..Check::new(&cluster, found, not_checked) }, cluster))
 }
 
 /// Waits until the next node may be replaced.
-async fn wait(client: &Client, timeout: Duration) -> Result<(Check, Cluster), Failure> {
+async fn wait(
+    global: &Global,
+    client: &Client,
+    settings: &NodeSettings,
+    timeout: Duration,
+) -> Result<(Check, Cluster), Failure> {
     let deadline = Instant::now() + timeout;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let client = client.with_timeout(left.clamp(PROBE_TIMEOUT, CHECK_TIMEOUT));
-        let missing = match check(&client).await {
+        let missing = match check(global, &client, settings).await {
             Ok((check, status)) => match check.refusal() {
-                Some(why) if !check.has_program_too_old() => why,
-                // No wait makes a program newer.
+                Some(why) if !check.needs_operator() => why,
                 _ => return Ok((check, status)),
             },
             Err(error) => format!("no cluster status: {error}"),
@@ -85,6 +99,8 @@ struct Check {
     may_replace: bool,
     obstacles: Vec<Obstacle>,
     not_checked: Vec<String>,
+    /// Where the command found the settings of the next node, if this program accepts them.
+    settings: Option<String>,
     /// What the replacement of the next node will do besides.
     notes: Vec<String>,
     /// The version of this program.
@@ -117,6 +133,7 @@ impl Check {
             may_replace: obstacles.is_empty(),
             obstacles,
             not_checked,
+            settings: None,
             notes: notes.into_iter().collect(),
             version: VERSION,
             other_versions,
@@ -125,8 +142,10 @@ impl Check {
         }
     }
 
-    fn has_program_too_old(&self) -> bool {
-        self.obstacles.iter().any(|obstacle| obstacle.code == PROGRAM_TOO_OLD)
+    /// Whether an obstacle stays, however long the command waits.
+    fn needs_operator(&self) -> bool {
+        let lasts = |code| code == PROGRAM_TOO_OLD || changes::CODES.contains(&code);
+        self.obstacles.iter().any(|obstacle| lasts(obstacle.code))
     }
 
     /// Why no node may be replaced now.
@@ -243,6 +262,7 @@ fn describe(check: &Check, status: &Cluster) -> String {
     };
     let mut fields =
         vec![("upgrade", next), ("versions", versions), ("feature level", cluster_status::feature_level(status))];
+    fields.extend(check.settings.iter().map(|origin| ("settings", format!("this program accepts {origin}"))));
     fields.extend(check.notes.iter().map(|note| ("note", note.clone())));
     fields.extend(check.not_checked.iter().map(|what| ("not checked", what.clone())));
     output::fields(&fields)
