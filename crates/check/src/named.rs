@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use rollcall_api::{CheckType, Fault};
-use rollcall_registry::checks::{CHECK_ID_BYTES_MAX, CHECKS_MAX, SOURCE_CHECK};
+use rollcall_registry::health::checks::{CHECK_ID_BYTES_MAX, CHECKS_MAX, SOURCE_CHECK};
 use rollcall_registry::ids::{NAME_BYTES_MAX, check_name};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};

@@ -1,6 +1,6 @@
 //! Named checks, and the orders that clients give for their own instances and machines.
 
-use rollcall_registry::checks::{SOURCE_CHECK, cut_output};
+use rollcall_registry::health::checks::{SOURCE_CHECK, cut_output};
 use rollcall_registry::query::LIMIT_MAX;
 use rollcall_registry::{
     Check, CheckState, ClientOrder, Command, Filter, HealthChange, InstanceId, NewCheck, OrderKind, Outcome, Refusal,

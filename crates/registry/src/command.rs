@@ -7,10 +7,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::access::{AccessToken, AccessTokenCommand, AccessTokenRefusal, Actor};
 use crate::binding::BindingCommand;
-use crate::checks::{HealthChange, NewCheck, RegisteredChecks, Subject, Unanswered};
 use crate::definition::{Defined, DefinitionChange, DefinitionRefusal};
 use crate::federation::{FederationCommand, FederationOutcome, FederationRefusal};
 use crate::health::Verdict;
+use crate::health::checks::{HealthChange, NewCheck, RegisteredChecks, Subject, Unanswered};
 use crate::ids::{ClusterTime, InstanceId, LeaseId, PrincipalId, Revision, TenantId, Term, WallTime};
 use crate::metadata::Metadata;
 use crate::quota::QuotaKind;

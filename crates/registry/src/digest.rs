@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
-use crate::checks::{Check, CheckDefinition};
+use crate::health::checks::{Check, CheckDefinition};
 use crate::health::{Health, Observed, Order, Orders};
 use crate::ids::{ClusterTime, LeaseId, PrincipalId, TENANT_BYTES_MAX};
 use crate::instance::{Instance, Presence};

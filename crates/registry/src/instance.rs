@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::checks::{Check, CheckState, Lifetime, Subject};
+use crate::health::checks::{Check, CheckState, Lifetime, Subject};
+use crate::health::order_filter::FilterOrder;
 use crate::health::{self, Health, Observed, Order, Orders, Verdict};
 use crate::ids::{InstanceId, LeaseId, PrincipalId, Revision, TenantId, WallTime};
 use crate::metadata::{Metadata, MetadataValue, Pair, Pairs};
-use crate::order_filter::FilterOrder;
 use crate::redaction::redact_metadata;
 use crate::registration::{PackedRegistration, RegistrationView, Status};
 

@@ -23,7 +23,7 @@
 //!    picks and sorts compare. Then [`query`]: how a `filter` finds its `matches`. In its folder, `mark` skips most
 //!    earlier versions, `filter_index` finds the watchers of a change, `beginning` finds names that begin with a text,
 //!    and [`escaping`] has the syntax of filter values. [`rank`] sorts the result.
-//! 4. [`health`], [`checks`] and `protection`: the status that clients see, and what prevents a mass expiry.
+//! 4. [`health`], `checks` and `protection`: the status that clients see, and what prevents a mass expiry.
 //!    `order_filter` has the orders for hosts and services, and `trouble` tells a failure from a start or a stop.
 //! 5. [`access`], [`quota`], [`tenant_setting`], `alerting` and [`definition`]: tokens, tenant settings, and schemas of
 //!    agents. [`binding`] has the rules for identities from outside the cluster.
@@ -34,12 +34,10 @@
 pub mod access;
 mod alerting;
 pub mod binding;
-pub mod checks;
 pub mod command;
 mod coordinates;
 pub mod definition;
 pub mod digest;
-mod endpoint;
 pub mod federation;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
@@ -52,10 +50,8 @@ mod instance_reader;
 mod instance_state;
 mod largest_first;
 mod metadata;
-mod order_filter;
 mod packed;
 mod packed_registration;
-mod protection;
 pub mod query;
 pub mod quota;
 pub mod rank;
@@ -66,7 +62,6 @@ pub mod state;
 mod stored;
 mod tally;
 pub mod tenant_setting;
-mod trouble;
 mod url_secrets;
 pub mod visibility;
 mod wall_clock;
@@ -78,10 +73,6 @@ pub use access::{
 pub use alerting::{
     AlertForm, AlertProgress, AlertSecret, AlertTarget, TARGET_INTERVAL_MS_MAX, TARGET_SECRET_BYTES,
     TARGET_URL_BYTES_MAX, TARGETS_MAX,
-};
-pub use checks::{
-    Basis, Check, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, HealthChange, Lifetime,
-    NewCheck, RegisteredChecks, Subject, Unanswered, UnansweredCheck,
 };
 pub use command::{
     BatchId, Command, Condition, HeartbeatOutcome, LeaseSet, OnceBatch, Outcome, Proposal, Refusal, Registered,
@@ -98,6 +89,14 @@ pub use federation::{
     FederationRow, ForeignBatch, ForeignChange, ForeignInstance, ForeignKey, ForeignMessage, MessageResult, Offered,
     Peer, PeerTerms, Received, ReceivedInstance, Resync, StreamId, Sweep, TenantPair, Unreadable,
 };
+pub use health::apply::machines::Machine;
+pub use health::checks::{
+    Basis, Check, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, HealthChange, Lifetime,
+    NewCheck, RegisteredChecks, Subject, Unanswered, UnansweredCheck,
+};
+pub use health::order_filter::{FilterOrder, OrderFilter, plain_host};
+pub use health::protection::{Protection, ProtectionError, ProtectionState, ProtectionStatus};
+pub use health::trouble::{Cause, marks};
 pub use health::{CheckScope, Health, Observed, Order, OrderKind, Orders, TenantChecks, Verdict};
 pub use history::{Change, ChangeKind, Floor, HistoryLimits, TenantHistory};
 pub use ids::{
@@ -113,10 +112,8 @@ pub use instance::{Instance, Presence, RareFields};
 pub use instance_reader::InstanceReader;
 pub use instance_state::InstanceState;
 pub use metadata::{Metadata, MetadataValue, Pair, Pairs};
-pub use order_filter::{FilterOrder, OrderFilter, plain_host};
 pub use packed::{PackedList, Texts};
 pub use packed_registration::LARGE_TEXT_BYTES_MIN;
-pub use protection::{Protection, ProtectionError, ProtectionState, ProtectionStatus};
 pub use query::beginning::{Beginning, begins_in_any_case};
 pub use query::filter::{Filter, VersionRange};
 pub use query::filter_index::FilterIndex;
@@ -130,13 +127,12 @@ pub use registration::{Kind, PackedRegistration, Protocol, Registration, Registr
 pub use scopes::{AccessMode, Names, Scopes};
 pub use state::{
     Admission, DOWN_MS_MAX, Down, DownEnd, DownsVersion, EndedBy, JoinToken, JoinTokenCommand, JoinTokenId,
-    JoinTokenRefusal, Lookup, Machine, NODE_ADDRESS_BYTES_MAX, Options, OwnerKey, PeerChange, PinnedKey,
-    ServiceDismissal, SignatureCommand, SignatureKey, SignatureMode, SignatureRefusal, SignatureRow, Signing, State,
-    StatusStart, TENANT_DEFAULT, TenancyCommand, TenantRefusal, check_reported_size,
+    JoinTokenRefusal, Lookup, NODE_ADDRESS_BYTES_MAX, Options, OwnerKey, PeerChange, PinnedKey, ServiceDismissal,
+    SignatureCommand, SignatureKey, SignatureMode, SignatureRefusal, SignatureRow, Signing, State, StatusStart,
+    TENANT_DEFAULT, TenancyCommand, TenantRefusal, check_reported_size,
 };
 pub use tally::{MARGIN_PARTS, Tally};
 pub use tenant_setting::{SettingChange, SettingContent, SettingKey, SettingOutcome, TenantSetting};
-pub use trouble::{Cause, marks};
 pub use url_secrets::url_without_secrets;
 pub use visibility::Viewer;
 pub use wall_clock::WallClock;

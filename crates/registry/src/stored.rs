@@ -13,11 +13,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::access::{AccessTokenCommand, Actor};
 use crate::binding::BindingCommand;
-use crate::checks::{HealthChange, RegisteredChecks, Subject, Unanswered};
 use crate::command::{Command, Condition, LeaseSet, RegisteredStatus};
 use crate::definition::DefinitionChange;
 use crate::federation::FederationCommand;
 use crate::health::Verdict;
+use crate::health::checks::{HealthChange, RegisteredChecks, Subject, Unanswered};
 use crate::ids::{ClusterTime, FeatureLevel, InstanceId, LeaseId, TenantId, Term};
 use crate::metadata::Metadata;
 use crate::registration::{PackedRegistration, Status};

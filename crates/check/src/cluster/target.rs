@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rollcall_limiter::{Claim, Priority, Ticket};
-use rollcall_registry::checks::SOURCE_CHECK;
+use rollcall_registry::health::checks::SOURCE_CHECK;
 use rollcall_registry::{Check, CheckState, Instance, LeaseId, Subject, TenantId, Verdict, WallTime};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -1,7 +1,7 @@
 //! Decides what a result changes in the log. Most change nothing.
 
 use rollcall_api::CheckType;
-use rollcall_registry::checks::cut_output;
+use rollcall_registry::health::checks::cut_output;
 use rollcall_registry::{
     Basis, Check, CheckState, ClusterTime, Command, HealthChange, LeaseId, LeaseSet, State, Subject, TenantId,
     Unanswered, UnansweredCheck, Verdict,

@@ -5,7 +5,7 @@
 use rollcall_check::cluster::{Wanted, observe};
 use rollcall_check::plan::Plan;
 use rollcall_check::{Probe, ProbeHeaders};
-use rollcall_registry::checks::SOURCE_CHECK;
+use rollcall_registry::health::checks::SOURCE_CHECK;
 use rollcall_registry::{Basis, Check, CheckSource, CheckState, Instance, Subject, TenantId};
 
 use super::follow::Progress;

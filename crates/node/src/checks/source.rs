@@ -19,7 +19,7 @@ use rollcall_check::cluster::CheckId;
 use rollcall_check::finding::{Failure, Fault, Finding, Obstacle, PartKind};
 use rollcall_check::plan::{self, INTERVAL_MS_MIN, Plan, TIMEOUT_MS_MAX, Target};
 use rollcall_limiter::Priority;
-use rollcall_registry::checks::SOURCE_CHECK;
+use rollcall_registry::health::checks::SOURCE_CHECK;
 use rollcall_registry::{
     AccessRole, AccessTokenId, Actor, CheckDefinition, CheckScope, CheckSecret, CheckSource, CheckState, Command,
     Condition, Instance, InstanceId, Key, NewCheck, PackedRegistration, Refusal, Registered, RegisteredChecks,

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::checks::{Check, CheckDefinition, CheckState};
 use crate::health::Health;
+use crate::health::checks::{Check, CheckDefinition, CheckState};
 use crate::ids::WallTime;
 use crate::instance::{BYTES_BESIDE_TEXTS, Instance};
 use crate::instance_state::InstanceState;

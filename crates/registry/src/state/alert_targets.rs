@@ -3,8 +3,8 @@
 use super::State;
 use crate::alerting::{AlertProgress, AlertTarget, TARGETS_MAX};
 use crate::command::Refusal;
+use crate::health::protection::ProtectionStatus;
 use crate::ids::{TargetName, TenantId};
-use crate::protection::ProtectionStatus;
 use crate::tenant_setting::{SettingContent, SettingKey, SettingOutcome};
 
 impl State {

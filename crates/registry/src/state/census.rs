@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::health::trouble::Duty;
 use crate::ids::Revision;
 use crate::instance::Instance;
-use crate::trouble::Duty;
 
 /// The hash of a tenant and the name of a service.
 pub(super) type ServiceHash = u64;

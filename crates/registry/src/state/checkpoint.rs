@@ -75,7 +75,7 @@ pub enum StateLoadError {
 }
 
 impl StateLoadError {
-    pub(super) fn row<R: Row>(key: &R::Key, fault: &'static str) -> Self {
+    pub(crate) fn row<R: Row>(key: &R::Key, fault: &'static str) -> Self {
         Self::Row { table: R::FORMAT.table, fault: format!("{key:?}: {fault}").into() }
     }
 }

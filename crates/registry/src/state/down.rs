@@ -16,6 +16,7 @@ use super::State;
 use super::census::Census;
 use super::down_table::DownTable;
 use super::served::Served;
+use crate::health::trouble::{Cause, Duty, LAST_REPORT_MS, START_MS_MAX, later, marks};
 use crate::history::{Change, ChangeKind, History, Loads};
 use crate::ids::{Revision, TenantId, WallTime};
 use crate::index::property::Property;
@@ -23,7 +24,6 @@ use crate::instance::Instance;
 use crate::query::filter::Filter;
 use crate::query::matches::Matches;
 use crate::registration::Status;
-use crate::trouble::{Cause, Duty, LAST_REPORT_MS, START_MS_MAX, later, marks};
 use crate::visibility::Viewer;
 
 /// A service may never return. After a day, an operator should have seen it.

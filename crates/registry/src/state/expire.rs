@@ -1,10 +1,10 @@
 //! Expiry: leases and checks that run out, offline instances that are removed, and suspects that are released.
 
-use super::check_rows::CheckKey;
-use super::protection::Decisions;
-use super::silence::OWN_CHECK;
 use super::{Entry, State};
 use crate::command::{Outcome, Refusal};
+use crate::health::apply::check_rows::CheckKey;
+use crate::health::apply::silence::OWN_CHECK;
+use crate::health::apply::suspects::Decisions;
 use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, Term};
 use crate::index::Slot;
@@ -15,7 +15,7 @@ const NEVER_MS: u64 = 1 << 42;
 
 impl State {
     /// When the lease runs out, or ran out.
-    pub(super) fn expires_at(&self, entry: &Entry) -> ClusterTime {
+    pub(crate) fn expires_at(&self, entry: &Entry) -> ClusterTime {
         let with_grace = self.with_grace(entry.deadline, entry.ttl_ms);
         // Most leases have no grace, and then their instance need not be read.
         let has_grace = with_grace > entry.deadline && entry.instance.has_lease();
@@ -35,7 +35,7 @@ impl State {
     }
 
     /// Whether an instance stays offline until its check runs again.
-    pub(super) fn is_parked(&self, instance: &Instance) -> bool {
+    pub(crate) fn is_parked(&self, instance: &Instance) -> bool {
         instance.is_lapsed() && self.has_check_rules() && instance.awaits_verdict()
     }
 
@@ -119,7 +119,7 @@ impl State {
     }
 
     /// Removes an instance. If its registration has a `reap_after_ms`, it is offline for that time first.
-    pub(super) fn lapse(&mut self, slot: Slot, deadline: ClusterTime) {
+    pub(crate) fn lapse(&mut self, slot: Slot, deadline: ClusterTime) {
         let instance = self.instance(slot);
         let is_unchecked =
             self.has_check_rules() && self.has_checks_off(&instance.tenant) && instance.renewing_check().is_some();
@@ -188,7 +188,7 @@ impl State {
     }
 
     /// Gives an instance its place in the queue, if it is a suspect.
-    pub(super) fn queue_suspect(&mut self, slot: Slot) {
+    pub(crate) fn queue_suspect(&mut self, slot: Slot) {
         let entry = self.entry(slot);
         if entry.instance.is_suspect() {
             let (tenant, lease) = (entry.instance.tenant.clone(), entry.instance.lease);

@@ -13,9 +13,7 @@ mod bindings;
 mod by_id;
 mod census;
 mod changes;
-mod check_rows;
-mod checkpoint;
-mod checks;
+pub(crate) mod checkpoint;
 mod consistency;
 mod definition_authors;
 mod definitions;
@@ -25,35 +23,29 @@ mod down;
 mod down_table;
 mod expire;
 mod federation;
-mod filter_orders;
 mod foreign;
-mod holds;
 mod join_tokens;
 mod key_sets;
 mod lease_table;
 mod loaded_instances;
 mod long_lists;
 mod lookup;
-mod machines;
 mod memory_checkpoint;
-mod orders;
 mod outages;
 mod peer_changes;
-mod protection;
 mod quotas;
-mod rules;
-mod schedule;
+pub(crate) mod rules;
+pub(crate) mod schedule;
 mod served;
 mod sessions;
 mod shared_texts;
 mod signatures;
-mod silence;
 mod status_starts;
 mod stored_downs;
 mod stored_history;
-mod tables;
+pub(crate) mod tables;
 mod tenancy;
-mod tenant_settings;
+pub(crate) mod tenant_settings;
 mod tenants_loader;
 mod write;
 
@@ -74,7 +66,6 @@ pub use join_tokens::{
 pub use key_sets::{FetchedKeys, KEY_SET_BYTES_MAX, KeyFetch, KeyOrigin};
 pub use loaded_instances::LoadedInstances;
 pub use lookup::Lookup;
-pub use machines::Machine;
 pub use memory_checkpoint::MemoryCheckpoint;
 pub use outages::{OUTAGE_GRACE_MS_MAX, Outage};
 pub use peer_changes::PeerChange;
@@ -95,6 +86,7 @@ pub use write::check_reported_size;
 
 use crate::command::{Command, Outcome, Proposal};
 use crate::digest::{self, Digest, RowSum};
+use crate::health::apply::suspects::Suspects;
 use crate::history::{ChangeKind, Floor, Form, History, HistoryLimits, Record};
 use crate::ids::{ClusterTime, Edition, Epoch, InstanceId, LeaseId, Revision, TenantId, Term, WallTime};
 use crate::index::keys::{KeyIndex, KeySource, key_hashes};
@@ -124,13 +116,13 @@ pub struct Options {
 pub struct State {
     options: Options,
     epoch: Epoch,
-    revision: Revision,
-    now: ClusterTime,
-    wall: WallTime,
+    pub(crate) revision: Revision,
+    pub(crate) now: ClusterTime,
+    pub(crate) wall: WallTime,
     wall_clock: WallClock,
 
     tenants: BTreeMap<TenantId, Tenant>,
-    entries: Vec<Option<Entry>>,
+    pub(crate) entries: Vec<Option<Entry>>,
     /// For each slot, its group in the tenant's index. It is no part of the entry, which each renewal loads.
     groups: Vec<GroupNumber>,
     /// By slot.
@@ -141,13 +133,13 @@ pub struct State {
     shared_texts: shared_texts::SharedTexts,
     schedule: Schedule,
     /// Instances that protection keeps although they are silent.
-    suspects: protection::Suspects,
+    pub(crate) suspects: Suspects,
 
     /// By node id.
     sessions: BTreeMap<u64, Session>,
     /// The number of changes of definitions.
     edition: Edition,
-    tables: tables::Tables,
+    pub(crate) tables: tables::Tables,
 
     /// The sum over the hashes of all instances and deadlines.
     rows: RowSum,
@@ -155,7 +147,7 @@ pub struct State {
     status_starts: status_starts::StatusStarts,
     down: down::DownServices,
     dirty: delta::Dirty,
-    tally: Tally,
+    pub(crate) tally: Tally,
 }
 
 #[derive(Debug)]
@@ -169,13 +161,13 @@ struct Tenant {
 
 /// One registered instance, with the values that a renewal changes.
 #[derive(Debug)]
-struct Entry {
-    instance: Arc<Instance>,
+pub(crate) struct Entry {
+    pub(crate) instance: Arc<Instance>,
     /// When the lease runs out, apart from a grace after an outage.
-    deadline: ClusterTime,
+    pub(crate) deadline: ClusterTime,
     scheduled: ClusterTime,
     /// A copy from the registration, for fast renewals.
-    ttl_ms: u32,
+    pub(crate) ttl_ms: u32,
     deadline_position: delta::DeadlinePosition,
 }
 
@@ -198,7 +190,7 @@ impl State {
             leases: LeaseTable::default(),
             shared_texts: shared_texts::SharedTexts::default(),
             schedule: Schedule::default(),
-            suspects: protection::Suspects::default(),
+            suspects: Suspects::default(),
             sessions: BTreeMap::new(),
             edition: Edition(0),
             tables,
@@ -413,7 +405,7 @@ impl State {
         self.leases.slot(lease)
     }
 
-    fn entry(&self, slot: Slot) -> &Entry {
+    pub(crate) fn entry(&self, slot: Slot) -> &Entry {
         self.entries[slot as usize].as_ref().expect("an indexed slot has an entry")
     }
 
@@ -461,11 +453,11 @@ impl State {
     }
 
     /// Returns the copy of the tenant's name that is already in memory, so that all instances of the tenant share it.
-    fn intern_tenant(&self, tenant: TenantId) -> TenantId {
+    pub(crate) fn intern_tenant(&self, tenant: TenantId) -> TenantId {
         self.tenants.get_key_value(&tenant).map_or(tenant, |(known, _)| known.clone())
     }
 
-    fn next_revision(&mut self) -> Revision {
+    pub(crate) fn next_revision(&mut self) -> Revision {
         self.revision.0 += 1;
         self.revision
     }

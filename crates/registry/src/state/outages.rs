@@ -64,7 +64,7 @@ impl State {
     }
 
     /// When a lease or check with this deadline expires. Neither a renewal nor an outage makes that earlier.
-    pub(super) fn with_grace(&self, deadline: ClusterTime, ttl_ms: u32) -> ClusterTime {
+    pub(crate) fn with_grace(&self, deadline: ClusterTime, ttl_ms: u32) -> ClusterTime {
         let grace_ms = u64::from(ttl_ms).min(OUTAGE_GRACE_MS_MAX);
         // The grace of an earlier outage ends before the deadline, so it does not count.
         let counts_after = ClusterTime(deadline.0.saturating_sub(grace_ms));

@@ -4,8 +4,8 @@
 use std::ops::Bound;
 
 use super::State;
-use crate::checks::{Check, NewCheck, Subject};
 use crate::command::Refusal;
+use crate::health::checks::{Check, NewCheck, Subject};
 use crate::ids::TenantId;
 use crate::index::Slot;
 use crate::quota::{Quota, QuotaKind, Usage, instance_bytes};
@@ -60,7 +60,7 @@ impl State {
     }
 
     /// Whether the instance at a slot, or a new one, may take `bytes`.
-    pub(super) fn check_quota(&self, tenant: &TenantId, before: Option<Slot>, bytes: u64) -> Result<(), Refusal> {
+    pub(crate) fn check_quota(&self, tenant: &TenantId, before: Option<Slot>, bytes: u64) -> Result<(), Refusal> {
         let Some(quota) = self.quota(tenant) else { return Ok(()) };
         let used = self.usage(tenant);
         let exceeded = |kind, limit, used| Err(Refusal::QuotaExceeded { kind, limit, used });
@@ -73,7 +73,7 @@ impl State {
     }
 
     /// Whether something that takes `before` bytes may take `after`.
-    pub(super) fn check_growth(&self, tenant: &TenantId, before: u64, after: u64) -> Result<(), Refusal> {
+    pub(crate) fn check_growth(&self, tenant: &TenantId, before: u64, after: u64) -> Result<(), Refusal> {
         let used = self.usage(tenant).bytes;
         match self.quota(tenant).and_then(|quota| quota.bytes) {
             Some(limit) if after > before && used - before + after > limit => {
@@ -84,7 +84,7 @@ impl State {
     }
 
     /// By how many bytes a change of checks lets the subject's secrets grow. A client defines those in `put`.
-    pub(super) fn secrets_growth(
+    pub(crate) fn secrets_growth(
         &self,
         tenant: &TenantId,
         subject: &Subject,

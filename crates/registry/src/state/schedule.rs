@@ -16,7 +16,7 @@ use crate::index::Slot;
 const BUCKET_MS: u64 = 4;
 
 /// When to check a slot, its lease, and the slot. Ties in time are resolved by lease.
-pub(super) type DueSlot = (ClusterTime, LeaseId, Slot);
+pub(crate) type DueSlot = (ClusterTime, LeaseId, Slot);
 
 #[derive(Debug, Default)]
 pub(super) struct Schedule {

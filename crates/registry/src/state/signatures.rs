@@ -376,7 +376,7 @@ impl State {
 
     /// Whether the signature rules permit a change of the checks that judge these instances. No such request has a
     /// signature: an owner with a key names its checks in its registration.
-    pub(super) fn check_unsigned_checks(
+    pub(crate) fn check_unsigned_checks(
         &self,
         tenant: &TenantId,
         mut slots: impl Iterator<Item = Slot>,

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::down::{Down, DownEnd, DownServices, EndedBy};
 use super::down_table::DownTable;
+use crate::health::trouble::Cause;
 use crate::ids::{Revision, TenantId, WallTime};
 use crate::instance::Instance;
-use crate::trouble::Cause;
 
 /// A service can have a failure that has begun, and one that is foreseen.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,26 +13,26 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::access_tokens::AccessTokens;
-use super::check_rows::CheckRows;
 use super::definition_authors::{AuthorKey, DefinitionAuthor};
 use super::definitions::Definitions;
 use super::dismissals::{Dismissals, ServiceDismissals};
 use super::federation::Federation;
-use super::filter_orders::FilterOrders;
 use super::foreign::ForeignEntries;
-use super::holds::Holds;
 use super::join_tokens::{JoinToken, JoinTokenId};
 use super::key_sets::{FetchedKeys, KeyOrigin};
-use super::machines::Machines;
 use super::outages::Outages;
 use super::rules::Rules;
 use super::signatures::Signatures;
-use super::silence::Silences;
 use super::tenancy::ClusterSwitches;
 use super::tenant_settings::SettingsTable;
 use super::{State, StateLoadError, StateLoader};
 use crate::binding::{Binding, BindingKey};
 use crate::digest::{DigestFields, RowSum, hash_row};
+use crate::health::apply::check_rows::CheckRows;
+use crate::health::apply::filter_orders::FilterOrders;
+use crate::health::apply::holds::Holds;
+use crate::health::apply::machines::Machines;
+use crate::health::apply::silence::Silences;
 
 /// The stored format of a table. It never changes, and no two tables share a name or number.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -163,7 +163,7 @@ impl<T: Table> Deref for TrackedTable<T> {
 
 impl<T: Table> TrackedTable<T> {
     /// Adds a row, and returns the one that it replaces.
-    pub(super) fn put(&mut self, row: T::Row) -> Option<T::Row> {
+    pub(crate) fn put(&mut self, row: T::Row) -> Option<T::Row> {
         let key = row.key();
         let before = self.remove_row(&key);
         self.changed.entry(key.clone()).or_insert(before.is_some());
@@ -171,7 +171,7 @@ impl<T: Table> TrackedTable<T> {
         before
     }
 
-    pub(super) fn take(&mut self, key: &KeyOf<T>) -> Option<T::Row> {
+    pub(crate) fn take(&mut self, key: &KeyOf<T>) -> Option<T::Row> {
         let row = self.remove_row(key)?;
         self.changed.entry(key.clone()).or_insert(true);
         Some(row)
@@ -189,12 +189,12 @@ impl<T: Table> TrackedTable<T> {
     }
 
     /// For data that the table keeps beside its rows. Checkpoints do not store it.
-    pub(super) fn table_mut(&mut self) -> &mut T {
+    pub(crate) fn table_mut(&mut self) -> &mut T {
         &mut self.table
     }
 
     /// Changes whenever a row changes.
-    pub(super) fn fingerprint(&self) -> u128 {
+    pub(crate) fn fingerprint(&self) -> u128 {
         self.sum.fingerprint()
     }
 
@@ -253,7 +253,7 @@ macro_rules! tables {
     ($($name:ident: $table:ty,)*) => {
         #[derive(Debug, Default)]
         pub struct Tables {
-            $(pub(super) $name: TrackedTable<$table>,)*
+            $(pub(crate) $name: TrackedTable<$table>,)*
         }
 
         /// The changes of all tables since the last checkpoint.
@@ -275,7 +275,7 @@ macro_rules! tables {
             }
 
             /// Changes whenever a row of any table changes.
-            pub(super) fn fingerprint(&self) -> u128 {
+            pub(crate) fn fingerprint(&self) -> u128 {
                 [$(self.$name.fingerprint()),*].into_iter().fold(0, u128::wrapping_add)
             }
 

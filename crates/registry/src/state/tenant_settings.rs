@@ -9,12 +9,12 @@ use super::tables::Table;
 use crate::alerting::{AlertProgress, AlertTarget};
 use crate::command::Refusal;
 use crate::digest::{self, RowSum};
+use crate::health::protection::{Protection, ProtectionState};
 use crate::health::{Order, OrderKind, Orders, REASON_BYTES_MAX, TenantChecks};
 use crate::history::ChangeKind;
 use crate::ids::{InstanceId, OwnerName, TargetName, TenantId};
 use crate::index::property::Property;
 use crate::instance::Instance;
-use crate::protection::{Protection, ProtectionState};
 use crate::quota::{QUOTAS_MAX, Quota};
 use crate::rank::{RankWeights, Ranker, Ranking, Trust};
 use crate::registration::Status;
@@ -211,12 +211,12 @@ impl SettingsTable {
         self.with_targets.iter()
     }
 
-    pub(super) fn protection_state(&self, tenant: &TenantId) -> Option<&ProtectionState> {
+    pub(crate) fn protection_state(&self, tenant: &TenantId) -> Option<&ProtectionState> {
         self.tenants.get(tenant)?.protection_state.as_deref()
     }
 
     /// By tenant.
-    pub(super) fn protection_states(&self) -> impl Iterator<Item = (&TenantId, &ProtectionState)> {
+    pub(crate) fn protection_states(&self) -> impl Iterator<Item = (&TenantId, &ProtectionState)> {
         self.with_protection_state.iter().filter_map(|tenant| Some((tenant, self.protection_state(tenant)?)))
     }
 
@@ -230,16 +230,16 @@ impl SettingsTable {
         self.departed(tenant, id.as_str()).is_some_and(|of| of.was_open)
     }
 
-    pub(super) fn departed(&self, tenant: &TenantId, id: &str) -> Option<&Departed> {
+    pub(crate) fn departed(&self, tenant: &TenantId, id: &str) -> Option<&Departed> {
         self.tenants.get(tenant)?.absent.get(id)?.1.as_ref()
     }
 
     /// The only service that resumes the order of an id. Meanwhile, another one may have the id.
-    pub(super) fn awaited_service(&self, tenant: &TenantId, id: &str) -> Option<&str> {
+    pub(crate) fn awaited_service(&self, tenant: &TenantId, id: &str) -> Option<&str> {
         self.departed(tenant, id)?.service.as_deref()
     }
 
-    pub(super) fn orders_of_absent(&self, tenant: &TenantId, id: &str) -> Option<Orders> {
+    pub(crate) fn orders_of_absent(&self, tenant: &TenantId, id: &str) -> Option<Orders> {
         let (order, of) = self.tenants.get(tenant)?.absent.get(id)?;
         Some(Orders { by_operator: of.is_some(), ..Orders::for_unregistered(order.clone()) })
     }
@@ -254,12 +254,12 @@ impl SettingsTable {
         sum.with_scalars(std::iter::empty()).0 as u64
     }
 
-    pub(super) fn in_maintenance(&self, tenant: &TenantId) -> usize {
+    pub(crate) fn in_maintenance(&self, tenant: &TenantId) -> usize {
         self.tenants.get(tenant).map_or(0, |own| own.in_maintenance)
     }
 
     /// Counts an id whose maintenance begins or ends.
-    pub(super) fn count_maintenance(&mut self, tenant: &TenantId, begins: bool) {
+    pub(crate) fn count_maintenance(&mut self, tenant: &TenantId, begins: bool) {
         let own = self.tenants.entry(tenant.clone()).or_default();
         own.in_maintenance = if begins { own.in_maintenance + 1 } else { own.in_maintenance - 1 };
         self.remove_if_empty(tenant);
@@ -271,7 +271,7 @@ impl SettingsTable {
         }
     }
 
-    pub(super) fn get(&self, tenant: &TenantId, key: &SettingKey) -> Option<SettingContent> {
+    pub(crate) fn get(&self, tenant: &TenantId, key: &SettingKey) -> Option<SettingContent> {
         self.tenants.get(tenant)?.get(key)
     }
 }
@@ -515,7 +515,7 @@ impl State {
         SettingOutcome { revision: self.revision, ..outcome }
     }
 
-    pub(super) fn set(&mut self, tenant: &TenantId, content: SettingContent) -> SettingOutcome {
+    pub(crate) fn set(&mut self, tenant: &TenantId, content: SettingContent) -> SettingOutcome {
         let changed = self.tables.settings.get(tenant, &content.key()).as_ref() != Some(&content);
         if changed {
             let tenant = self.intern_tenant(tenant.clone());
@@ -524,7 +524,7 @@ impl State {
         SettingOutcome { changed, revision: self.revision }
     }
 
-    pub(super) fn unset(&mut self, tenant: &TenantId, key: &SettingKey) -> SettingOutcome {
+    pub(crate) fn unset(&mut self, tenant: &TenantId, key: &SettingKey) -> SettingOutcome {
         let changed = self.tables.settings.take(&(tenant.clone(), key.clone())).is_some();
         SettingOutcome { changed, revision: self.revision }
     }
@@ -559,7 +559,7 @@ impl State {
 }
 
 /// The kind of event for a change within an incarnation.
-pub(super) fn change_kind(before: &Instance, after: &Instance) -> ChangeKind {
+pub(crate) fn change_kind(before: &Instance, after: &Instance) -> ChangeKind {
     let same = before.status() == after.status() && before.is_suspect() == after.is_suspect();
     if same { ChangeKind::Updated } else { ChangeKind::StatusChanged }
 }

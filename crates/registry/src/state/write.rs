@@ -3,15 +3,15 @@
 use std::hint::black_box;
 use std::sync::Arc;
 
-use super::check_rows::CheckKey;
-use super::checks::Registrant;
-use super::silence::OWN_CHECK;
 use super::tenant_settings::change_kind;
 use super::{Signing, State};
 use crate::access::Actor;
-use crate::checks::RegisteredChecks;
 use crate::command::{Condition, HeartbeatOutcome, LeaseSet, Outcome, Refusal, Registered, RegisteredStatus};
 use crate::digest;
+use crate::health::apply::check_rows::CheckKey;
+use crate::health::apply::checks::Registrant;
+use crate::health::apply::silence::OWN_CHECK;
+use crate::health::checks::RegisteredChecks;
 use crate::health::{Health, Observed, OrderKind, Verdict};
 use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, InstanceId, LeaseId, PrincipalId, Revision, TenantId};
@@ -252,7 +252,7 @@ impl State {
     }
 
     /// Renews the lease. It is a visible change if the status or the fields are new.
-    pub(super) fn renew_with(&mut self, slot: Slot, reported_status: Status, rare: RareFields) {
+    pub(crate) fn renew_with(&mut self, slot: Slot, reported_status: Status, rare: RareFields) {
         let before = self.instance(slot);
         match before.reported_status == reported_status && before.rare == rare {
             true => self.renew_slot(slot),
@@ -339,7 +339,7 @@ impl State {
     }
 
     /// Removes an instance as one visible change.
-    pub(super) fn remove_instance(&mut self, slot: Slot, kind: ChangeKind) -> Revision {
+    pub(crate) fn remove_instance(&mut self, slot: Slot, kind: ChangeKind) -> Revision {
         self.mark_removed(slot);
         let before = self.remove(slot);
         self.keep_orders(&before.0);
@@ -349,7 +349,7 @@ impl State {
     }
 
     /// Replaces an instance as one visible change.
-    pub(super) fn change(&mut self, slot: Slot, instance: Instance, deadline: ClusterTime, kind: ChangeKind) {
+    pub(crate) fn change(&mut self, slot: Slot, instance: Instance, deadline: ClusterTime, kind: ChangeKind) {
         assert_eq!(instance.revision, self.revision, "the changed instance has the current revision");
         self.mark_superseded(slot, instance.lease);
         let deadline_before = self.entry(slot).deadline;
@@ -362,7 +362,7 @@ impl State {
         self.record(kind, Some(before), Some(after));
     }
 
-    pub(super) fn renew_slot(&mut self, slot: Slot) {
+    pub(crate) fn renew_slot(&mut self, slot: Slot) {
         let deadline = self.renewed_deadline(slot);
         self.extend_lease(slot, deadline);
     }
@@ -420,14 +420,14 @@ impl State {
     }
 
     /// A request without an identity may change every instance, because the cluster then checks no tokens.
-    pub(super) fn check_actor(&self, slot: Slot, by: Option<&Actor>) -> Result<(), Refusal> {
+    pub(crate) fn check_actor(&self, slot: Slot, by: Option<&Actor>) -> Result<(), Refusal> {
         let allowed = by.is_none_or(|actor| actor.may_change(self.instance(slot)));
         if allowed { Ok(()) } else { Err(Refusal::RegisteredByOther) }
     }
 
     /// The lease ids of an instance only rise. So a lower id is superseded, even if the instance no longer remembers
     /// it.
-    pub(super) fn check_lease(&self, slot: Slot, lease: Option<LeaseId>) -> Result<(), Refusal> {
+    pub(crate) fn check_lease(&self, slot: Slot, lease: Option<LeaseId>) -> Result<(), Refusal> {
         let instance = self.instance(slot);
         match lease {
             Some(lease) if lease < instance.lease => Err(Refusal::Superseded { by: instance.lease }),

@@ -20,7 +20,7 @@ use rollcall_node::checks::{
     self, Connector, FetchError, Probe, ProbeHeaders, Reading, RequestError, Source, SourceReader,
 };
 use rollcall_node::{Caller, Error, Node};
-use rollcall_registry::checks::SOURCE_CHECK;
+use rollcall_registry::health::checks::SOURCE_CHECK;
 use rollcall_registry::{
     Instance, KeySource, Kind, Metadata, PackedRegistration, Refusal, Registered, Registration, ServiceName,
     url_without_secrets,

@@ -2,7 +2,7 @@
 
 use rand::seq::IndexedRandom;
 use rollcall_registry::LeaseSet;
-use rollcall_registry::checks::SOURCE_CHECK;
+use rollcall_registry::health::checks::SOURCE_CHECK;
 
 use super::NodeFault::{CutOff, Frozen, Mute, Network};
 use super::*;

@@ -1,4 +1,4 @@
-//! Names what decides the status of an instance, in the order of the rules in `registry/src/health.rs`.
+//! Names what decides the status of an instance, in the order of the rules in `registry/src/health/mod.rs`.
 
 use rollcall_api::address::has_unusable_address;
 use rollcall_api::stop::{CRASHED, STOPPING};

@@ -9,7 +9,7 @@ use rollcall_node::checks::{
     TIMEOUT_MS_MIN, check_server_name,
 };
 use rollcall_node::{Address, Host, Node};
-use rollcall_registry::checks::{CHECK_ID_BYTES_MAX, CHECK_TEXT_BYTES_MAX, CHECKS_MAX};
+use rollcall_registry::health::checks::{CHECK_ID_BYTES_MAX, CHECK_TEXT_BYTES_MAX, CHECKS_MAX};
 use rollcall_registry::{CheckDefinition, CheckSecret, CheckSource, CheckState, NewCheck, ids};
 use serde_json::Value;
 

@@ -7,7 +7,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use rollcall_node::{Error, View};
-use rollcall_registry::checks::cut_output;
+use rollcall_registry::health::checks::cut_output;
 use rollcall_registry::{CheckSource, Condition, HealthChange, Instance, NewCheck, Refusal, Subject};
 
 use super::agent::{self, Kinship, MACHINE_SERVICES_MAX};

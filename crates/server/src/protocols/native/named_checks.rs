@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use rollcall_api::{Fault, NamedCheckRequest, Problem, segment};
 use rollcall_check::NamedCheck;
 use rollcall_node::{Error, NewRegistration, Node};
-use rollcall_registry::checks::CHECK_ID_BYTES_MAX;
+use rollcall_registry::health::checks::CHECK_ID_BYTES_MAX;
 use rollcall_registry::ids::check_name;
 use rollcall_registry::{
     CheckDefinition, CheckSecret, CheckSource, CheckState, HealthChange, InstanceId, NewCheck, Refusal, Registered,

@@ -5,7 +5,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use rollcall_api::{DeregisterRequest, DeregisterResponse, Instance, Problem, Registered, Registration};
 use rollcall_node::{Error, NewRegistration, Node, ReadPoint, mark_refreshed};
-use rollcall_registry::checks::SOURCE_CHECK;
+use rollcall_registry::health::checks::SOURCE_CHECK;
 use rollcall_registry::{InstanceId, LeaseId, OwnerKey, Refusal, RegisteredStatus, SignatureMode};
 use rollcall_signature::Signature;
 use serde_json::Value;

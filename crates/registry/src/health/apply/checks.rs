@@ -3,21 +3,21 @@
 use std::sync::Arc;
 
 use super::check_rows::CheckKey;
-use super::tenant_settings::change_kind;
-use super::{SignatureMode, State};
 use crate::access::Actor;
-use crate::checks::{
+use crate::command::Refusal;
+use crate::health::checks::{
     self, CHECKS_MAX, Check, CheckDefinition, CheckSource, CheckState, ClientOrder, HealthChange, Lifetime, NewCheck,
     RegisteredChecks, Subject,
 };
-use crate::command::Refusal;
-use crate::endpoint::Endpoint;
+use crate::health::endpoint::Endpoint;
 use crate::health::{Health, Order};
 use crate::ids::{InstanceId, Revision, TenantId};
 use crate::index::Slot;
 use crate::instance::Instance;
 use crate::quota::instance_bytes;
 use crate::registration::RegistrationView;
+use crate::state::tenant_settings::change_kind;
+use crate::state::{SignatureMode, State};
 
 /// The size of all definitions of one instance's checks.
 const DEFINITIONS_BYTES_MAX: usize = 64 << 10;
@@ -26,19 +26,19 @@ const DEFINITIONS_BYTES_MAX: usize = 64 << 10;
 const MACHINE_DEFINITIONS_BYTES_MAX: usize = 16 << 10;
 
 /// What an id has after a registration.
-pub(super) struct RegisteredHealth {
+pub(crate) struct RegisteredHealth {
     /// Without the checks and the order of its machine.
-    pub(super) health: Health,
+    pub(crate) health: Health,
     /// The checks that the registration defines, or takes to another URL.
     put: Vec<NewCheck>,
 }
 
 /// Who registers.
 #[derive(Clone, Copy)]
-pub(super) struct Registrant<'a> {
-    pub(super) by: Option<&'a Actor>,
+pub(crate) struct Registrant<'a> {
+    pub(crate) by: Option<&'a Actor>,
     /// The registration is signed, and replaces another one.
-    pub(super) signs_anew: bool,
+    pub(crate) signs_anew: bool,
 }
 
 impl State {
@@ -51,7 +51,7 @@ impl State {
     }
 
     /// Returns the revision of the instance. For a machine, that of the registry.
-    pub(super) fn change_health(
+    pub(crate) fn change_health(
         &mut self,
         tenant: &TenantId,
         subject: &Subject,
@@ -140,14 +140,14 @@ impl State {
         }
     }
 
-    pub(super) fn ordered_maintenance(&self, standing: Option<&Order>, order: &ClientOrder) -> Option<Order> {
+    pub(crate) fn ordered_maintenance(&self, standing: Option<&Order>, order: &ClientOrder) -> Option<Order> {
         let since = standing.map_or(self.wall, |standing| standing.since);
         order.maintenance.clone().map(|reason| Order { reason, since })
     }
 
     /// Applies a change to a copy of the subject's checks. A missing check is refused like a missing lease: the client
     /// must register again.
-    pub(super) fn change_checks(
+    pub(crate) fn change_checks(
         &self,
         tenant: &TenantId,
         subject: &Subject,
@@ -223,7 +223,7 @@ impl State {
     }
 
     /// Changes nothing.
-    pub(super) fn registered_health(
+    pub(crate) fn registered_health(
         &self,
         tenant: &TenantId,
         slot: Option<Slot>,
@@ -308,7 +308,7 @@ impl State {
 
     /// Checks the quota for a registration of `bytes`, and updates the rows of its checks. The instance must then get
     /// what this returns.
-    pub(super) fn admit_health(
+    pub(crate) fn admit_health(
         &mut self,
         (tenant, id): (&TenantId, &str),
         slot: Option<Slot>,
@@ -327,7 +327,7 @@ impl State {
     }
 
     /// Replaces an instance within its incarnation, and renews nothing. An equal one takes no revision.
-    pub(super) fn change_within(&mut self, slot: Slot, instance: Instance) {
+    pub(crate) fn change_within(&mut self, slot: Slot, instance: Instance) {
         let instance = self.marked(slot, instance);
         let before = self.instance(slot);
         if **before != instance {
@@ -342,7 +342,7 @@ impl State {
 }
 
 /// The check, if the change is a report that only moves its deadline.
-pub(super) fn repeated_report<'a>(checks: &'a [Check], change: &HealthChange) -> Option<&'a Check> {
+pub(crate) fn repeated_report<'a>(checks: &'a [Check], change: &HealthChange) -> Option<&'a Check> {
     let HealthChange::Report { id, state, output } = change else { return None };
     checks::find(checks, id).filter(|it| it.definition.ttl_ms().is_some() && !it.is_changed_by(*state, output))
 }

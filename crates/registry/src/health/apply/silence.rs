@@ -7,23 +7,23 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::State;
 use super::check_rows::CheckKey;
-use super::tables::{Row, RowFormat};
-use crate::checks::{Basis, Check, CheckState, OUTPUT_BYTES_MAX, Subject, Unanswered, UnansweredCheck};
 use crate::command::Refusal;
 use crate::digest::DigestFields;
+use crate::health::checks::{Basis, Check, CheckState, OUTPUT_BYTES_MAX, Subject, Unanswered, UnansweredCheck};
 use crate::health::{Observed, Verdict};
 use crate::ids::{Revision, TenantId};
 use crate::index::Slot;
 use crate::instance::{Instance, RareFields};
+use crate::state::State;
+use crate::state::tables::{Row, RowFormat};
 
 /// No named check has this id. It stands for the `health_check` of a registration.
-pub(super) const OWN_CHECK: &str = "";
+pub(crate) const OWN_CHECK: &str = "";
 
 /// The position of a variant is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Failure {
+pub(crate) enum Failure {
     Verdict(Verdict),
     State(CheckState, Box<str>),
 }
@@ -31,21 +31,21 @@ pub(super) enum Failure {
 /// A check with a TTL has a row only while something is pending. Afterwards its state says that it is silent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Silence {
-    pub(super) key: CheckKey,
-    pub(super) basis: Basis,
+    pub(crate) key: CheckKey,
+    pub(crate) basis: Basis,
     /// What the instance does not show yet.
-    pub(super) failure: Option<Failure>,
+    pub(crate) failure: Option<Failure>,
     /// The check's `remove_after_ms` has passed.
-    pub(super) removes: bool,
+    pub(crate) removes: bool,
 }
 
 impl Silence {
-    pub(super) fn is_pending(&self) -> bool {
+    pub(crate) fn is_pending(&self) -> bool {
         self.failure.is_some() || self.removes
     }
 }
 
-pub(super) type Silences = BTreeMap<CheckKey, Silence>;
+pub(crate) type Silences = BTreeMap<CheckKey, Silence>;
 
 impl Row for Silence {
     const FORMAT: RowFormat = RowFormat { table: "silences", kind: 96, bytes_max: 8 << 10 };
@@ -87,13 +87,13 @@ impl State {
         self.silence(tenant, subject, check.unwrap_or(OWN_CHECK)).map_or(Basis::Answer, |silence| silence.basis)
     }
 
-    pub(super) fn silence(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<&Silence> {
+    pub(crate) fn silence(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<&Silence> {
         let silences = &self.tables.silences;
         if silences.is_empty() { None } else { silences.get(&CheckKey::new(tenant, subject, id)) }
     }
 
     /// Those of the instance's own checks.
-    pub(super) fn silences_of<'a>(&'a self, instance: &Instance) -> impl Iterator<Item = &'a Silence> + use<'a> {
+    pub(crate) fn silences_of<'a>(&'a self, instance: &Instance) -> impl Iterator<Item = &'a Silence> + use<'a> {
         let first = (!self.tables.silences.is_empty()).then(|| CheckKey::of(instance, OWN_CHECK));
         first.into_iter().flat_map(|first| {
             let later = self.tables.silences.range(&first..).map(|(_, silence)| silence);
@@ -102,12 +102,12 @@ impl State {
     }
 
     /// Whether a check shows a failure for which it has no answer.
-    pub(super) fn shows_silence(&self, tenant: &TenantId, subject: &Subject, check: &Check) -> bool {
+    pub(crate) fn shows_silence(&self, tenant: &TenantId, subject: &Subject, check: &Check) -> bool {
         let is_shown = || self.silence(tenant, subject, check.id()).is_some_and(|it| it.failure.is_none());
         check.state == CheckState::Expired || check.state == CheckState::Critical && is_shown()
     }
 
-    pub(super) fn is_hidden_by_silence(&self, instance: &Instance) -> bool {
+    pub(crate) fn is_hidden_by_silence(&self, instance: &Instance) -> bool {
         let has_error = instance.rare.observed().is_some_and(|observed| observed.verdict == Verdict::Error);
         has_error && self.own_silence(instance).is_some_and(|silence| silence.failure.is_none())
             || instance.checks_by_subject().any(|(of, check)| self.shows_silence(&instance.tenant, &of, check))
@@ -118,13 +118,13 @@ impl State {
     }
 
     /// Whether the check that renews the lease fails by the instance's answers. Then the lease is not silent.
-    pub(super) fn lapses_by_answer(&self, instance: &Instance) -> bool {
+    pub(crate) fn lapses_by_answer(&self, instance: &Instance) -> bool {
         self.has_check_rules()
             && instance.rare.observed().is_some_and(|it| instance.is_renewed_by(it.verdict) == Some(false))
             && self.own_silence(instance).is_none()
     }
 
-    pub(super) fn unanswered(
+    pub(crate) fn unanswered(
         &mut self,
         tenant: &TenantId,
         subject: &Subject,
@@ -171,7 +171,7 @@ impl State {
     }
 
     /// The one way by which a silent check hides or removes its instance.
-    pub(super) fn fail_silently(&mut self, slot: Slot, silence: Silence, wait_ms: u32) {
+    pub(crate) fn fail_silently(&mut self, slot: Slot, silence: Silence, wait_ms: u32) {
         let key = silence.key.clone();
         self.put_silence(silence);
         if let Some(check) = self.check(&key.tenant, &key.subject, &key.id).cloned() {
@@ -183,7 +183,7 @@ impl State {
     }
 
     /// Updates the rows. The caller must give the instance the fields that this returns.
-    pub(super) fn show_failures(&mut self, slot: Slot, rare: RareFields) -> RareFields {
+    pub(crate) fn show_failures(&mut self, slot: Slot, rare: RareFields) -> RareFields {
         let pending: Vec<_> = self.silences_of(self.instance(slot)).filter(|it| it.is_pending()).cloned().collect();
         pending.into_iter().fold(rare, |rare, silence| self.show_failure(&rare, silence))
     }
@@ -200,7 +200,7 @@ impl State {
     }
 
     /// Gives a named check its pending state, in a copy of the subject's checks, and updates the rows.
-    pub(super) fn show_state(&mut self, checks: &mut [Check], mut silence: Silence) {
+    pub(crate) fn show_state(&mut self, checks: &mut [Check], mut silence: Silence) {
         let key = silence.key.clone();
         let check = checks.iter_mut().find(|check| *check.id() == *key.id);
         let (Some(check), Some(Failure::State(state, output))) = (check, silence.failure.take()) else { return };
@@ -213,13 +213,13 @@ impl State {
         self.review_deadlines(key, check);
     }
 
-    pub(super) fn put_silence(&mut self, silence: Silence) {
+    pub(crate) fn put_silence(&mut self, silence: Silence) {
         self.suspects.note_unseen_change(&silence.key.tenant);
         self.tables.silences.put(silence);
     }
 
     /// Returns whether the check was silent. The caller must then review its deadlines, and its instance's hold.
-    pub(super) fn end_silence(&mut self, key: &CheckKey) -> bool {
+    pub(crate) fn end_silence(&mut self, key: &CheckKey) -> bool {
         let Some(ended) = self.tables.silences.take(key) else { return false };
         self.suspects.note_unseen_change(&key.tenant);
         if ended.removes {

@@ -10,17 +10,17 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::State;
-use super::tables::{Row, RowFormat, Table};
-use crate::checks;
 use crate::command::Refusal;
 use crate::digest::DigestFields;
+use crate::health::checks;
+use crate::health::order_filter::{FilterOrder, OrderFilter, hosts_of};
 use crate::health::{Order, Orders, REASON_BYTES_MAX};
 use crate::ids::{ServiceName, TenantId};
 use crate::index::property::Property;
 use crate::instance::Instance;
-use crate::order_filter::{FilterOrder, OrderFilter, hosts_of};
 use crate::registration::Status;
+use crate::state::State;
+use crate::state::tables::{Row, RowFormat, Table};
 use crate::tenant_setting::SettingOutcome;
 
 /// Most orders of operators in one tenant. Their list counts the instances of each.
@@ -113,7 +113,7 @@ pub struct FilterOrders {
 }
 
 impl FilterOrders {
-    pub(super) fn tenants(&self) -> impl Iterator<Item = &TenantId> {
+    pub(crate) fn tenants(&self) -> impl Iterator<Item = &TenantId> {
         self.tenants.keys()
     }
 }
@@ -165,15 +165,15 @@ impl State {
         self.tables.filter_orders.sweeping.iter().any(|key| key.0 == *tenant)
     }
 
-    pub(super) fn has_sweeps(&self) -> bool {
+    pub(crate) fn has_sweeps(&self) -> bool {
         !self.tables.filter_orders.sweeping.is_empty()
     }
 
-    pub(super) fn has_filter_orders(&self, tenant: &TenantId) -> bool {
+    pub(crate) fn has_filter_orders(&self, tenant: &TenantId) -> bool {
         self.tables.filter_orders.tenants.contains_key(tenant)
     }
 
-    pub(super) fn give_filter_order(
+    pub(crate) fn give_filter_order(
         &mut self,
         tenant: &TenantId,
         filter: &OrderFilter,
@@ -195,18 +195,18 @@ impl State {
         Ok(self.set_order(key, Some(Order { reason: reason.map(Box::from), since })))
     }
 
-    pub(super) fn lift_filter_order(&mut self, tenant: &TenantId, filter: &OrderFilter) -> SettingOutcome {
+    pub(crate) fn lift_filter_order(&mut self, tenant: &TenantId, filter: &OrderFilter) -> SettingOutcome {
         self.set_order((tenant.clone(), Scope::Filter(filter.clone())), None)
     }
 
     /// Lets the present maintenance of a machine cover its address.
-    pub(super) fn cover_machine(&mut self, tenant: &TenantId, name: &str) -> SettingOutcome {
+    pub(crate) fn cover_machine(&mut self, tenant: &TenantId, name: &str) -> SettingOutcome {
         let order = self.machine(tenant, name).and_then(|machine| machine.maintenance().cloned());
         self.set_order((tenant.clone(), Scope::Machine(name.into())), order)
     }
 
     /// Must follow each change of a machine's maintenance, or of its author.
-    pub(super) fn update_cover(&mut self, tenant: &TenantId, name: &str) {
+    pub(crate) fn update_cover(&mut self, tenant: &TenantId, name: &str) {
         if self.covers_address(tenant, name) {
             let order = self.machine(tenant, name).and_then(|machine| machine.maintenance().cloned());
             self.sweep_order(OrderRow { key: (tenant.clone(), Scope::Machine(name.into())), order, swept: None });
@@ -219,7 +219,7 @@ impl State {
     }
 
     /// Whether the maintenance of a machine keeps instances at its address out of service.
-    pub(super) fn covers_instances(&self, tenant: &TenantId, machine: &str) -> bool {
+    pub(crate) fn covers_instances(&self, tenant: &TenantId, machine: &str) -> bool {
         let (index, scope) = (self.index(tenant), Scope::Machine(machine.into()));
         index.filter(|_| self.covers_address(tenant, machine)).is_some_and(|index| {
             index.with(Property::Status(Status::Maintenance)).iter().any(|slot| scope.matches(self.instance(slot)))
@@ -238,7 +238,7 @@ impl State {
         SettingOutcome { changed, revision: self.revision }
     }
 
-    pub(super) fn continue_sweep(&mut self) {
+    pub(crate) fn continue_sweep(&mut self) {
         let table = &self.tables.filter_orders;
         if let Some(row) = table.sweeping.first().and_then(|key| table.row(key)) {
             self.sweep_order(row);
@@ -267,7 +267,7 @@ impl State {
     }
 
     /// The instance with a copy of the first order that matches it.
-    pub(super) fn with_filter_order(&self, instance: Instance) -> Instance {
+    pub(crate) fn with_filter_order(&self, instance: Instance) -> Instance {
         let order = self.filter_order_for(&instance);
         if order.as_ref() == instance.rare.orders().filter.as_deref() {
             return instance;

@@ -1,13 +1,20 @@
 //! The status that clients see. It depends on the instance's own report, on health checks and on orders.
 //! Each has its own field, so none overwrites another.
 
+pub(crate) mod apply;
+pub mod checks;
+mod endpoint;
+pub(crate) mod order_filter;
+pub(crate) mod protection;
+pub(crate) mod trouble;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::checks::{Check, CheckState, Lifetime};
+use crate::health::checks::{Check, CheckState, Lifetime};
+use crate::health::order_filter::FilterOrder;
 use crate::ids::WallTime;
-use crate::order_filter::FilterOrder;
 use crate::registration::{Status, text_enum};
 
 /// Longest reason of an order: a sentence or two. A list of ten thousand orders then takes a few megabytes.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::Endpoint;
+use crate::health::endpoint::Endpoint;
 use crate::health::{REASON_BYTES_MAX, Verdict};
 use crate::ids::{InstanceId, LeaseId, WallTime};
 use crate::registration::{Status, text_enum};

@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::State;
 use super::holds::Stage;
-use super::schedule::DueSlot;
+use crate::health::protection::{Protection, ProtectionState, ProtectionStatus};
 use crate::ids::{ClusterTime, Revision, TenantId};
 use crate::index::Slot;
 use crate::instance::{Instance, Presence};
-use crate::protection::{Protection, ProtectionState, ProtectionStatus};
+use crate::state::State;
+use crate::state::schedule::DueSlot;
 use crate::tenant_setting::{SettingContent, SettingKey, SettingOutcome, TenantSetting};
 
 /// How often the state machine checks whether protection can end. Each check reads all leases of the tenant.
@@ -26,7 +26,7 @@ const FORECAST_S: usize = 60;
 
 /// Data beside the tables, derived from the instances.
 #[derive(Debug, Default)]
-pub(super) struct Suspects {
+pub(crate) struct Suspects {
     /// The suspects of each tenant, the oldest first.
     by_tenant: BTreeMap<TenantId, BTreeSet<DueSlot>>,
     places: BTreeMap<Slot, DueSlot>,
@@ -35,7 +35,7 @@ pub(super) struct Suspects {
 }
 
 impl Suspects {
-    pub(super) fn insert(&mut self, tenant: &TenantId, due_slot: DueSlot) {
+    pub(crate) fn insert(&mut self, tenant: &TenantId, due_slot: DueSlot) {
         let own = self.by_tenant.entry(tenant.clone()).or_default();
         if let Some(former) = self.places.insert(due_slot.2, due_slot) {
             own.remove(&former);
@@ -43,7 +43,7 @@ impl Suspects {
         own.insert(due_slot);
     }
 
-    pub(super) fn remove(&mut self, tenant: &TenantId, slot: Slot) {
+    pub(crate) fn remove(&mut self, tenant: &TenantId, slot: Slot) {
         let own = self.by_tenant.get_mut(tenant);
         let removed = own.zip(self.places.remove(&slot)).is_some_and(|(own, place)| own.remove(&place));
         assert!(removed, "a suspect of tenant {tenant} was not in its queue");
@@ -52,26 +52,26 @@ impl Suspects {
         }
     }
 
-    pub(super) fn contains(&self, tenant: &TenantId, due_slot: DueSlot) -> bool {
+    pub(crate) fn contains(&self, tenant: &TenantId, due_slot: DueSlot) -> bool {
         self.by_tenant.get(tenant).is_some_and(|own| own.contains(&due_slot))
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.by_tenant.values().map(BTreeSet::len).sum()
     }
 
-    pub(super) fn tenants(&self) -> impl Iterator<Item = &TenantId> {
+    pub(crate) fn tenants(&self) -> impl Iterator<Item = &TenantId> {
         self.by_tenant.keys()
     }
 
     /// One instance may count as silent earlier, or no longer count at all, and no revision says so.
-    pub(super) fn note_unseen_change(&mut self, tenant: &TenantId) {
+    pub(crate) fn note_unseen_change(&mut self, tenant: &TenantId) {
         if let Some(forecast) = self.forecasts.get_mut(tenant) {
             forecast.unseen_changes += 1;
         }
     }
 
-    pub(super) fn forget_forecast(&mut self, tenant: &TenantId) {
+    pub(crate) fn forget_forecast(&mut self, tenant: &TenantId) {
         self.forecasts.remove(tenant);
     }
 
@@ -112,7 +112,7 @@ fn forecast_index(ms: u64) -> usize {
 }
 
 /// The decisions of one expiry: whether a tenant's due leases are protected, and how many lapsed.
-pub(super) type Decisions = BTreeMap<TenantId, (bool, u32)>;
+pub(crate) type Decisions = BTreeMap<TenantId, (bool, u32)>;
 
 impl State {
     pub fn protection_status(&self, tenant: &TenantId) -> ProtectionStatus {
@@ -140,12 +140,12 @@ impl State {
         self.tables.settings.protection_states().filter(|(_, current)| current.since.is_some()).count()
     }
 
-    pub(super) fn is_protection_in_force(&self, tenant: &TenantId) -> bool {
+    pub(crate) fn is_protection_in_force(&self, tenant: &TenantId) -> bool {
         self.tables.settings.protection_state(tenant).is_some_and(|current| current.since.is_some())
     }
 
     /// The next review or release, if it is due by `up_to`.
-    pub(super) fn protection_due_by(&self, up_to: ClusterTime) -> Option<ClusterTime> {
+    pub(crate) fn protection_due_by(&self, up_to: ClusterTime) -> Option<ClusterTime> {
         let due = self.tables.settings.protection_states().filter_map(|(tenant, current)| {
             let review = current.since.map(|_| current.next_review);
             let next_release = (self.suspects.count_of(tenant) > 0).then_some(current.next_release);
@@ -155,7 +155,7 @@ impl State {
     }
 
     /// Ends protection for tenants whose leases have recovered.
-    pub(super) fn review_protections(&mut self, up_to: ClusterTime) {
+    pub(crate) fn review_protections(&mut self, up_to: ClusterTime) {
         let states = self.tables.settings.protection_states();
         let states: Vec<_> = states.map(|(tenant, current)| (tenant.clone(), current.clone())).collect();
         for (tenant, current) in states {
@@ -175,7 +175,7 @@ impl State {
 
     /// Whether protection keeps an instance whose lease has run out. One expiry decides once for all due leases of a
     /// tenant.
-    pub(super) fn is_protected(&mut self, slot: Slot, decisions: &mut Decisions) -> bool {
+    pub(crate) fn is_protected(&mut self, slot: Slot, decisions: &mut Decisions) -> bool {
         let tenant = &self.instance(slot).tenant;
         if let Some((is_protected, lapses)) = decisions.get_mut(tenant) {
             *lapses += u32::from(!*is_protected);
@@ -244,7 +244,7 @@ impl State {
         LapseForecast { at: self.now, revision: self.revision, unseen_changes: 0, silent_after }
     }
 
-    pub(super) fn suspect(&mut self, slot: Slot, presence: Presence) {
+    pub(crate) fn suspect(&mut self, slot: Slot, presence: Presence) {
         let tenant = self.instance(slot).tenant.clone();
         if self.suspects.count_of(&tenant) == 0
             && let Some((protection, current)) =
@@ -260,7 +260,7 @@ impl State {
     }
 
     /// The next suspect to release, if one is due by `up_to`.
-    pub(super) fn next_release_by(&self, up_to: ClusterTime) -> Option<Slot> {
+    pub(crate) fn next_release_by(&self, up_to: ClusterTime) -> Option<Slot> {
         self.suspects.by_tenant.iter().find_map(|(tenant, suspects)| {
             let current = self.tables.settings.protection_state(tenant).expect("suspects have a protection state");
             let (_, _, slot) = suspects.first().filter(|_| current.next_release <= up_to)?;
@@ -270,7 +270,7 @@ impl State {
 
     /// Removes a suspect, or turns it offline. An offline instance is removed after its full `reap_after_ms` from
     /// now, because clients saw it as present until now. A suspect with a valid lease shows its failed checks.
-    pub(super) fn release_suspect(&mut self, slot: Slot, up_to: ClusterTime) {
+    pub(crate) fn release_suspect(&mut self, slot: Slot, up_to: ClusterTime) {
         let tenant = self.instance(slot).tenant.clone();
         if self.instance(slot).has_lease() {
             self.set_stage(slot, Some(Stage::Released));
@@ -292,7 +292,7 @@ impl State {
     }
 
     /// Counts unprotected lapses, which remain relevant for one window.
-    pub(super) fn record_lapses(&mut self, decisions: Decisions) {
+    pub(crate) fn record_lapses(&mut self, decisions: Decisions) {
         for (tenant, (_, lapses)) in decisions {
             let mut current = self.tables.settings.protection_state(&tenant).cloned().unwrap_or_default();
             if let Some(protection) = self.tables.settings.protection(&tenant)
@@ -305,7 +305,7 @@ impl State {
         }
     }
 
-    pub(super) fn set_protection(&mut self, tenant: &TenantId, protection: Option<Protection>) -> SettingOutcome {
+    pub(crate) fn set_protection(&mut self, tenant: &TenantId, protection: Option<Protection>) -> SettingOutcome {
         // The forecast depends on the window.
         self.suspects.forget_forecast(tenant);
         let current = self.tables.settings.protection_state(tenant).cloned();
@@ -331,7 +331,7 @@ impl State {
     }
 
     /// Ends protection at once, because an operator knows that the suspects are gone.
-    pub(super) fn end_protection(&mut self, tenant: &TenantId) -> SettingOutcome {
+    pub(crate) fn end_protection(&mut self, tenant: &TenantId) -> SettingOutcome {
         let unchanged = SettingOutcome { changed: false, revision: self.revision };
         let current = self.tables.settings.protection_state(tenant).cloned();
         let Some(current) = current.filter(|current| current.since.is_some() || self.suspects.count_of(tenant) > 0)

@@ -5,46 +5,46 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::State;
-use super::checkpoint::StateLoadError;
 use super::silence::{Failure, Silence};
-use super::tables::{Row, RowFormat, Table};
-use crate::checks::{self, Basis, CHECK_TEXT_BYTES_MAX, Check, CheckSecret, CheckState, NewCheck, Subject};
 use crate::digest::DigestFields;
 use crate::health::CheckScope;
+use crate::health::checks::{self, Basis, CHECK_TEXT_BYTES_MAX, Check, CheckSecret, CheckState, NewCheck, Subject};
 use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, TenantId};
 use crate::index::Slot;
 use crate::instance::{Instance, Presence, RareFields};
 use crate::quota::TenantBytes;
+use crate::state::State;
+use crate::state::checkpoint::StateLoadError;
+use crate::state::tables::{Row, RowFormat, Table};
 
 /// No check has this id. Its row says when a machine without instances is forgotten.
-pub(super) const WHOLE_MACHINE: &str = "";
+pub(crate) const WHOLE_MACHINE: &str = "";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CheckKey {
-    pub(super) tenant: TenantId,
-    pub(super) subject: Subject,
-    pub(super) id: Box<str>,
+    pub(crate) tenant: TenantId,
+    pub(crate) subject: Subject,
+    pub(crate) id: Box<str>,
 }
 
 impl CheckKey {
-    pub(super) fn new(tenant: &TenantId, subject: &Subject, id: &str) -> Self {
+    pub(crate) fn new(tenant: &TenantId, subject: &Subject, id: &str) -> Self {
         Self { tenant: tenant.clone(), subject: subject.clone(), id: id.into() }
     }
 
-    pub(super) fn of(instance: &Instance, id: &str) -> Self {
+    pub(crate) fn of(instance: &Instance, id: &str) -> Self {
         let (tenant, instance) = instance.key();
         Self { tenant, subject: Subject::Instance(instance), id: id.into() }
     }
 
-    pub(super) fn bytes(&self) -> Vec<u8> {
+    pub(crate) fn bytes(&self) -> Vec<u8> {
         let name = self.subject.name().as_bytes();
         let (kind, length) = ([0, u8::from(self.is_machine())], (name.len() as u16).to_be_bytes());
         [self.tenant.as_str().as_bytes(), &kind, &length, name, self.id.as_bytes()].concat()
     }
 
-    pub(super) fn is_machine(&self) -> bool {
+    pub(crate) fn is_machine(&self) -> bool {
         matches!(self.subject, Subject::Machine(_))
     }
 }
@@ -107,7 +107,7 @@ pub struct CheckRows {
     due: BTreeSet<(ClusterTime, CheckKey)>,
     /// Where `due` has the rows whose grace after an outage this node has noticed. Nodes may have different ones.
     deferred: BTreeMap<CheckKey, ClusterTime>,
-    pub(super) secret_bytes: TenantBytes,
+    pub(crate) secret_bytes: TenantBytes,
 }
 
 impl Table for CheckRows {
@@ -197,7 +197,7 @@ impl State {
     }
 
     /// Starts the TTL of a check again.
-    pub(super) fn renew_check(&mut self, tenant: &TenantId, subject: &Subject, check: &Check) {
+    pub(crate) fn renew_check(&mut self, tenant: &TenantId, subject: &Subject, check: &Check) {
         let key = CheckKey::new(tenant, subject, check.id());
         let expires_at = self.next_expiry(&key, check);
         self.edit_check_row(key, |row| row.expires_at = expires_at);
@@ -208,7 +208,7 @@ impl State {
         (!self.tables.silences.contains_key(key)).then(|| self.now.plus_ms(ttl_ms.into()))
     }
 
-    pub(super) fn has_checks_off(&self, tenant: &TenantId) -> bool {
+    pub(crate) fn has_checks_off(&self, tenant: &TenantId) -> bool {
         self.tables.settings.checks(tenant).is_some_and(|checks| checks.scope == CheckScope::Nobody)
     }
 
@@ -224,7 +224,7 @@ impl State {
     }
 
     /// Starts and cancels the deadlines of a check. Those that run already stay as they are.
-    pub(super) fn review_deadlines(&mut self, key: CheckKey, check: &Check) {
+    pub(crate) fn review_deadlines(&mut self, key: CheckKey, check: &Check) {
         let (expires_at, removes_at) = (self.next_expiry(&key, check), self.next_removal(&key, check));
         self.edit_check_row(key, |row| {
             row.expires_at = expires_at.map(|at| row.expires_at.unwrap_or(at));
@@ -233,7 +233,7 @@ impl State {
     }
 
     /// After a change of what counts towards the removals by checks that the nodes run. Reads all of the tenant's instances.
-    pub(super) fn review_removals(&mut self, tenant: &TenantId) {
+    pub(crate) fn review_removals(&mut self, tenant: &TenantId) {
         self.suspects.forget_forecast(tenant);
         let slots = self.ids(tenant).into_iter().flat_map(BTreeMap::values).copied();
         for slot in slots.filter(|slot| !self.instance(*slot).rare.checks().is_empty()).collect::<Vec<_>>() {
@@ -250,12 +250,12 @@ impl State {
         }
     }
 
-    pub(super) fn set_removal(&mut self, key: CheckKey, at: Option<ClusterTime>) {
+    pub(crate) fn set_removal(&mut self, key: CheckKey, at: Option<ClusterTime>) {
         self.edit_check_row(key, |row| row.removes_at = at);
     }
 
     /// Makes the rows follow a change of checks. A client has just defined those in `put`.
-    pub(super) fn update_check_rows(
+    pub(crate) fn update_check_rows(
         &mut self,
         tenant: &TenantId,
         subject: &Subject,
@@ -292,7 +292,7 @@ impl State {
         }
     }
 
-    pub(super) fn remove_check_rows(&mut self, instance: &Instance) {
+    pub(crate) fn remove_check_rows(&mut self, instance: &Instance) {
         for check in instance.rare.checks() {
             self.tables.checks.take(&CheckKey::of(instance, check.id()));
         }
@@ -304,7 +304,7 @@ impl State {
         }
     }
 
-    pub(super) fn first_check_due_by(&mut self, up_to: ClusterTime) -> Option<(ClusterTime, CheckKey)> {
+    pub(crate) fn first_check_due_by(&mut self, up_to: ClusterTime) -> Option<(ClusterTime, CheckKey)> {
         loop {
             let (scheduled, key) = self.tables.checks.due.first().filter(|(due, _)| *due <= up_to)?.clone();
             let due = self.check_due(&self.tables.checks.rows[&key]).expect("a scheduled row has a deadline");
@@ -319,7 +319,7 @@ impl State {
     }
 
     /// Acts on the first deadline of a row.
-    pub(super) fn expire_check(&mut self, key: CheckKey) {
+    pub(crate) fn expire_check(&mut self, key: CheckKey) {
         /// By the rules for old log entries, how long a deadline waits each time that protection keeps its instance.
         const PROTECTED_MS: u64 = 10_000;
         let row = &self.tables.checks.rows[&key];
@@ -356,7 +356,7 @@ impl State {
 
     /// The fields of an instance whose lease lapses. The checks that run out with it expire in the same change.
     /// Updates the rows, so the caller must give the instance these fields.
-    pub(super) fn lapse_checks(&mut self, slot: Slot) -> RareFields {
+    pub(crate) fn lapse_checks(&mut self, slot: Slot) -> RareFields {
         if self.instance(slot).rare.checks().is_empty() {
             return self.instance(slot).rare.clone();
         }
@@ -371,7 +371,7 @@ impl State {
     }
 
     /// Checks what an expiry takes for granted.
-    pub(super) fn verify_check_rows(&self) -> Result<(), StateLoadError> {
+    pub(crate) fn verify_check_rows(&self) -> Result<(), StateLoadError> {
         let fits = |CheckRow { key, expires_at, removes_at, .. }: &CheckRow| match &key.subject {
             Subject::Machine(name) if &*key.id == WHOLE_MACHINE => {
                 self.machine(&key.tenant, name).is_some() && expires_at.is_none()

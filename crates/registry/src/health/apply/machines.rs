@@ -12,18 +12,18 @@ use super::check_rows::{CheckKey, WHOLE_MACHINE};
 use super::checks::repeated_report;
 use super::holds::Stage;
 use super::silence::Silence;
-use super::tables::{Row, RowFormat, Table};
-use super::{SignatureMode, SignatureRefusal, State};
 use crate::access::{Actor, WriteScope};
-use crate::checks::{self, CHECKS_MAX, Check, HealthChange, OUTPUT_BYTES_MAX, Subject};
 use crate::command::Refusal;
 use crate::digest::DigestFields;
 use crate::health::Order;
+use crate::health::checks::{self, CHECKS_MAX, Check, HealthChange, OUTPUT_BYTES_MAX, Subject};
+use crate::health::order_filter::hosts_of;
 use crate::ids::{Revision, TenantId};
 use crate::index::Slot;
 use crate::instance::Instance;
-use crate::order_filter::hosts_of;
 use crate::quota::{QuotaKind, TenantBytes};
+use crate::state::tables::{Row, RowFormat, Table};
+use crate::state::{SignatureMode, SignatureRefusal, State};
 use crate::tenant_setting::SETTINGS_MAX;
 
 /// Most instances on a machine that has checks or maintenance. One command changes them all.
@@ -159,7 +159,7 @@ pub struct Machines {
     tenants: BTreeMap<TenantId, BTreeMap<Box<str>, Machine>>,
     /// Also for machines without a row. Slots differ between nodes, so the order is that of creation.
     instances: BTreeMap<MachineKey, BTreeMap<Revision, Slot>>,
-    pub(super) bytes: TenantBytes,
+    pub(crate) bytes: TenantBytes,
 }
 
 fn machine_key(instance: &Instance) -> Option<MachineKey> {
@@ -174,7 +174,7 @@ impl Instance {
 }
 
 impl Machines {
-    pub(super) fn add_instance(&mut self, slot: Slot, instance: &Instance) {
+    pub(crate) fn add_instance(&mut self, slot: Slot, instance: &Instance) {
         if let Some(key) = machine_key(instance) {
             self.instances.entry(key).or_default().insert(instance.created_revision, slot);
         }
@@ -190,7 +190,7 @@ impl Machines {
 }
 
 impl Machines {
-    pub(super) fn tenants(&self) -> impl Iterator<Item = &TenantId> {
+    pub(crate) fn tenants(&self) -> impl Iterator<Item = &TenantId> {
         self.tenants.keys()
     }
 }
@@ -254,7 +254,7 @@ impl State {
         self.tables.machines.fingerprint().wrapping_add(self.tables.filter_orders.fingerprint())
     }
 
-    pub(super) fn change_machine(
+    pub(crate) fn change_machine(
         &mut self,
         tenant: &TenantId,
         subject: &Subject,
@@ -355,7 +355,7 @@ impl State {
     }
 
     /// Whether an instance may move from one machine, or none, to another.
-    pub(super) fn check_room_on_machine(
+    pub(crate) fn check_room_on_machine(
         &self,
         tenant: &TenantId,
         from: Option<&str>,
@@ -401,7 +401,7 @@ impl State {
     }
 
     /// The instance with the present checks and maintenance of its machine, and the order for its host or service.
-    pub(super) fn on_its_machine(&self, instance: Instance) -> Instance {
+    pub(crate) fn on_its_machine(&self, instance: Instance) -> Instance {
         let instance = self.with_filter_order(instance);
         let machine = instance.rare.machine().and_then(|name| self.machine(&instance.tenant, name));
         let at_address = self.maintenance_at_address(&instance);
@@ -436,14 +436,14 @@ impl State {
     }
 
     /// Whether protection keeps a failure of the machine from the instance.
-    pub(super) fn lags_behind_machine(&self, instance: &Instance) -> bool {
+    pub(crate) fn lags_behind_machine(&self, instance: &Instance) -> bool {
         let machine = instance.rare.machine().and_then(|name| self.machine(&instance.tenant, name));
         machine.into_iter().flat_map(Machine::checks).any(|check| {
             checks::find(instance.rare.machine_checks(), check.id()).is_some_and(|copy| copy.state != check.state)
         })
     }
 
-    pub(super) fn leave_machine(&mut self, instance: &Instance) {
+    pub(crate) fn leave_machine(&mut self, instance: &Instance) {
         let Some(key) = machine_key(instance) else { return };
         let instances = &mut self.tables.machines.table_mut().instances;
         let own = instances.get_mut(&key).expect("a machine lists its instances");
@@ -461,7 +461,7 @@ impl State {
     }
 
     /// The machine stays if it has got an instance meanwhile.
-    pub(super) fn forget_idle_machine(&mut self, tenant: &TenantId, name: &str) {
+    pub(crate) fn forget_idle_machine(&mut self, tenant: &TenantId, name: &str) {
         if self.tables.machines.count_instances(tenant, name) == 0
             && !self.covers_instances(tenant, name)
             && let Some(machine) = self.tables.machines.take(&(tenant.clone(), name.into()))
@@ -472,7 +472,7 @@ impl State {
         self.restart_idle_time(tenant, name);
     }
 
-    pub(super) fn fail_machine_check(&mut self, silence: Silence, wait_ms: u32) {
+    pub(crate) fn fail_machine_check(&mut self, silence: Silence, wait_ms: u32) {
         let CheckKey { tenant, subject, id } = silence.key.clone();
         let mut machine = self.machine(&tenant, subject.name()).expect("a check has its machine").clone();
         let key = machine.key();

@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::DigestFields;
 use crate::health::Order;
+use crate::health::trouble::marks;
 use crate::ids::{NAME_BYTES_MAX, ServiceName};
 use crate::index::host::host_and_port;
 use crate::instance::Instance;
 use crate::query::filter::VersionRange;
-use crate::trouble::marks;
 
 /// An instance must meet all conditions. The fields and their meaning are stored format.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

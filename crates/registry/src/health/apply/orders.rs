@@ -4,18 +4,18 @@
 //! its instance: it moves into the table when the instance is removed, and back when the instance returns. So
 //! it is in one place at a time. A drain ends with its instance, and so does a client's order.
 
-use super::State;
 use crate::command::Refusal;
 use crate::health::{Health, Order, OrderKind, Orders, REASON_BYTES_MAX};
 use crate::ids::{InstanceId, TenantId};
 use crate::index::Slot;
 use crate::instance::Instance;
 use crate::registration::PackedRegistration;
+use crate::state::State;
 use crate::tenant_setting::{Departed, SETTINGS_MAX, SettingContent, SettingKey, SettingOutcome, TenantSetting};
 use crate::visibility::Viewer;
 
 impl State {
-    pub(super) fn give_order(
+    pub(crate) fn give_order(
         &mut self,
         tenant: &TenantId,
         id: &InstanceId,
@@ -55,7 +55,7 @@ impl State {
         Ok(self.change_orders(slot, Health { orders, ..health }))
     }
 
-    pub(super) fn lift_order(
+    pub(crate) fn lift_order(
         &mut self,
         tenant: &TenantId,
         id: &InstanceId,
@@ -93,7 +93,7 @@ impl State {
     }
 
     /// Returns the maintenance order that an id had when it was last registered, and removes it from the table.
-    pub(super) fn resume_orders(&mut self, tenant: &TenantId, registration: &PackedRegistration) -> Orders {
+    pub(crate) fn resume_orders(&mut self, tenant: &TenantId, registration: &PackedRegistration) -> Orders {
         let id = registration.id();
         let Some(orders) = self.tables.settings.orders_of_absent(tenant, id) else { return Orders::default() };
         if self.tables.settings.awaited_service(tenant, id).is_some_and(|name| name != registration.view().name) {
@@ -104,7 +104,7 @@ impl State {
     }
 
     /// Saves the maintenance order of an instance that is being removed.
-    pub(super) fn keep_orders(&mut self, instance: &Instance) {
+    pub(crate) fn keep_orders(&mut self, instance: &Instance) {
         if let Some(order) = &instance.rare.orders().maintenance {
             let (tenant, id) = instance.key();
             let of = instance.rare.orders().by_operator.then(|| Departed {

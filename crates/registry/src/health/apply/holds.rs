@@ -9,20 +9,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::protection::Decisions;
 use super::silence::{OWN_CHECK, Silence};
-use super::tables::{Row, RowFormat, Table};
-use super::{Entry, State, StateLoadError};
-use crate::checks::Subject;
+use super::suspects::Decisions;
 use crate::digest::DigestFields;
+use crate::health::checks::Subject;
 use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, InstanceId, TenantId};
 use crate::index::Slot;
 use crate::instance::{Instance, Presence};
+use crate::state::tables::{Row, RowFormat, Table};
+use crate::state::{Entry, State, StateLoadError};
 
 /// The position of a variant is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Stage {
+pub(crate) enum Stage {
     /// The nodes report silent checks one by one. Only then can an expiry tell how many there are.
     WaitingUntil(ClusterTime),
     /// The instance is a suspect.
@@ -34,7 +34,7 @@ pub(super) enum Stage {
 }
 
 impl Stage {
-    pub(super) fn is_pending(self) -> bool {
+    pub(crate) fn is_pending(self) -> bool {
         matches!(self, Self::WaitingUntil(_) | Self::HeldSince(_))
     }
 }
@@ -119,12 +119,12 @@ impl Table for Holds {
 }
 
 impl State {
-    pub(super) fn stage(&self, instance: &Instance) -> Option<Stage> {
+    pub(crate) fn stage(&self, instance: &Instance) -> Option<Stage> {
         let stages = &self.tables.holds.stages;
         if stages.is_empty() { None } else { stages.get(&instance.key()).copied() }
     }
 
-    pub(super) fn set_stage(&mut self, slot: Slot, stage: Option<Stage>) {
+    pub(crate) fn set_stage(&mut self, slot: Slot, stage: Option<Stage>) {
         if self.stage(self.instance(slot)) == stage {
             return;
         }
@@ -138,7 +138,7 @@ impl State {
     }
 
     /// What orders the queue of suspects.
-    pub(super) fn suspect_since(&self, entry: &Entry) -> ClusterTime {
+    pub(crate) fn suspect_since(&self, entry: &Entry) -> ClusterTime {
         match self.stage(&entry.instance) {
             Some(Stage::HeldSince(at)) if entry.instance.has_lease() || at < entry.deadline => at,
             _ => entry.deadline,
@@ -146,7 +146,7 @@ impl State {
     }
 
     /// Makes a silent failure wait for the decision of an expiry. Returns false if there is nothing to decide.
-    pub(super) fn begin_hold(&mut self, slot: Slot, wait_ms: u32) -> bool {
+    pub(crate) fn begin_hold(&mut self, slot: Slot, wait_ms: u32) -> bool {
         let instance = self.instance(slot);
         let protection = self.tables.settings.protection(&instance.tenant);
         let is_kept = instance.is_suspect() || self.is_protection_in_force(&instance.tenant);
@@ -163,13 +163,13 @@ impl State {
         true
     }
 
-    pub(super) fn first_hold_due_by(&self, up_to: ClusterTime) -> Option<(ClusterTime, Slot)> {
+    pub(crate) fn first_hold_due_by(&self, up_to: ClusterTime) -> Option<(ClusterTime, Slot)> {
         let (at, (tenant, id)) = self.tables.holds.waiting.first().filter(|(at, _)| *at <= up_to)?;
         Some((*at, self.slot(tenant, id.as_str()).expect("a hold has its instance")))
     }
 
     /// An operator has ended protection, so the next expiry decides about all that wait.
-    pub(super) fn end_waiting(&mut self, tenant: &TenantId) {
+    pub(crate) fn end_waiting(&mut self, tenant: &TenantId) {
         let waiting = self.tables.holds.waiting.iter().filter(|(at, key)| key.0 == *tenant && *at > self.now);
         for slot in waiting.filter_map(|(_, key)| self.slot(tenant, key.1.as_str())).collect::<Vec<_>>() {
             self.set_stage(slot, Some(Stage::WaitingUntil(self.now)));
@@ -177,7 +177,7 @@ impl State {
     }
 
     /// Whether protection keeps an instance whose lease or checks are silent.
-    pub(super) fn keeps(&mut self, slot: Slot, decisions: &mut Decisions) -> bool {
+    pub(crate) fn keeps(&mut self, slot: Slot, decisions: &mut Decisions) -> bool {
         let instance = self.instance(slot);
         match self.stage(instance) {
             _ if instance.is_suspect() => true,
@@ -187,7 +187,7 @@ impl State {
         }
     }
 
-    pub(super) fn decide_hold(&mut self, slot: Slot, decisions: &mut Decisions) {
+    pub(crate) fn decide_hold(&mut self, slot: Slot, decisions: &mut Decisions) {
         if self.keeps(slot, decisions) {
             self.set_stage(slot, Some(Stage::HeldSince(self.now)));
             return self.suspect(slot, self.presence(self.instance(slot)));
@@ -204,7 +204,7 @@ impl State {
     }
 
     /// Applies all that is pending.
-    pub(super) fn let_out(&mut self, slot: Slot) {
+    pub(crate) fn let_out(&mut self, slot: Slot) {
         if self.is_removal_pending(slot) {
             self.tally.expired += 1;
             self.remove_instance(slot, ChangeKind::Expired);
@@ -215,7 +215,7 @@ impl State {
         }
     }
 
-    pub(super) fn is_removal_pending(&self, slot: Slot) -> bool {
+    pub(crate) fn is_removal_pending(&self, slot: Slot) -> bool {
         self.silences_of(self.instance(slot)).any(|silence| silence.removes)
     }
 
@@ -236,7 +236,7 @@ impl State {
     }
 
     /// Ends a hold for which the next version of an instance has no cause, and gives that version its mark.
-    pub(super) fn marked(&mut self, slot: Slot, instance: Instance) -> Instance {
+    pub(crate) fn marked(&mut self, slot: Slot, instance: Instance) -> Instance {
         if self.stage(&instance).is_some_and(|stage| !self.still_applies(stage, &instance)) {
             self.set_stage(slot, None);
         }
@@ -244,14 +244,14 @@ impl State {
     }
 
     /// For a silence that may have ended without a change of the instance.
-    pub(super) fn review_hold(&mut self, slot: Slot) {
+    pub(crate) fn review_hold(&mut self, slot: Slot) {
         if self.stage(self.instance(slot)).is_some() {
             self.change_within(slot, Instance::clone(self.instance(slot)));
         }
     }
 
     /// In how many milliseconds an instance counts as silent, if nothing is heard of it. None if it has left.
-    pub(super) fn silent_in_ms(&self, entry: &Entry, window_ms: u32) -> Option<u64> {
+    pub(crate) fn silent_in_ms(&self, entry: &Entry, window_ms: u32) -> Option<u64> {
         let instance = &*entry.instance;
         let until = |at, left_ms: u32| self.now.ms_until(at).saturating_sub(window_ms.min(left_ms).into());
         let lease = until(self.expires_at(entry), entry.ttl_ms / 2);
@@ -278,7 +278,7 @@ impl State {
     }
 
     /// Runs after all instances and rows are loaded.
-    pub(super) fn finish_holds(&mut self) -> Result<(), StateLoadError> {
+    pub(crate) fn finish_holds(&mut self) -> Result<(), StateLoadError> {
         self.verify_holds()?;
         let slots = self.tables.holds.stages.keys().filter_map(|(tenant, id)| self.slot(tenant, id.as_str()));
         for slot in slots.collect::<Vec<_>>() {
@@ -303,9 +303,9 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::super::check_rows::CheckKey;
-    use super::super::rules::AdoptedRules;
     use super::super::silence::Failure;
     use super::*;
+    use crate::state::rules::AdoptedRules;
     use crate::{Basis, CheckState, FeatureLevel, Verdict};
 
     fn stored<R: Row>(row: &R) -> Vec<u8> {
